@@ -1,7 +1,7 @@
-// Builds the page: src/ -> dist/index.html + dist/assets/NAME-HASH.{js,css}.
+// Builds the web UI from src/ into dist/index.html and dist/assets/NAME-HASH.{js,css}.
 //
-// Shape: one module and one style sheet, named by their content, and the page that loads them. The gateway embeds the folder, so
-// it is committed; test/dist.test.mjs builds it again and compares. Nothing here reads the clock, the host or the network.
+// The gateway embeds dist/, so it is committed, and test/dist.test.mjs checks that it is current. The build is
+// reproducible: it does not depend on the clock, the host or the network.
 // Usage: node build.mjs [OUT_DIR]
 import { build } from 'esbuild';
 import { mkdir, readFile, readdir, rm, writeFile } from 'node:fs/promises';
@@ -30,7 +30,7 @@ export async function buildPage(out = path.join(here, 'dist')) {
   });
   const name = (ext) => {
     const file = result.outputFiles.find((f) => f.path.endsWith(ext));
-    if (!file) throw new Error(`the build made no ${ext} file`);
+    if (!file) throw new Error(`the build produced no ${ext} file`);
     return path.basename(file.path);
   };
   const template = await readFile(path.join(here, 'src/index.html'), 'utf8');
@@ -39,10 +39,10 @@ export async function buildPage(out = path.join(here, 'dist')) {
   await mkdir(path.join(out, 'assets'), { recursive: true });
   for (const file of result.outputFiles) await writeFile(file.path, file.contents);
   await writeFile(path.join(out, 'index.html'), html);
-  return weigh(out);
+  return measure(out);
 }
 
-async function weigh(out) {
+async function measure(out) {
   const rows = [];
   for (const file of (await readdir(out, { recursive: true })).sort()) {
     if (!/\.\w+$/.test(file)) continue;
@@ -51,12 +51,12 @@ async function weigh(out) {
   }
   const compressed = rows.reduce((sum, row) => sum + row.compressed, 0);
   if (compressed > COMPRESSED_BYTES_MAX)
-    throw new Error(`the page weighs ${compressed} bytes compressed, more than ${COMPRESSED_BYTES_MAX}`);
+    throw new Error(`the build is ${compressed} bytes compressed; the maximum is ${COMPRESSED_BYTES_MAX}`);
   return { rows, compressed };
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   const { rows, compressed } = await buildPage(process.argv[2] ? path.resolve(process.argv[2]) : undefined);
   for (const row of rows) console.log(`${row.file}  ${row.bytes} bytes, ${row.compressed} compressed`);
-  console.log(`${compressed} bytes compressed in all`);
+  console.log(`${compressed} bytes compressed in total`);
 }

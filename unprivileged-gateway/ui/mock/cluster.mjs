@@ -1,4 +1,5 @@
-// An invented cluster of six; in the scenario "down" the network is cut and three of them are gone; in "first" there is none.
+// A mock cluster of six members. In the scenario "down", a partition cuts off three of them. In "first", clustering is
+// off.
 import { MARKUP } from './four.mjs';
 
 const NAMES = ['n1', 'n2', 'n3', 'n4', 'n5', 'n6'];
@@ -9,12 +10,12 @@ export class Cluster {
   constructor(name, started) {
     this.enabled = name !== 'first';
     this.hostile = name === 'hostile';
-    this.cut = name === 'down';
+    this.isPartitioned = name === 'down';
     this.started = started;
   }
 
-  answer(now) {
-    const names = !this.enabled ? NAMES.slice(0, 1) : this.cut ? NAMES.slice(0, 3) : NAMES;
+  response(now) {
+    const names = !this.enabled ? NAMES.slice(0, 1) : this.isPartitioned ? NAMES.slice(0, 3) : NAMES;
     const all = names.reduce((sum, _, i) => sum + SHARES[i], 0);
     const peers = names.map((name, i) => ({
       name: this.hostile && i ? MARKUP : name,
@@ -29,7 +30,7 @@ export class Cluster {
       same_work: true,
     }));
     const joined = NAMES.slice(1).map((member) => ({ at_ms: this.started, member, what: 'joined' }));
-    const lost = this.cut
+    const lost = this.isPartitioned
       ? NAMES.slice(3).map((member, i) => ({ at_ms: now - 42_000 - i * 300, member, what: 'lost' }))
       : [];
     return {
@@ -44,14 +45,14 @@ export class Cluster {
     };
   }
 
-  /** While the network is being cut, n2 still sees one that n1 does not, and n3 does not answer. */
+  /** During the partition, n2 still sees a member that n1 has lost, and n3 does not respond. */
   compare() {
-    const well = { answered: true, misses: [], adds: [], differs: [] };
+    const agrees = { answered: true, misses: [], adds: [], differs: [] };
     if (!this.enabled) return [];
-    if (!this.cut) return NAMES.slice(1).map((of) => ({ of, ...well }));
+    if (!this.isPartitioned) return NAMES.slice(1).map((of) => ({ of, ...agrees }));
     return [
-      { of: 'n2', ...well, adds: ['n4'], differs: [['n3', 'viewer', 'participant']] },
-      { of: 'n3', ...well, answered: false },
+      { of: 'n2', ...agrees, adds: ['n4'], differs: [['n3', 'viewer', 'participant']] },
+      { of: 'n3', ...agrees, answered: false },
     ];
   }
 }

@@ -1,4 +1,5 @@
-// Invented metrics, profiles and probe, in the shapes of /api/v1; also hostile ones: markup, long and right-to-left names, very many nodes.
+// Mock metrics, profiles and probe status for /api/v1. The scenarios "hostile" and "huge" add markup, long and
+// right-to-left names, and very many nodes.
 import { noise } from './scenario.mjs';
 
 const STEP_MS = 15_000;
@@ -149,7 +150,7 @@ export class Four {
       value.replace(/\\(.)/g, '$1'),
     ]);
     const rate = params.get('rate') === '1';
-    const answer = {
+    const response = {
       covers: this.covers(now),
       name: row?.name ?? '',
       type: row?.type ?? '',
@@ -158,13 +159,13 @@ export class Four {
       cut: 0,
       series: [],
     };
-    if (!row) return answer;
+    if (!row) return response;
     const from = Math.max(now - 840_000, Number(params.get('from_ms') ?? 0));
     const to = Math.min(now, Number(params.get('to_ms') ?? now));
     combinations(row.labels).forEach((labels, k) => {
       if (
         !where.every(
-          ([label, value]) => label === 'instance' || { job: jobOf(answer.name), ...labels }[label] === value,
+          ([label, value]) => label === 'instance' || { job: jobOf(response.name), ...labels }[label] === value,
         )
       )
         return;
@@ -173,9 +174,9 @@ export class Four {
         const wave = row.still || row.type === 'histogram' ? 1 : 0.85 + 0.3 * noise(k * 977 + Math.floor(t / STEP_MS));
         points.push([t, (row.rate ? row.rate(labels) * (rate ? 1 : (t - this.started) / 1000) : row.level) * wave]);
       }
-      answer.series.push({ labels: { job: jobOf(answer.name), ...labels }, points });
+      response.series.push({ labels: { job: jobOf(response.name), ...labels }, points });
     });
-    return answer;
+    return response;
   }
 
   get silent() {
@@ -363,7 +364,7 @@ export class Four {
   }
 }
 
-/** How much of the held time a question requests. */
+/** Returns the fraction of the stored time range that a query covers. */
 function share(now, params) {
   const from = Math.max(now - 840_000, Number(params.get('from_ms') ?? 0));
   const to = Math.min(now, Number(params.get('to_ms') ?? now));
@@ -382,7 +383,7 @@ class Tree {
     return this.ids.get(key);
   }
 
-  /** frames: root first, `name`, `k:name`, `p:name` or `t:reason`. */
+  /** `frames` lists the root first. Each is `name`, `k:name` (kernel), `p:name` (Python) or `t:reason` (truncated). */
   add(count, frames, file = '') {
     let at = 0;
     this.nodes[0][5] += count;
@@ -397,15 +398,15 @@ class Tree {
     this.nodes[at][4] += count;
   }
 
-  get answer() {
+  get response() {
     return { samples: this.nodes[0][5], names: this.names, files: this.files, nodes: this.nodes, cut: 0 };
   }
 }
 
 function shop(service, ratio) {
   const tree = new Tree();
-  const add = (who, count, frames, file) =>
-    (!service || service === who) && tree.add(Math.round(count * ratio), frames, file);
+  const add = (owner, count, frames, file) =>
+    (!service || service === owner) && tree.add(Math.round(count * ratio), frames, file);
   const main = ['_start', '__libc_start_main_impl', 'main'];
   const poll = [
     ...main,
@@ -452,7 +453,7 @@ function shop(service, ratio) {
   const whole = tree.nodes[0][5];
   const cut = service && !['ebpf/python3', c].includes(service) ? 0 : Math.round(whole * 0.07);
   return {
-    ...tree.answer,
+    ...tree.response,
     ends: { complete: whole - cut, gap: Math.round(cut * 0.7), no_table: cut - Math.round(cut * 0.7) },
   };
 }
@@ -466,10 +467,10 @@ function hostile() {
     60,
     Array.from({ length: 300 }, () => 'again'),
   );
-  return { ...tree.answer, ends: { complete: 660, gap: 300, [MARKUP]: 3 } };
+  return { ...tree.response, ends: { complete: 660, gap: 300, [MARKUP]: 3 } };
 }
 
-/** 50,000 nodes, the most that an answer holds: wide at the top, deep at the right. */
+/** Returns a profile with 50,000 nodes, which is the maximum for a response. */
 function huge() {
   const names = ['', ...Array.from({ length: 9_000 }, (_, i) => `module_${i % 97}::function_${i}`)];
   const nodes = [[0, 0, 0, 0, 0, 0]];

@@ -1,5 +1,4 @@
-// Invented data for tests of the page, one scenario a name. A seed gives the same records every time; only the clock moves on.
-// Never shipped: the gateway embeds dist/ alone.
+// Named scenarios of mock data for the web UI's tests. The records are deterministic, apart from their timestamps.
 
 export const SCENARIOS = [
   'well',
@@ -33,7 +32,7 @@ const LINES = [
   ['info', '<img src=x onerror=alert(1)> is text and stays text'],
 ];
 
-/** A number in [0, 1) that depends on nothing but its argument. */
+/** Returns a deterministic pseudo-random number in [0, 1). */
 export function noise(n) {
   let x = Math.imul(n ^ 0x9e3779b9, 0x85ebca6b);
   x = Math.imul(x ^ (x >>> 13), 0xc2b2ae35);
@@ -43,9 +42,9 @@ export function noise(n) {
 const hex = (n, digits) =>
   Array.from({ length: digits }, (_, i) => Math.floor(noise(n * 131 + i) * 16).toString(16)).join('');
 
-/** Lines come over OTLP, from pods, from files and from the journal; each with the labels of its kind. */
+/** Returns the labels of a line from OTLP, a file, the journal or a pod, depending on its index. */
 function labelsOf(i, service) {
-  if (i % 3 === 0) return { service_name: service, namespace: 'shop', exporter: 'OTLP' }; // those with a trace
+  if (i % 3 === 0) return { service_name: service, namespace: 'shop', exporter: 'OTLP' }; // these lines have a trace
   if (i % 7 === 1) return { job: 'syslog', filename: '/var/log/syslog', hostname: 'n1' };
   if (i % 7 === 2) return { job: 'systemd-journal', unit: 'ssh.service', hostname: 'n1', level: 'info' };
   if (i % 7 === 3)
@@ -64,7 +63,7 @@ export class Scenario {
   constructor(name, now = Date.now()) {
     this.name = name;
     this.started = now - 900_000;
-    this.sample = 9; // log lines a second
+    this.sample = 9; // log lines per second
     const piece = {
       at_ms: this.started + 60_000,
       destination: 'loki/logs',
@@ -109,9 +108,9 @@ export class Scenario {
     };
   }
 
-  /** The limit was raised meanwhile; the past stays the past, until it is `calm`. */
+  /** Replays the quarantine. The long line is now accepted, but the old entries only once `acceptsOld` is set. */
   replay() {
-    const stays = this.pieces.filter((piece) => piece.reason === 'refused' && !this.calm);
+    const stays = this.pieces.filter((piece) => piece.reason === 'refused' && !this.acceptsOld);
     const sent = this.pieces.length - stays.length;
     this.pieces = stays;
     return {
@@ -121,8 +120,8 @@ export class Scenario {
     };
   }
 
-  /** Loki's backlog grows. */
-  get isHeld() {
+  /** Whether Loki's backlog is growing. */
+  get hasBacklog() {
     return ['down', 'full', 'misconfigured', 'stopped'].includes(this.name);
   }
 
@@ -136,7 +135,7 @@ export class Scenario {
 
   status(now) {
     const s = this.seconds(now);
-    const down = this.isHeld;
+    const down = this.hasBacklog;
     const many = (rate) => Math.floor(s * rate);
     const logs = many(19_024) + many(9_216);
     const spans = many(4_507);
@@ -169,7 +168,7 @@ export class Scenario {
         at_ms: this.started + 50_000,
       },
     ];
-    const told = {
+    const condition = {
       summary: stuck
         ? `waits for 1 record of shop/cart: ${suspects.text}, others get through`
         : down
@@ -189,7 +188,9 @@ export class Scenario {
         last_error: { at_ms: now - 4_000, text },
       },
       stopped: {
-        summary: `stopped because the quarantine is full; rejected records of ${rejections[0].from}: ${rejections[0].text}`,
+        summary:
+          `stopped because the quarantine is full; rejected records of ${rejections[0].from}: ` +
+          `${rejections[0].text}`,
         state: 'stopped',
         quarantine_full: true,
         next_try_ms: null,
@@ -213,7 +214,7 @@ export class Scenario {
       const off = this.name === 'gap' ? 7 : 0;
       destinations.push({
         ...base,
-        ...told,
+        ...condition,
         kind: 'loki',
         name: 'logs',
         signals: ['logs'],
@@ -326,7 +327,7 @@ export class Scenario {
   history(now, window_s) {
     const step_s = Math.max(1, Math.round(window_s / 900));
     const n = Math.floor(window_s / step_s);
-    const down = this.isHeld;
+    const down = this.hasBacklog;
     const held = this.status(now).destinations[0]?.waiting.bytes ?? 0;
     const flat = (v, k) =>
       Array.from({ length: n }, (_, i) => (this.silent ? 0 : Math.round(v * (0.94 + 0.12 * noise(i * 7 + k)))));
@@ -407,7 +408,7 @@ export class Scenario {
     return hex(i * 97 + k * 13 + 7, 16);
   }
 
-  /** One trace each two seconds. */
+  /** Generates one trace every two seconds. */
   traces(now, params) {
     const last = this.silent ? -1 : Math.floor((now - this.started) / 2000);
     const rows = [];

@@ -1,7 +1,7 @@
-// A stand-in for the gateway's HTTP side, for tests of the page only: serves dist/ with the real headers and the JSON of /api/v1.
+// A mock of the gateway's HTTP server for tests. It serves dist/ with the real headers, and the JSON of /api/v1.
 //
 // Usage: node mock/server.mjs [SCENARIO] [PORT]     (loopback only)
-// A test may change the scenario while the page is open, stop answering, and send log lines when it likes.
+// A test can change the scenario while the web UI is open, stop the server, and emit log lines.
 import { createServer } from 'node:http';
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
@@ -20,7 +20,8 @@ const TYPES = {
 };
 
 export const CSP =
-  "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
+  "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; " +
+  "img-src 'self' data:; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 const HEADERS = {
   'content-security-policy': CSP,
   'x-content-type-options': 'nosniff',
@@ -32,12 +33,12 @@ export class Mock {
   constructor({ scenario = 'well', auto = true, dist = DIST } = {}) {
     this.play(scenario);
     this.dist = dist;
-    this.auto = auto; // send lines by itself
-    this.mute = false; // no event stream
+    this.auto = auto; // whether log lines are emitted every second
+    this.mute = false; // whether the event stream is refused
     this.streams = new Set();
     this.requests = [];
-    this.beats = 0; // times that the status was sent to all
-    this.server = createServer((request, response) => void this.answer(request, response));
+    this.beats = 0; // the number of status broadcasts
+    this.server = createServer((request, response) => void this.handle(request, response));
   }
 
   async listen(port = 0) {
@@ -55,7 +56,7 @@ export class Mock {
     await new Promise((done) => this.server.close(done));
   }
 
-  /** Another scenario, from one second to the next. */
+  /** Switches to another scenario and broadcasts its status. */
   become(name) {
     this.play(name);
     this.tick();
@@ -68,7 +69,7 @@ export class Mock {
     this.cluster = new Cluster(name, this.scenario.started);
   }
 
-  /** Lines to every tail that requests them. */
+  /** Sends log lines to every open tail whose filter they match. */
   emitLines(count) {
     const now = Date.now();
     const last = this.scenario.lastLine(now);
@@ -95,7 +96,7 @@ export class Mock {
     if (this.auto && !this.scenario.silent) this.emitLines(this.scenario.sample);
   }
 
-  async answer(request, response) {
+  async handle(request, response) {
     const url = new URL(request.url, 'http://127.0.0.1');
     this.requests.push(url.pathname + url.search);
     if (!url.pathname.startsWith('/api/'))
@@ -114,8 +115,8 @@ export class Mock {
       return json(response, 200, this.scenario.setAside());
     if (route === 'wal/quarantine/replay' && request.method === 'POST')
       return json(response, 200, this.scenario.replay());
-    if (route === 'targets') return json(response, 200, this.targets.answer(url.searchParams));
-    if (route === 'cluster') return json(response, 200, this.cluster.answer(now));
+    if (route === 'targets') return json(response, 200, this.targets.response(url.searchParams));
+    if (route === 'cluster') return json(response, 200, this.cluster.response(now));
     if (route === 'fleet') return json(response, 200, FLEET);
     if (route === 'cluster/compare') return json(response, 200, this.cluster.compare());
     if (route === 'probe') return json(response, 200, this.four.probe(now));
@@ -146,7 +147,7 @@ export class Mock {
     const at = path.join(this.dist, path.normalize(name));
     const type = TYPES[path.extname(at)];
     try {
-      if (!at.startsWith(this.dist) || !type) throw new Error('not ours');
+      if (!at.startsWith(this.dist) || !type) throw new Error('not a file of dist/');
       const bytes = await readFile(at);
       response.writeHead(200, { ...HEADERS, 'content-type': type }).end(bytes);
     } catch {
@@ -165,7 +166,7 @@ function send(response, event, data) {
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   const [scenario = 'well', port = '12399'] = process.argv.slice(2);
-  if (!SCENARIOS.includes(scenario)) throw new Error(`scenarios: ${SCENARIOS.join(', ')}`);
+  if (!SCENARIOS.includes(scenario)) throw new Error(`unknown scenario; use one of: ${SCENARIOS.join(', ')}`);
   const mock = await new Mock({ scenario }).listen(Number(port));
   console.log(`${mock.url} (${scenario})`);
 }

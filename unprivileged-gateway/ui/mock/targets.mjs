@@ -1,9 +1,9 @@
-// Invented targets: as many as a large cluster has, a third of them silent; filtered and cut into windows as the gateway does.
+// Mock targets at the scale of a large cluster, with 30 % of them down. They are filtered and paged as in the gateway.
 import { MARKUP } from './four.mjs';
 
 const COUNT = { well: 10_000, hostile: 40 };
 const ERRORS = [
-  'timed out after 10s: connected, but no answer began',
+  'timed out after 10s: connected, but received no response',
   'no connection to 10.0.0.7:9100: Connection refused',
   'server returned HTTP status 503 Service Unavailable',
 ];
@@ -43,7 +43,7 @@ export class Targets {
     };
   }
 
-  answer(params) {
+  response(params) {
     const text = (key) => params.get(key) ?? '';
     const words = text('search').toLowerCase().split(/\s+/).filter(Boolean);
     const matches = (t) =>

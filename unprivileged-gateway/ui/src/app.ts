@@ -1,4 +1,4 @@
-// What every page is given: the event stream, the history of its numbers, the time window. One of each, made in main.ts.
+// The interface between the shell and its pages. main.ts creates the one event stream, history and time window.
 import type { Stream } from './api/stream';
 import type { Status } from './api/types';
 import type { History } from './history';
@@ -10,7 +10,7 @@ export interface App {
   readonly stream: Stream;
   readonly history: History;
   readonly time: TimeWindow;
-  /** The last status received; null until the first. */
+  /** Returns the latest status, or null before the first one arrives. */
   status(): Status | null;
 }
 
@@ -33,24 +33,24 @@ export interface PageContext {
   app: App;
   main: HTMLElement;
   scope: PageLifecycle;
-  /** The part of the hash behind `?`. */
+  /** The query parameters of the URL fragment. */
   args: URLSearchParams;
-  /** The line beside the title. */
+  /** Sets the text next to the title. */
   summary(text: string): void;
-  /** The input that the key `f` focuses. */
+  /** Registers the input that the `f` key focuses. */
   filter(input: HTMLInputElement): void;
-  /** Writes the page's state into the URL without a new page. */
+  /** Stores this page's state in the URL without navigating. */
   keep(args: Record<string, string>): void;
 }
 
 export interface Page {
   title: string;
   icon: IconName;
-  /** Key after `g`. */
+  /** The key that opens this page when pressed after `g`. */
   key: string;
-  /** Fills the window and scrolls inside. */
+  /** Whether this page fills the window and scrolls internally. */
   fill?: boolean;
-  /** Has no use for the time window. */
+  /** Whether this page ignores the time window. */
   timeless?: boolean;
   mount(context: PageContext): void;
 }

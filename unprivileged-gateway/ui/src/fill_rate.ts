@@ -1,12 +1,12 @@
-// How fast the log fills, from the last minute of its own history.
+// Estimates how fast the WAL fills, from the last minute of history.
 import type { Status } from './api/types';
 import type { History } from './history';
-import type { Pace } from './health';
+import type { WalRates } from './health';
 
 const LOOK_BACK_MS = 60_000;
 
-export function paceOf(status: Status, history: History): Pace {
-  const inflow_bps: Pace['inflow_bps'] = {};
+export function walRatesOf(status: Status, history: History): WalRates {
+  const inflow_bps: WalRates['inflow_bps'] = {};
   for (const source of status.sources)
     inflow_bps[source.signal] = (inflow_bps[source.signal] ?? 0) + (history.sourceRate(source, 'bytes') || 0);
   return {
@@ -16,7 +16,7 @@ export function paceOf(status: Status, history: History): Pace {
   };
 }
 
-/** From what waits, not from the file sizes: segments are deleted in steps, and would make the guess jump. */
+/** Measures the backlog instead of file sizes, which drop a segment at a time and would make the estimate jump. */
 function growth(status: Status, history: History): number {
   const now = history.last('waiting_bytes');
   for (let back = LOOK_BACK_MS; back >= 5_000; back -= 5_000) {

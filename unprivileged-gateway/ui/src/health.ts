@@ -1,33 +1,34 @@
-// One sentence about the whole appliance: is everything delivered, and if not, what waits, how long does the space last, is anything lost?
+// Summarises the gateway's health: whether all data is delivered, how large the backlog is, how long the disk space
+// will last, and whether data was lost.
 //
-// Red is kept for data that is lost, refused or about to be; a destination that is down while the log has space is amber. Pure: takes what is known,
-// returns words, so that pill, banner and gauge always show the same.
+// Red is reserved for data that is lost or refused, or soon will be. A destination that is down while the WAL has space
+// is amber. The functions are pure, so the status pill, the banner and the gauge always agree.
 import type { DestinationStatus, Rejection, Status } from './api/types';
 import * as format from './dom/format';
 import type { State } from './dom/parts';
 
-/** How the log has moved lately; NaN where not yet known. */
-export interface Pace {
-  /** Bytes a second by which the log grows; negative while it shrinks. */
+/** Recent rates of the WAL. A rate that is not yet known is NaN. */
+export interface WalRates {
+  /** The growth of the backlog in bytes per second, which is negative while it shrinks. */
   growth_bps: number;
-  /** Bytes a second that come in. */
+  /** Received bytes per second, by signal. */
   inflow_bps: Partial<Record<string, number>>;
-  /** Records a second that are refused. */
+  /** Refused records per second. */
   refused_rps: number;
 }
 
 export interface Health {
   state: State;
-  /** Two or three words, for the pill. */
+  /** A few words for the status pill. */
   word: string;
-  /** The banner; empty when there is nothing to report. */
+  /** The first sentence of the banner, or empty when there is nothing to report. */
   lead: string;
   detail: string;
 }
 
-/** Below this much time left, a held backlog is a risk, no longer just a wait. */
+/** A backlog counts as a risk when the WAL will be full in less than this time. */
 const SOON_S = 600;
-/** Of a signal's share of the disk; `PUSH_REFUSED_FROM` of the store. */
+/** The fraction of a signal's disk share at which senders are refused. It matches the store's `PUSH_REFUSED_FROM`. */
 const REFUSED_FROM = 0.85;
 const YEAR_S = 365 * 86_400;
 /** A backlog younger than this is normal. */
@@ -35,45 +36,45 @@ const CATCHING_UP_S = 10;
 
 export const isView = (d: DestinationStatus) => d.kind === 'view';
 
-/** Nothing is sent anywhere: only the local view reads. */
+/** Whether the local view is the only destination. */
 export const keepsLocal = (status: Status) => !status.destinations.some((d) => !isView(d));
 
 export const acceptedOf = (status: Status) =>
   Object.values(status.signals).reduce((sum, s) => sum + (s?.accepted ?? 0), 0);
 
-/** Seconds until the log is full if it continues like this; Infinity if it does not grow. */
-export function secondsToFull(status: Status, pace: Pace): number {
-  const isHeld = (signal: string) =>
+/** Returns the seconds until the WAL is full at the current rate, or Infinity if it is not growing. */
+export function secondsToFull(status: Status, rates: WalRates): number {
+  const hasBacklog = (signal: string) =>
     status.destinations.some(
       (d) => !isView(d) && (isStalled(d) || catchingUp(d)) && d.signals.some((s) => s === signal),
     );
-  const held = Object.entries(pace.inflow_bps).filter(([signal]) => isHeld(signal));
-  const inflow = held.reduce((sum, [, rate = 0]) => sum + rate, 0);
+  const backloggedInflows = Object.entries(rates.inflow_bps).filter(([signal]) => hasBacklog(signal));
+  const inflow = backloggedInflows.reduce((sum, [, rate = 0]) => sum + rate, 0);
   if (fullest(status) >= REFUSED_FROM) return 0;
-  return pace.growth_bps > 0
+  return rates.growth_bps > 0
     ? secondsToRefusal(
         status,
-        Object.fromEntries(held.map(([signal, rate = 0]) => [signal, (pace.growth_bps * rate) / inflow])),
+        Object.fromEntries(backloggedInflows.map(([signal, rate = 0]) => [signal, (rates.growth_bps * rate) / inflow])),
       )
     : Infinity;
 }
 
-/** Until the senders of some signal are refused. A signal has its guarantee, and what the others leave of the shared part. */
-export function secondsToRefusal(status: Status, growth_bps: Pace['inflow_bps']): number {
-  const logs = Object.entries(status.signals).map(([signal, s]) => ({
+/** Returns the seconds until any signal is refused. Each can use its guarantee and the unused shared space. */
+export function secondsToRefusal(status: Status, growth_bps: WalRates['inflow_bps']): number {
+  const wals = Object.entries(status.signals).map(([signal, s]) => ({
     rate: growth_bps[signal] || 0,
     bytes: s.bytes ?? 0,
     guarantee: s.guarantee_bytes ?? 0,
     capacity: s.capacity_bytes ?? 0,
   }));
   const refuses = (seconds: number) => {
-    const taken = (log: (typeof logs)[number]) =>
-      Math.max(0, log.bytes + log.rate * seconds - Math.max(log.bytes, log.guarantee));
-    const all = logs.reduce((sum, log) => sum + taken(log), 0);
-    return logs.some(
-      (log) =>
-        log.rate > 0 &&
-        log.bytes + log.rate * seconds >= REFUSED_FROM * Math.max(log.guarantee, log.capacity - all + taken(log)),
+    const sharedBytes = (wal: (typeof wals)[number]) =>
+      Math.max(0, wal.bytes + wal.rate * seconds - Math.max(wal.bytes, wal.guarantee));
+    const all = wals.reduce((sum, wal) => sum + sharedBytes(wal), 0);
+    return wals.some(
+      (wal) =>
+        wal.rate > 0 &&
+        wal.bytes + wal.rate * seconds >= REFUSED_FROM * Math.max(wal.guarantee, wal.capacity - all + sharedBytes(wal)),
     );
   };
   let [low, high] = [0, YEAR_S];
@@ -84,16 +85,18 @@ export function secondsToRefusal(status: Status, growth_bps: Pace['inflow_bps'])
   return low < YEAR_S ? low : Infinity;
 }
 
-/** How full the fullest signal's share is. */
+/** Returns the fill level of the signal that is closest to its limit. */
 export const fullest = (status: Status): number =>
   Math.max(0, ...Object.values(status.signals).map((s) => s.fill ?? 0));
 
-/** What a reader calls a destination: `loki/logs`. */
+/** Returns the destination's identifier, such as `loki/logs`. */
 export const nameOf = (d: DestinationStatus) => `${d.kind}/${d.name}`;
 
-/** Data is refused, or soon will be: the log is high, closed, or full within minutes. */
-export function isUnderPressure(status: Status, pace: Pace): boolean {
-  return !['ok', 'warn'].includes(status.storage.state) || pace.refused_rps > 0 || secondsToFull(status, pace) < SOON_S;
+/** Whether data is being refused, or will be within minutes. */
+export function isUnderPressure(status: Status, rates: WalRates): boolean {
+  return (
+    !['ok', 'warn'].includes(status.storage.state) || rates.refused_rps > 0 || secondsToFull(status, rates) < SOON_S
+  );
 }
 
 export function destinationState(d: DestinationStatus, underPressure: boolean): State {
@@ -101,10 +104,10 @@ export function destinationState(d: DestinationStatus, underPressure: boolean): 
   if (isStalled(d)) return underPressure ? 'risk' : 'wait';
   if (d.state === 'stopped' || d.state === 'removed') return d.waiting.records > 0 ? 'wait' : 'off';
   if (catchingUp(d) || d.given_up || d.rejections?.length) return 'wait';
-  return d.state === 'idle' && d.sent === 0 ? 'off' : 'ok'; // idle between two batches is as good as it gets
+  return d.state === 'idle' && d.sent === 0 ? 'off' : 'ok'; // it is normal to be idle between batches
 }
 
-/** What users call it: `Loki`, `Tempo`; `Loki archive` where the name explains more than the kind. */
+/** Returns the display name, such as `Loki` or `Tempo`, or `Loki archive` if the name is not a generic one. */
 export function titleOf(d: DestinationStatus): string {
   const upper = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
   if (isView(d)) return 'Local view';
@@ -115,35 +118,35 @@ export function titleOf(d: DestinationStatus): string {
 export const catchingUp = (d: DestinationStatus) =>
   d.waiting.records > 0 && (d.waiting.oldest_age_s ?? 0) > CATCHING_UP_S;
 
-/** The destination accepts some records and fails on others. */
+/** Whether the destination accepts some records and fails on others. */
 export const failsOnSome = (d: DestinationStatus) =>
   d.state !== 'removed' && !needsOperator(d) && d.suspects?.others_accepted === true;
 
-/** The destination will not continue by itself. */
+/** Whether the destination cannot recover affected an operator. */
 const needsOperator = (d: DestinationStatus): boolean => Boolean(d.refusal || d.quarantine_full);
 
-/** The destination's backlog grows because its requests fail or it has stopped. */
+/** Whether the backlog is growing because requests fail or the destination has stopped. */
 export const isStalled = (d: DestinationStatus): boolean => d.state === 'retrying' || d.quarantine_full === true;
 
-/** The destination accepts nothing. */
 const isDown = (d: DestinationStatus) =>
   d.state === 'retrying' && !needsOperator(d) && !failsOnSome(d) && !d.limited?.length;
 
-/** Every accepted record was delivered, or waits and can be. */
-export const isWhole = (status: Status) => !status.quarantine?.records && !status.destinations.some((d) => d.given_up);
+/** Whether every accepted record has been delivered or is still in a backlog. */
+export const isLossless = (status: Status) =>
+  !status.quarantine?.records && !status.destinations.some((d) => d.given_up);
 
-export function assessHealth(status: Status, pace: Pace): Health {
-  const causes = status.destinations.filter(needsOperator).map((d) => operatorNeeded(d, status, pace));
-  const urgent = refusing(status, pace) ?? damaged(status) ?? held(status, pace) ?? blocked(status);
+export function assessHealth(status: Status, rates: WalRates): Health {
+  const causes = status.destinations.filter(needsOperator).map((d) => operatorNeeded(d, status, rates));
+  const urgent = refusing(status, rates) ?? damaged(status) ?? backlogged(status, rates) ?? blocked(status);
   const [first, ...others] = [
-    urgent ?? (causes.length ? null : late(status)),
+    urgent ?? (causes.length ? null : lagging(status)),
     ...causes,
     lost(status),
     rejected(status),
     outdated(status),
   ].filter((one) => one !== null);
-  if (!first) return well(status);
-  // An outage must not hide rejected records or a refused configuration.
+  if (!first) return healthy(status);
+  // An outage must not hide rejected records or a rejected configuration.
   const add = (all: Health, one: Health): Health => ({
     ...all,
     state: one.state === 'risk' ? 'risk' : all.state,
@@ -154,43 +157,45 @@ export function assessHealth(status: Status, pace: Pace): Health {
   return others.reduce(add, first);
 }
 
-function refusing(status: Status, pace: Pace): Health | null {
+function refusing(status: Status, rates: WalRates): Health | null {
   const { state } = status.storage;
   const down = status.destinations.filter(isDown).map(titleOf);
   const remedy = down.length
-    ? `Bring back ${list(down)}, or raise storage.max.`
-    : 'Raise storage.max, or give the disk room.';
+    ? `Restore ${list(down)} or increase storage.max.`
+    : 'Increase storage.max or free up disk space.';
   if (state === 'closed') {
     const why = status.ready.why.length ? ` (${status.ready.why.join('; ')})` : '';
     return risk(
       'Refusing new data',
-      'The log is closed: new data is refused.',
-      `Senders still hold what is refused. What was accepted is on the disk${why}.`,
+      `The WAL is closed, so new data is refused${why}.`,
+      'Senders keep the refused data. Data that was already accepted is on disk.',
     );
   }
-  if (state === 'full' || fullest(status) >= REFUSED_FROM || pace.refused_rps > 0) {
+  if (state === 'full' || fullest(status) >= REFUSED_FROM || rates.refused_rps > 0) {
     const share = format.percent(fullest(status), 0);
     return risk(
       'Refusing new data',
       'New data is refused.',
-      `The log is at ${share}; senders are refused and keep what they have. ${isWhole(status) ? 'Nothing accepted has been lost. ' : ''}${remedy}`,
+      `The WAL is ${share} full. Senders keep the refused data. ` +
+        `${isLossless(status) ? 'No accepted data has been lost. ' : ''}${remedy}`,
     );
   }
   return null;
 }
 
-/** A destination that refuses everything, or that has stopped because the quarantine is full. */
-function operatorNeeded(d: DestinationStatus, status: Status, pace: Pace): Health {
-  const [state, title] = [destinationState(d, isUnderPressure(status, pace)), titleOf(d)];
-  const room = secondsToFull(status, pace);
-  const wait = `Its records wait on disk${room > 0 && room < Infinity ? `, with room for ${format.dur(room)} more` : ''}.`;
+/** Describes a destination that refuses all requests, or that has stopped because the quarantine is full. */
+function operatorNeeded(d: DestinationStatus, status: Status, rates: WalRates): Health {
+  const [state, title] = [destinationState(d, isUnderPressure(status, rates)), titleOf(d)];
+  const full_s = secondsToFull(status, rates);
+  const space = full_s > 0 && full_s < Infinity ? `, with space for another ${format.dur(full_s)}` : '';
+  const backlog = `Its backlog is kept on disk${space}.`;
   if (d.quarantine_full || !d.refusal) {
-    const detail = `${wait} Fix the cause of the rejections, then send the quarantined records again.`;
+    const detail = `${backlog} Fix the cause of the rejections, then send the quarantined records again.`;
     return { state, word: `${title} stopped`, lead: `${title} has stopped because the quarantine is full.`, detail };
   }
   const { signals, text } = d.refusal;
-  const what = signals.length < d.signals.length ? `all ${list(signals)}` : 'everything';
-  const detail = `${wait} Check its URL, credentials and TLS settings. Response: ${short(text)}`;
+  const what = signals.length < d.signals.length ? `all ${list(signals)}` : 'all requests';
+  const detail = `${backlog} Check its URL, credentials and TLS settings. Response: ${short(text)}`;
   return { state, word: `${title} refuses ${what}`, lead: `${title} refuses ${what}.`, detail };
 }
 
@@ -199,63 +204,68 @@ function damaged(status: Status): Health | null {
   if (!kinds.length) return null;
   const text = kinds.map(([kind, n]) => `${kind.replace(/_/g, ' ')} ${format.int(n)}`).join(', ');
   return risk(
-    'Damage on disk',
-    'Part of the log could not be read.',
-    `Since the start: ${text}. gateway wal verify names the records.`,
+    'WAL damaged',
+    'Part of the WAL could not be read.',
+    `Damage since startup: ${text}. Run "gateway wal verify" to list the affected records.`,
   );
 }
 
-function held(status: Status, pace: Pace): Health | null {
-  const room = secondsToFull(status, pace);
+function backlogged(status: Status, rates: WalRates): Health | null {
+  const full_s = secondsToFull(status, rates);
   const down = status.destinations.filter(isDown);
-  const whole = isWhole(status);
-  const room_text = Number.isFinite(room) ? `Room for ${format.dur(room)} more at this rate. ` : '';
+  const lossless = isLossless(status);
+  const forecast = Number.isFinite(full_s) ? `At this rate, the WAL will be full in ${format.dur(full_s)}. ` : '';
   if (down.length) {
     const [first] = down;
     const error = first?.last_error ? `Last error: ${first.last_error.text}` : '';
     const names = list(down.map(titleOf));
-    const when = room < SOON_S ? `is full in ${format.dur(room)}` : `is at ${format.percent(fullest(status), 0)}`;
-    if (isUnderPressure(status, pace))
+    const when =
+      full_s < SOON_S ? `will be full in ${format.dur(full_s)}` : `is ${format.percent(fullest(status), 0)} full`;
+    const outage = `${names} ${down.length > 1 ? 'are' : 'is'} not accepting data.`;
+    if (isUnderPressure(status, rates))
       return risk(
-        'Nearly full',
-        `The log ${when}.`,
-        `${names} ${down.length > 1 ? 'do' : 'does'} not take data; then senders must keep theirs. ${whole ? 'Nothing is lost yet. ' : ''}${error}`,
+        'WAL nearly full',
+        `The WAL ${when}.`,
+        `${outage} New data will be refused when the WAL is full. ${lossless ? 'No data has been lost. ' : ''}${error}`,
       );
-    const word = down.length > 1 ? `${down.length} destinations down, held` : `${names} down, held`;
+    const word = down.length > 1 ? `${down.length} destinations down, buffering` : `${names} down, buffering`;
     return {
       state: 'wait',
       word,
-      lead: `${names} ${down.length > 1 ? 'do' : 'does'} not take data.`,
-      detail: `${whole ? 'Nothing is lost: records' : 'Records'} wait on disk. ${room_text}${error}`,
+      lead: outage,
+      detail: `Records are buffered on disk. ${lossless ? 'No data has been lost. ' : ''}${forecast}${error}`,
     };
   }
   if (status.storage.state === 'critical' || status.storage.state === 'high') {
     return risk(
-      'Nearly full',
-      `The log is at ${format.percent(fullest(status), 0)}.`,
-      `${room_text}Raise storage.max, or find out what holds it below.`,
+      'WAL nearly full',
+      `The WAL is ${format.percent(fullest(status), 0)} full.`,
+      `${forecast}Increase storage.max, or check below which destination has a backlog.`,
     );
   }
-  const gone = status.destinations.filter((d) => d.state === 'removed' && d.waiting.records > 0);
-  if (gone.length) {
-    const names = list(gone.map(titleOf));
+  const removed = status.destinations.filter((d) => d.state === 'removed' && d.waiting.records > 0);
+  if (removed.length) {
+    const names = list(removed.map(titleOf));
     return {
       state: 'wait',
-      word: 'Held, not configured',
-      lead: `${names} is no longer configured.`,
-      detail: `Its records are kept until it is put back, or until: gateway wal forget ${gone.map(nameOf).join(' ')}`,
+      word: 'Removed destination has a backlog',
+      lead: `${names} ${removed.length > 1 ? 'are' : 'is'} no longer configured.`,
+      detail:
+        'The backlog is kept until you restore the configuration or run: ' +
+        `gateway wal forget ${removed.map(nameOf).join(' ')}`,
     };
   }
   return null;
 }
 
-function late(status: Status): Health | null {
+function lagging(status: Status): Health | null {
   const behind = status.destinations.filter(catchingUp);
   if (!behind.length) return null;
   const bytes = behind.reduce((sum, d) => sum + d.waiting.bytes, 0);
   const streams = behind.flatMap((d) => d.limited ?? []);
   const limited = streams.length
-    ? ` Limited there: ${format.shown(streams[0] ?? '')}${streams.length > 1 ? ` and ${streams.length - 1} more` : ''}.`
+    ? ' Rate-limited streams: ' +
+      `${format.shown(streams[0] ?? '')}${streams.length > 1 ? ` and ${streams.length - 1} more` : ''}.`
     : '';
   return {
     state: 'wait',
@@ -265,45 +275,45 @@ function late(status: Status): Health | null {
   };
 }
 
-/** Records that are no longer stored. */
 function lost(status: Status): Health | null {
-  const without = status.destinations.filter((d) => d.given_up);
-  if (!without.length) return null;
-  const records = without.reduce((sum, d) => sum + (d.given_up ?? 0), 0);
+  const affected = status.destinations.filter((d) => d.given_up);
+  if (!affected.length) return null;
+  const records = affected.reduce((sum, d) => sum + (d.given_up ?? 0), 0);
   return risk(
     'Records dropped',
-    `${counted(records, 'record')} did not reach ${list(without.map(titleOf))}.`,
-    'They were dropped since the start by at_most, max_age or on_quarantine_full: drop.',
+    `${format.counted(records, 'record')} did not reach ${list(affected.map(titleOf))}.`,
+    'The count includes all records dropped since startup by at_most, max_age or on_quarantine_full: drop.',
   );
 }
 
-/** A destination fails on some records and accepts others. */
+/** Describes a destination that fails on some records and accepts others. */
 function blocked(status: Status): Health | null {
   const [first] = status.destinations.filter(failsOnSome);
   if (!first?.suspects) return null;
   const { records, from, text } = first.suspects;
-  const whose = from ? ` of ${format.shown(from)}` : '';
+  const origin = from ? ` from ${format.shown(from)}` : '';
   return {
     state: 'wait',
-    word: `${titleOf(first)} fails on ${counted(records, 'record')}`,
-    lead: `${titleOf(first)} fails on ${counted(records, 'record')}${whose}.`,
-    detail: `It says: ${short(text)}. Others get through. Below, at ${nameOf(first)}, they can be set aside.`,
+    word: `${titleOf(first)} fails on ${format.counted(records, 'record')}`,
+    lead: `${titleOf(first)} fails on ${format.counted(records, 'record')}${origin}.`,
+    detail:
+      `Response: ${short(text)}. Other records are delivered. ` +
+      `You can set the failing records aside under ${nameOf(first)} below.`,
   };
 }
 
-/** Rejected records stay in quarantine until they are sent again. */
 function rejected(status: Status): Health | null {
   const records = status.quarantine?.records ?? 0;
   if (!records) return null;
-  const who = status.destinations.filter((d) => d.rejections?.length);
-  const newest = newestOf(who);
-  const lead = who.length ? `${list(who.map(titleOf))} rejected records.` : 'Records were rejected.';
+  const rejecting = status.destinations.filter((d) => d.rejections?.length);
+  const newest = newestOf(rejecting);
+  const lead = rejecting.length ? `${list(rejecting.map(titleOf))} rejected records.` : 'Records were rejected.';
+  const remedy = `You can send the ${format.counted(records, 'quarantined record')} again below.`;
   return {
     state: 'wait',
-    word: `${counted(records, 'record')} in quarantine`,
+    word: `${format.counted(records, 'record')} in quarantine`,
     lead,
-    detail:
-      `${counted(records, 'record')} in quarantine, to be sent again below. ${newest ? quoted(newest) : ''}`.trim(),
+    detail: newest ? `${remedy} ${quoted(newest)}` : remedy,
   };
 }
 
@@ -311,7 +321,7 @@ function newestOf(destinations: DestinationStatus[]): Rejection | undefined {
   return destinations.flatMap((d) => d.rejections ?? []).sort((a, b) => b.at_ms - a.at_ms)[0];
 }
 
-const quoted = ({ text, from }: Rejection) => `The last one${from ? `, of ${format.shown(from)}` : ''}: ${short(text)}`;
+const quoted = ({ text, from }: Rejection) => `Last rejection${from ? ` (${format.shown(from)})` : ''}: ${short(text)}`;
 
 const SHORT_CHARS = 320;
 function short(text: string): string {
@@ -319,22 +329,20 @@ function short(text: string): string {
   return line.length > SHORT_CHARS ? `${line.slice(0, SHORT_CHARS)}\u2026` : line;
 }
 
-const counted = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? '' : 's'}`;
-
-/** A new configuration was refused: what runs is not what the files specify. */
+/** Describes a rejected reload, after which the active configuration differs from the files. */
 function outdated(status: Status): Health | null {
   const refused = status.config?.refused;
   if (!refused) return null;
   const first = refused.text.split('\n', 1).join('');
   return {
     state: 'wait',
-    word: 'New configuration refused',
-    lead: 'The new configuration is refused; the one before stays in force.',
-    detail: `${first}. The page Config has the whole answer.`,
+    word: 'New configuration rejected',
+    lead: 'The new configuration was rejected. The previous one is still active.',
+    detail: `${first}. See the Config page for the full error.`,
   };
 }
 
-function well(status: Status): Health {
+function healthy(status: Status): Health {
   if (!status.ready.ok) {
     return { state: 'wait', word: 'Not ready', lead: 'Not ready.', detail: status.ready.why.join('; ') };
   }

@@ -1,18 +1,18 @@
-// The last minutes of every number, as the gateway remembers them, kept up to date from the status it sends each second.
+// The recent history of every counter. It is loaded from the gateway once and extended with each status event.
 //
-// A window is fetched once; each status then appends the difference to the one before (deltas, not a reload). With steps longer than
-// a second the seconds of a step are averaged. A hole (hidden tab, gateway away) stays a hole: NaN, never a straight line.
+// If a step is longer than one second, its values are averaged. Gaps, such as those from a hidden tab or an unreachable
+// gateway, are stored as NaN and never interpolated.
 import { getJson } from './api/client';
 import type { DestinationStatus, HistoryAnswer, SignalName, SourceStatus, Status } from './api/types';
 import { EventEmitter } from './event_emitter';
 
-/** Rates are shown over this many seconds, so that a burst a second apart does not make the number jump. */
+/** Rates are averaged over this time, so that short bursts do not make them jump. */
 export const RATE_WINDOW_MS = 5_000;
-/** Scrapes and windows of stacks come at intervals, all together; their rate is that of a whole interval. */
+/** Scrapes and profiles arrive in periodic bursts, so their rates are averaged over a whole interval. */
 const BURST_WINDOW_MS = 60_000;
 const KEPT_STATUSES = 34;
 
-/** Over how long a rate of this signal means something. */
+/** Returns the time over which this signal's rates are averaged. */
 export const spanOf = (signal: SignalName | undefined) =>
   signal === 'metrics' || signal === 'profiles' ? BURST_WINDOW_MS : RATE_WINDOW_MS;
 
@@ -37,40 +37,41 @@ function flowOf(status: Status): Flow {
   return flow;
 }
 
-/** Bytes that some backend has not got, each counted once however many still want it: the largest backlog of each signal. */
+/** Returns the undelivered bytes of each signal. Destinations share a WAL, so this is the largest backlog. */
 export function waitingBySignal(status: Status): Map<SignalName, number> {
-  const most = new Map<SignalName, number>();
+  const largest = new Map<SignalName, number>();
   for (const d of status.destinations) {
-    // A destination of several signals does not report how its bytes divide; they count for its first. The local view is not waited for.
+    // A destination with several signals reports only a total, which is attributed to its first signal. The local view
+    // never holds back the WAL.
     const signal = d.signals[0];
-    if (signal && d.kind !== 'view') most.set(signal, Math.max(most.get(signal) ?? 0, d.waiting.bytes));
+    if (signal && d.kind !== 'view') largest.set(signal, Math.max(largest.get(signal) ?? 0, d.waiting.bytes));
   }
-  return most;
+  return largest;
 }
 
 export class History {
   readonly changed = new EventEmitter();
   step_s = 1;
-  /** Start of the first column, ms; column i covers [t0 + i·step, +step). */
+  /** The start of the first column. Column i covers [t0 + i·step, t0 + (i + 1)·step). */
   t0_ms = 0;
   private series = new Map<string, number[]>();
   private window_s = 900;
   private recent: { at: number; flow: Flow }[] = [];
-  private waits = 0;
+  private requestId = 0;
 
   async load(window_s: number): Promise<void> {
     this.window_s = window_s;
-    const turn = ++this.waits;
-    const answer = await getJson<HistoryAnswer>('history', { window_s });
-    if (turn !== this.waits) return;
-    if (!answer.t0_ms) return this.begin(window_s, this.recent.at(-1)?.at ?? Date.now());
-    this.step_s = Math.max(1, answer.step_s);
-    this.t0_ms = answer.t0_ms;
-    this.series = new Map(Object.entries(answer.series).map(([name, values]) => [name, values.map((v) => v ?? NaN)]));
+    const requestId = ++this.requestId;
+    const response = await getJson<HistoryAnswer>('history', { window_s });
+    if (requestId !== this.requestId) return;
+    if (!response.t0_ms) return this.begin(window_s, this.recent.at(-1)?.at ?? Date.now());
+    this.step_s = Math.max(1, response.step_s);
+    this.t0_ms = response.t0_ms;
+    this.series = new Map(Object.entries(response.series).map(([name, values]) => [name, values.map((v) => v ?? NaN)]));
     this.changed.emit();
   }
 
-  /** Starts empty, where the gateway has no history to give. */
+  /** Starts an empty history, for when the gateway has none. */
   begin(window_s: number, now_ms: number): void {
     this.window_s = window_s;
     this.step_s = Math.max(1, Math.round(window_s / 900));
@@ -93,13 +94,13 @@ export class History {
     return [...this.series.keys()];
   }
 
-  /** Value of the column that holds `ms`; NaN where nothing is known. */
+  /** Returns the value of the column that contains `ms`, or NaN if it is unknown. */
   at(name: string, ms: number): number {
     const column = Math.floor((ms - this.t0_ms) / (this.step_s * 1000));
     return this.series.get(name)?.[column] ?? NaN;
   }
 
-  /** Mean of the columns from `ms` on, over `span_ms`: the value of one point of a chart. NaN where nothing is known. */
+  /** Returns the mean of the known values in the `span_ms` that start at `ms`, or NaN if there are none. */
   mean(name: string, ms: number, span_ms: number): number {
     const list = this.series.get(name);
     if (!list) return NaN;
@@ -121,7 +122,7 @@ export class History {
     return this.series.get(name)?.at(-1) ?? NaN;
   }
 
-  /** Records (or bytes) a second of one source, over the last seconds. NaN until there are two answers. */
+  /** Returns a source's recent records or bytes per second, or NaN until two status events have arrived. */
   sourceRate(source: SourceStatus, what: 'accepted' | 'refused' | 'bytes'): number {
     return this.rate(what, sourceKey(source), spanOf(source.signal));
   }
@@ -134,12 +135,12 @@ export class History {
     );
   }
 
-  /** False while the page has been open too briefly to know the rate of what comes in bursts. */
+  /** Whether the web UI has been open long enough to compute the rate of a signal that arrives in bursts. */
   hasWholeInterval(signal: SignalName): boolean {
     return (this.recent.at(-1)?.at ?? 0) - (this.recent[0]?.at ?? 0) >= spanOf(signal) - RATE_WINDOW_MS;
   }
 
-  /** Records a second, from the gateway's history: right as soon as the page opens. */
+  /** Returns records per second from the gateway's history, which is available as soon as the web UI opens. */
   acceptedRate(signal: SignalName, now_ms: number): number {
     return this.mean(`in.${signal}`, now_ms - spanOf(signal), spanOf(signal));
   }
@@ -171,10 +172,12 @@ export class History {
       this.series.set(name, list);
       if (column < list.length - 1) continue;
       while (list.length < column) list.push(NaN);
-      const held = list[column];
-      // A step of several seconds: the running mean of what was seen of it.
+      const previous = list[column];
+      // A step of several seconds holds a running mean.
       list[column] =
-        held === undefined || Number.isNaN(held) ? value : held + (value - held) / Math.max(2, this.step_s);
+        previous === undefined || Number.isNaN(previous)
+          ? value
+          : previous + (value - previous) / Math.max(2, this.step_s);
     }
     const surplus = column + 1 - kept;
     if (surplus > 0) {

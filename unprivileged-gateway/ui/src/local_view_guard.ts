@@ -1,4 +1,4 @@
-// Pages of the local view: they begin once the first status shows whether there is one.
+// Delays a page that needs the local view until the first status shows whether the local view is enabled.
 import type { PageContext } from './app';
 import { getJson } from './api/client';
 import type { ConfigAnswer } from './api/types';
@@ -8,7 +8,7 @@ import { skeleton, localViewOff } from './placeholders';
 export function withView(context: PageContext, heights_px: readonly number[], start: () => void): void {
   const begin = (enabled: boolean) => {
     if (enabled) return start();
-    context.summary('the local view is off');
+    context.summary('the local view is disabled');
     getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
       (config) => fill(context.main, localViewOff(config.files[0])),
       () => fill(context.main, localViewOff(undefined)),

@@ -1,4 +1,4 @@
-// Starts the page: theme before the first paint, then the stream, then the shell.
+// Starts the web UI. The theme is applied first, so that it is set before the first paint.
 import type { App, Page, PageName } from './app';
 import { Stream } from './api/stream';
 import type { Status } from './api/types';
@@ -34,29 +34,30 @@ const pages: Record<PageName, Page> = {
   config,
 };
 
-const SHORT_S = 300;
+const SHORTEST_RANGE_S = 300;
 
 function start(): void {
   startTheme();
   forgetToken();
   if (saved && !location.hash) window.history.replaceState(null, '', saved.route);
-  const isUndirected = !location.hash;
+  const hasNoRoute = !location.hash;
   const stream = new Stream();
   const history = new History();
   const time = new TimeWindow();
   let last: Status | null = null;
-  // A gateway that has just begun has little to show: the shortest window lets its first minutes fill the charts.
+  // A gateway that has just started has little data, which fills the charts best with the shortest time range.
   const begin = (status: Status) => {
-    if (!time.isChosen && status.now_ms - status.node.started_ms < SHORT_S * 1000) time.setRange(SHORT_S, false);
-    if (isUndirected && status.view.enabled) void beginWithServices();
+    if (!time.isChosen && status.now_ms - status.node.started_ms < SHORTEST_RANGE_S * 1000)
+      time.setRange(SHORTEST_RANGE_S, false);
+    if (hasNoRoute && status.view.enabled) void beginWithServices();
   };
   const app: App = { stream, history, time, status: () => last };
-  // Without a history, the strips start empty and fill from the status.
+  // If the history cannot be loaded, the charts start empty and are filled from status events.
   const load = () => void history.load(time.range_s).catch(() => history.begin(time.range_s, time.now()));
   stream.status.on((status) => {
     if (!last) begin(status);
     last = status;
-    time.learn(status.now_ms);
+    time.syncClock(status.now_ms);
     history.push(status);
   });
   stream.changed.on((link) => {

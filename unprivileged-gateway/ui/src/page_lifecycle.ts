@@ -1,20 +1,20 @@
-// The lifecycle of a page: timers, listeners and requests that end when the reader goes elsewhere.
+// Owns the timers, listeners and requests of a page, and cancels them when the user navigates away.
 
 export class PageLifecycle {
-  private readonly ends: (() => void)[] = [];
+  private readonly cleanups: (() => void)[] = [];
   private readonly abort = new AbortController();
   readonly signal = this.abort.signal;
 
   add(end: () => void): void {
-    this.ends.push(end);
+    this.cleanups.push(end);
   }
 
   end(): void {
     this.abort.abort();
-    for (const end of this.ends.splice(0)) end();
+    for (const end of this.cleanups.splice(0)) end();
   }
 
-  /** Now and every `ms`, but not in a hidden tab. */
+  /** Runs `run` now, and then every `ms` while the tab is visible. */
   every(ms: number, run: () => void): void {
     run();
     const id = setInterval(() => {
@@ -23,7 +23,7 @@ export class PageLifecycle {
     this.add(() => clearInterval(id));
   }
 
-  /** At most `fps` times a second, not in a hidden tab. A timer, not animation frames: 60 wake-ups a second cost more than the drawing. */
+  /** Runs `run` at `fps` while the tab is visible. Animation frames' 60 wake-ups would cost more than the drawing. */
   frames(fps: number, run: (seconds: number) => void): void {
     const id = setInterval(() => {
       if (!document.hidden) run(performance.now() / 1000);

@@ -1,10 +1,10 @@
-// Loading, error, empty: what is shown where data would be. Never a picture, always what to do.
+// Placeholders for the loading, error and empty states. Errors and empty states tell the user what to do next.
 import { ApiError } from './api/client';
 import { RETRY_MS } from './api/stream';
 import { h, type Child } from './dom/element';
 import { link, copyableBlock } from './dom/parts';
 
-/** Grey blocks with the heights that the content will have. Only at the first paint. */
+/** Returns grey blocks with the heights of the expected content, for use before the first response. */
 export function skeleton(heights_px: readonly number[]): HTMLElement {
   return h(
     'div.skeleton',
@@ -15,7 +15,7 @@ export function skeleton(heights_px: readonly number[]): HTMLElement {
 
 const DIM_AFTER_MS = 300;
 
-/** Runs a request; the old view stays, and is dimmed only if the answer takes longer than users notice. */
+/** Awaits a request, and dims the old content if the response is noticeably slow. */
 export async function dimmed<T>(el: HTMLElement, request: Promise<T>): Promise<T> {
   const id = setTimeout(() => el.classList.add('dimmed'), DIM_AFTER_MS);
   try {
@@ -26,37 +26,38 @@ export async function dimmed<T>(el: HTMLElement, request: Promise<T>): Promise<T
   }
 }
 
-/** The message as the gateway gave it, and what happens next. */
+/** Shows the gateway's error message, with a retry button or a note that it is retried automatically. */
 export function errorNotice(cause: unknown, retry?: () => void): HTMLElement {
   const message = cause instanceof Error ? cause.message : String(cause);
-  const gone = cause instanceof ApiError && cause.trouble === 'gone';
-  const next: Child = gone
-    ? `Trying again every ${RETRY_MS / 1000} s.`
+  const isUnreachable = cause instanceof ApiError && cause.kind === 'gone';
+  const next: Child = isUnreachable
+    ? `Retrying every ${RETRY_MS / 1000} s.`
     : retry
-      ? h('button.linklike', { type: 'button', onclick: retry }, 'Try again')
+      ? h('button.linklike', { type: 'button', onclick: retry }, 'Retry')
       : null;
   return h(
     'div.empty',
     { role: 'alert', 'data-testid': 'trouble' },
-    h('p', null, h('b', null, 'This could not be read. '), message),
+    h('p', null, h('b', null, 'Request failed: '), message),
     h('p.dim', null, next),
   );
 }
 
-/** The local view is off: names the line to add. */
+/** Explains how to enable the local view. */
 export function localViewOff(file: string | undefined): HTMLElement {
   return h(
     'div.empty',
     { 'data-testid': 'view-off' },
-    h('p.big', null, 'The local view is off.'),
+    h('p.big', null, 'The local view is disabled.'),
     h(
       'p.t2',
       null,
-      'Records are taken, kept and delivered, but none is held in memory for this page. To see them here, add this line to ',
+      'Records are accepted, stored and delivered, but not kept in memory for the web UI. To see them here, ' +
+        'add this line to ',
       h('code', null, file ?? 'the configuration file'),
-      ' and start the gateway again:',
+      ' and restart the gateway:',
     ),
     copyableBlock('local_view: { max: 64MiB }', 'Line to add').el,
-    h('p.dim', null, 'It keeps the last 15 minutes, at most 64 MiB. ', link('Configuration in force', '#/config')),
+    h('p.dim', null, 'This keeps the last 15 minutes, up to 64 MiB. ', link('Active configuration', '#/config')),
   );
 }

@@ -1,4 +1,4 @@
-// What the page remembers between visits. A private window may refuse; then it forgets, and nothing else changes.
+// Preferences that are kept between visits. If the browser denies access to localStorage, they are not saved.
 
 export function loadPreference(key: string): string | null {
   try {
@@ -12,6 +12,6 @@ export function savePreference(key: string, value: string): void {
   try {
     localStorage.setItem(`bulkhead.${key}`, value);
   } catch {
-    // nothing to do: see the header
+    // The preference then lasts only until the next reload.
   }
 }

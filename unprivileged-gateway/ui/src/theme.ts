@@ -1,4 +1,4 @@
-// Light, dark, or what the system prefers until the reader chooses. Also the one place that reads tokens for canvases.
+// The light and dark themes, which follow the system until the user selects one, and the CSS tokens for canvases.
 import { EventEmitter } from './event_emitter';
 import { loadPreference, savePreference } from './preferences';
 
@@ -34,7 +34,7 @@ function put(theme: Theme): void {
   themeChanged.emit(theme);
 }
 
-/** The value of a token of the style sheet, such as `--logs`. */
+/** Returns the value of a CSS token, such as `--logs`. */
 export function token(name: string): string {
   let value = tokens.get(name);
   if (value === undefined) {
@@ -44,14 +44,14 @@ export function token(name: string): string {
   return value;
 }
 
-/** `#rrggbb` with an opacity. */
+/** Adds an opacity to a `#rrggbb` colour. */
 export function alpha(hex: string, opacity: number): string {
   const n = parseInt(hex.slice(1), 16);
   return `rgba(${n >> 16},${(n >> 8) & 255},${n & 255},${opacity})`;
 }
 
-const still = matchMedia('(prefers-reduced-motion: reduce)');
-export const prefersReducedMotion = () => still.matches;
+const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)');
+export const prefersReducedMotion = () => reducedMotion.matches;
 
 const NARROW_PX = 760;
 export const narrow = () => innerWidth <= NARROW_PX;

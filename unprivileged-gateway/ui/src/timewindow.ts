@@ -1,5 +1,5 @@
-// The stretch of time that every chart of a page shows: its length, whether it moves, and the moment under the pointer.
-// Pausing stops the window, never the data.
+// The time window that all charts share: its length, whether it is live, and the time under the pointer.
+// Pausing freezes the window but does not stop data from arriving.
 import { EventEmitter } from './event_emitter';
 import { saved } from './api/saved';
 
@@ -14,22 +14,22 @@ export class TimeWindow {
   readonly changed = new EventEmitter();
   readonly crossed = new EventEmitter();
   range_s = 900;
-  /** The user or the address has set the range. */
+  /** Whether the user or the URL has set the range. */
   isChosen = false;
   live = true;
-  /** The moment under the pointer, ms, or null. All charts draw it. */
+  /** The time under the pointer in ms, or null. All charts draw a crosshair there. */
   cross: number | null = null;
   private end_ms = 0;
-  /** How far the gateway's clock is ahead of this one, ms. */
+  /** How far the gateway's clock is ahead of the browser's. */
   private ahead_ms = 0;
   private queued = false;
 
-  /** Now, by the gateway's clock. */
+  /** Returns the current time according to the gateway's clock. */
   now(): number {
     return saved?.now_ms ?? Date.now() + this.ahead_ms;
   }
 
-  learn(now_ms: number): void {
+  syncClock(now_ms: number): void {
     this.ahead_ms = now_ms - Date.now();
   }
 
@@ -42,7 +42,7 @@ export class TimeWindow {
     return { range: this.isChosen ? String(this.range_s) : '', end: this.live ? '' : String(Math.round(this.end_ms)) };
   }
 
-  /** Values that an address does not specify stay as they are, from page to page. */
+  /** Applies the values in a URL. Those that it omits are carried over from the previous page. */
   fromArgs(args: URLSearchParams): void {
     const [range, end] = [RANGES.find(([s]) => String(s) === args.get('range')), Number(args.get('end'))];
     if (end > 0) [this.live, this.end_ms] = [false, end];
@@ -73,7 +73,7 @@ export class TimeWindow {
   }
 }
 
-/** A range that was drawn in a chart, in Unix milliseconds. */
+/** A range that was selected in a chart, in Unix milliseconds. */
 export type Range = [number, number];
 
 export const rangeToArg = (range: Range | null): string => range?.map(Math.round).join('-') ?? '';

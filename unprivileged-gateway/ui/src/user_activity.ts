@@ -1,10 +1,10 @@
-// Whether the user is active. A page left open on a second screen need not move as smoothly as one in use.
+// Tracks whether the user is active. An unattended web UI is refreshed less often to save CPU.
 
-const LOOKS_AWAY_MS = 20_000;
+const IDLE_AFTER_MS = 20_000;
 
 let last = performance.now();
-const seen = () => (last = performance.now());
+const recordActivity = () => (last = performance.now());
 for (const event of ['pointermove', 'pointerdown', 'keydown', 'wheel', 'focus'])
-  addEventListener(event, seen, { passive: true, capture: true });
+  addEventListener(event, recordActivity, { passive: true, capture: true });
 
-export const isUserActive = () => performance.now() - last < LOOKS_AWAY_MS;
+export const isUserActive = () => performance.now() - last < IDLE_AFTER_MS;

@@ -1,4 +1,4 @@
-// Chromium for the tests: where it is, how it is started, and what counts as an error in it.
+// Finds and starts Chromium for the tests, and collects its errors.
 import { access, constants, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -25,7 +25,7 @@ export async function findChromium() {
   }
 }
 
-/** A browser with a fresh profile; `close` removes both. */
+/** Starts a browser with a fresh profile. `close` stops it and deletes the profile. */
 export async function startBrowser(executablePath, options = {}) {
   const profile = await mkdtemp(path.join(tmpdir(), 'bulkhead-ui-'));
   const context = await chromium.launchPersistentContext(profile, {
@@ -43,11 +43,11 @@ export async function startBrowser(executablePath, options = {}) {
   };
 }
 
-/** A page that remembers every console error, script error, CSP violation and request off this machine. */
-export async function openPage(context, { width = 1440, height = 900, theme = 'dark', calm = true } = {}) {
+/** Opens a tab that records console errors, script errors, CSP violations and requests to other hosts. */
+export async function openPage(context, { width = 1440, height = 900, theme = 'dark', reducedMotion = true } = {}) {
   const page = await context.newPage();
   await page.setViewportSize({ width, height });
-  await page.emulateMedia({ colorScheme: theme, reducedMotion: calm ? 'reduce' : 'no-preference' });
+  await page.emulateMedia({ colorScheme: theme, reducedMotion: reducedMotion ? 'reduce' : 'no-preference' });
   const errors = [];
   page.on('console', (m) => m.type() === 'error' && errors.push(m.text()));
   page.on('pageerror', (e) => errors.push(String(e)));

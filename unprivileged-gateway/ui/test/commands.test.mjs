@@ -1,4 +1,4 @@
-// The incident of incident.mjs at the shell. Guarantees that the commands find what the page finds.
+// Checks that the command line finds the same causes of the incident in incident.mjs as the web UI.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
@@ -6,7 +6,7 @@ import { after, before, test } from 'node:test';
 import { FAILED, LARGE, gateway, line, skip, startIncident, until } from './incident.mjs';
 
 let incident;
-if (skip) console.log(`SKIP commands over the real gateway: ${skip}`);
+if (skip) console.log(`SKIP commands against the real gateway: ${skip}`);
 before(async () => (incident = skip ? null : await startIncident()));
 after(() => incident?.stop());
 
@@ -19,7 +19,7 @@ async function lines(...args) {
     .map((text) => text.trim().replace(/ +/g, ' '));
 }
 
-test('the failing service is the first, with the time of its first error', { skip }, async () => {
+test('the failing service is listed first, with the time of its first error', { skip }, async () => {
   assert.match((await lines('services'))[1], /^payment .* 80\d\.\d ms .* more errors 20\d\d-/);
 });
 
@@ -76,7 +76,7 @@ test('a trace is a tree with self times', { skip }, async () => {
   assert.equal((await lines('traces', '--grep=http.status_code=502')).length, 1);
 });
 
-test('records are counted for their senders, also within one request', { skip }, async () => {
+test('records are counted per sender, even within one request', { skip }, async () => {
   const rows = async (by) =>
     JSON.parse((await incident.run('top', `--by=${by}`, '--format=json')).out).rows.filter(
       (row) => row.signal === 'logs',
@@ -95,13 +95,13 @@ test('records are counted for their senders, also within one request', { skip },
   );
 });
 
-test('diff names keys, restarts, targets and what rules would drop, and changes nothing', { skip }, async () => {
+test('diff lists changed keys, restarts, targets and dropped records, and applies nothing', { skip }, async () => {
   const next = structuredClone(incident.config);
   next.storage.max = '3GiB';
   next.scrape.static.db.path = '/mended';
   next.scrape.static.payment.metric_relabel = [{ action: 'drop', source_labels: ['__name__'], regex: 'debug_.*' }];
   next.process = [{ name: 'quiet', signal: 'logs', drop: { line: 'cache miss' } }];
-  const file = `${incident.folder}/new.yaml`;
+  const file = `${incident.directory}/new.yaml`;
   await writeFile(file, JSON.stringify(next));
   let text;
   await until('a scrape', async () => /metric_relabel of/.test((text = (await lines('diff', '-c', file)).join('\n'))));
@@ -115,7 +115,7 @@ test('diff names keys, restarts, targets and what rules would drop, and changes 
   assert.deepEqual(await lines('diff', '-c', incident.file), ['nothing changes']);
 });
 
-test('--follow prints what arrives, once', { skip }, async (t) => {
+test('--follow prints each new line once', { skip }, async (t) => {
   const child = spawn(gateway, ['logs', '--follow', '--service=late', ...incident.flags]);
   t.after(() => child.kill());
   let out = '';

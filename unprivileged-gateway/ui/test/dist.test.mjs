@@ -1,4 +1,4 @@
-// The committed page is what the source builds, weighs what was promised, and makes no outside request.
+// Checks that dist/ matches the source, stays within its size limit, and refers to no other host.
 import assert from 'node:assert/strict';
 import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -10,17 +10,17 @@ import { buildPage } from '../build.mjs';
 const here = path.dirname(fileURLToPath(import.meta.url));
 const DIST = path.join(here, '../dist');
 
-async function contents(folder) {
+async function contents(directory) {
   const files = new Map();
-  for (const entry of await readdir(folder, { recursive: true, withFileTypes: true })) {
+  for (const entry of await readdir(directory, { recursive: true, withFileTypes: true })) {
     if (!entry.isFile()) continue;
     const at = path.join(entry.parentPath ?? entry.path, entry.name);
-    files.set(path.relative(folder, at), await readFile(at, 'utf8'));
+    files.set(path.relative(directory, at), await readFile(at, 'utf8'));
   }
   return files;
 }
 
-test('the committed page is byte for byte what the source builds', async () => {
+test('the committed dist/ is identical to a fresh build', async () => {
   const out = await mkdtemp(path.join(tmpdir(), 'bulkhead-dist-'));
   try {
     const { compressed } = await buildPage(out);
@@ -28,7 +28,7 @@ test('the committed page is byte for byte what the source builds', async () => {
     assert.deepEqual(
       [...committed.keys()].sort(),
       [...built.keys()].sort(),
-      'other files: run npm run build and commit dist/',
+      'the list of files differs: run npm run build and commit dist/',
     );
     for (const [name, text] of built)
       assert.ok(committed.get(name) === text, `${name} differs: run npm run build and commit dist/`);
@@ -38,7 +38,7 @@ test('the committed page is byte for byte what the source builds', async () => {
   }
 });
 
-test('the page holds nothing that its policy would block', async () => {
+test('the build contains nothing that the content security policy would block', async () => {
   const html = await readFile(path.join(DIST, 'index.html'), 'utf8');
   assert.doesNotMatch(html, /<style|\sstyle=|\son\w+=|javascript:/i);
   assert.doesNotMatch(html.replace(/<script[^>]*\ssrc="[^"]*"><\/script>/g, ''), /<script/i);
@@ -48,12 +48,12 @@ test('the page holds nothing that its policy would block', async () => {
     assert.deepEqual(
       hosts.filter((h) => !allowed.includes(h)),
       [],
-      `${name} names another host`,
+      `${name} refers to another host`,
     );
     assert.doesNotMatch(text, /\beval\(|new Function\(|innerHTML|insertAdjacentHTML/, name);
   }
 });
 
-test('the lock file names no registry', async () => {
+test('the lock file contains no registry URLs', async () => {
   assert.doesNotMatch(await readFile(path.join(here, '../package-lock.json'), 'utf8'), /"resolved"|registry\./);
 });

@@ -1,4 +1,5 @@
-// A real gateway that holds an incident: `payment` fails and is slow, `web` logs much, one target of two is down.
+// Starts a real gateway with the data of an incident: `payment` is failing and slow, `web` logs heavily, and one of two
+// targets is down.
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -9,7 +10,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
 
 export const gateway = process.env.BULKHEAD_BIN_DIR && path.join(process.env.BULKHEAD_BIN_DIR, 'gateway');
-export const skip = gateway ? false : 'BULKHEAD_BIN_DIR does not say where the gateway is';
+export const skip = gateway ? false : 'BULKHEAD_BIN_DIR is not set';
 export const [FAILED, LARGE] = ['ab', 'cd'].map((byte) => byte.repeat(16));
 
 const START_MS = Date.now() - 30_000;
@@ -40,13 +41,13 @@ export const line = (ms, text, more) => ({
   ...more,
 });
 
-export async function until(what, look) {
-  for (const end = Date.now() + 90_000; Date.now() < end; await setTimeout(200)) if (await look()) return;
-  assert.fail(`not within 90 s: ${what}`);
+export async function until(what, condition) {
+  for (const end = Date.now() + 90_000; Date.now() < end; await setTimeout(200)) if (await condition()) return;
+  assert.fail(`timed out after 90 s waiting for: ${what}`);
 }
 
 export async function startIncident() {
-  const folder = await mkdtemp('/var/tmp/bulkhead-');
+  const directory = await mkdtemp('/var/tmp/bulkhead-');
   const target = createServer((request, response) =>
     request.url === '/broken'
       ? response.writeHead(500).end('pool exhausted')
@@ -55,7 +56,7 @@ export async function startIncident() {
   await once(target.listen(0, '127.0.0.1'), 'listening');
   const job = { targets: [`127.0.0.1:${target.address().port}`], interval: '2s', timeout: '2s' };
   const config = {
-    storage: { path: path.join(folder, 'data') },
+    storage: { path: path.join(directory, 'data') },
     receive: { otlp: { http: '127.0.0.1:0', grpc: '127.0.0.1:0' } },
     local_view: { max: '256MiB' },
     usage: { price_per_gb: 0.5 },
@@ -66,7 +67,7 @@ export async function startIncident() {
       },
     },
   };
-  const file = path.join(folder, 'gateway.yaml');
+  const file = path.join(directory, 'gateway.yaml');
   await writeFile(file, JSON.stringify(config));
   const child = spawn(gateway, ['-c', file, '--http=127.0.0.1:0', '--log-level=error'], {
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -76,7 +77,7 @@ export async function startIncident() {
   process.on('exit', () => child.kill());
   let url, otlp;
   for await (const text of createInterface({ input: child.stdout })) {
-    url ??= /page\s+(http\S+)/.exec(text)?.[1];
+    url ??= /web UI\s+(http\S+)/.exec(text)?.[1];
     otlp ??= /OTLP.*http (\S+)/.exec(text)?.[1];
     if (url && otlp) break;
   }
@@ -136,7 +137,7 @@ export async function startIncident() {
     span(FAILED, 3, 1, 'audit', 10_200, 10_300),
   ]);
   await spans('payment', [span(FAILED, 2, 1, 'charge', 10_100, 10_900, { kind: 2, ...failure })]);
-  await until('the view has all', async () =>
+  await until('the local view has all records', async () =>
     JSON.parse((await run('services', '--format=json')).out).services.some(
       (s) => s.errors_per_s && s.error_lines_per_s,
     ),
@@ -144,7 +145,7 @@ export async function startIncident() {
   const stop = async () => {
     child.kill();
     await once(child, 'exit');
-    await rm(folder, { recursive: true });
+    await rm(directory, { recursive: true });
   };
-  return { url, folder, file, config, flags, run, send, logs, stop };
+  return { url, directory, file, config, flags, run, send, logs, stop };
 }

@@ -1,4 +1,4 @@
-// The parts that decide, without a browser: health, history, span tree, numbers, configuration paths.
+// Tests the logic that needs no browser: health, history, span trees, number formats and configuration paths.
 import assert from 'node:assert/strict';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -26,7 +26,11 @@ const modules = [
 ];
 const source =
   modules.map((name) => `export * from './src/${name}';`).join('\n') +
-  "\nexport { unexplained } from './src/overview/ledger';\nexport { ordered } from './src/logs/list';\nexport { rank } from './src/shell/palette';\nexport { isCounter, unitOf, selector, summed, quantile } from './src/metrics/series_semantics';";
+  `
+export { unexplained } from './src/overview/ledger';
+export { ordered } from './src/logs/list';
+export { rank } from './src/shell/palette';
+export { isCounter, unitOf, selector, summed, quantile } from './src/metrics/series_semantics';`;
 globalThis.matchMedia = () => ({ matches: false, addEventListener() {} });
 globalThis.document = {
   getElementById: () => null,
@@ -48,14 +52,14 @@ const NOW = 1_790_000_000_000;
 const steady = { growth_bps: 0, inflow_bps: { logs: 1e6 }, refused_rps: 0 };
 const status = (name) => new Scenario(name, NOW).status(NOW);
 
-test('a destination that is down while the log has room is held, not at risk', () => {
+test('a destination that is down while the WAL has space is a warning, not a risk', () => {
   const health = it.assessHealth(status('down'), steady);
   assert.equal(health.state, 'wait');
-  assert.equal(health.word, 'Loki down, held');
-  assert.match(health.detail, /Nothing is lost.*503/);
+  assert.equal(health.word, 'Loki down, buffering');
+  assert.match(health.detail, /No data has been lost.*503/);
 });
 
-test('a log that is full within ten minutes is a risk and says when', () => {
+test('a WAL that will be full within ten minutes is a risk, with the time left', () => {
   const s = status('down');
   const health = it.assessHealth(s, {
     ...steady,
@@ -65,13 +69,13 @@ test('a log that is full within ten minutes is a risk and says when', () => {
   assert.match(health.lead, /full in 2\u2009m\u200900\u2009s/);
 });
 
-test('refused data is a risk, and the sender is shown to hold it', () => {
+test('refused data is a risk, and the banner states that senders keep it', () => {
   const health = it.assessHealth(status('full'), { ...steady, refused_rps: 41 });
   assert.equal(health.state, 'risk');
-  assert.match(health.detail, /keep what they have.*Nothing accepted has been lost/);
+  assert.match(health.detail, /Senders keep the refused data.*No accepted data has been lost/);
 });
 
-test('all well is quiet', () => {
+test('a healthy gateway has no banner', () => {
   assert.deepEqual(it.assessHealth(status('well'), steady), {
     state: 'ok',
     word: 'All delivered',
@@ -81,7 +85,7 @@ test('all well is quiet', () => {
   assert.equal(it.assessHealth(status('first'), steady).word, 'Local view');
 });
 
-test('nothing is called delivered or safe while records were refused or dropped', () => {
+test('data is not reported as delivered or safe after records were rejected or dropped', () => {
   const refused = it.assessHealth(status('refused'), steady);
   assert.equal(refused.state, 'wait');
   assert.equal(refused.word, '41 records in quarantine');
@@ -96,28 +100,28 @@ test('nothing is called delivered or safe while records were refused or dropped'
       quarantine,
       destinations: destinations.map((d) => ({ ...d, state: 'retrying' })),
     };
-    assert.doesNotMatch(it.assessHealth(down, steady).detail, /Nothing is lost/);
-    assert.doesNotMatch(it.assessHealth(down, { ...steady, refused_rps: 4 }).detail, /Nothing accepted has been lost/);
+    assert.doesNotMatch(it.assessHealth(down, steady).detail, /No data has been lost/);
+    assert.doesNotMatch(it.assessHealth(down, { ...steady, refused_rps: 4 }).detail, /No accepted data has been lost/);
   }
 });
 
-test('a destination that fails on one record is not called down', () => {
+test('a destination that fails on one record is not reported as down', () => {
   const health = it.assessHealth(status('stuck'), steady);
-  assert.equal(health.lead, 'Loki fails on 1 record of shop/cart.');
-  assert.match(health.detail, /HTTP 500.*Others get through/);
+  assert.equal(health.lead, 'Loki fails on 1 record from shop/cart.');
+  assert.match(health.detail, /HTTP 500.*Other records are delivered/);
 });
 
-test('a refused configuration is shown, also beside something worse', () => {
+test('a rejected configuration is reported, even during an outage', () => {
   const refused = { at_ms: NOW, text: 'error: unknown key `ulr` in send.loki.logs\n  --> gateway.yaml:3:22\n' };
   const s = { ...status('well'), config: { refused, needs_restart: [] } };
   assert.match(it.assessHealth(s, steady).detail, /^error: unknown key `ulr` in send\.loki\.logs\. /);
   assert.equal(
     it.assessHealth({ ...status('down'), config: s.config }, steady).word,
-    'Loki down, held; New configuration refused',
+    'Loki down, buffering; New configuration rejected',
   );
 });
 
-test('damage on disk is named by kind', () => {
+test('damage on disk is reported by kind', () => {
   const s = status('well');
   s.damage = { torn_tail: 0, checksum: 3 };
   const health = it.assessHealth(s, steady);
@@ -125,7 +129,7 @@ test('damage on disk is named by kind', () => {
   assert.match(health.detail, /checksum 3/);
 });
 
-test('a destination taken out of the configuration with a backlog is named with the way out', () => {
+test('a removed destination with a backlog is reported with the command that deletes it', () => {
   const s = status('well');
   Object.assign(s.destinations[0], {
     state: 'removed',
@@ -135,14 +139,14 @@ test('a destination taken out of the configuration with a backlog is named with 
   assert.match(it.assessHealth(s, steady).detail, /gateway wal forget loki\/logs/);
 });
 
-test('the ledger says by how much a row does not add up', () => {
+test('the ledger computes the imbalance of a row', () => {
   const [whole] = status('well').destinations;
   const [gap] = status('gap').destinations;
   assert.equal(it.unexplained(whole), 0);
   assert.equal(it.unexplained(gap), 7);
 });
 
-test('history appends the difference between two answers, and a hole stays a hole', () => {
+test('history appends the difference between two statuses, and preserves gaps', () => {
   const history = new it.History();
   const at = (seconds) => ({
     ...status('well'),
@@ -155,12 +159,12 @@ test('history appends the difference between two answers, and a hole stays a hol
   history.push(at(1));
   history.push(at(4));
   assert.equal(history.at('in.logs', NOW + 1000), 100);
-  assert.ok(Number.isNaN(history.at('in.logs', NOW + 2000)), 'nothing was received then');
+  assert.ok(Number.isNaN(history.at('in.logs', NOW + 2000)), 'a second without a status must be a gap');
   assert.equal(history.at('in.logs', NOW + 4000), 100);
   assert.equal(history.sourceRate({ name: 'otlp/grpc', signal: 'logs' }, 'bytes'), 1000);
 });
 
-test('counters that go back after a restart give no negative rate', () => {
+test('counters that are reset by a restart produce no negative rate', () => {
   const history = new it.History();
   const at = (seconds, accepted) => ({
     ...status('well'),
@@ -176,7 +180,7 @@ test('counters that go back after a restart give no negative rate', () => {
   assert.equal(history.sourceRate({ name: 'a', signal: 'logs' }, 'accepted'), 20);
 });
 
-test('a gateway that has no history yet gives one that grows from now', async () => {
+test('history starts from the current time if the gateway has none', async () => {
   const history = new it.History();
   globalThis.fetch = async () => ({ ok: true, json: async () => ({ step_s: 1, t0_ms: 0, series: {} }) });
   history.push({ ...status('well'), now_ms: NOW });
@@ -185,7 +189,7 @@ test('a gateway that has no history yet gives one that grows from now', async ()
   assert.ok(Number.isFinite(history.at('in.logs', NOW + 1000)));
 });
 
-test('a point of a chart is the mean of what it stands for, holes left out', () => {
+test('a chart point is the mean of its interval, ignoring gaps', () => {
   const history = new it.History();
   history.begin(300, NOW);
   for (const [second, bytes] of [
@@ -212,7 +216,7 @@ const span = (span_id, parent_id, start) => ({
   end_ns: String(start + 5),
 });
 
-test('spans are below their parents in the order of their start', () => {
+test('spans follow their parents, ordered by start time', () => {
   const placed = it.buildSpanTree([span('c', 'a', 30), span('b', 'a', 20), span('a', '', 10), span('d', 'b', 25)]);
   assert.deepEqual(
     placed.map((p) => [p.span.span_id, p.depth]),
@@ -225,7 +229,7 @@ test('spans are below their parents in the order of their start', () => {
   );
 });
 
-test('a loop of parents, a span that is its own parent and a lost parent all stay visible', () => {
+test('spans with a cycle of parents or a missing parent stay visible', () => {
   const placed = it.buildSpanTree([span('a', 'b', 1), span('b', 'a', 2), span('s', 's', 3), span('o', 'gone', 4)]);
   assert.deepEqual(placed.map((p) => p.span.span_id).sort(), ['a', 'b', 'o', 's']);
   assert.equal(placed.find((p) => p.span.span_id === 'o').orphan, true);
@@ -248,12 +252,12 @@ test('numbers have three significant digits and their unit', () => {
   assert.equal(it.num(NaN), '–');
 });
 
-test('nanoseconds keep their last digit, and text that is no number is reported to be none', () => {
+test('nanoseconds keep their last digit, and non-numeric text becomes NaN', () => {
   assert.equal(it.nanosBetween('1790000000000000001', '1790000000000000003'), 2e-9);
   assert.ok(Number.isNaN(it.nanosToMs('<b>')));
 });
 
-test('lines that came together sort by their clock, even with fewer digits, then by arrival', () => {
+test('log lines sort numerically by timestamp, then by arrival', () => {
   const line = (id, ts_ns) => ({ id, ts_ns });
   assert.deepEqual(
     it.ordered([line('04', '10'), line('03', '9'), line('02', '10'), line('01', '11')]).map((l) => l.id),
@@ -261,7 +265,7 @@ test('lines that came together sort by their clock, even with fewer digits, then
   );
 });
 
-test('each line of the printed configuration knows its key', () => {
+test('each line of the printed configuration is mapped to its key', () => {
   const yaml = [
     'http:',
     '  listen: 127.0.0.1:12345',
@@ -299,7 +303,7 @@ const profile = (nodes, names) => ({
 });
 const named = (fns, name) => fns.find((fn) => fn.name === name);
 
-test('a function that calls itself counts once a stack', () => {
+test('a recursive function counts once per stack', () => {
   // f -> f -> g: 10 samples in g, 5 in the inner f.
   const tree = it.buildTree(
     profile(
@@ -317,7 +321,7 @@ test('a function that calls itself counts once a stack', () => {
   assert.equal(it.matched(tree, it.matching(tree, 'f')), 15);
 });
 
-test('callers and callees of a function keep every sample of it', () => {
+test('callers and callees of a function include all of its samples', () => {
   // a -> f -> x (3), b -> f (4), f under f under a (2)
   const tree = it.buildTree(
     profile(
@@ -349,7 +353,7 @@ test('callers and callees of a function keep every sample of it', () => {
   assert.equal(down.self[1], 4);
 });
 
-test('a profile that points nowhere is laid out all the same', () => {
+test('a profile with invalid indexes is still laid out', () => {
   const tree = it.buildTree({
     names: [''],
     files: [],
@@ -365,7 +369,7 @@ test('a profile that points nowhere is laid out all the same', () => {
   assert.equal(it.buildTree({ names: [], files: [], nodes: [] }).count, 1);
 });
 
-test('a chain of fifty thousand frames overflows nothing', () => {
+test('a chain of fifty thousand frames does not overflow the stack', () => {
   const chain = Array.from({ length: 49_999 }, (_, i) => [i, 1 + (i % 3), 0, 0, i === 49_998 ? 1 : 0, 1]);
   const tree = it.buildTree(profile(chain, ['a', 'b', 'c']));
   assert.equal(tree.deepest, 49_999);
@@ -374,7 +378,7 @@ test('a chain of fifty thousand frames overflows nothing', () => {
   assert.equal(it.around(tree, a.key, 'callees').count, 50_000);
 });
 
-test('capability sets are decoded to the names of the kernel', () => {
+test('capability sets are decoded to capability names', () => {
   assert.deepEqual(it.capabilities(2 ** 19 + 2 ** 39 + 2 ** 38 + 2 ** 21), [
     'SYS_PTRACE',
     'SYS_ADMIN',
@@ -386,7 +390,7 @@ test('capability sets are decoded to the names of the kernel', () => {
   assert.equal(it.mask(2 ** 19), '0000000000080000');
 });
 
-test('a series name gives its unit, and what only grows is a rate', () => {
+test('a metric name determines its unit, and counters are shown as rates', () => {
   const plain = (s) => s.replaceAll('\u2009', ' ');
   const show = (name, rate, n) => plain(it.unitOf(name, rate).text(n));
   assert.equal(show('node_network_receive_bytes_total', true, 2 ** 20), '1.00 MiB/s');
@@ -398,12 +402,12 @@ test('a series name gives its unit, and what only grows is a rate', () => {
   assert.ok(it.isCounter('counter', 'x') && it.isCounter('', 'x_total') && !it.isCounter('gauge', 'x_total'));
 });
 
-test('a value with quotes, backslashes and line ends is one label value in the question', () => {
+test('quotes, backslashes and newlines in a label value are escaped in the selector', () => {
   assert.equal(it.selector('a.b', { 'c.d': 'e' }), '{"a.b","c.d"="e"}');
   assert.equal(it.selector('up', { a: 'say "x"\\\n' }), 'up{a="say \\"x\\"\\\\\\n"}');
 });
 
-test('series are summed by a label moment by moment, and a hole is no zero', () => {
+test('series are summed by label at each timestamp, and missing values are skipped', () => {
   const series = [
     {
       labels: { m: 'a', c: '0' },
@@ -433,28 +437,28 @@ test('series are summed by a label moment by moment, and a hole is no zero', () 
   ]);
 });
 
-test('a quantile is inside its bucket, and above the last bound it is that bound', () => {
+test('a quantile is interpolated within its bucket, and capped at the last finite bound', () => {
   const at = (le, n) => ({ name: le, points: [[0, n]] });
   assert.deepEqual(it.quantile([at('+Inf', 100), at('2', 100), at('1', 50)], 0.75), [[0, 1.5]]);
   assert.deepEqual(it.quantile([at('1', 10), at('+Inf', 100)], 0.99), [[0, 1]]);
   assert.deepEqual(it.quantile([at('1', 0), at('+Inf', 0)], 0.5), [[0, null]]);
 });
 
-test('the room ends when the first signal reaches 85 % of what the others leave it', () => {
+test('the WAL counts as full when any signal reaches 85 % of its available space', () => {
   const log = { bytes: 0, guarantee_bytes: 100, capacity_bytes: 1000 };
   const room = (growth) => it.secondsToRefusal({ signals: { logs: log, traces: log } }, growth);
   assert.deepEqual([room({ logs: 1 }), room({ logs: 1, traces: 1 }), room({})], [850, 506, Infinity]);
   assert.equal(
     it.secondsToFull({ destinations: [], signals: { logs: { fill: 0.85 } } }, steady),
     0,
-    'a log that refuses has stopped growing',
+    'a WAL that refuses data must count as full although it has stopped growing',
   );
 });
 
 test('an outage does not hide rejected records', () => {
   const health = it.assessHealth({ ...status('down'), quarantine: { records: 7 } }, steady);
-  assert.equal(health.word, 'Loki down, held; 7 records in quarantine');
-  assert.doesNotMatch(health.detail, /Nothing is lost/);
+  assert.equal(health.word, 'Loki down, buffering; 7 records in quarantine');
+  assert.doesNotMatch(health.detail, /No data has been lost/);
 });
 
 test('durations keep the unit of their name, and equal bounds are one bucket', () => {
@@ -476,7 +480,7 @@ test('durations keep the unit of their name, and equal bounds are one bucket', (
   );
 });
 
-test('children that overlap count once, and the one that nobody waited for is not critical', () => {
+test('overlapping children count once, and a child that delays nothing is not critical', () => {
   const span = (span_id, parent_id, start, end) => ({
     span_id,
     parent_id,

@@ -1,14 +1,14 @@
-// The overview while a destination needs an operator.
+// Tests the Overview page while a destination needs an operator.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { id, on } from './stage.mjs';
 
 const LOKI = `${id('destination')}[data-name="loki/logs"]`;
 
-test('a destination that refuses everything is shown with the status, the URL and the text, until it is repaired', () =>
+test('a destination that refuses all requests is shown with the status, URL and response until it recovers', () =>
   on('misconfigured', 'overview', {}, async (page, mock) => {
     await page.locator(`${LOKI} .st.wait`).waitFor();
-    assert.equal(await page.locator(id('state')).innerText(), 'Loki refuses everything');
+    assert.equal(await page.locator(id('state')).innerText(), 'Loki refuses all requests');
     const response = /HTTP 400 from http:\/\/127.0.0.1:3100\/loki\/api\/v1\/push: .* sent to <b>HTTPS<\/b> port/;
     assert.match(await page.locator(id('banner')).innerText(), response);
     assert.match(await page.locator(LOKI).innerText(), response);
@@ -16,10 +16,13 @@ test('a destination that refuses everything is shown with the status, the URL an
     await page.locator(id('state')).getByText('All delivered').waitFor();
   }));
 
-test('a destination that has stopped names the full quarantine and is not shown as catching up', () =>
+test('a destination that has stopped reports the full quarantine and is not shown as catching up', () =>
   on('stopped', 'overview', {}, async (page) => {
     await page.locator(id('quarantined')).first().waitFor();
     assert.equal(await page.locator(id('state')).innerText(), 'Loki stopped; 41 records in quarantine');
     assert.match(await page.locator(id('banner')).innerText(), /Loki has stopped because the quarantine is full/);
-    assert.match(await page.locator(LOKI).innerText(), /quarantine is full; rejected records of .*\n.* held, oldest/);
+    assert.match(
+      await page.locator(LOKI).innerText(),
+      /quarantine is full; rejected records of .*\n.* backlog, oldest/,
+    );
   }));

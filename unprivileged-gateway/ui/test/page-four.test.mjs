@@ -1,4 +1,4 @@
-// Profiles, Metrics and Probe in a real browser against the mock, also with hostile content and very many nodes.
+// Tests the Profiles, Metrics and Probe pages against the mock, including hostile content and very large profiles.
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { MARKUP } from '../mock/four.mjs';
@@ -7,10 +7,10 @@ import { openPage } from './browser.mjs';
 import { browser, id, on, plain, until } from './stage.mjs';
 
 const ready = (page) => page.locator(id('function-row')).first().waitFor();
-/** The colours of a row of the graph, from left to right, each named once. */
+/** Returns the number of boxes that the flame graph has drawn. */
 const drawn = (page) => page.locator(id('flamegraph')).getAttribute('data-drawn').then(Number);
 
-test('a flame graph is drawn, says what it covers, how much is truncated and why', () =>
+test('a flame graph is drawn with its time range, the truncated share and the reasons', () =>
   on('well', 'profiles', {}, async (page) => {
     await ready(page);
     assert.ok((await drawn(page)) > 30);
@@ -20,13 +20,13 @@ test('a flame graph is drawn, says what it covers, how much is truncated and why
     );
     assert.match(
       plain(await page.locator(id('truncated')).innerText()),
-      /^7\.0 % of samples are truncated: no row for this address 4\.9 %, table not there yet 2\.1 %$/,
+      /^7\.0 % of samples are truncated: no unwind rule for address 4\.9 %, unwind table not loaded 2\.1 %$/,
     );
     for (const word of ['program', 'kernel', 'Python', 'truncated'])
       await page.locator('.under .legend').getByText(word, { exact: true }).waitFor();
   }));
 
-test('a click zooms, the crumbs lead back, and the keyboard does the same', () =>
+test('a click zooms, the breadcrumbs zoom out, and the keyboard does the same', () =>
   on('well', 'profiles', {}, async (page) => {
     await ready(page);
     const graph = page.locator(id('flamegraph'));
@@ -35,7 +35,7 @@ test('a click zooms, the crumbs lead back, and the keyboard does the same', () =
     await crumbs.getByText('catalog_api::main').waitFor();
     const zoomed = await drawn(page);
     await crumbs.getByRole('button', { name: 'all', exact: true }).click();
-    await until('the graph is whole again', async () => !(await crumbs.isVisible()) && (await drawn(page)) > zoomed);
+    await until('the graph is zoomed out', async () => !(await crumbs.isVisible()) && (await drawn(page)) > zoomed);
     await graph.focus();
     for (const key of ['ArrowDown', 'ArrowDown', 'ArrowDown', 'ArrowDown', 'ArrowRight', 'Enter'])
       await page.keyboard.press(key);
@@ -44,14 +44,14 @@ test('a click zooms, the crumbs lead back, and the keyboard does the same', () =
     await crumbs.waitFor({ state: 'hidden' });
   }));
 
-test('the walk is spoken: name, origin, share, callees', () =>
+test('keyboard navigation announces the name, origin, share and callees of a frame', () =>
   on('well', 'profiles', {}, async (page) => {
     await ready(page);
     await page.locator(id('flamegraph')).focus();
     await page.keyboard.press('ArrowDown');
     await page.waitForFunction(() =>
       [...document.querySelectorAll('[aria-live=polite]')].some((el) =>
-        /^_start, program, 8\d\.\d.% of samples, self 0\.0.%, 1 callees$/.test(el.textContent ?? ''),
+        /^_start, program, 8\d\.\d.% of samples, self 0\.0.%, 1 callee$/.test(el.textContent ?? ''),
       ),
     );
   }));
@@ -68,7 +68,7 @@ test('a tooltip shows self and total in samples, time and share', () =>
     );
   }));
 
-test('a search shows the matched share, each sample once, and narrows the table', () =>
+test('a search shows the matched share, counting each sample once, and filters the table', () =>
   on('well', 'profiles', {}, async (page) => {
     await ready(page);
     await page.keyboard.press('f');
@@ -82,7 +82,7 @@ test('a search shows the matched share, each sample once, and narrows the table'
     assert.match(page.url(), /q=postings/);
   }));
 
-test('callers of a function that is reached on two ways show both, with their share', () =>
+test('both callers of a function are listed with their shares', () =>
   on('well', 'profiles', {}, async (page) => {
     await ready(page);
     await page.getByRole('button', { name: 'postings::decode', exact: true }).click();
@@ -106,13 +106,13 @@ test('callers of a function that is reached on two ways show both, with their sh
     );
   }));
 
-test('a process is picked by its service and its number, and the address keeps it', () =>
+test('a process is selected by service and PID, and the selection is stored in the URL', () =>
   on('well', 'profiles', {}, async (page, mock) => {
     await ready(page);
     await page.locator(`${id('process')}[data-key="ebpf/python3"]`).click();
     await until('python only', async () => /26.?100 samples/.test(plain(await page.locator(id('covers')).innerText())));
     await page.locator(`${id('process')}[data-key="ebpf/python3 5211"]`).click();
-    await until('requested by number', () =>
+    await until('a request with the PID', () =>
       mock.requests.some(
         (r) => r.includes('/profile') && r.includes('pid=5211') && r.includes('service=ebpf%2Fpython3'),
       ),
@@ -120,7 +120,7 @@ test('a process is picked by its service and its number, and the address keeps i
     assert.match(page.url(), /service=ebpf%2Fpython3&pid=5211/);
   }));
 
-test('a brush over the cores in use queries that time only, and is cleared', () =>
+test('selecting a range in the CPU chart queries only that range, and can be cleared', () =>
   on('well', 'profiles', {}, async (page, mock) => {
     await ready(page);
     const before = await page.locator(id('covers')).innerText();
@@ -129,32 +129,32 @@ test('a brush over the cores in use queries that time only, and is cleared', () 
     await page.mouse.down();
     await page.mouse.move(box.x + box.width * 0.7, box.y + 20, { steps: 4 });
     await page.mouse.up();
-    await page.getByRole('button', { name: 'Whole window' }).waitFor();
+    await page.getByRole('button', { name: 'Clear selection' }).waitFor();
     const requested = mock.requests.filter((r) => r.startsWith('/api/v1/profile?')).at(-1);
     const range = new URLSearchParams(requested.split('?')[1]);
     assert.ok(Math.abs(Number(range.get('to_ms')) - Number(range.get('from_ms')) - 180_000) < 30_000, requested);
     assert.notEqual(await page.locator(id('covers')).innerText(), before);
-    await page.getByRole('button', { name: 'Whole window' }).click();
-    await page.getByRole('button', { name: 'Whole window' }).waitFor({ state: 'detached' });
+    await page.getByRole('button', { name: 'Clear selection' }).click();
+    await page.getByRole('button', { name: 'Clear selection' }).waitFor({ state: 'detached' });
   }));
 
-test('without a probe Profiles shows why, with the words of the gateway, and fills automatically', () =>
+test('without a probe Profiles shows the error from the gateway, and recovers automatically', () =>
   on('noprobe', 'profiles', {}, async (page, mock) => {
-    await page.locator(id('no-probe')).getByText('No probe answers on /run/bulkhead/probe.sock.').waitFor();
+    await page.locator(id('no-probe')).getByText('Cannot connect to the probe at /run/bulkhead/probe.sock.').waitFor();
     await page.locator(id('no-probe')).getByText('no such file; start the probe').waitFor();
     mock.become('well');
     await ready(page);
   }));
 
-test('names out of programs are text: markup stays text, nothing turns the reading direction, nothing breaks', () =>
+test('markup and control characters in frame names are not interpreted and do not break the layout', () =>
   on('hostile', 'profiles', { width: 360, height: 780 }, async (page) => {
     await ready(page);
     assert.equal(await page.locator('main img').count(), 0);
     const names = await page.locator(`${id('function-row')} button`).allInnerTexts();
-    assert.ok(names.includes(MARKUP), 'markup is shown as it is');
+    assert.ok(names.includes(MARKUP), 'markup must be shown literally');
     assert.ok(
       names.every((n) => !/[\u202a-\u202e\u2066-\u2069\0\n]/.test(n)),
-      'no control character is shown',
+      'control characters must be replaced',
     );
     const wide = await page.evaluate(
       () => document.querySelector('main').scrollWidth - document.querySelector('main').clientWidth,
@@ -165,28 +165,28 @@ test('names out of programs are text: markup stays text, nothing turns the readi
     assert.equal(await page.locator('main img').count(), 0);
   }));
 
-test('fifty thousand nodes are drawn as what can be seen', () =>
+test('only the visible frames of fifty thousand are drawn', () =>
   on('huge', 'profiles', {}, async (page) => {
     await ready(page);
     const boxes = await drawn(page);
     assert.ok(boxes > 500 && boxes < 10_000, `${boxes} boxes`);
     await page
       .locator(id('covers'))
-      .getByText(/1.?234 small frames left out/)
+      .getByText(/1.?234 small frames omitted/)
       .waitFor();
   }));
 
-test('the host comes first: CPU by mode, memory, disk, network and pressure, with their units', () =>
+test('the default charts show CPU by mode, memory, disk, network and pressure, with their units', () =>
   on('well', 'metrics', {}, async (page) => {
     const chart = (title) =>
       page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
     await chart('CPU').locator('.legend').getByText('user').waitFor();
-    assert.equal(await chart('CPU').locator('.legend').getByText('idle').count(), 0, 'idle is the rest, not a use');
+    assert.equal(await chart('CPU').locator('.legend').getByText('idle').count(), 0, 'idle time must not be drawn');
     await chart('Memory').locator('.legend').getByText('available').waitFor();
     assert.match(
       plain(await chart('Memory').locator('.v').innerText()),
       /^[3-6]\.\d\d GiB$/,
-      'what is available, not the total of 7.6',
+      'the value must be the available memory, not the total of 7.6 GiB',
     );
     assert.match(plain(await chart('Network in').locator('.v').innerText()), /KiB\/s$/);
     for (const title of ['Pressure', 'Disk reads', 'Load']) await chart(title).waitFor();
@@ -196,14 +196,14 @@ test('the host comes first: CPU by mode, memory, disk, network and pressure, wit
     );
   }));
 
-test('counters are queried as rates, gauges as they are, and buckets become quantiles', () =>
+test('counters are queried as rates, gauges as raw values, and buckets as quantiles', () =>
   on('well', 'metrics?q=bulkhead', {}, async (page, mock) => {
     const commit = page.locator('.mini', { hasText: 'bulkhead_wal_commit_seconds_bucket' });
     await commit.locator('.legend').getByText('p99').waitFor();
     assert.match(
       plain(await commit.locator('.v').innerText()),
       /^1\.00 ms$/,
-      'half of 180 calls are under the bound of the first bucket',
+      'the median must be the bound of the first bucket, which has 90 of 180 observations',
     );
     const requested = (name) => mock.requests.find((r) => r.includes('query_range') && r.includes(name));
     assert.match(requested('bulkhead_accepted_records_total'), /rate=1/);
@@ -221,14 +221,14 @@ test('charts share one time axis and one crosshair', () =>
     const box = await charts.nth(0).boundingBox();
     const other = await image(2);
     await page.mouse.move(box.x + box.width * 0.4, box.y + 40);
-    await until('the line under the pointer appears in another chart too', async () => (await image(2)) !== other);
+    await until('the crosshair appears in another chart too', async () => (await image(2)) !== other);
     await until(
-      'values are those of that moment',
+      'the values follow the crosshair',
       async () => JSON.stringify(await values()) !== JSON.stringify(before),
     );
   }));
 
-test('a name opens in full, is split by a label and narrowed by another', () =>
+test('the detail view of a metric is split by one label and filtered by another', () =>
   on('well', 'metrics', {}, async (page, mock) => {
     await page
       .locator('.pins')
@@ -238,28 +238,28 @@ test('a name opens in full, is split by a label and narrowed by another', () =>
     await full.locator('tbody tr').first().waitFor();
     assert.equal(await full.locator('tbody tr').count(), 8);
     await full.getByRole('combobox', { name: 'Split by' }).selectOption('mode');
-    await until('one line a mode', async () => (await full.locator('tbody tr').count()) === 4);
+    await until('one line per mode', async () => (await full.locator('tbody tr').count()) === 4);
     await full.getByRole('combobox', { name: 'cpu' }).selectOption('1');
-    await until('narrowed', () =>
+    await until('a filtered request', () =>
       mock.requests.some((r) => decodeURIComponent(r.replaceAll('+', ' ')).includes('node_cpu_seconds_total{cpu="1"}')),
     );
     assert.match(page.url(), /name=node_cpu_seconds_total/);
-    await page.getByRole('button', { name: 'All names' }).click();
+    await full.getByRole('button', { name: 'All metrics' }).click();
     await page.getByRole('heading', { name: 'This host' }).waitFor();
   }));
 
-test('a search goes to the gateway, and an empty one shows how to continue', () =>
+test('a search is sent to the gateway, and can be cleared if nothing matches', () =>
   on('well', 'metrics', {}, async (page, mock) => {
     await page.locator('.mini').first().waitFor();
     await page.keyboard.press('f');
     await page.keyboard.type('zzz');
-    await page.getByText('No series has this in its name or help.').waitFor();
+    await page.getByText('No metric name or help text matches.').waitFor();
     assert.ok(mock.requests.some((r) => r.startsWith('/api/v1/series?q=zzz')));
-    await page.getByRole('button', { name: 'Clear the filter' }).click();
+    await page.getByRole('button', { name: 'Clear filter' }).click();
     await page.getByRole('heading', { name: 'This host' }).waitFor();
   }));
 
-test('label values that are hostile are quoted in the question and are text on the page', () =>
+test('hostile label values are escaped in the query and displayed as text', () =>
   on('hostile', 'metrics?q=evil', {}, async (page, mock) => {
     await page.locator('.mini h3 button').click();
     const full = page.locator(id('metric-detail'));
@@ -274,7 +274,7 @@ test('label values that are hostile are quoted in the question and are text on t
     );
   }));
 
-test('the probe page shows rates, losses, ends, cost and the privileges that the kernel confirms', () =>
+test('the Probe page shows rates, losses, unwind results, resource usage and privileges', () =>
   on('well', 'probe', {}, async (page) => {
     assert.equal(
       await page
@@ -300,16 +300,16 @@ test('the probe page shows rates, losses, ends, cost and the privileges that the
     assert.equal(await page.locator('td.bad').count(), 0);
   }));
 
-test('a loss is red, a proof that failed is red, a sandbox that is gone is reported', () =>
+test('lost samples, a failed privilege check and a stopped sandbox are reported', () =>
   on('hostile', 'probe', {}, async (page) => {
     await page.locator('td.bad').getByText('41').waitFor();
-    await page.locator(id('proof')).getByText('allowed, which it should not be').waitFor();
-    await page.getByText('gone: programs that start now get no table').waitFor();
-    await page.getByText('not known: the kernel counts it only').waitFor();
+    await page.locator(id('proof')).getByText('allowed, but should be denied').waitFor();
+    await page.getByText('not running; new programs get no unwind tables').waitFor();
+    await page.getByText('unknown; requires the sysctl').waitFor();
     assert.equal(await page.locator('main img').count(), 0);
   }));
 
-test('a probe that is not there, or not expected, shows what to do, and appears automatically', () =>
+test('instructions are shown for an unconfigured or disconnected probe until it connects', () =>
   on('unexpected', 'probe', {}, async (page, mock) => {
     await page.locator(id('no-probe')).getByText('probe: { socket: /run/bulkhead/probe.sock }').waitFor();
     mock.become('noprobe');
@@ -318,12 +318,12 @@ test('a probe that is not there, or not expected, shows what to do, and appears 
     await page.locator(id('cpu')).first().waitFor();
   }));
 
-test('the overview names every source, and lines of pods, files and the journal show where they come from', () =>
+test('the overview lists every source, and lines from pods, files and the journal show their origin', () =>
   on('well', 'overview', {}, async (page) => {
     for (const [title, via] of [
       ['Journal', 'journalctl'],
       ['This host', 'kernel counters'],
-      ['This gateway', 'its own numbers'],
+      ['This gateway', 'internal metrics'],
       ['Probe', 'log files'],
       ['Probe', 'stacks'],
     ]) {
@@ -342,7 +342,7 @@ test('the overview names every source, and lines of pods, files and the journal 
     assert.deepEqual([...wanted], []);
   }));
 
-test('a gateway that has just started is shown through the shortest window, an older one is not', async () => {
+test('the shortest time range is the default only for a gateway that has just started', async () => {
   for (const [age_ms, range] of [
     [20_000, '5 m'],
     [900_000, '15 m'],

@@ -1,4 +1,4 @@
-// The incident of incident.mjs in a browser. Guarantees the way from a service to its cause, and that a view can be handed on.
+// Checks that the web UI leads from the failing service in incident.mjs to the cause, and that a view can be saved.
 import assert from 'node:assert/strict';
 import { readFile, writeFile } from 'node:fs/promises';
 import { after, before, test } from 'node:test';
@@ -31,12 +31,12 @@ async function visit(hash, run, options) {
 
 async function download(page, name) {
   const [file] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name }).click()]);
-  const path = `${incident.folder}/${file.suggestedFilename()}`;
+  const path = `${incident.directory}/${file.suggestedFilename()}`;
   await file.saveAs(path);
   return path;
 }
 
-test('by keyboard from the first page to the error line, its trace, and back', { skip }, () =>
+test('the keyboard leads from the start page to the error line, its trace, and back', { skip }, () =>
   visit('', async (page, _, see) => {
     await page.locator('.list tbody tr:first-child a[href*="level=error"]').press('Enter');
     await page.getByTestId('log-line').press('Enter');
@@ -75,7 +75,7 @@ test('a pattern leads to its lines, which can be saved', { skip }, () =>
   }),
 );
 
-test('a late batch takes its place by time', { skip }, async () => {
+test('a late batch is inserted by timestamp', { skip }, async () => {
   await incident.logs({ late: [line(20_001, 'first'), line(20_003, 'third')] });
   await visit('#/logs?service=late', async (page, _, see) => {
     await see('third');
@@ -86,7 +86,7 @@ test('a late batch takes its place by time', { skip }, async () => {
   });
 });
 
-test('a saved view opens without a request, and holds no other', { skip }, async () => {
+test('a saved view opens without a request, and contains no other data', { skip }, async () => {
   await incident.logs({ markup: [line(20_000, '</script><!-- <b>')] });
   for (const [hash, text] of [
     [`#/traces?id=${FAILED}`, 'Stacks at this time'],
@@ -119,10 +119,10 @@ test('the palette finds services, metrics and traces', { skip }, () =>
   }),
 );
 
-test('a target shows since when it is down, its answer and its rules', { skip }, async () => {
+test('a target shows when it went down, its raw response and its relabelling steps', { skip }, async () => {
   await visit('#/targets?job=static/db', (page, _, see) => see(/down since 20/).then(() => see(/pool exhausted/)));
   await visit('#/targets?job=static/payment', async (page, press, see) => {
-    await press('Fetch the raw answer');
+    await press('Fetch raw response');
     await see('queue_length 3');
     await press('Relabelling steps');
     await see('team: (none) -> money');
@@ -130,18 +130,18 @@ test('a target shows since when it is down, its answer and its rules', { skip },
 });
 
 test(
-  'a change is previewed without the variables of the process, and a value that waits is shown beside the one in force',
+  'a preview cannot read the environment of the process, and a pending value is shown next to the active one',
   { skip },
   () =>
     visit('#/config', async (page, press, see) => {
       const next = { ...incident.config, local_view: { max: '100MiB' } };
       await page.getByText('Preview a change').click();
       for (const [text, expected] of [
-        [JSON.stringify(next), 'at a restart'],
+        [JSON.stringify(next), 'on restart'],
         ['node:\n  name: ${SECRET}', /SECRET.* not set/],
       ]) {
         await page.getByLabel('New configuration').fill(text);
-        await press('Show what would change');
+        await press('Show changes');
         await see(expected);
       }
       await writeFile(incident.file, JSON.stringify(next));
@@ -153,7 +153,7 @@ for (const options of [
   { width: 1440, theme: 'dark' },
   { width: 360, theme: 'light' },
 ]) {
-  test(`no finding of axe and no sideways scrolling at ${options.width} px`, { skip }, async () => {
+  test(`pages pass axe-core and do not scroll sideways at ${options.width} px`, { skip }, async () => {
     for (const [hash, ready] of [
       ['services', '.list'],
       ['usage', '.list'],

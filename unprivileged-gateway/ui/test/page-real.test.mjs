@@ -1,5 +1,5 @@
-// The page over the real gateway: what a person sees on a first run. The program is taken from BULKHEAD_BIN_DIR.
-// BULKHEAD_SCREENSHOTS names a folder for the pictures of the README.
+// Tests the first run of the web UI against the real gateway in BULKHEAD_BIN_DIR.
+// If BULKHEAD_SCREENSHOTS is set, the README's screenshots are written to that directory.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { access, appendFile, chmod, mkdir, mkdtemp, rm } from 'node:fs/promises';
@@ -12,52 +12,52 @@ import { findChromium, openPage, startBrowser } from './browser.mjs';
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '../../..');
 const bin = process.env.BULKHEAD_BIN_DIR && path.join(process.env.BULKHEAD_BIN_DIR, 'gateway');
 const shots = process.env.BULKHEAD_SCREENSHOTS;
-const skip = bin ? false : 'BULKHEAD_BIN_DIR does not say where the gateway is';
-if (skip) console.log(`SKIP page over the real gateway: ${skip}`);
+const skip = bin ? false : 'BULKHEAD_BIN_DIR is not set';
+if (skip) console.log(`SKIP web UI against the real gateway: ${skip}`);
 
 const children = [];
-let folder, browser, at;
-/** Null, or why the tests of the probe cannot run. */
+let directory, browser, at;
+/** The reason why the probe's tests cannot run, or null. */
 let noProbe = 'the gateway was not started';
 
-/** Starts a child that is ended by pid afterwards. */
+/** Starts a child process, which is killed after the tests. */
 function start(command, args, options = {}) {
   const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'inherit'], ...options });
   children.push(child);
   return child;
 }
 
-/** The first line of `child`'s output that matches. */
+/** Returns the first line of `child`'s output that matches. */
 async function line(child, pattern) {
   for await (const text of createInterface({ input: child.stdout })) {
     const found = text.match(pattern);
     if (found) return found;
   }
-  throw new Error(`ended without printing ${pattern}`);
+  throw new Error(`the process exited without printing ${pattern}`);
 }
 
-/** Addresses out of the lines that a start prints. */
+/** Parses the addresses that the gateway prints at startup. */
 async function addresses(child) {
   const found = {};
   for await (const text of createInterface({ input: child.stdout })) {
-    const page = text.match(/page\s+(http\S+)/);
+    const page = text.match(/web UI\s+(http\S+)/);
     const otlp = text.match(/OTLP\s+grpc (\S+)\s+http (\S+)/);
     if (page) found.page = page[1];
     if (otlp) [, found.grpc, found.http] = otlp;
     if (/demo --endpoint/.test(text)) return found;
   }
-  throw new Error('the gateway ended before it was ready');
+  throw new Error('the gateway exited before it was ready');
 }
 
 before(async () => {
   if (skip) return;
-  // Not the temporary folder: the log refuses a file system in memory, which that often is.
-  folder = await mkdtemp('/var/tmp/bulkhead-');
+  // The temporary directory is often a tmpfs, which the WAL rejects.
+  directory = await mkdtemp('/var/tmp/bulkhead-');
   noProbe = await startProbe();
   const gateway = start(
     bin,
-    ['--storage', folder, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'],
-    { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(folder, 'run', 'probe.sock') } },
+    ['--storage', directory, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'],
+    { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(directory, 'run', 'probe.sock') } },
   );
   at = await addresses(gateway);
   await line(start(bin, ['demo', '--endpoint', `http://${at.http}`]), /calls of the last two minutes sent/);
@@ -77,7 +77,7 @@ before(async () => {
     sender.stdout.resume();
     await new Promise((done) => sender.on('exit', done));
   } else {
-    console.log('SKIP records of a real SDK on the page: target/tools/venv is not there yet (the scenarios make it)');
+    console.log('SKIP records of a real SDK in the web UI: target/tools/venv is missing (the scenarios create it)');
   }
   browser = await startBrowser(await findChromium());
 });
@@ -86,10 +86,10 @@ after(async () => {
   await browser?.close();
   for (const child of children) if (child.exitCode === null) child.kill('SIGTERM');
   await Promise.all(children.map((c) => c.exitCode === null && new Promise((done) => c.on('exit', done))));
-  if (folder) await rm(folder, { recursive: true, force: true });
+  if (directory) await rm(directory, { recursive: true, force: true });
 });
 
-/** The probe beside the gateway, where there is one and we may; it leaves user 0, so its folders are open to others. */
+/** Starts the probe if possible. It drops root, so its directories must be accessible to other users. */
 async function startProbe() {
   const probe = path.join(process.env.BULKHEAD_BIN_DIR, 'probe');
   if (process.getuid() !== 0) return 'only root can start the probe: run the tests as root';
@@ -99,22 +99,22 @@ async function startProbe() {
       () => false,
     ))
   )
-    return `no probe at ${probe}: cargo build -p privileged-probe`;
-  await chmod(folder, 0o755);
+    return `no probe at ${probe}: run cargo build -p privileged-probe`;
+  await chmod(directory, 0o755);
   for (const name of ['run', 'state', 'logs']) {
-    await mkdir(path.join(folder, name));
-    await chmod(path.join(folder, name), 0o777);
+    await mkdir(path.join(directory, name));
+    await chmod(path.join(directory, name), 0o777);
   }
-  await appendFile(path.join(folder, 'logs', 'app.log'), 'first light of a file\n');
+  await appendFile(path.join(directory, 'logs', 'app.log'), 'first light of a file\n');
   const child = start(
     probe,
     [
       '--socket',
-      path.join(folder, 'run', 'probe.sock'),
+      path.join(directory, 'run', 'probe.sock'),
       '--state',
-      path.join(folder, 'state'),
+      path.join(directory, 'state'),
       '--files',
-      `app=${folder}/logs/*.log`,
+      `app=${directory}/logs/*.log`,
       '--peer-uid',
       '0',
     ],
@@ -124,10 +124,10 @@ async function startProbe() {
     if (/ready/.test(text)) return null;
     if (/"ERROR"|\bERROR\b/.test(text)) return text;
   }
-  return 'the probe ended before it was ready';
+  return 'the probe exited before it was ready';
 }
 
-/** What a test needs of the probe and does not get is reported, not passed over. */
+/** Skips the test, and prints the reason, if `why` is set. Returns whether the test can run. */
 function need(t, why) {
   if (why) {
     console.log(`skipped: ${t.name}: ${why}`);
@@ -136,14 +136,14 @@ function need(t, why) {
   return !why;
 }
 
-async function visit(hash, look, name) {
+async function visit(hash, check, name) {
   const { page, errors } = await openPage(browser.context);
   await page.request.get(at.page);
   await page.goto(`${new URL(at.page).origin}/${hash}`);
-  await look(page);
+  await check(page);
   if (shots && name) await page.screenshot({ path: path.join(shots, `${name}.png`) });
-  assert.deepEqual(errors, [], 'no console error, no script error, no request off this machine');
-  assert.deepEqual(await page.evaluate(() => globalThis.violations), [], 'no policy violation');
+  assert.deepEqual(errors, [], 'unexpected console error, script error or request to another host');
+  assert.deepEqual(await page.evaluate(() => globalThis.violations), [], 'the content security policy was violated');
   await page.close();
 }
 
@@ -157,14 +157,14 @@ test('the overview shows a ledger that adds up', { skip }, () =>
         /[1-9]/.test(document.querySelector('[data-testid=ledger-row]')?.textContent ?? ''),
       );
       assert.match(await row.textContent(), /yes/);
-      // Two beats, so that the picture shows flow.
+      // Wait until the screenshot has some throughput to show.
       if (shots) await page.waitForTimeout(12_000);
     },
     'overview',
   ),
 );
 
-test('log lines of the shop arrive', { skip }, () =>
+test('log lines of the demo are shown', { skip }, () =>
   visit(
     '#/logs',
     async (page) => {
@@ -190,7 +190,7 @@ test('a trace opens as a waterfall', { skip }, () =>
   ),
 );
 
-test('the host and the gateway appear as charts, counted by nothing else', { skip }, () =>
+test('metrics of the host and the gateway are charted without an exporter', { skip }, () =>
   visit(
     '#/metrics',
     async (page) => {
@@ -207,7 +207,7 @@ test('the host and the gateway appear as charts, counted by nothing else', { ski
   ),
 );
 
-test('a series opens in full, with its labels to split by', { skip }, () =>
+test('the detail view of a metric can be split by a label', { skip }, () =>
   visit(
     '#/metrics?name=node_cpu_seconds_total',
     async (page) => {
@@ -219,7 +219,7 @@ test('a series opens in full, with its labels to split by', { skip }, () =>
   ),
 );
 
-test('commits and pushes of the gateway itself are traces', { skip }, () =>
+test('commits and pushes of the gateway appear as traces', { skip }, () =>
   visit(
     '#/traces?q=bulkhead',
     async (page) => {
@@ -230,14 +230,14 @@ test('commits and pushes of the gateway itself are traces', { skip }, () =>
   ),
 );
 
-test('the overview names what feeds it beside OTLP', { skip }, () =>
+test('the overview lists the sources other than OTLP', { skip }, () =>
   visit('#/overview', async (page) => {
     for (const title of ['This host', 'Journal']) await page.locator('.src', { hasText: title }).first().waitFor();
   }),
 );
 
 test(
-  'the probe says what the kernel left it, and its proofs hold',
+  'the probe reports its remaining privileges, and passes its privilege checks',
   { skip },
   (t) =>
     need(t, noProbe) &&
@@ -256,7 +256,7 @@ test(
 );
 
 test(
-  'a line that the probe read from a file is on the page, with its file',
+  'a line that the probe read from a file is shown with its file name',
   { skip },
   (t) =>
     need(t, noProbe) &&
@@ -276,14 +276,14 @@ test('programs of this machine appear in a flame graph', { skip }, async (t) => 
   }).then(async (r) => (await r.json()).hello);
   const off = features.find((f) => f.name === 'cpu' && !f.on);
   if (off) {
-    // Then the page must report it, in the words of the probe.
+    // The Profiles page must then show the probe's reason.
     await visit('#/profiles', (page) => page.getByTestId('no-cpu').getByText(off.reason).waitFor());
     return void need(t, `the probe does not sample: ${off.reason}`);
   }
   await visit(
     '#/profiles',
     async (page) => {
-      // A window is 15 s.
+      // The probe sends a profile every 15 s.
       await page.getByTestId('function-row').first().waitFor({ timeout: 60_000 });
       assert.ok(Number(await page.getByTestId('flamegraph').getAttribute('data-drawn')) > 10);
       assert.ok((await page.getByTestId('process').count()) > 2);
@@ -292,7 +292,7 @@ test('programs of this machine appear in a flame graph', { skip }, async (t) => 
   );
 });
 
-test('the configuration in force is shown with the layer of each value', { skip }, () =>
+test('the active configuration is shown with the layer of each value', { skip }, () =>
   visit(
     '#/config',
     async (page) => {

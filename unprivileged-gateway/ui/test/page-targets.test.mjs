@@ -1,9 +1,9 @@
-// The page of targets in a real browser against the mock: ten thousand of them, three thousand down.
+// Tests the Targets page against the mock, which has ten thousand targets, three thousand of them down.
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { id, on, plain } from './stage.mjs';
 
-test('ten thousand targets are some forty elements, and each can be reached', () =>
+test('ten thousand targets use few DOM elements, and each can be reached', () =>
   on('well', 'targets', {}, async (page) => {
     const rows = page.locator(id('target-row'));
     await rows.first().waitFor();
@@ -17,21 +17,21 @@ test('ten thousand targets are some forty elements, and each can be reached', ()
     assert.ok((await rows.count()) < 80);
   }));
 
-test('a click on one of ten thousand shows its details', () =>
+test('a click on a target shows its details', () =>
   on('well', 'targets', {}, async (page) => {
     await page.locator(id('target-row')).first().waitFor();
     await page.locator(`${id('target-row')}[data-at="9"]`).click();
     await page.locator(id('target-details')).getByText('10.0.0.9:9100').first().waitFor();
   }));
 
-test('targets whose URLs are equal once masked are told apart by their instance', () =>
+test('targets whose URLs are equal once masked are distinguished by their instance', () =>
   on('misconfigured', 'targets', {}, async (page) => {
     await page.locator(`${id('target-row')}[data-at="9"]`).click();
     await page.locator(id('target-details')).getByText('10.0.0.9:9100 via http://blackbox').waitFor();
     assert.equal(await page.locator(`${id('target-row')}[aria-selected=true]`).count(), 1);
   }));
 
-test('why a target is down is in its row and in its details; a filter finds it by the reason', () =>
+test('the error of a target is shown in its row and details, and can be searched for', () =>
   on('well', 'targets', {}, async (page) => {
     await page.getByRole('button', { name: 'Down', exact: true }).click();
     await page.locator('[data-health=up]').first().waitFor({ state: 'detached' });
@@ -45,7 +45,7 @@ test('why a target is down is in its row and in its details; a filter finds it b
     assert.match(page.url(), /show=down/);
   }));
 
-test('a monitor that cannot be served says why, and a dropped target is shown with its labels', () =>
+test('an invalid monitor shows its error, and a dropped target is shown with its labels', () =>
   on('well', 'targets', {}, async (page) => {
     const broken = page.locator(id('scrape-job')).first();
     assert.match(
@@ -57,7 +57,7 @@ test('a monitor that cannot be served says why, and a dropped target is shown wi
     await page.getByText('__meta_kubernetes_pod_phase').waitFor();
   }));
 
-test('the arrows walk through the list, beyond what is in sight', () =>
+test('the arrow keys move through the list beyond the visible rows', () =>
   on('well', 'targets', {}, async (page) => {
     await page.locator(id('target-row')).first().waitFor();
     await page.locator(`${id('target-row')}[data-at="1"]`).click();
@@ -66,7 +66,7 @@ test('the arrows walk through the list, beyond what is in sight', () =>
     await page.locator(`${id('target-row')}[data-at="61"][aria-selected=true]`).waitFor();
   }));
 
-test('without a target the page says what to write, and hostile text stays text', async () => {
+test('an example is shown if there are no targets, and markup in labels is not parsed', async () => {
   await on('first', 'targets', {}, (page) => page.locator(id('no-targets')).getByText('scrape: { static').waitFor());
   await on('hostile', 'targets', {}, async (page) => {
     await page.locator(id('target-details')).waitFor();
@@ -74,7 +74,7 @@ test('without a target the page says what to write, and hostile text stays text'
   });
 });
 
-test('a job without targets shows its reason and its notice when it is chosen', () =>
+test('a job without targets shows its reason and its notice when it is selected', () =>
   on('well', 'targets', {}, async (page) => {
     await page.locator(id('scrape-job')).filter({ hasText: 'no targets' }).click();
     await page

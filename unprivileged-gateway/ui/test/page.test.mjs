@@ -1,4 +1,4 @@
-// Every page in a real browser, against the mock of the API. Waits for what should happen, not for time to pass.
+// Tests every page in a browser against the mock. The tests wait for conditions instead of sleeping.
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { createRequire } from 'node:module';
@@ -38,7 +38,7 @@ const number = (text) => Number(text.replace(/\u2009/g, ''));
 
 for (const theme of ['dark', 'light']) {
   for (const width of [360, 1440]) {
-    test(`every page is axe-core clean, quiet and within its width, ${theme}, ${width} px`, async () => {
+    test(`every page passes axe-core, logs no errors and fits the window, ${theme}, ${width} px`, async () => {
       for (const name of PAGES) {
         await on('well', name, { theme, width }, async (page) => {
           await page.locator(READY[name]).first().waitFor();
@@ -51,11 +51,15 @@ for (const theme of ['dark', 'light']) {
             ),
           );
           assert.ok(wide <= 0, `${name} is ${wide} px wider than the window`);
-          assert.equal(await page.evaluate(() => document.getAnimations().length), 0, 'reduced motion: nothing runs');
+          assert.equal(
+            await page.evaluate(() => document.getAnimations().length),
+            0,
+            'an animation runs despite reduced motion',
+          );
           for (const canvas of await page.locator('canvas').all())
             assert.ok(
               (await canvas.getAttribute('aria-label')) || (await canvas.getAttribute('aria-hidden')) === 'true',
-              `${name}: a canvas without a text twin`,
+              `${name}: a canvas has no text alternative`,
             );
         });
       }
@@ -84,7 +88,7 @@ for (const [scenario, route, wait] of [
   ['hostile', 'probe', id('cpu')],
   ['well', 'metrics?name=node_cpu_seconds_total', id('metric-detail')],
 ]) {
-  test(`${route} in the scenario "${scenario}" is axe-core clean in both themes`, async () => {
+  test(`${route} in the scenario "${scenario}" passes axe-core in both themes`, async () => {
     for (const theme of ['dark', 'light']) {
       await on(scenario, route, { theme }, async (page) => {
         await page.locator(wait).first().waitFor();
@@ -94,7 +98,7 @@ for (const [scenario, route, wait] of [
   });
 }
 
-test('dialogs, an opened line and an empty search are axe-core clean in both themes', async () => {
+test('dialogs, an expanded line and an empty search pass axe-core in both themes', async () => {
   for (const theme of ['dark', 'light']) {
     await on('well', 'logs', { theme }, async (page) => {
       await page.locator(id('log-line')).first().waitFor();
@@ -109,12 +113,12 @@ test('dialogs, an opened line and an empty search are axe-core clean in both the
       await page.keyboard.press('Escape');
       await page.keyboard.press('?');
       await page.locator('#help[open]').waitFor();
-      assert.deepEqual(await axe(page), [], 'the keys');
+      assert.deepEqual(await axe(page), [], 'the keyboard shortcuts');
     });
   }
 });
 
-test('the policy is sent and the browser enforces it', async () => {
+test('the content security policy is sent and the browser enforces it', async () => {
   const mock = await new Mock({ scenario: 'well' }).listen();
   const { page } = await openPage(browser.context);
   try {
@@ -133,7 +137,7 @@ test('the policy is sent and the browser enforces it', async () => {
   }
 });
 
-test('what was refused permanently shows why, is sent again, and stays as long as it is refused', () =>
+test('quarantined records show their reason, can be sent again, and remain until they are accepted', () =>
   on('refused', 'overview', {}, async (page, mock) => {
     const rows = page.locator(id('quarantined'));
     await rows.first().waitFor();
@@ -141,31 +145,31 @@ test('what was refused permanently shows why, is sent again, and stays as long a
     assert.match(await rows.last().innerText(), /entry too far behind, <b>text<\/b> stays text/);
     const box = page.locator(id('quarantine'));
     await box.getByRole('button', { name: 'Send again' }).click();
-    await box.getByText('1 piece sent; 1 refused again').waitFor();
-    await until('the list is read again', async () => (await rows.count()) === 1);
-    mock.scenario.calm = true;
+    await box.getByText('1 item sent; 1 rejected again').waitFor();
+    await until('the list is reloaded', async () => (await rows.count()) === 1);
+    mock.scenario.acceptsOld = true;
     await box.getByRole('button', { name: 'Send again' }).click();
-    await until('nothing is left', async () => (await rows.count()) === 0);
-    assert.match(await box.innerText(), /loki\/logs 1 piece sent$/m);
+    await until('the quarantine is empty', async () => (await rows.count()) === 0);
+    assert.match(await box.innerText(), /loki\/logs 1 item sent$/m);
     assert.ok(await box.getByRole('button', { name: 'Send again' }).isDisabled());
   }));
 
-test('a destination that fails on a record names it, and sets it aside once that is confirmed', () =>
+test('a record on which a destination fails is reported, and is set aside after confirmation', () =>
   on('stuck', 'overview', {}, async (page, mock) => {
-    await page.locator(id('banner')).getByText('Loki fails on 1 record of shop/cart.').waitFor();
+    await page.locator(id('banner')).getByText('Loki fails on 1 record from shop/cart.').waitFor();
     const loki = page.locator(`${id('destination')}[data-name="loki/logs"]`);
     assert.match(await loki.innerText(), /waits for 1 record of shop\/cart: HTTP 500: .*, others get through/);
     await loki.getByRole('button', { name: 'Set aside\u2026' }).click();
-    await loki.getByText('From quarantine they can be sent again.').waitFor();
-    assert.ok(!mock.requests.some((r) => r.includes('set-aside')), 'nothing is done before it is confirmed');
-    await loki.getByRole('button', { name: 'Leave them' }).click();
+    await loki.getByText('You can send them again later.').waitFor();
+    assert.ok(!mock.requests.some((r) => r.includes('set-aside')), 'the request was sent before the confirmation');
+    await loki.getByRole('button', { name: 'Cancel' }).click();
     await loki.getByRole('button', { name: 'Set aside\u2026' }).click();
     await loki.getByRole('button', { name: 'Set aside', exact: true }).click();
     await page.locator(id('state')).getByText('All delivered').waitFor();
     assert.equal(await loki.getByRole('button').count(), 0);
   }));
 
-test('refused records are shown on a phone, with all of it within the width', async () => {
+test('delivery problems fit the width of a phone', async () => {
   for (const name of ['refused', 'stuck', 'dropped', 'misconfigured', 'stopped']) {
     await on(name, 'overview', { width: 360 }, async (page) => {
       await page.locator(id('banner')).waitFor();
@@ -179,12 +183,12 @@ test('refused records are shown on a phone, with all of it within the width', as
       );
       assert.deepEqual(wide, [], name);
       for (const row of await page.locator(`${id('quarantined')} td`).all())
-        assert.ok((await row.boundingBox()).width <= 336, 'nothing is behind the edge');
+        assert.ok((await row.boundingBox()).width <= 336, 'a cell is wider than the window');
     });
   }
 });
 
-test('the ledger adds up, digit by digit', () =>
+test('the ledger adds up exactly', () =>
   on('down', 'overview', {}, async (page) => {
     await page.locator(id('ledger-row')).first().waitFor();
     const rows = await page
@@ -200,21 +204,21 @@ test('the ledger adds up, digit by digit', () =>
     }
   }));
 
-test('a ledger that does not add up says by how much', () =>
+test('a ledger that does not add up shows the difference', () =>
   on('gap', 'overview', {}, async (page) => {
     const row = page.locator(`${id('ledger-row')}[data-name="loki/logs"]`);
     await row.getByText('off by 7').waitFor();
     assert.match(await row.locator('td').nth(8).getAttribute('class'), /bad/);
   }));
 
-test('a destination that is down is an amber diamond with a word and a closed valve, and heals automatically', () =>
+test('a destination that is down is marked with an amber diamond and a description until it recovers', () =>
   on('down', 'overview', {}, async (page, mock) => {
     const loki = page.locator(`${id('destination')}[data-name="loki/logs"]`);
     await loki.locator('.st.wait').waitFor();
-    assert.match(await loki.innerText(), /down for 9 min: 503 [^\n]*\n[^\n]* held, oldest .*, next try in \d+ s/);
+    assert.match(await loki.innerText(), /down for 9 min: 503 [^\n]*\n[^\n]* backlog, oldest .*, next retry in \d+ s/);
     const shape = await loki.locator('.st').evaluate((el) => getComputedStyle(el).transform);
-    assert.notEqual(shape, 'none', 'a diamond is a turned square');
-    assert.equal(await page.locator(id('state')).innerText(), 'Loki down, held');
+    assert.notEqual(shape, 'none', 'the mark must be rotated into a diamond');
+    assert.equal(await page.locator(id('state')).innerText(), 'Loki down, buffering');
     const tempo = page.locator(`${id('destination')}[data-name="otlp/tempo"] .st`);
     assert.equal(await tempo.getAttribute('data-state'), 'ok');
     mock.become('well');
@@ -223,23 +227,23 @@ test('a destination that is down is an amber diamond with a word and a closed va
     assert.equal(await page.locator(id('banner')).count(), 0);
   }));
 
-test('a log that is nearly full is red, and says that senders keep what is refused', () =>
+test('a nearly full WAL is shown in red, with a note that senders keep the refused data', () =>
   on('full', 'overview', {}, async (page) => {
     await page
       .locator(`${id('banner')}.risk`)
       .getByText('New data is refused.')
       .waitFor();
-    await page.locator('.lane').getByText('refused, sender keeps it').first().waitFor();
+    await page.locator('.lane').getByText('refused, kept by sender').first().waitFor();
     await page.locator(`${id('destination')}[data-name="loki/logs"] .st.risk`).waitFor();
   }));
 
-test('the first run shows lines to paste and turns into the pipeline with the first record', () =>
+test('the first run shows instructions, which the pipeline replaces after the first record', () =>
   on('first', 'overview', {}, async (page, mock) => {
     const first = page.locator(id('first-run'));
-    await first.getByText('Running, with no configuration. Nothing leaves this machine.').waitFor();
+    await first.getByText('Running without a configuration. No data leaves this machine.').waitFor();
     const lines = await first.locator('pre').first().innerText();
     assert.match(lines, /OTEL_EXPORTER_OTLP_ENDPOINT=http:\/\/127\.0\.0\.1:4318/);
-    assert.match(lines, /OTEL_METRICS_EXPORTER=none/, 'a signal that is not served is turned off');
+    assert.match(lines, /OTEL_METRICS_EXPORTER=none/, 'the exporter of an unserved signal must be disabled');
     await first.getByText('gateway demo').waitFor();
     await first.getByRole('button', { name: 'curl' }).click();
     assert.match(await first.locator('pre').first().innerText(), /^curl http:\/\/127\.0\.0\.1:4318\/v1\/logs/);
@@ -248,12 +252,12 @@ test('the first run shows lines to paste and turns into the pipeline with the fi
     assert.equal(await page.locator(id('destination')).count(), 3);
   }));
 
-test('a gateway that is gone leaves its numbers, dimmed, and is found again', () =>
+test('data is dimmed while the gateway is unreachable, and the web UI reconnects', () =>
   on('well', 'overview', { expect: /ERR_|Failed to load/ }, async (page, mock) => {
     await page.locator(id('ledger-row')).first().waitFor();
     const { port } = mock;
     await mock.close();
-    await page.locator(id('gone')).getByText('No answer from the gateway.').waitFor();
+    await page.locator(id('gone')).getByText('The gateway is not responding.').waitFor();
     assert.equal(await page.locator(id('ledger-row')).count(), 3);
     assert.equal(
       await page
@@ -265,14 +269,14 @@ test('a gateway that is gone leaves its numbers, dimmed, and is found again', ()
     assert.deepEqual(
       await axe(page).then((all) => all.filter((v) => !v.startsWith('color-contrast'))),
       [],
-      'dimmed on purpose',
+      'only low contrast is allowed, because the content is dimmed',
     );
     await mock.listen(port);
     await page.locator(id('gone')).waitFor({ state: 'detached' });
     assert.equal(await page.locator(id('state')).innerText(), 'All delivered');
   }));
 
-test('without a token the page says how to get one, and opens once it has it', () =>
+test('without a token the web UI explains how to get one, and loads once access is granted', () =>
   on('locked', 'logs', { expect: /401/ }, async (page, mock) => {
     await page.locator(id('unauthorised')).getByText('?token=').first().waitFor();
     mock.become('well');
@@ -280,7 +284,7 @@ test('without a token the page says how to get one, and opens once it has it', (
     assert.equal(await page.locator(id('unauthorised')).count(), 0);
   }));
 
-test('without an event stream the page polls the status now and then, and not in a circle', async () => {
+test('without an event stream the web UI polls the status and does not reconnect in a tight loop', async () => {
   const mock = await new Mock({ scenario: 'down', auto: false }).listen();
   const { page } = await openPage(browser.context);
   try {
@@ -305,13 +309,13 @@ test('the token does not stay in the address bar', () =>
     assert.ok(page.url().endsWith('#/logs'));
   }));
 
-test('a local view that is off names the line to add', () =>
+test('a disabled local view shows the configuration that enables it', () =>
   on('off', 'traces', {}, async (page) => {
     await page.locator(id('view-off')).getByText('local_view: { max: 64MiB }').waitFor();
     await page.locator(id('view-off')).getByText('gateway.yaml').waitFor();
   }));
 
-test('the tail follows, pauses on scroll, counts what is new, and continues', () =>
+test('the tail follows, pauses on scroll, counts new lines, and resumes', () =>
   on('well', 'logs', {}, async (page, mock) => {
     const rows = page.locator(id('log-line'));
     const state = page.locator(id('tail-state'));
@@ -323,17 +327,17 @@ test('the tail follows, pauses on scroll, counts what is new, and continues', ()
     const list = page.locator('.loglist');
     assert.ok(
       await list.evaluate((el) => el.scrollHeight - el.scrollTop - el.clientHeight < 3),
-      'the newest line is in view',
+      'the newest line must be visible',
     );
     await list.hover();
     await page.mouse.wheel(0, -400);
     await state.getByText('Paused, still receiving').waitFor();
     const held = await rows.count();
     mock.emitLines(5);
-    await page.locator(id('resume')).getByText('5 new, continue').waitFor();
-    assert.equal(await rows.count(), held, 'nothing moves while paused');
+    await page.locator(id('resume')).getByText('5 new, resume').waitFor();
+    assert.equal(await rows.count(), held, 'rows were added while the tail was paused');
     mock.emitLines(300);
-    await page.locator(id('resume')).getByText('305 new, continue').waitFor();
+    await page.locator(id('resume')).getByText('305 new, resume').waitFor();
     await page.locator(id('resume')).click();
     await state.getByText('Live', { exact: true }).waitFor();
     await until('the newest line is in view again', () =>
@@ -346,15 +350,15 @@ test('older lines are fetched on request, each of them once', () =>
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
     await page.getByRole('button', { name: 'Older lines' }).click();
-    await until('as many again', async () => (await rows.count()) > 380);
+    await until('a second page of lines', async () => (await rows.count()) > 380);
     const ids = await rows.evaluateAll((all) => all.map((row) => row.dataset.id));
     assert.equal(new Set(ids).size, ids.length, 'a line is shown twice');
-    assert.deepEqual([...ids].sort(), ids, 'no line is missing between the two answers');
+    assert.deepEqual([...ids].sort(), ids, 'the lines of the two responses are out of order');
     assert.equal(Number(ids.at(-1)) - Number(ids[0]) + 1, ids.length);
     assert.ok(mock.requests.some((r) => r.includes('before=')));
   }));
 
-test('at most 400 lines are in the document, and lines that came too fast are counted', () =>
+test('at most 400 lines are in the document, and lines that arrived too fast are counted', () =>
   on('well', 'logs', {}, async (page, mock) => {
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
@@ -363,12 +367,12 @@ test('at most 400 lines are in the document, and lines that came too fast are co
     await page
       .locator('.skipped')
       .first()
-      .getByText(/^\d+ lines came faster/)
+      .getByText(/^\d+ lines arrived too fast/)
       .waitFor();
-    await until('the list is cut', async () => (await page.locator('.loglist > *').count()) === 400);
+    await until('the list is trimmed', async () => (await page.locator('.loglist > *').count()) === 400);
   }));
 
-test('facets and the filter narrow the lines, are in the address, and are cleared', () =>
+test('facets and the filter narrow the lines, are stored in the URL, and can be cleared', () =>
   on('well', 'logs', {}, async (page) => {
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
@@ -387,13 +391,13 @@ test('facets and the filter narrow the lines, are in the address, and are cleare
     await page.locator('.ms mark').first().waitFor();
     assert.match(page.url(), /q=deadlock/);
     await page.keyboard.type('zzz');
-    await page.getByText('No line in this window matches.').waitFor();
-    await page.getByRole('button', { name: 'Clear every filter' }).click();
+    await page.getByText('No log lines match in this time range.').waitFor();
+    await page.getByRole('button', { name: 'Clear all filters' }).click();
     await rows.first().waitFor();
     assert.ok(!page.url().includes('?'));
   }));
 
-test('what a sender wrote is text: no markup of a log line becomes an element', () =>
+test('markup in a log line is displayed as text', () =>
   on('well', 'logs', {}, async (page) => {
     await page.locator(id('log-line')).getByText('<img src=x onerror=alert(1)>').first().waitFor();
     assert.equal(await page.locator('.loglist img').count(), 0);
@@ -415,18 +419,18 @@ test('a line opens with labels and metadata, leads to its trace, and the trace l
     await details.getByText('service_name').waitFor();
     await details.getByText('detected_level').waitFor();
     await page.getByRole('link', { name: 'Open trace' }).click();
-    const fall = page.locator(id('waterfall'));
-    await fall.waitFor();
-    assert.equal(await fall.locator('button').count(), 8);
+    const waterfall = page.locator(id('waterfall'));
+    await waterfall.waitFor();
+    assert.equal(await waterfall.locator('button').count(), 8);
     const wanted = new URLSearchParams(page.url().split('?')[1]).get('span');
-    assert.equal(await fall.locator('button[aria-pressed=true]').getAttribute('data-span'), wanted);
+    assert.equal(await waterfall.locator('button[aria-pressed=true]').getAttribute('data-span'), wanted);
     await page.getByRole('link', { name: /Logs of this trace/ }).click();
     await rows.first().waitFor();
     await page.locator('.chip').getByText('trace').waitFor();
     assert.match(page.url(), /#\/logs\?trace_id=[0-9a-f]{32}/);
   }));
 
-test('dragging on the histogram chooses a range and pauses; Escape clears it', () =>
+test('dragging on the histogram selects a range and pauses; Escape clears it', () =>
   on('well', 'logs', {}, async (page) => {
     await page.locator(id('log-line')).first().waitFor();
     const box = await page.locator('.hist canvas').boundingBox();
@@ -434,7 +438,7 @@ test('dragging on the histogram chooses a range and pauses; Escape clears it', (
     await page.mouse.down();
     await page.mouse.move(box.x + box.width * 0.7, box.y + 30, { steps: 4 });
     await page.mouse.up();
-    await page.locator(id('tail-state')).getByText('Paused on a range').waitFor();
+    await page.locator(id('tail-state')).getByText('Paused on the selected range').waitFor();
     await page
       .locator('.chip')
       .getByText(/\d\d:\d\d:\d\d to \d\d:\d\d:\d\d/)
@@ -444,7 +448,7 @@ test('dragging on the histogram chooses a range and pauses; Escape clears it', (
     await page.locator('.chip').waitFor({ state: 'detached' });
   }));
 
-test('traces are walked with the arrows, narrowed to the failed ones, and a span shows its attributes', () =>
+test('traces can be selected with the arrow keys and filtered by failure, and a span shows its attributes', () =>
   on('well', 'traces', {}, async (page) => {
     await page.locator(id('waterfall')).waitFor();
     const list = page.getByRole('listbox', { name: 'Traces' });
@@ -478,7 +482,7 @@ test('new traces do not move the list under a user who has scrolled', () =>
     await until('scrolled', () => list.evaluate((el) => el.scrollTop > 100));
     const before = requested();
     const beat = mock.beats;
-    await until('four beats of new traces, twice what the page waits between two lists', () => mock.beats >= beat + 4);
+    await until('four events with new traces, which is twice the refresh interval', () => mock.beats >= beat + 4);
     assert.equal(requested(), before);
     await list.evaluate((el) => (el.scrollTop = 0));
     await page.getByRole('button', { name: 'Show new' }).waitFor();
@@ -486,12 +490,12 @@ test('new traces do not move the list under a user who has scrolled', () =>
     await until('the list is requested again', () => requested() > before);
   }));
 
-test('a trace that is not held says so and still leads to its lines', () =>
+test('a trace that is not in the local view is reported as missing', () =>
   on('well', 'traces?id=00000000000000000000000000000001', { expect: /404/ }, async (page) => {
-    await page.getByText('This trace is not held here.').waitFor();
+    await page.getByText('This trace is not in the local view.').waitFor();
   }));
 
-test('the configuration says of each value where it comes from', () =>
+test('the configuration shows the source of each value', () =>
   on('well', 'config', {}, async (page) => {
     const line = page.locator('.cfg .ln', { hasText: 'tenant: demo' });
     await line.getByText('--set send.loki.logs.tenant=demo').waitFor();
@@ -502,7 +506,7 @@ test('the configuration says of each value where it comes from', () =>
     assert.equal(await page.locator(`${id('explain')} tbody tr`).count(), 1);
   }));
 
-test('the keyboard goes everywhere', () =>
+test('every page and dialog has a keyboard shortcut', () =>
   on('well', 'overview', {}, async (page) => {
     await page.locator(id('ledger-row')).first().waitFor();
     const hash = (name) => page.waitForFunction((want) => location.hash.startsWith(`#/${want}`), name);
@@ -565,11 +569,11 @@ test('the focus is always visible, and the first stop skips to the content', () 
           ? null
           : el.outerHTML.slice(0, 80);
       });
-      assert.equal(bare, null, 'no ring on it');
+      assert.equal(bare, null, 'the focused element has no focus ring');
     }
   }));
 
-test('on a narrow window the rail is a drawer and the facets fold', () =>
+test('on a narrow window the rail is a drawer and the facets are collapsed', () =>
   on('well', 'logs', { width: 360, height: 780 }, async (page) => {
     await page.locator(id('log-line')).first().waitFor();
     assert.equal(await page.locator('.rail').isVisible(), false);

@@ -1,4 +1,4 @@
-// Runs every test; prints SKIP in plain words for what this machine cannot run, and never calls that a pass.
+// Runs all tests, and prints a SKIP line for those that cannot run on this machine.
 import { spawnSync } from 'node:child_process';
 import { readdir } from 'node:fs/promises';
 import path from 'node:path';
@@ -18,6 +18,7 @@ const { status } = spawnSync(
 const skipped = files.filter((file) => !run.includes(file));
 if (skipped.length)
   console.log(
-    `SKIP ${skipped.join(', ')}: no Chromium at ${process.env.CHROMIUM || '/usr/bin/chromium'}. Install it or set CHROMIUM=/path/to/chromium.`,
+    `SKIP ${skipped.join(', ')}: no Chromium at ${process.env.CHROMIUM || '/usr/bin/chromium'}. ` +
+      'Install it or set CHROMIUM=/path/to/chromium.',
   );
 process.exitCode = status ?? 1;

@@ -1,4 +1,4 @@
-// What every test of a page against the mock needs: one browser a file, and a mock and a page a scenario.
+// Shared setup for tests against the mock: one browser per file, and one mock and tab per scenario.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { Mock } from '../mock/server.mjs';
@@ -8,7 +8,7 @@ export let browser;
 before(async () => (browser = await startBrowser(await findChromium())));
 after(() => browser?.close());
 
-/** Opens a route on a mock of its own; whatever happens, both are closed, and the page had no error of its own. */
+/** Opens a route against a new mock, runs the test, and checks that the browser reported no unexpected errors. */
 export async function on(scenario, route, options, run) {
   const mock = await new Mock({ scenario, auto: options.auto ?? false }).listen();
   const { page, errors } = await openPage(browser.context, options);
@@ -30,11 +30,11 @@ export async function on(scenario, route, options, run) {
 export async function until(what, condition) {
   const end = Date.now() + 10_000;
   while (!(await condition())) {
-    if (Date.now() > end) throw new Error(`never: ${what}`);
+    if (Date.now() > end) throw new Error(`timed out waiting for: ${what}`);
     await new Promise((go) => setTimeout(go, 20));
   }
 }
 
 export const id = (name) => `[data-testid=${name}]`;
-/** Thin spaces are between the digits of large numbers. */
+/** Replaces the thin spaces in formatted numbers with ordinary ones. */
 export const plain = (text) => text.replaceAll('\u2009', ' ');

@@ -1,17 +1,17 @@
 // Requests to the gateway, and the four ways in which they can fail.
 //
-// Limitation: an answer is trusted to have the shape of types.ts; both come out of one build and ship in one binary.
+// Responses are not validated against types.ts, because the gateway and the web UI ship in one binary.
 import { keyOf, remember, saved } from './saved';
 
-export type Trouble =
-  | 'gone' /* no answer at all: process or network */
-  | 'unauthorised' /* 401, 403: the cookie is missing or old */
-  | 'missing' /* 404: what was requested is not (or no longer) held */
-  | 'refused'; /* any other answer that is not 2xx */
+export type FailureKind =
+  | 'gone' /* no response: the process or the network is down */
+  | 'unauthorised' /* 401, 403: the cookie is missing or outdated */
+  | 'missing' /* 404: the requested item is not stored, or was evicted */
+  | 'refused'; /* any other status outside 2xx, or an invalid response */
 
 export class ApiError extends Error {
   constructor(
-    readonly trouble: Trouble,
+    readonly kind: FailureKind,
     message: string,
     readonly code = 0,
   ) {
@@ -19,12 +19,12 @@ export class ApiError extends Error {
   }
 }
 
-const ANSWER_TIMEOUT_MS = 10_000;
-const ORDER_TIMEOUT_MS = 600_000;
+const QUERY_TIMEOUT_MS = 10_000;
+const COMMAND_TIMEOUT_MS = 600_000;
 
 export type Query = Record<string, string | number | undefined>;
 
-/** `path` relative to the page, so that the page also works below a prefix. Empty values are left out. */
+/** Returns a relative URL, so that the web UI also works under a path prefix. Empty query values are omitted. */
 export function address(path: string, query: Query = {}): string {
   const params = new URLSearchParams();
   for (const [key, value] of Object.entries(query)) {
@@ -36,24 +36,24 @@ export function address(path: string, query: Query = {}): string {
 
 export async function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
   const url = address(path, query);
-  const answer = (saved?.answers[keyOf(url)] ?? (await call(url, {}, ANSWER_TIMEOUT_MS, signal))) as T;
+  const response = (saved?.answers[keyOf(url)] ?? (await fetchJson(url, {}, QUERY_TIMEOUT_MS, signal))) as T;
   // Only a page's own requests have a signal, and only those belong to a saved view.
   if (signal) remember(url);
-  return answer;
+  return response;
 }
 
-/** Sends a command, which may take long. */
+/** Sends a command, with a much longer timeout than `getJson`. */
 export function postJson<T>(path: string, query: Query = {}, signal?: AbortSignal, body?: object): Promise<T> {
-  return call(
+  return fetchJson(
     address(path, query),
     { method: 'POST', body: body ? JSON.stringify(body) : null },
-    ORDER_TIMEOUT_MS,
+    COMMAND_TIMEOUT_MS,
     signal,
   );
 }
 
-async function call<T>(url: string, init: RequestInit, wait_ms: number, signal?: AbortSignal): Promise<T> {
-  const timeout = AbortSignal.timeout(wait_ms);
+async function fetchJson<T>(url: string, init: RequestInit, timeout_ms: number, signal?: AbortSignal): Promise<T> {
+  const timeout = AbortSignal.timeout(timeout_ms);
   try {
     const response = await request(url, {
       ...init,
@@ -63,31 +63,33 @@ async function call<T>(url: string, init: RequestInit, wait_ms: number, signal?:
     return (await response.json()) as T;
   } catch (cause) {
     signal?.throwIfAborted();
-    throw cause instanceof ApiError ? cause : new ApiError('refused', `the answer of ${url.split('?')[0]} is not JSON`);
+    throw cause instanceof ApiError
+      ? cause
+      : new ApiError('refused', `the response from ${url.split('?')[0]} is not valid JSON`);
   }
 }
 
-/** A response of 2xx, or an ApiError. */
+/** Returns a 2xx response, or throws an ApiError. */
 export async function request(url: string, init: RequestInit = {}): Promise<Response> {
-  if (saved) throw new ApiError('refused', 'this is not part of the saved view');
+  if (saved) throw new ApiError('refused', 'this data is not part of the saved view');
   const response = await fetch(url, { cache: 'no-store', ...init }).catch(() =>
-    Promise.reject(new ApiError('gone', 'no answer from the gateway')),
+    Promise.reject(new ApiError('gone', 'the gateway is not responding')),
   );
   if (response.ok) return response;
-  throw new ApiError(troubleOf(response.status), await sentence(response), response.status);
+  throw new ApiError(failureKindOf(response.status), await errorMessage(response), response.status);
 }
 
-function troubleOf(code: number): Trouble {
+function failureKindOf(code: number): FailureKind {
   if (code === 401 || code === 403) return 'unauthorised';
   return code === 404 ? 'missing' : 'refused';
 }
 
-async function sentence(response: Response): Promise<string> {
+async function errorMessage(response: Response): Promise<string> {
   try {
     const body = (await response.json()) as { error?: unknown };
     if (typeof body.error === 'string') return body.error;
   } catch {
-    // not JSON: the status line is all there is
+    // The body is not JSON, so the status line is used.
   }
-  return `the gateway answered ${response.status} ${response.statusText}`.trim();
+  return `the gateway responded with ${response.status} ${response.statusText}`.trim();
 }

@@ -1,4 +1,4 @@
-// A saved view is this program in one HTML file, with the answers that the view needs. It makes no request.
+// A saved view is one HTML file with the web UI and the responses that the view needs. It makes no requests.
 
 export interface SavedView {
   route: string;
@@ -6,10 +6,10 @@ export interface SavedView {
   answers: Record<string, unknown>;
 }
 
-/** Null when a gateway serves the page. */
+/** The saved view, or null when a gateway serves the web UI. */
 export const saved = JSON.parse(document.getElementById('saved-view')?.textContent ?? 'null') as SavedView | null;
 
-/** The newest request of each part of the current page; what was looked at earlier is not saved. */
+/** The latest request of each section of the current page. Earlier requests are not saved. */
 export const requests = new Map<string, string>();
 
 export function remember(address: string): void {
@@ -27,6 +27,6 @@ export function remember(address: string): void {
   );
 }
 
-/** Leaves out the time range, which differs whenever a live view is opened. */
+/** Returns the URL without its time range, which differs each time a live view is opened. */
 export const keyOf = (address: string): string =>
   address.replace(/[?&](from_ms|to_ms|window_s)=\d+/g, '').replace('?', '&');

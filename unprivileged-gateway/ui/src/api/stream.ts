@@ -1,8 +1,8 @@
-// The one event stream of the web UI; it reconnects automatically.
+// The web UI's single event stream, which reconnects automatically.
 //
-// A stream that fails, or is silent for SILENCE_MS (the gateway sends every second), is closed; after RETRY_MS the status is requested once, which
-// also shows *why* the stream failed (EventSource hides the code), and only then the stream is opened again. Limitation: changing the query of the
-// tail opens a new stream; lines between the two are found by the page's own reload.
+// The stream is closed when it fails or is silent for SILENCE_MS (the gateway sends an event every second). The status
+// is then requested once, because EventSource hides the HTTP status of a failure, and the stream is reopened if that
+// succeeds. Changing the tail's query opens a new stream; the Logs page reloads to fill the gap.
 import { ApiError, address, getJson, type Query } from './client';
 import type { LogsEvent, Status } from './types';
 import { EventEmitter } from '../event_emitter';
@@ -19,10 +19,10 @@ export class Stream {
   readonly traces = new EventEmitter<{ new: number }>();
   readonly changed = new EventEmitter<Link>();
   link: Link = 'starting';
-  /** What the gateway returned when it refused; empty while all is well. */
+  /** The error of the last failed status request, or empty while connected. */
   why = '';
   private source: EventSource | null = null;
-  private opened = 0; // ms, when the stream was last opened
+  private opened_ms = 0;
   private tail: Query | null = null;
   private silence: ReturnType<typeof setTimeout> | undefined;
   private retry: ReturnType<typeof setTimeout> | undefined;
@@ -31,7 +31,7 @@ export class Stream {
     void this.probe();
   }
 
-  /** Also send log lines that match, or none with null. */
+  /** Subscribes to the log lines that match the query. Null unsubscribes. */
   follow(tail: Query | null): void {
     if (JSON.stringify(tail) === JSON.stringify(this.tail)) return;
     this.tail = tail;
@@ -41,13 +41,13 @@ export class Stream {
   private async probe(): Promise<void> {
     try {
       const status = await getJson<Status>('status');
-      this.showMessage('live', '');
+      this.setLink('live', '');
       this.status.emit(status);
       if (!saved) this.open();
     } catch (cause) {
-      const refused = cause instanceof ApiError && cause.trouble === 'unauthorised';
-      this.showMessage(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));
-      this.later();
+      const refused = cause instanceof ApiError && cause.kind === 'unauthorised';
+      this.setLink(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));
+      this.scheduleRetry();
     }
   }
 
@@ -55,11 +55,11 @@ export class Stream {
     this.close();
     const source = new EventSource(address('events', this.tail ? { ...this.tail, logs: 1 } : {}));
     this.source = source;
-    this.opened = Date.now();
-    this.received();
+    this.opened_ms = Date.now();
+    this.resetSilenceTimer();
     source.addEventListener('status', (event) => {
-      this.received();
-      this.showMessage('live', '');
+      this.resetSilenceTimer();
+      this.setLink('live', '');
       this.status.emit(parse<Status>(event));
     });
     source.addEventListener('logs', (event) => this.logs.emit(parse<LogsEvent>(event)));
@@ -67,19 +67,19 @@ export class Stream {
     source.onerror = () => this.fail();
   }
 
-  private received(): void {
+  private resetSilenceTimer(): void {
     clearTimeout(this.silence);
     this.silence = setTimeout(() => this.fail(), SILENCE_MS);
   }
 
-  /** A stream that breaks as soon as it is opened must not be reopened in a loop; the status then comes by polling every RETRY_MS. */
+  /** Polls the status every RETRY_MS if the stream fails at once, instead of reopening it in a tight loop. */
   private fail(): void {
     this.close();
-    if (Date.now() - this.opened < RETRY_MS) return this.later();
+    if (Date.now() - this.opened_ms < RETRY_MS) return this.scheduleRetry();
     void this.probe();
   }
 
-  private later(): void {
+  private scheduleRetry(): void {
     clearTimeout(this.retry);
     this.retry = setTimeout(() => void this.probe(), RETRY_MS);
   }
@@ -90,7 +90,7 @@ export class Stream {
     this.source = null;
   }
 
-  private showMessage(link: Link, why: string): void {
+  private setLink(link: Link, why: string): void {
     this.why = why;
     if (link === this.link) return;
     this.link = link;

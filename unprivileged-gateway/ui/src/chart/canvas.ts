@@ -1,4 +1,4 @@
-// A canvas that knows its size in device pixels and redraws when size or theme change.
+// A canvas that is sized in device pixels and is redrawn when its size or the theme changes.
 import type { PageLifecycle } from '../page_lifecycle';
 import { themeChanged, token } from '../theme';
 

@@ -1,8 +1,7 @@
-// A chart of series as they were measured: lines or stacked areas through the points of an answer, on the shared time axis.
+// A line or stacked area chart of measured series on the shared time axis.
 //
-// Points are drawn where they are, not resampled; a pause longer than a few steps and a missing value break the line. Stacking adds
-// values of the same moment, so it suits series of one scrape. Limitation: a series that is scraped at other moments is stacked
-// at its last value before.
+// Points are not resampled. A missing value or a gap of more than a few steps breaks the line. Stacking adds values
+// with the same timestamp, so it suits the series of one scrape. Any other series is stacked with its previous value.
 import type { Point } from '../api/types';
 import { h } from '../dom/element';
 import { num, tick, time } from '../dom/format';
@@ -16,7 +15,7 @@ import { canvas, font, type Canvas } from './canvas';
 
 export interface Line {
   name: string;
-  /** Name of a token. */
+  /** The name of a CSS token. */
   color: string;
   points: readonly Point[];
 }
@@ -26,25 +25,25 @@ export interface LinesOptions {
   time: TimeWindow;
   label: string;
   left?: number;
-  /** No axes and no labels: for rows of tiny charts. */
+  /** Whether to omit axes and labels, for rows of very small charts. */
   bare?: boolean;
-  /** Top of the value axis; otherwise the next round number. */
+  /** The top of the value axis. The default is the next round number. */
   max?: number;
-  /** A dashed line at this value. */
+  /** The value at which a dashed line is drawn. */
   limit?: number;
   format?: (n: number) => string;
   tick?: (n: number) => string;
-  /** Another stretch of time than the window of the page, ms. */
+  /** The time range in ms. The default is the shared time window. */
   bounds?: () => [number, number];
-  /** Round numbers in powers of two. */
+  /** Whether the value axis is rounded to powers of two. */
   binary?: boolean;
 }
 
 const AXIS_PX = 15;
 const TOP_PX = 3;
 const LEFT_PX = 46;
-/** A pause of this many steps breaks the line. */
-const PAUSE_STEPS = 3;
+/** A gap of more than this many steps breaks the line. */
+const GAP_STEPS = 3;
 const TIP_ROWS = 10;
 const KIB = 1024;
 
@@ -85,7 +84,7 @@ export class Lines {
     );
   }
 
-  /** Draws again where the window has moved on. */
+  /** Redraws the same data after the time window has moved. */
   redraw(): void {
     this.canvas.redraw();
   }
@@ -96,24 +95,24 @@ export class Lines {
 
   private top(): number {
     if (this.o.max !== undefined) return this.o.max;
-    let most = 0;
+    let highest = 0;
     const sums = new Map<number, number>();
     for (const line of this.lines) {
       for (const [t, v] of line.points) {
         if (v === null || t < this.bounds[0]) continue;
         const sum = this.stacked ? (sums.get(t) ?? 0) + v : v;
         sums.set(t, sum);
-        if (sum > most) most = sum;
+        if (sum > highest) highest = sum;
       }
     }
-    return this.o.binary ? roundUpBinary(most) : roundUp(most * 1.04);
+    return this.o.binary ? roundUpBinary(highest) : roundUp(highest * 1.04);
   }
 
-  /** Values below zero are rare; then the floor of the chart is the lowest. */
+  /** Returns the bottom of the value axis, which is zero unless a value is negative. */
   private bottom(): number {
-    let least = 0;
-    for (const line of this.lines) for (const [, v] of line.points) if (v !== null && v < least) least = v;
-    return least < 0 ? -roundUp(-least) : 0;
+    let lowest = 0;
+    for (const line of this.lines) for (const [, v] of line.points) if (v !== null && v < lowest) lowest = v;
+    return lowest < 0 ? -roundUp(-lowest) : 0;
   }
 
   private draw(g: CanvasRenderingContext2D, w: number, hgt: number): void {
@@ -244,7 +243,7 @@ export class Lines {
     }
   }
 
-  /** The value at `t`: that of the last point before, unless it is too old. */
+  /** Returns the value of the last point up to `t`, or NaN if that point is too old. */
   valueAt(line: Line, t: number): number {
     let low = 0;
     let high = line.points.length;
@@ -254,15 +253,15 @@ export class Lines {
       else high = mid;
     }
     const point = line.points[low - 1];
-    return point && t - point[0] <= this.step_ms * PAUSE_STEPS ? (point[1] ?? NaN) : NaN;
+    return point && t - point[0] <= this.step_ms * GAP_STEPS ? (point[1] ?? NaN) : NaN;
   }
 
   private stretches(points: readonly Point[]): [number, number][] {
     const out: [number, number][] = [];
     let begin = -1;
     points.forEach(([t, v], i) => {
-      const paused = i > 0 && t - (points[i - 1]?.[0] ?? t) > this.step_ms * PAUSE_STEPS;
-      if (begin >= 0 && (v === null || paused)) {
+      const isGap = i > 0 && t - (points[i - 1]?.[0] ?? t) > this.step_ms * GAP_STEPS;
+      if (begin >= 0 && (v === null || isGap)) {
         out.push([begin, i - 1]);
         begin = -1;
       }
@@ -309,7 +308,7 @@ export function last(line: Line): number {
   return NaN;
 }
 
-/** All lines on the moments of the one that has most. */
+/** Resamples all lines to the timestamps of the line with the most points. */
 function aligned(lines: readonly Line[]): Line[] {
   const longest = lines.reduce<readonly Point[]>(
     (best, line) => (line.points.length > best.length ? line.points : best),
@@ -318,18 +317,18 @@ function aligned(lines: readonly Line[]): Line[] {
   return lines.map((line) => {
     if (line.points.length === longest.length && line.points.every(([t], i) => t === longest[i]?.[0])) return line;
     let at = 0;
-    let held: number | null = null;
+    let previous: number | null = null;
     const points = longest.map(([t]): Point => {
-      while (at < line.points.length && (line.points[at]?.[0] ?? 0) <= t) held = line.points[at++]?.[1] ?? null;
-      return [t, held];
+      while (at < line.points.length && (line.points[at]?.[0] ?? 0) <= t) previous = line.points[at++]?.[1] ?? null;
+      return [t, previous];
     });
     return { ...line, points };
   });
 }
 
-function roundUpBinary(most: number): number {
-  if (!(most > 0)) return 1;
+function roundUpBinary(max: number): number {
+  if (!(max > 0)) return 1;
   let power = 1;
-  while (power < most) power *= 2;
-  return power > KIB && power * 0.75 >= most ? power * 0.75 : power;
+  while (power < max) power *= 2;
+  return power > KIB && power * 0.75 >= max ? power * 0.75 : power;
 }

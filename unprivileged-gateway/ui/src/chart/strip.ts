@@ -1,4 +1,4 @@
-// A strip chart: lines, a filled line or stacked bars over the shared time window, with one crosshair and, optionally, a brush.
+// A strip chart of lines, an area or stacked bars over the shared time window, with a crosshair and an optional brush.
 import { h } from '../dom/element';
 import { num, tick, time } from '../dom/format';
 import { keyValues } from '../dom/parts';
@@ -11,15 +11,15 @@ import { canvas, font, type Canvas } from './canvas';
 
 export interface Series {
   name: string;
-  /** Name of a token. */
+  /** The name of a CSS token. */
   color: string;
-  /** Of the stretch of `span_ms` that begins at `ms`. */
+  /** Returns the value for the interval of `span_ms` that starts at `ms`. */
   at(ms: number, span_ms: number): number;
 }
 
 export interface Brush {
   get(): [number, number] | null;
-  /** `done` is false while the pointer still moves. */
+  /** `done` is false while the pointer is still moving. */
   set(range: [number, number] | null, done: boolean): void;
 }
 
@@ -32,9 +32,9 @@ export interface StripOptions {
   left?: number;
   format?: (n: number) => string;
   brush?: Brush;
-  /** ms a column; the sample of a line otherwise follows the width. */
+  /** The duration of one column. By default it depends on the chart's width. */
   column_ms?: () => number;
-  /** Where a column begins, ms, so that bars are where the gateway counted them. */
+  /** The start time of any column, which aligns the bars with the gateway's buckets. */
   phase_ms?: () => number;
 }
 
@@ -79,7 +79,7 @@ export class Strip {
     return this.bounds;
   }
 
-  momentOf(event: PointerEvent): number {
+  timeAt(event: PointerEvent): number {
     const box = this.canvas.el.getBoundingClientRect();
     const share = (event.clientX - box.left - this.left) / (box.width - this.left);
     return this.bounds[0] + Math.max(0, Math.min(1, share)) * (this.bounds[1] - this.bounds[0]);
@@ -206,7 +206,7 @@ export class Strip {
   }
 
   private point(event: PointerEvent): void {
-    const t = this.momentOf(event);
+    const t = this.timeAt(event);
     this.o.time.setCross(t);
     if (event.buttons) return;
     const format = this.o.format ?? num;
@@ -218,7 +218,7 @@ export class Strip {
   }
 }
 
-/** Stretches without a hole: a hole is not joined by a line. */
+/** Splits a column's values at gaps, so that no line is drawn across a gap. */
 function runs(points: number[][], column: number): [number, number][][] {
   const out: [number, number][][] = [];
   let run: [number, number][] = [];
@@ -234,14 +234,15 @@ function runs(points: number[][], column: number): [number, number][][] {
   return out;
 }
 
-const LEAST_SHARE = 150; // a drag shorter than 1/150 of the window is a click: it clears
+/** A drag shorter than 1/150 of the window counts as a click, which clears the selection. */
+const MIN_DRAG_DIVISOR = 150;
 
-/** Drag to pick a range; the arrows move it, with Shift they widen it, Escape clears it. */
+/** Dragging selects a range. The arrow keys move it, or resize it with Shift, and Escape clears it. */
 function brushing(strip: Strip, el: HTMLCanvasElement, brush: Brush, clock: TimeWindow): void {
   let from: number | null = null;
   const range = (to: number): [number, number] | null => {
     const [a, b] = strip.window();
-    if (from === null || Math.abs(to - from) < (b - a) / LEAST_SHARE) return null;
+    if (from === null || Math.abs(to - from) < (b - a) / MIN_DRAG_DIVISOR) return null;
     return [Math.min(from, to), Math.max(from, to)];
   };
   const put = (picked: [number, number] | null, done: boolean) => {
@@ -259,12 +260,12 @@ function brushing(strip: Strip, el: HTMLCanvasElement, brush: Brush, clock: Time
   for (const name of ['min', 'max', 'now']) el.setAttribute(`aria-value${name}`, '0');
   el.setAttribute('aria-valuetext', 'whole window');
   el.addEventListener('pointerdown', (e) => {
-    from = strip.momentOf(e);
+    from = strip.timeAt(e);
     el.setPointerCapture(e.pointerId);
     hideTip();
   });
   el.addEventListener('pointermove', (e) => {
-    const picked = range(strip.momentOf(e));
+    const picked = range(strip.timeAt(e));
     if (picked) {
       clock.setLive(false);
       put(picked, false);
@@ -272,7 +273,7 @@ function brushing(strip: Strip, el: HTMLCanvasElement, brush: Brush, clock: Time
   });
   el.addEventListener('pointerup', (e) => {
     if (from === null) return;
-    put(range(strip.momentOf(e)), true);
+    put(range(strip.timeAt(e)), true);
     from = null;
   });
   el.addEventListener('pointercancel', () => (from = null));
@@ -286,8 +287,11 @@ function brushing(strip: Strip, el: HTMLCanvasElement, brush: Brush, clock: Time
     e.preventDefault();
     clock.setLive(false);
     const [a, b] = strip.window();
-    const held = brush.get() ?? [a + (b - a) * 0.45, a + (b - a) * 0.55];
+    const current = brush.get() ?? [a + (b - a) * 0.45, a + (b - a) * 0.55];
     const step = (by * (b - a)) / 60;
-    put(e.shiftKey ? [held[0], Math.max(held[0], held[1] + step)] : [held[0] + step, held[1] + step], true);
+    put(
+      e.shiftKey ? [current[0], Math.max(current[0], current[1] + step)] : [current[0] + step, current[1] + step],
+      true,
+    );
   });
 }

@@ -1,4 +1,4 @@
-// The nodes that report to this gateway, the most urgent first. Hidden while there are none.
+// The table of nodes that report to this gateway, most urgent first. It is hidden while there are none.
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import type { FleetAnswer, FleetNode } from '../api/types';
@@ -17,7 +17,7 @@ export function fleet({ scope }: PageContext): HTMLElement {
     'tr',
     null,
     ['Node', 'State', 'Version'].map((title) => h('th', null, title)),
-    ['Lag', 'Waiting', 'Lost'].map((title) => h('th.r', null, title)),
+    ['Lag', 'Backlog', 'Lost'].map((title) => h('th.r', null, title)),
     h('th', null, 'Last error'),
   );
   const table = h(
@@ -38,11 +38,12 @@ export function fleet({ scope }: PageContext): HTMLElement {
       section.hidden = total === 0;
       fill(
         note,
-        `${format.int(total)} reporting to this gateway${total > nodes.length ? `; the ${nodes.length} most urgent are shown` : ''}`,
+        `${format.int(total)} reporting to this gateway` +
+          (total > nodes.length ? `; the ${nodes.length} most urgent are shown` : ''),
       );
       fill(rows, nodes.map(row));
     } catch {
-      fill(note, 'outdated: the gateway does not answer');
+      fill(note, 'outdated because the last request to the gateway failed');
     }
   };
   scope.every(POLL_MS, () => void load());
@@ -53,7 +54,7 @@ export function fleet({ scope }: PageContext): HTMLElement {
 function row(node: FleetNode): HTMLElement {
   const lost = [
     node.lost_bytes && format.bytes(node.lost_bytes),
-    node.lost_records && `${format.int(node.lost_records)} records`,
+    node.lost_records && format.counted(node.lost_records, 'record'),
   ]
     .filter(Boolean)
     .join(', ');
@@ -70,7 +71,7 @@ function row(node: FleetNode): HTMLElement {
     h('td.mono', null, format.shown(node.version)),
     h('td.r', null, node.lag_ms ? duration(node.lag_ms) : 'none'),
     h('td.r', null, format.bytes(node.waiting_bytes)),
-    h(lost ? 'td.r.bad' : 'td.r', null, lost || 'nothing'),
+    h(lost ? 'td.r.bad' : 'td.r', null, lost || 'none'),
     h(
       'td',
       { style: { 'white-space': 'normal', 'min-width': '20em' } },

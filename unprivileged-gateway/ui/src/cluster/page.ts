@@ -1,4 +1,4 @@
-// Cluster: its members, their latency and targets, and whether all members see the same.
+// The Cluster page lists the members with their round-trip time and targets, and compares their membership lists.
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
@@ -10,11 +10,11 @@ import { dimmed, skeleton, errorNotice } from '../placeholders';
 import { fleet } from './fleet';
 
 const POLL_MS = 2_000;
-const POLL_ALONE_EACH = 5;
+const IDLE_REFRESH_FACTOR = 5;
 const EVENTS_SHOWN = 12;
 const COLOURS = 8;
-/** A member that left less than this ago still has a row. */
-const GONE_MS = 3_600_000;
+/** How long a member keeps its row after it has left. */
+const DEPARTED_ROW_MS = 3_600_000;
 
 const STATES: Record<Peer['state'], State> = { participant: 'ok', viewer: 'wait', terminating: 'off' };
 
@@ -27,15 +27,15 @@ export const cluster: Page = {
     const body = h('div', { 'data-testid': 'cluster' }, skeleton([40, 220]));
     context.main.append(body, fleet(context));
     const view = new ClusterView(context, body);
-    let turns = 0;
-    context.scope.every(POLL_MS, () => (isUserActive() || turns++ % POLL_ALONE_EACH === 0) && void view.load());
+    let ticks = 0;
+    context.scope.every(POLL_MS, () => (isUserActive() || ticks++ % IDLE_REFRESH_FACTOR === 0) && void view.load());
     context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
   },
 };
 
 class ClusterView {
-  private turn = 0;
-  /** The members that were compared; when they change, the comparison is requested again. */
+  private requestId = 0;
+  /** The members at the time of the last comparison. A change triggers a new comparison. */
   private compared = '';
   private isRequesting = false;
   private readonly notice = h('div', { role: 'status' });
@@ -50,7 +50,7 @@ class ClusterView {
     private readonly context: PageContext,
     private readonly body: HTMLElement,
   ) {
-    const again = button('Query every member', () => void this.compare());
+    const compareButton = button('Query all members', () => void this.compare());
     this.built = [
       h(
         'section.sec',
@@ -58,11 +58,7 @@ class ClusterView {
         this.notice,
         h('div.head', null, h('h2', null, 'Members'), this.marks),
         this.shares,
-        table(
-          ['Member', 'State', 'Address', 'Round trip', 'Share of the ring', 'Targets'],
-          this.peers,
-          'Members of the cluster',
-        ),
+        table(['Member', 'State', 'Address', 'Round trip', 'Ring share', 'Targets'], this.peers, 'Cluster members'),
       ),
       h(
         'div.cols.sec',
@@ -73,7 +69,7 @@ class ClusterView {
           h(
             'section.sec',
             null,
-            head('Does every member see the same?', 'each reports the members that it sees', again),
+            head('Membership consistency', 'compares all member lists', compareButton),
             this.opinions,
           ),
         ),
@@ -83,8 +79,8 @@ class ClusterView {
           h(
             'section.sec',
             null,
-            head('Lately', 'as this member learnt of it'),
-            table(['Time', 'Member', 'What'], this.events, 'Latest changes of the cluster'),
+            head('Recent events', 'as observed by this member'),
+            table(['Time', 'Member', 'Event'], this.events, 'Recent cluster events'),
           ),
         ),
       ),
@@ -92,12 +88,12 @@ class ClusterView {
   }
 
   async load(): Promise<void> {
-    const turn = ++this.turn;
+    const requestId = ++this.requestId;
     try {
-      const answer = await dimmed(this.body, getJson<ClusterAnswer>('cluster', {}, this.context.scope.signal));
-      if (turn === this.turn) this.show(answer);
+      const response = await dimmed(this.body, getJson<ClusterAnswer>('cluster', {}, this.context.scope.signal));
+      if (requestId === this.requestId) this.show(response);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || turn !== this.turn) return;
+      if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
       fill(
         this.body,
         errorNotice(cause, () => void this.load()),
@@ -105,23 +101,24 @@ class ClusterView {
     }
   }
 
-  private show(answer: ClusterAnswer): void {
-    if (!answer.enabled) {
+  private show(response: ClusterAnswer): void {
+    if (!response.enabled) {
       this.context.summary('this gateway is standalone');
-      return fill(this.body, alone(answer));
+      return fill(this.body, standaloneNotice(response));
     }
-    const { peers, ring, targets, name } = answer;
+    const { peers, ring, targets, name } = response;
     this.context.summary(
-      `${count(peers.length, 'member')}${name ? ` of ${name}` : ''}, ${count(targets, 'target')} shared out`,
+      `${format.counted(peers.length, 'member')}${name ? ` in ${name}` : ''}, ` +
+        `sharing ${format.counted(targets, 'target')}`,
     );
     if (this.built[0]?.parentElement !== this.body) fill(this.body, this.built);
     const others = peers.filter((peer) => !peer.same_work && !peer.isSelf).map((peer) => peer.name);
-    const odd = others.length
-      ? `${others.join(', ')} ${others.length > 1 ? 'have' : 'has'} other targets in the configuration than this member: some may have no owner`
+    const mismatch = others.length
+      ? `The scrape configuration of ${others.join(', ')} differs from this member's. Some targets may not be scraped.`
       : '';
     fill(
       this.notice,
-      [answer.notice, odd]
+      [response.notice, mismatch]
         .filter(Boolean)
         .map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', null, format.shown(text ?? '')))),
     );
@@ -129,7 +126,7 @@ class ClusterView {
     const colour = new Map(peers.map((peer, i) => [peer.name, `var(--c${(i % COLOURS) + 1})`]));
     this.shares.setAttribute(
       'aria-label',
-      `Share of the ring: ${peers.map((peer) => `${peer.name} ${format.percent(peer.share)}`).join(', ')}`,
+      `Ring share: ${peers.map((peer) => `${peer.name} ${format.percent(peer.share)}`).join(', ')}`,
     );
     fill(
       this.shares,
@@ -145,9 +142,9 @@ class ClusterView {
     fill(
       this.peers,
       peers.map((peer) => row(peer, colour.get(peer.name) ?? '')),
-      gone(answer, this.context.app.time.now()).map(lost),
+      departures(response, this.context.app.time.now()).map(departedRow),
     );
-    fill(this.events, answer.events.slice(0, EVENTS_SHOWN).map(happened));
+    fill(this.events, response.events.slice(0, EVENTS_SHOWN).map(eventRow));
     const members = peers.map((peer) => `${peer.name} ${peer.state}`).join();
     if (members !== this.compared && !this.isRequesting) {
       this.compared = members;
@@ -162,7 +159,7 @@ class ClusterView {
         this.opinions,
         getJson<Opinion[]>('cluster/compare', {}, this.context.scope.signal),
       );
-      fill(this.opinions, assessed(opinions));
+      fill(this.opinions, comparisonResult(opinions));
     } catch (cause) {
       if (!this.context.scope.signal.aborted)
         fill(
@@ -175,8 +172,7 @@ class ClusterView {
   }
 }
 
-const count = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? '' : 's'}`;
-const RIGHT = /trip|share|targets/i;
+const RIGHT_ALIGNED = /trip|share|targets/i;
 
 function table(heads: string[], body: HTMLElement, label: string): HTMLElement {
   return h(
@@ -191,7 +187,7 @@ function table(heads: string[], body: HTMLElement, label: string): HTMLElement {
         h(
           'tr',
           null,
-          heads.map((t) => h(RIGHT.test(t) ? 'th.r' : 'th', null, t)),
+          heads.map((t) => h(RIGHT_ALIGNED.test(t) ? 'th.r' : 'th', null, t)),
         ),
       ),
       body,
@@ -208,26 +204,26 @@ function row(peer: Peer, colour: string): HTMLElement {
       null,
       h('span.sw', { style: { background: colour }, 'aria-hidden': 'true' }),
       h('b', null, format.shown(peer.name)),
-      peer.isSelf ? h('span.dim', null, ' this one') : null,
+      peer.isSelf ? h('span.dim', null, ' this member') : null,
     ),
     h('td', null, stateMark(STATES[peer.state]), peer.state),
     h('td.mono', null, peer.addr),
-    h('td.r', null, peer.rtt_ms === null ? (peer.isSelf ? '' : 'not yet') : format.dur(peer.rtt_ms / 1000)),
+    h('td.r', null, peer.rtt_ms === null ? (peer.isSelf ? '' : 'not measured') : format.dur(peer.rtt_ms / 1000)),
     h('td.r', null, format.percent(peer.share)),
     h('td.r', null, format.int(peer.owned_targets)),
   );
 }
 
-/** The newest event of each member that is gone. */
-function gone(answer: ClusterAnswer, now: number): ClusterEvent[] {
-  const there = new Set(answer.peers.map((peer) => peer.name));
-  const last = answer.events.filter(
-    (event, i, all) => !there.has(event.member) && all.findIndex((other) => other.member === event.member) === i,
+/** Returns the latest event of each member that recently left or failed. */
+function departures(response: ClusterAnswer, now: number): ClusterEvent[] {
+  const present = new Set(response.peers.map((peer) => peer.name));
+  const last = response.events.filter(
+    (event, i, all) => !present.has(event.member) && all.findIndex((other) => other.member === event.member) === i,
   );
-  return last.filter((event) => now - event.at_ms < GONE_MS);
+  return last.filter((event) => now - event.at_ms < DEPARTED_ROW_MS);
 }
 
-function lost(event: ClusterEvent): HTMLElement {
+function departedRow(event: ClusterEvent): HTMLElement {
   const state: State = event.what === 'lost' ? 'risk' : 'off';
   return h(
     'tr.gone',
@@ -238,13 +234,13 @@ function lost(event: ClusterEvent): HTMLElement {
       { colspan: '5' },
       stateMark(state),
       event.what === 'lost'
-        ? `does not answer since ${format.time(event.at_ms)}; its targets went to the others`
+        ? `unreachable since ${format.time(event.at_ms)}; its targets were reassigned`
         : `left at ${format.time(event.at_ms)}`,
     ),
   );
 }
 
-function happened(event: ClusterEvent): HTMLElement {
+function eventRow(event: ClusterEvent): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'event' },
@@ -254,7 +250,7 @@ function happened(event: ClusterEvent): HTMLElement {
   );
 }
 
-function assessed(opinions: readonly Opinion[]): Child {
+function comparisonResult(opinions: readonly Opinion[]): Child {
   if (!opinions.length) return h('p.dim', null, 'There is no other member to query.');
   const differ = opinions.filter((o) => !o.answered || o.misses.length || o.adds.length || o.differs.length);
   if (!differ.length)
@@ -262,7 +258,8 @@ function assessed(opinions: readonly Opinion[]): Child {
       'p',
       { 'data-testid': 'agreed' },
       stateMark('ok'),
-      ` ${opinions.length === 1 ? 'The other member sees' : `All ${opinions.length} others see`} the same members in the same states.`,
+      opinions.length === 1 ? ' The other member reports' : ` All ${opinions.length} other members report`,
+      ' the same members and states.',
     );
   return h(
     'ul.opinions',
@@ -274,30 +271,30 @@ function assessed(opinions: readonly Opinion[]): Child {
         stateMark(o.answered ? 'risk' : 'wait'),
         h('b', null, format.shown(o.of)),
         ' ',
-        format.shown(words(o)),
+        format.shown(differences(o)),
       ),
     ),
     opinions.length > differ.length
       ? h(
           'li.dim',
           null,
-          `${count(opinions.length - differ.length, 'other')} agree${opinions.length - differ.length === 1 ? 's' : ''} with this one.`,
+          `${format.counted(opinions.length - differ.length, 'other member')} reported the same list as this member.`,
         )
       : null,
   );
 }
 
-function words(o: Opinion): string {
-  if (!o.answered) return 'did not answer in time';
+function differences(o: Opinion): string {
+  if (!o.answered) return 'did not respond in time';
   const parts = [
     o.misses.length ? `does not see ${o.misses.join(', ')}` : '',
     o.adds.length ? `also sees ${o.adds.join(', ')}` : '',
-    ...o.differs.map(([name, there, here]) => `sees ${name} as ${there}, this one as ${here}`),
+    ...o.differs.map(([name, there, here]) => `sees ${name} as ${there} instead of ${here}`),
   ];
   return parts.filter(Boolean).join('; ');
 }
 
-function alone(answer: ClusterAnswer): Child {
+function standaloneNotice(response: ClusterAnswer): Child {
   return h(
     'div.empty',
     { 'data-testid': 'no-cluster' },
@@ -305,7 +302,8 @@ function alone(answer: ClusterAnswer): Child {
     h(
       'p.t2',
       null,
-      `It scrapes ${answer.targets ? `all ${count(answer.targets, 'target')}` : 'every target'} alone. Several gateways with the same targets share them out once each has these lines and the same key:`,
+      `It scrapes ${response.targets ? format.counted(response.targets, 'target') : 'all targets'} by itself. ` +
+        'To share the targets among several gateways, give each of them these lines and the same key:',
     ),
     copyableBlock(
       'cluster:\n  name: c1\n  join: [ "ADDRESS OF ANOTHER GATEWAY" ]\n  key_file: /etc/bulkhead/cluster-key',

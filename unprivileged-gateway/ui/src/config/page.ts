@@ -1,4 +1,5 @@
-// Config: what is in force, and from which layer? Secrets arrive masked; this page never has them.
+// The Config page shows the active configuration and the layer of each value. The gateway masks secrets before it sends
+// them.
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import type { ConfigAnswer, Explained } from '../api/types';
@@ -22,11 +23,11 @@ export const config: Page = {
     body.append(skeleton([28, 400]));
     const load = () => {
       getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
-        (answer) => {
+        (response) => {
           context.summary(
-            answer.files.length ? `from ${answer.files.join(', ')}` : 'no file: defaults, flags and environment',
+            response.files.length ? `from ${response.files.join(', ')}` : 'from defaults, flags and the environment',
           );
-          fill(body, new ConfigView(context, answer).el);
+          fill(body, new ConfigView(context, response).el);
         },
         (cause) => {
           if (!context.scope.signal.aborted) fill(body, errorNotice(cause, load));
@@ -55,15 +56,15 @@ class ConfigView {
 
   constructor(
     context: PageContext,
-    private readonly answer: ConfigAnswer,
+    private readonly response: ConfigAnswer,
   ) {
-    const byPath = new Map(answer.explain.map((e) => [e.path, e]));
-    const text = answer.yaml.replace(/\n$/, '').split('\n');
+    const byPath = new Map(response.explain.map((e) => [e.path, e]));
+    const text = response.yaml.replace(/\n$/, '').split('\n');
     const paths = pathsOf(text);
     this.lines = text.map((line, i) => ({ text: line, explained: byPath.get(paths[i] ?? '') }));
     const filter = field('Key or value', '', (v) => this.set(() => (this.q = v.toLowerCase())), 'config-filter');
     context.filter(filter.input);
-    const count = (layer: Explained['layer']) => answer.explain.filter((e) => e.layer === layer).length;
+    const count = (layer: Explained['layer']) => response.explain.filter((e) => e.layer === layer).length;
     const layers = segments<Layer>(
       'Layer',
       [
@@ -88,14 +89,14 @@ class ConfigView {
     this.el = h(
       'div',
       null,
-      notes(answer),
+      notes(response),
       h(
         'div.row',
         null,
         views.el,
         layers.el,
         filter.el,
-        button('Copy as YAML', () => copy(answer.yaml), 'push'),
+        button('Copy as YAML', () => copy(response.yaml), 'push'),
       ),
       this.box,
     );
@@ -135,7 +136,7 @@ class ConfigView {
   }
 
   private explain(): Child {
-    const rows = this.answer.explain.filter((e) => this.keep(`${e.path} ${e.value}`, e.layer));
+    const rows = this.response.explain.filter((e) => this.keep(`${e.path} ${e.value}`, e.layer));
     if (!rows.length) return none();
     const table = h(
       'table',
@@ -146,7 +147,7 @@ class ConfigView {
         h(
           'tr',
           null,
-          ['Key', 'Value', 'Layer', 'Where'].map((name) => h('th', null, name)),
+          ['Key', 'Value', 'Layer', 'Source'].map((name) => h('th', null, name)),
         ),
       ),
       h(
@@ -166,20 +167,20 @@ class ConfigView {
     );
     return h(
       'div.tw',
-      { tabindex: '0', role: 'region', 'aria-label': 'Every key with its layer', 'data-testid': 'explain' },
+      { tabindex: '0', role: 'region', 'aria-label': 'Configuration keys and their layers', 'data-testid': 'explain' },
       table,
     );
   }
 }
 
-/** What the files specify and this process does not do. */
+/** Reports the differences between the configuration files and the active configuration. */
 function notes({ refused, needs_restart, waiting }: ConfigAnswer): Child {
   return [
     refused
       ? h(
           'div.banner',
           { 'data-testid': 'config-refused' },
-          h('b', null, 'The files on the disk are refused; this is the configuration before.'),
+          h('b', null, 'The configuration on disk was rejected. The previous one, shown below, is still active.'),
           h('pre.tx', null, refused.text),
         )
       : null,
@@ -187,7 +188,7 @@ function notes({ refused, needs_restart, waiting }: ConfigAnswer): Child {
       ? h(
           'div.banner',
           { 'data-testid': 'config-restart' },
-          h('b', null, 'Waits for a restart: '),
+          h('b', null, 'Restart required for: '),
           h('span', null, needs_restart.join(', ')),
         )
       : null,
@@ -195,7 +196,7 @@ function notes({ refused, needs_restart, waiting }: ConfigAnswer): Child {
   ];
 }
 
-const none = () => h('p.dim', null, 'No key or value matches. Clear the filter, or choose All.');
+const none = () => h('p.dim', null, 'No key or value matches. Clear the filter, or select All.');
 
 function coloured(line: string): Child {
   const parts = /^(\s*(?:- )?)([\w.-]+)(:)(.*)$/.exec(line);

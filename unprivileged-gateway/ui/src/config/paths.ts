@@ -1,7 +1,7 @@
-// The key that a line of YAML belongs to: `http.listen` for the line `  listen: …` below `http:`.
+// Finds the key path of each line of YAML, such as `http.listen` for the line `  listen: …` under `http:`.
 //
-// Follows indentation only, which is enough for what the gateway prints (block style, two spaces, no anchors). A list item counts as
-// part of the key that holds it.
+// Only indentation is considered, which is enough for the gateway's output (block style, two spaces, no anchors). A
+// list item belongs to the key that contains the list.
 
 export function pathsOf(lines: readonly string[]): string[] {
   const open: { indent: number; key: string }[] = [];

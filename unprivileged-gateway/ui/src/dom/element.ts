@@ -1,5 +1,6 @@
-// Elements without markup: h('div.cls', { onclick, 'aria-label': … }, ...children).
-// Text is always text, so nothing a sender wrote is ever parsed as HTML; styles go through the object model, so a strict CSP holds.
+// Builds elements without markup: h('div.cls', { onclick, 'aria-label': … }, ...children).
+// Strings become text nodes, so data from senders is never parsed as HTML. Styles are set through the CSSOM, which a
+// strict CSP allows.
 
 export type Child = Node | string | number | null | undefined | false | readonly Child[];
 
@@ -37,18 +38,18 @@ function put(el: Element, child: Child): void {
   else el.append(child instanceof Node ? child : String(child));
 }
 
-/** Replaces what an element holds. */
+/** Replaces the children of an element. */
 export function fill(el: Element, ...kids: Child[]): void {
   el.replaceChildren();
   put(el, kids);
 }
 
-/** Sets text only if it differs: an unchanged number causes no layout. */
+/** Sets the text only if it differs, so that an unchanged number causes no layout. */
 export function text(el: Element, value: string): void {
   if (el.textContent !== value) el.textContent = value;
 }
 
 /** Sets a class name only if it differs. */
-export function setAttributes(el: Element, value: string): void {
+export function setClass(el: Element, value: string): void {
   if (el.className !== value) el.className = value;
 }

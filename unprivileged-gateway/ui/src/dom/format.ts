@@ -1,4 +1,5 @@
-// Numbers as users read them: three significant digits, a thin space before the unit and between thousands.
+// Formats values for display. Numbers have three significant digits, and a thin space before the unit and between
+// thousands.
 
 const THIN = '\u2009';
 const KIB = 1024;
@@ -14,12 +15,15 @@ const three = (n: number) => (n >= 100 ? n.toFixed(0) : n >= 10 ? n.toFixed(1) :
 const two = (n: number) => String(Math.floor(n)).padStart(2, '0');
 const short = (n: number) => String(Math.abs(n) < 0.1 ? +n.toPrecision(3) : +n.toFixed(n < 10 ? 2 : 1));
 
-/** Exact, for ledgers. */
+/** Formats an exact count. */
 export function int(n: number): string {
   return Number.isFinite(n) ? grouped(n) : NONE;
 }
 
-/** Rounded, for rates. */
+/** Formats a count with its noun, which is plural unless the count is 1. */
+export const counted = (n: number, noun: string): string => `${int(n)} ${noun}${n === 1 ? '' : 's'}`;
+
+/** Formats a rounded number, such as a rate. */
 export function num(n: number): string {
   if (!Number.isFinite(n)) return NONE;
   const a = Math.abs(n);
@@ -29,7 +33,7 @@ export function num(n: number): string {
   return a >= 100 || Number.isInteger(n) ? grouped(n) : three(n);
 }
 
-/** For the axis of a chart. */
+/** Formats a label for the axis of a chart. */
 export function tick(n: number): string {
   const a = Math.abs(n);
   if (a >= 1e9) return short(n / 1e9) + THIN + 'G';
@@ -44,18 +48,18 @@ export function bytes(n: number): string {
   return n >= KIB ? three(n / KIB) + THIN + 'KiB' : Math.round(n) + THIN + 'B';
 }
 
-/** A configured size: 8 GiB, not 8.00 GiB. */
+/** Formats a configured size without trailing zeros: 8 GiB instead of 8.00 GiB. */
 export function size(n: number): string {
   return bytes(n).replace(/\.0+(?=\D)/, '');
 }
 
 export function percent(fraction: number, digits = 1): string {
-  const least = 10 ** -digits / 100;
-  if (fraction > 0 && fraction < least) return `under ${(least * 100).toFixed(digits)}${THIN}%`;
+  const smallest = 10 ** -digits / 100;
+  if (fraction > 0 && fraction < smallest) return `under ${(smallest * 100).toFixed(digits)}${THIN}%`;
   return Number.isFinite(fraction) ? (fraction * 100).toFixed(digits) + THIN + '%' : NONE;
 }
 
-/** A length of time, in seconds. */
+/** Formats a duration given in seconds. */
 export function dur(s: number): string {
   if (!Number.isFinite(s)) return NONE;
   if (s <= 0) return `0${THIN}s`;
@@ -68,7 +72,7 @@ export function dur(s: number): string {
   return `${Math.floor(s / DAY_S)}${THIN}d`;
 }
 
-/** Time of day of a moment in ms, in the reader's zone. */
+/** Formats a Unix time in ms as the time of day in the browser's time zone. */
 export function time(ms: number, millis = false): string {
   const d = new Date(ms);
   const clock = `${two(d.getHours())}:${two(d.getMinutes())}:${two(d.getSeconds())}`;
@@ -80,23 +84,23 @@ export function hourMinute(ms: number): string {
   return `${two(d.getHours())}:${two(d.getMinutes())}`;
 }
 
-/** Decimal nanoseconds to ms, with the part below a millisecond kept as fraction. Foreign text: NaN if it is no number. */
+/** Converts decimal nanoseconds to fractional milliseconds. Returns NaN if the untrusted text is not a number. */
 export function nanosToMs(ns: string): number {
   if (!/^\d{1,20}$/.test(ns)) return NaN;
   const whole = BigInt(ns);
   return Number(whole / 1_000_000n) + Number(whole % 1_000_000n) / 1e6;
 }
 
-/** Seconds between two moments in decimal nanoseconds; exact where doubles of a whole date are not. */
+/** Returns the seconds between two decimal nanosecond timestamps, which are too large to subtract as doubles. */
 export function nanosBetween(from: string, to: string): number {
   if (!/^\d{1,20}$/.test(from) || !/^\d{1,20}$/.test(to)) return NaN;
   return Number(BigInt(to) - BigInt(from)) / 1e9;
 }
 
-/** Text as it may be shown on one line: no control characters, none that turn the direction of what follows. */
+/** Makes text safe to display on one line by replacing control and bidirectional formatting characters. */
 export function shown(text: string): string {
-  // eslint-disable-next-line no-control-regex -- control characters are what this looks for
   return (
+    // eslint-disable-next-line no-control-regex -- the pattern is meant to match control characters
     text.replace(/[\u0000-\u001f\u007f-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g, '\ufffd').trim() || '(no name)'
   );
 }

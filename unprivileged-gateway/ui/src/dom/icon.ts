@@ -1,4 +1,4 @@
-// Icons: 16 px, one path each, drawn in the text colour.
+// The icons. Each is one path of 16 px, drawn in the text colour.
 
 const PATHS = {
   services: 'M2 2.5h5v4.5h-5zM9 2.5h5v4.5h-5zM2 9h5v4.5h-5zM9 9h5v4.5h-5z',
@@ -10,9 +10,11 @@ const PATHS = {
   traces: 'M1.5 3h9M4 6.3h10M6 9.6h5M8 13h6.5',
   metrics: 'M1.5 13.5h13M2 10l3.5-4 3 3L14 3',
   targets:
-    'M2 2h3v3H2zM6.5 2h3v3h-3zM11 2h3v3h-3zM2 6.5h3v3H2zM6.5 6.5h3v3h-3zM11 6.5h3v3h-3zM2 11h3v3H2zM6.5 11h3v3h-3zM11 11h3v3h-3z',
+    'M2 2h3v3H2zM6.5 2h3v3h-3zM11 2h3v3h-3zM2 6.5h3v3H2zM6.5 6.5h3v3h-3z' +
+    'M11 6.5h3v3h-3zM2 11h3v3H2zM6.5 11h3v3h-3zM11 11h3v3h-3z',
   cluster:
-    'M8 1.8a6.2 6.2 0 1 0 0 12.4A6.2 6.2 0 0 0 8 1.8M8 1.8v3.4M13.4 11l-2.9-1.7M2.6 11l2.9-1.7M8 5.2a2.8 2.8 0 1 0 0 5.6 2.8 2.8 0 0 0 0-5.6',
+    'M8 1.8a6.2 6.2 0 1 0 0 12.4A6.2 6.2 0 0 0 8 1.8M8 1.8v3.4M13.4 11l-2.9-1.7' +
+    'M2.6 11l2.9-1.7M8 5.2a2.8 2.8 0 1 0 0 5.6 2.8 2.8 0 0 0 0-5.6',
   probe: 'M4 4h8v8H4zM6.5 1.5V4M9.5 1.5V4M6.5 12v2.5M9.5 12v2.5M1.5 6.5H4M1.5 9.5H4M12 6.5h2.5M12 9.5h2.5',
   config: 'M5.5 2.5C3 2.5 4.5 7 2 8c2.5 1 1 5.5 3.5 5.5M10.5 2.5C13 2.5 11.5 7 14 8c-2.5 1-1 5.5-3.5 5.5',
   search: 'M7 2.5a4.5 4.5 0 1 0 0 9 4.5 4.5 0 0 0 0-9M10.3 10.3l3.7 3.7',
@@ -30,7 +32,7 @@ export function icon(name: IconName): SVGSVGElement {
   return drawing('0 0 16 16', 1.4, [PATHS[name]]);
 }
 
-/** The mark: a hull with two bulkheads, the water at three levels. */
+/** Returns the logo, a hull with two bulkheads. */
 export function mark(): SVGSVGElement {
   return drawing('0 0 18 18', 1.6, ['M2 3.5v11h14v-11M6.7 3.5v11M11.3 3.5v11', 'M2 10.5h4.7M6.7 7.5h4.6M11.3 12h4.7']);
 }

@@ -1,4 +1,4 @@
-// Small parts that every page uses: headings, key-value lists, segments, fields, copy, notices.
+// Small components shared by all pages: headings, key-value lists, segmented buttons, fields and notifications.
 import { fill, h, type Child } from './element';
 import { icon } from './icon';
 
@@ -20,7 +20,7 @@ export function keyValues(pairs: readonly (readonly [Child, Child, string?])[], 
   );
 }
 
-/** State is shape, word and colour: round fine, diamond held, square at risk, ring off. The word is beside it. */
+/** Each state has a shape as well as a colour: `ok` is a circle, `wait` a diamond, `risk` a square and `off` a ring. */
 export type State = 'ok' | 'wait' | 'risk' | 'off';
 
 export function stateMark(state: State): HTMLElement {
@@ -96,7 +96,7 @@ export function link(label: Child, href: string): HTMLElement {
   return h('a.linklike', { href }, label);
 }
 
-/** Lines to paste, with a button that copies exactly them. */
+/** Returns a block of text with a button that copies it. */
 export function copyableBlock(lines: string, label: string): { el: HTMLElement; show(lines: string): void } {
   const pre = h('pre.paste', { tabindex: '0', role: 'region', 'aria-label': label }, lines);
   return {
@@ -119,23 +119,23 @@ export function toast(text: string): void {
 }
 
 export function copy(text: string): void {
-  const clipboard = navigator.clipboard as Clipboard | undefined; // absent off localhost without TLS
-  if (!clipboard) return toast('Copying needs localhost or TLS; select the text instead');
+  const clipboard = navigator.clipboard as Clipboard | undefined; // only in secure contexts
+  if (!clipboard) return toast('The clipboard requires localhost or TLS; copy the text manually');
   clipboard.writeText(text).then(
     () => toast('Copied'),
-    () => toast('Copying is not allowed here; select the text instead'),
+    () => toast('The browser denied clipboard access; copy the text manually'),
   );
 }
 
-const spoken = h('div.vh', { 'aria-live': 'polite' });
+const liveRegion = h('div.vh', { 'aria-live': 'polite' });
 
 /** Announces something to a screen reader without showing it. */
 export function announce(text: string): void {
-  if (!spoken.isConnected) document.body.append(spoken);
-  spoken.textContent = text;
+  if (!liveRegion.isConnected) document.body.append(liveRegion);
+  liveRegion.textContent = text;
 }
 
-/** Runs once things have been quiet for `ms`: typing into a filter sends one request, not one per key. */
+/** Delays `run` until there has been no call for `ms`, so that typing in a filter sends only one request. */
 export function debounce(ms: number, run: () => void): () => void {
   let id: ReturnType<typeof setTimeout> | undefined;
   return () => {

@@ -1,7 +1,7 @@
-// A table from a list of columns, and the small bar chart of a cell.
+// Builds a table from a list of columns, and the small bar chart that a cell can contain.
 import { fill, h, type Child } from './element';
 
-/** Title, content, and the classes of its cells. */
+/** A column's title, the function that renders a cell, and the CSS classes of its cells. */
 export type Column<T> = readonly [string, (row: T) => Child, string?];
 
 export function table<T>(label: string, columns: readonly Column<T>[], rows: readonly T[]): HTMLElement {
@@ -21,15 +21,15 @@ export function table<T>(label: string, columns: readonly Column<T>[], rows: rea
 }
 
 export function trend(counts: readonly number[], cls = ''): HTMLElement {
-  const most = Math.max(1, ...counts);
+  const max = Math.max(1, ...counts);
   return h(
     'span.trend',
     { class: cls, role: 'img', 'aria-label': `oldest first: ${counts.join(', ')}` },
-    counts.map((n) => h('i', { class: !n && 'zero', style: { height: `${(100 * n) / most}%` } })),
+    counts.map((n) => h('i', { class: !n && 'zero', style: { height: `${(100 * n) / max}%` } })),
   );
 }
 
-/** As `fill`, and a link that had the focus has it again. */
+/** Works like `fill`, but restores the focus to the link that had it. */
 export function refill(host: HTMLElement, ...content: Child[]): void {
   const href = host.querySelector('a:focus')?.getAttribute('href');
   fill(host, content);

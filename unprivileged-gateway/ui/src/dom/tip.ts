@@ -1,4 +1,4 @@
-// One tooltip for pointers. What it shows is always also shown elsewhere (label, table), because touch and keyboard have none.
+// The shared pointer tooltip. Its content must also appear elsewhere, because touch and keyboard users cannot hover.
 import { fill, h, type Child } from './element';
 
 const el = h('div.tip', { hidden: true, role: 'tooltip' });

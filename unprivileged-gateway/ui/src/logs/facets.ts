@@ -1,4 +1,4 @@
-// Levels and services of what matches, with counts; a click narrows.
+// The levels and services of the matching lines, with their counts. Clicking one toggles its filter.
 import type { LogsAnswer } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
@@ -24,7 +24,7 @@ export function emptyChoice(args: URLSearchParams): Choice {
   };
 }
 
-/** The four levels that have a colour; fatal reads as error, trace as debug, anything else as info. */
+/** Maps a level to one of the four that have a colour. Unknown levels count as info. */
 export function levelClass(level: string): string {
   const l = level.toLowerCase();
   if (l === 'fatal' || l === 'critical' || l === 'error') return 'error';
@@ -41,7 +41,7 @@ export class Facets {
     private readonly choose: (change: Partial<Choice>) => void,
   ) {}
 
-  learn(facets: LogsAnswer['facets']): void {
+  setData(facets: LogsAnswer['facets']): void {
     this.counts = facets;
     this.draw();
   }

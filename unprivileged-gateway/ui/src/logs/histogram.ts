@@ -1,4 +1,4 @@
-// Lines by level over the window; drag to choose a range.
+// The histogram of log lines by level. Dragging selects a time range.
 import type { LogsAnswer } from '../api/types';
 import type { PageContext } from '../app';
 import { Strip } from '../chart/strip';
@@ -6,7 +6,7 @@ import * as format from '../dom/format';
 import { LEVELS, levelClass } from './facets';
 
 export interface Histogram {
-  learn(answer: LogsAnswer['histogram'], only: Set<string>): void;
+  setData(response: LogsAnswer['histogram'], only: Set<string>): void;
   draw(): void;
 }
 
@@ -18,14 +18,14 @@ export function histogram(
   range: () => [number, number] | null,
   brush: (range: [number, number] | null, done: boolean) => void,
 ): Histogram {
-  let answer: LogsAnswer['histogram'] = { t0_ms: 0, step_ms: 1000, levels: {} };
+  let response: LogsAnswer['histogram'] = { t0_ms: 0, step_ms: 1000, levels: {} };
   let sums = new Map<string, number[]>();
   const series = [...LEVELS]
     .reverse()
     .map((level) => ({
       name: level,
       color: `--lv-${level}`,
-      at: (ms: number) => sums.get(level)?.[Math.floor((ms - answer.t0_ms) / answer.step_ms)] ?? 0,
+      at: (ms: number) => sums.get(level)?.[Math.floor((ms - response.t0_ms) / response.step_ms)] ?? 0,
     }));
   const strip = new Strip(host, {
     scope: context.scope,
@@ -33,22 +33,22 @@ export function histogram(
     mode: 'bars',
     left: LEFT_PX,
     series: () => series,
-    label: 'Lines by level over time. Drag to choose a range.',
+    label: 'Log lines by level over time. Drag to select a range.',
     brush: { get: range, set: brush },
-    column_ms: () => Math.max(1000, answer.step_ms),
-    phase_ms: () => answer.t0_ms,
+    column_ms: () => Math.max(1000, response.step_ms),
+    phase_ms: () => response.t0_ms,
   });
   context.scope.add(context.app.time.changed.on(() => strip.update()));
   return {
-    learn(next, only) {
-      answer = next;
+    setData(next, only) {
+      response = next;
       sums = new Map();
       for (const [level, counts] of Object.entries(next.levels)) {
         if (only.size && !only.has(level)) continue;
         const kind = levelClass(level);
-        const held = sums.get(kind) ?? [];
-        counts.forEach((n, i) => (held[i] = (held[i] ?? 0) + n));
-        sums.set(kind, held);
+        const totals = sums.get(kind) ?? [];
+        counts.forEach((n, i) => (totals[i] = (totals[i] ?? 0) + n));
+        sums.set(kind, totals);
       }
       strip.update();
       strip.relabel(

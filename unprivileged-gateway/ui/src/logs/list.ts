@@ -1,4 +1,5 @@
-// The lines, newest last, at most ROWS_MAX of them in the document. Rows are walked with the arrows and opened with Enter or a click.
+// The list of log lines, newest last, with at most ROWS_MAX rows in the DOM. The arrow keys move between rows, and
+// Enter or a click expands one.
 import type { LogLine } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -19,7 +20,7 @@ interface Actions {
   older(before: string): void;
   only(service: string): void;
   clear(): void;
-  /** Empty: the line was closed. */
+  /** Called with the ID of an expanded line, or with an empty string when the line is collapsed. */
   opened(id: string): void;
 }
 
@@ -31,7 +32,7 @@ export class LogList {
     { type: 'button', onclick: () => this.loadOlder() },
     'Older lines',
   );
-  /** The scroll position that we set: the scroll event that follows is not the user's. */
+  /** The last scroll position set by code, which distinguishes the resulting scroll event from the user's. */
   private placed = -1;
 
   constructor(private readonly actions: Actions) {
@@ -40,26 +41,25 @@ export class LogList {
     this.el.addEventListener('click', (e) => this.click(e));
   }
 
-  show(lines: LogLine[], q: string, nothingHeld: boolean, open: string): void {
-    if (!lines.length) return this.showMessage(nothingHeld ? empty() : noMatch(q, this.actions.clear));
+  show(lines: LogLine[], q: string, isViewEmpty: boolean, open: string): void {
+    if (!lines.length) return this.showMessage(isViewEmpty ? empty() : noMatch(q, this.actions.clear));
     fill(
       this.el,
       this.more,
       ordered(lines).map((line) => this.row(line, q)),
     );
-    const again = open && this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(open)}"]`);
-    if (again) this.toggle(again);
+    const expanded = open && this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(open)}"]`);
+    if (expanded) this.toggle(expanded);
     this.toEnd();
   }
 
-  /** Something other than lines. */
   showMessage(what: Child): void {
     fill(this.el, what);
   }
 
   append(lines: LogLine[], q: string, skipped: number): void {
     if (!this.el.querySelector('.lg')) fill(this.el, this.more);
-    // What a reload has already brought is not shown twice.
+    // Skip the lines that a reload has already added.
     const newest = this.ids().reduce((a, b) => (a > b ? a : b), '');
     const fresh = ordered(lines).filter((line) => line.id > newest);
     if (!fresh.length) return;
@@ -68,7 +68,7 @@ export class LogList {
         h(
           'div.skipped',
           null,
-          `${format.int(skipped)} lines came faster than they can be shown; a filter narrows, Older lines has them`,
+          `${format.counted(skipped, 'line')} arrived too fast to display. Add a filter, or use "Older lines".`,
         ),
       );
     // Services send in batches, so a line may belong before some that are shown.
@@ -103,7 +103,7 @@ export class LogList {
     if (first) this.actions.older(rest.reduce((a, b) => (a < b ? a : b), first));
   }
 
-  /** Text order of ids is order of arrival; that is what `before` goes by, and what has been shown is known by. */
+  /** Returns the IDs of the displayed lines. IDs sort as text in order of arrival, as the `before` parameter does. */
   private ids(): string[] {
     return [...this.el.querySelectorAll<HTMLElement>('.lg')].map((row) => row.dataset['id'] ?? '');
   }
@@ -192,7 +192,9 @@ export class LogList {
       ? h(
           'a.btn',
           {
-            href: `#/traces?id=${encodeURIComponent(line.trace_id)}${line.span_id ? `&span=${encodeURIComponent(line.span_id)}` : ''}`,
+            href:
+              `#/traces?id=${encodeURIComponent(line.trace_id)}` +
+              (line.span_id ? `&span=${encodeURIComponent(line.span_id)}` : ''),
           },
           'Open trace',
         )
@@ -243,7 +245,7 @@ export class LogList {
   }
 }
 
-/** Lines that came together, by their own clock, then by arrival. Timestamps are decimal text: shorter is earlier. */
+/** Sorts by timestamp, then by arrival. Timestamps are decimal strings, so a shorter one is earlier. */
 export function ordered(lines: LogLine[]): LogLine[] {
   return [...lines].sort(byTime);
 }
@@ -252,7 +254,7 @@ const byText = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
 const byTime = (a: LogLine, b: LogLine) =>
   a.ts_ns.length - b.ts_ns.length || byText(a.ts_ns, b.ts_ns) || byText(a.id, b.id);
 
-/** Words and phrases of the search. */
+/** Highlights the words and phrases of the search. */
 function marked(line: string, q: string): Child {
   const terms = (q.match(/-?"[^"]+"|\S+/g) ?? [])
     .filter((term) => !term.startsWith('-'))
@@ -268,8 +270,8 @@ const empty = () =>
   h(
     'div.empty',
     null,
-    h('p', null, 'No line has arrived yet. It appears here automatically.'),
-    h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'),
+    h('p', null, 'No log lines have been received yet. They will appear here automatically.'),
+    h('p.dim', null, 'See ', h('a.linklike', { href: '#/overview' }, 'Overview'), ' for how to send data.'),
   );
 
 const noMatch = (q: string, clear: () => void) =>
@@ -279,15 +281,15 @@ const noMatch = (q: string, clear: () => void) =>
     h(
       'p',
       null,
-      'No line in this window matches. ',
-      h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter'),
+      'No log lines match in this time range. ',
+      h('button.linklike', { type: 'button', onclick: clear }, 'Clear all filters'),
     ),
     q &&
       h(
         'p.dim',
         null,
-        'The text and the attributes of each line were searched for all of ',
+        'The text or attributes of a line must contain every term of ',
         h('code', null, q),
-        ', in any order and case.',
+        ', in any order. Case is ignored.',
       ),
   );

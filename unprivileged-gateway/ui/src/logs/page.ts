@@ -1,11 +1,11 @@
-// Logs: what is being logged now, which service and level stand out, which trace belongs to this line?
+// The Logs page shows a live tail, counts by service and level, and links from lines to their traces.
 //
-// One query (filter, facets, range) is used three ways: the lines on screen, the facets with the histogram, and the live tail.
-// Scrolling up, opening a line or choosing a range pauses the tail: new lines are counted, not shown; the gateway keeps receiving.
+// One query (filter, facets and range) drives the list, the facets with the histogram, and the tail. Scrolling up,
+// expanding a line or selecting a range pauses the tail, which then counts new lines instead of showing them.
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import type { LogLine, LogsAnswer, LogsEvent, PatternsAnswer } from '../api/types';
-import { setAttributes, fill, h, text } from '../dom/element';
+import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon } from '../dom/icon';
 import { button, segments, debounce, field, announce, setMark, stateMark, toast } from '../dom/parts';
@@ -23,7 +23,7 @@ const LINES_MAX = 200; // per request
 const SAVED_MAX = 20_000;
 const FACETS_MS = 5_000;
 const TYPING_MS = 200;
-const GATHER_MS = 250;
+const FLUSH_MS = 250;
 
 export const logs: Page = {
   title: 'Logs',
@@ -35,16 +35,16 @@ export const logs: Page = {
 
 class LogsPage {
   private view: 'lines' | 'patterns';
-  /** Id of the open line. */
+  /** The ID of the expanded line. */
   private line: string;
   private choice: Choice;
   private range: [number, number] | null = null;
   private following = true;
   private missed = 0;
-  private turn = 0;
-  private waiting: LogLine[] = [];
-  private waitingSkipped = 0;
-  private gather: (() => void) | undefined;
+  private requestId = 0;
+  private buffered: LogLine[] = [];
+  private bufferedSkipped = 0;
+  private cancelFlush: (() => void) | undefined;
   private readonly list: LogList;
   private readonly facets: Facets;
   private readonly chart: Histogram;
@@ -77,7 +77,7 @@ class LogsPage {
       () => this.choice,
       (change) => this.choose(change),
     );
-    this.input = field('Words, "a phrase", -without, key=value, /regex/', this.choice.q, () => typed(), 'log-filter');
+    this.input = field('Words, "a phrase", -exclude, key=value, /regex/', this.choice.q, () => typed(), 'log-filter');
     const typed = debounce(TYPING_MS, () => this.choose({ q: this.input.input.value }));
     const chartHost = h('div.chart', { 'data-testid': 'chart' });
     main.append(this.layout(chartHost));
@@ -88,10 +88,10 @@ class LogsPage {
       (range, done) => this.brush(range, done),
     );
     context.filter(this.input.input);
-    scope.add(app.stream.logs.on((event) => this.arrived(event)));
+    scope.add(app.stream.logs.on((event) => this.onLines(event)));
     scope.add(app.time.changed.on(() => this.timeChanged()));
     scope.add(() => app.stream.follow(null));
-    scope.every(FACETS_MS, () => void this.survey());
+    scope.every(FACETS_MS, () => void this.reloadFacets());
     scope.add(app.stream.changed.on((link) => link === 'live' && this.following && void this.reload()));
     this.refresh();
   }
@@ -148,7 +148,7 @@ class LogsPage {
     );
   }
 
-  /** The newest SAVED_MAX that match. */
+  /** Returns the newest SAVED_MAX matching lines as the content of a file. */
   private async allLines(write: (line: LogLine) => string): Promise<string> {
     const [query, all] = [{ ...this.query(), ...this.bounds(), limit: SAVED_MAX }, [] as LogLine[]];
     while (all.length < SAVED_MAX) {
@@ -157,7 +157,7 @@ class LogsPage {
       all.push(...lines);
     }
     if (all.length >= SAVED_MAX)
-      toast(`The newest ${format.int(all.length)} lines are saved; gateway logs prints all.`);
+      toast(`Saved the newest ${format.int(all.length)} lines. Run "gateway logs" to get all of them.`);
     return ordered(all)
       .map((line) => `${write(line)}\n`)
       .join('');
@@ -198,23 +198,23 @@ class LogsPage {
     this.refresh();
   }
 
-  /** The query changed: everything is requested again, and the address records it. */
+  /** Reloads everything and updates the URL after the query has changed. */
   private refresh(): void {
     this.keep();
     this.drawChips();
     this.facets.draw();
     this.following = !this.range && !this.line && this.view === 'lines' && this.context.app.time.live;
     this.missed = 0;
-    this.waiting = [];
-    this.waitingSkipped = 0;
+    this.buffered = [];
+    this.bufferedSkipped = 0;
     this.context.app.stream.follow(this.query());
     void this.reload();
-    void this.survey();
+    void this.reloadFacets();
   }
 
   private async reload(): Promise<void> {
-    const turn = ++this.turn;
-    // The open line of an address, and those before it.
+    const requestId = ++this.requestId;
+    // If the URL names a line, load that line and the ones before it.
     const before = this.line && (BigInt(`0x${this.line}`) + 1n).toString(16).padStart(24, '0');
     this.keep();
     try {
@@ -223,10 +223,10 @@ class LogsPage {
           this.list.el,
           getJson<PatternsAnswer>('patterns', { ...this.query(), ...this.bounds() }, this.context.scope.signal),
         );
-        if (turn === this.turn) this.list.showMessage(patternTable(patterns));
+        if (requestId === this.requestId) this.list.showMessage(patternTable(patterns));
         return this.drawState();
       }
-      const answer = await dimmed(
+      const response = await dimmed(
         this.list.el,
         getJson<LogsAnswer>(
           'logs',
@@ -234,43 +234,46 @@ class LogsPage {
           this.context.scope.signal,
         ),
       );
-      if (turn !== this.turn) return;
-      this.list.show(answer.lines, this.choice.q, answer.total === 0, this.line);
-      this.learn(answer);
+      if (requestId !== this.requestId) return;
+      this.list.show(response.lines, this.choice.q, response.total === 0, this.line);
+      this.showResponse(response);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn)
+      if (!this.context.scope.signal.aborted && requestId === this.requestId)
         this.list.showMessage(errorNotice(cause, () => void this.reload()));
     }
     this.drawState();
   }
 
-  /** Facets and histogram, without the lines. Silent when it fails: the numbers before stay, and the list shows what is wrong. */
-  private async survey(): Promise<void> {
+  /** Reloads only the facets and the histogram. Errors are ignored here, because the list reports them. */
+  private async reloadFacets(): Promise<void> {
     const [from, to] = this.context.app.time.bounds();
     try {
       const wide = { from_ms: Math.round(from), ...(this.context.app.time.live ? {} : { to_ms: Math.round(to) }) };
-      this.learn(await getJson<LogsAnswer>('logs', { ...this.query(), ...wide, limit: 1 }, this.context.scope.signal));
+      this.showResponse(
+        await getJson<LogsAnswer>('logs', { ...this.query(), ...wide, limit: 1 }, this.context.scope.signal),
+      );
     } catch {
       return;
     }
   }
 
-  private learn(answer: LogsAnswer): void {
-    this.facets.learn(answer.facets);
-    this.chart.learn(answer.histogram, this.choice.level);
-    const { covers } = answer;
+  private showResponse(response: LogsAnswer): void {
+    this.facets.setData(response.facets);
+    this.chart.setData(response.histogram, this.choice.level);
+    const { covers } = response;
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
     this.context.summary(
-      answer.total
-        ? `covers ${format.hourMinute(covers.from_ms)} to ${this.context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}`
-        : 'nothing held yet',
+      response.total
+        ? `covers ${format.hourMinute(covers.from_ms)} to ` +
+            `${this.context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}`
+        : 'no data yet',
     );
-    text(this.count, `${format.int(answer.matched)} of ${format.int(answer.total)} lines match`);
+    text(this.count, `${format.int(response.matched)} of ${format.counted(response.total, 'line')} matched`);
   }
 
   private async older(before: string): Promise<void> {
     try {
-      const answer = await dimmed(
+      const response = await dimmed(
         this.list.el,
         getJson<LogsAnswer>(
           'logs',
@@ -278,30 +281,30 @@ class LogsPage {
           this.context.scope.signal,
         ),
       );
-      this.list.prepend(answer.lines, this.choice.q);
+      this.list.prepend(response.lines, this.choice.q);
     } catch (cause) {
       if (!this.context.scope.signal.aborted) announce(cause instanceof Error ? cause.message : String(cause));
     }
   }
 
-  private arrived(event: LogsEvent): void {
+  private onLines(event: LogsEvent): void {
     if (this.range) return;
     if (!this.following) {
       this.missed += event.lines.length + event.skipped;
       return this.drawState();
     }
-    this.waiting.push(...event.lines);
-    this.waitingSkipped += event.skipped;
-    this.gather ??= this.context.scope.after(GATHER_MS, () => this.showWaiting());
+    this.buffered.push(...event.lines);
+    this.bufferedSkipped += event.skipped;
+    this.cancelFlush ??= this.context.scope.after(FLUSH_MS, () => this.flush());
   }
 
-  /** A busy tail comes ten times a second; the document is updated four times. */
-  private showWaiting(): void {
-    this.gather = undefined;
-    const lines = this.waiting.splice(0);
+  /** Adds the buffered lines. Events arrive up to ten times per second, but the DOM is updated only four times. */
+  private flush(): void {
+    this.cancelFlush = undefined;
+    const lines = this.buffered.splice(0);
     const surplus = Math.max(0, lines.length - LINES_MAX);
-    const skipped = this.waitingSkipped + surplus;
-    this.waitingSkipped = 0;
+    const skipped = this.bufferedSkipped + surplus;
+    this.bufferedSkipped = 0;
     if (this.following) return this.list.append(lines.slice(surplus), this.choice.q, skipped);
     this.missed += lines.length + skipped - surplus;
     this.drawState();
@@ -330,7 +333,7 @@ class LogsPage {
     if (this.context.app.time.live) {
       if (!this.range) return this.refresh();
     } else this.pause();
-    void this.survey();
+    void this.reloadFacets();
   }
 
   private brush(range: [number, number] | null, done: boolean): void {
@@ -365,9 +368,9 @@ class LogsPage {
 
   private drawState(): void {
     setMark(this.mark, this.following ? 'ok' : 'off');
-    text(this.state, this.following ? 'Live' : this.range ? 'Paused on a range' : 'Paused, still receiving');
-    setAttributes(this.resume, this.following ? 'btn away' : 'btn');
+    text(this.state, this.following ? 'Live' : this.range ? 'Paused on the selected range' : 'Paused, still receiving');
+    setClass(this.resume, this.following ? 'btn away' : 'btn');
     this.resume.disabled = this.following;
-    fill(this.resume, icon('down'), this.missed ? `${format.int(this.missed)} new, continue` : 'Continue');
+    fill(this.resume, icon('down'), this.missed ? `${format.int(this.missed)} new, resume` : 'Resume');
   }
 }

@@ -1,4 +1,4 @@
-// Lines counted by pattern. A pattern leads to its lines.
+// The table of log line counts by pattern. Each pattern links to its lines.
 import type { PatternsAnswer } from '../api/types';
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -38,9 +38,9 @@ const COLUMNS: Column<PatternsAnswer['patterns'][number]>[] = [
 
 export function patternTable({ patterns, sampled, other }: PatternsAnswer): Child {
   const notes = [
-    !patterns.length && 'No line matches.',
-    sampled && 'Frequent levels are counted by a sample. ',
-    other > 0 && `${format.int(other)} lines have other patterns.`,
+    !patterns.length && 'No log lines match.',
+    sampled && 'Counts for frequent levels are estimated from a sample. ',
+    other > 0 && `Other patterns account for ${format.counted(other, 'line')}.`,
   ];
   return h('div.pad', null, table('Patterns', COLUMNS, patterns), h('p.dim', null, notes));
 }

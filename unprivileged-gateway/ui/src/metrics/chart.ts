@@ -1,4 +1,4 @@
-// One small chart: requests its series when it is seen, again while the window moves, and states what it shows and what it leaves out.
+// A small metric chart. It loads its series when it becomes visible, and reloads them as the time window moves.
 import { getJson } from '../api/client';
 import type { RangeAnswer, SeriesName } from '../api/types';
 import { Lines, last, type Line } from '../chart/lines';
@@ -38,9 +38,9 @@ export class MetricChart {
   private readonly lines: Lines;
   private readonly unit: ReturnType<typeof unitOf>;
   private shown: Line[] = [];
-  private turn = 0;
-  private requested = 0;
-  seen = false;
+  private requestId = 0;
+  private requested_ms = 0;
+  isVisible = false;
 
   constructor(
     private readonly context: PageContext,
@@ -48,7 +48,7 @@ export class MetricChart {
     private readonly rows: ReadonlyMap<string, SeriesName>,
     private view: View,
     open?: () => void,
-    private readonly drawn?: (lines: Line[], answer: RangeAnswer, format: (n: number) => string) => void,
+    private readonly drawn?: (lines: Line[], response: RangeAnswer, format: (n: number) => string) => void,
   ) {
     const [first] = plan.of;
     const name = first?.name ?? '';
@@ -92,9 +92,9 @@ export class MetricChart {
     void this.load();
   }
 
-  /** Every series of the name is scraped with the same step; the chart queries again when one may have come. */
+  /** Whether the chart is visible and its last request is old enough for new samples to exist. */
   due(now: number, every_ms: number): boolean {
-    return this.seen && now - this.requested >= every_ms;
+    return this.isVisible && now - this.requested_ms >= every_ms;
   }
 
   redraw(): void {
@@ -102,8 +102,8 @@ export class MetricChart {
   }
 
   async load(): Promise<void> {
-    const turn = ++this.turn;
-    this.requested = Date.now();
+    const requestId = ++this.requestId;
+    this.requested_ms = Date.now();
     const { app, scope } = this.context;
     const [from, to] = app.time.bounds();
     const one = (part: Plan['of'][number]) =>
@@ -119,19 +119,19 @@ export class MetricChart {
         scope.signal,
       );
     try {
-      const answers = await Promise.all(this.plan.of.map(one));
-      if (turn === this.turn) this.show(answers);
+      const responses = await Promise.all(this.plan.of.map(one));
+      if (requestId === this.requestId) this.show(responses);
     } catch (cause) {
-      if (!scope.signal.aborted && turn === this.turn)
+      if (!scope.signal.aborted && requestId === this.requestId)
         fill(this.legend, h('span.wait', { role: 'alert' }, cause instanceof Error ? cause.message : String(cause)));
     }
   }
 
-  private show(answers: RangeAnswer[]): void {
-    const [first] = answers;
+  private show(responses: RangeAnswer[]): void {
+    const [first] = responses;
     if (!first) return;
-    const step = Math.max(1000, ...answers.map((a) => a.step_ms));
-    const all = this.plan.of.length > 1 ? this.joined(answers) : this.split(first);
+    const step = Math.max(1000, ...responses.map((a) => a.step_ms));
+    const all = this.plan.of.length > 1 ? this.joined(responses) : this.split(first);
     const kept = all
       .filter(
         (line) =>
@@ -150,27 +150,27 @@ export class MetricChart {
     );
   }
 
-  private joined(answers: RangeAnswer[]): Omit<Line, 'color'>[] {
-    return answers.flatMap((answer, i) =>
-      summed(answer.series, '', answer.step_ms).map(({ points }) => ({
-        name: this.plan.of[i]?.as ?? answer.name,
+  private joined(responses: RangeAnswer[]): Omit<Line, 'color'>[] {
+    return responses.flatMap((response, i) =>
+      summed(response.series, '', response.step_ms).map(({ points }) => ({
+        name: this.plan.of[i]?.as ?? response.name,
         points,
       })),
     );
   }
 
-  private split(answer: RangeAnswer): Omit<Line, 'color'>[] {
+  private split(response: RangeAnswer): Omit<Line, 'color'>[] {
     const by = this.view.by || this.plan.by || '';
-    if (BUCKET.test(answer.name) && by !== '*') {
+    if (BUCKET.test(response.name) && by !== '*') {
       // Jobs differ in their buckets, so they are never added up.
       const labelsOf = (s: Series) => ({ job: s.labels['job'] ?? '', by: s.labels[by] ?? '' });
-      const named = answer.series.map((s) => ({ ...s, labels: labelsOf(s) }));
+      const named = response.series.map((s) => ({ ...s, labels: labelsOf(s) }));
       const names = named.map((s) => nameOf(s.labels, named));
       return [...new Set(names)].flatMap((name) => {
         const buckets = summed(
-          answer.series.filter((_, i) => names[i] === name),
+          response.series.filter((_, i) => names[i] === name),
           'le',
-          answer.step_ms,
+          response.step_ms,
         );
         return [0.5, 0.99].map((q) => ({
           name: `p${q * 100}${name === 'all' ? '' : ` ${name}`}`,
@@ -178,21 +178,22 @@ export class MetricChart {
         }));
       });
     }
-    if (by === '*') return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
+    if (by === '*') return response.series.map((s) => ({ name: nameOf(s.labels, response.series), points: s.points }));
     if (by)
-      return summed(answer.series, by, answer.step_ms).map((line) => ({ ...line, name: line.name || `no ${by}` }));
-    if (answer.series.length <= LINES_MAX)
-      return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
-    // Too many to distinguish: the sums over the label with the fewest values that still differ.
-    const row = this.rows.get(answer.name);
+      return summed(response.series, by, response.step_ms).map((line) => ({ ...line, name: line.name || `no ${by}` }));
+    if (response.series.length <= LINES_MAX)
+      return response.series.map((s) => ({ name: nameOf(s.labels, response.series), points: s.points }));
+    // There are too many series to draw, so sum them by the label that has the fewest distinct values.
+    const row = this.rows.get(response.name);
     const label = row && splitting(row).find((l) => (row.labels[l]?.length ?? 0) <= LINES_MAX);
-    return answer.rate && label
-      ? summed(answer.series, label, answer.step_ms)
-      : answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
+    return response.rate && label
+      ? summed(response.series, label, response.step_ms)
+      : response.series.map((s) => ({ name: nameOf(s.labels, response.series), points: s.points }));
   }
 
   private drawLegend(lines: readonly Line[], more: number): void {
-    if (!lines.length) return fill(this.legend, h('span.dim', null, this.turn ? 'nothing in this window' : ''));
+    if (!lines.length)
+      return fill(this.legend, h('span.dim', null, this.requestId ? 'no data in this time range' : ''));
     const entries =
       lines.length > 1 || lines[0]?.name !== 'all'
         ? lines.map((line) =>

@@ -1,4 +1,4 @@
-// One name in full: split by a label, narrowed by others, and the numbers as a table.
+// The detail view of one metric, with grouping, label filters and a table of values.
 import type { PageContext } from '../app';
 import type { SeriesName } from '../api/types';
 import { last, type Line } from '../chart/lines';
@@ -22,13 +22,16 @@ export function detail(
 ): { el: HTMLElement; chart: MetricChart } {
   const body = h('tbody');
   const note = h('p.dim');
-  const drawn = (lines: Line[], answer: { cut: number }, show: (n: number) => string) => {
+  const drawn = (lines: Line[], response: { cut: number }, show: (n: number) => string) => {
     fill(
       body,
       lines.slice(0, ROWS_MAX).map((line) => values(line, show)),
     );
-    const hidden = Math.max(0, lines.length - ROWS_MAX) + answer.cut;
-    fill(note, hidden > 0 ? `${format.int(hidden)} more are not listed; split by another label or narrow it.` : null);
+    const hidden = Math.max(0, lines.length - ROWS_MAX) + response.cut;
+    fill(
+      note,
+      hidden > 0 ? `${format.int(hidden)} more series not shown. Split by another label or add a filter.` : null,
+    );
   };
   const plan = { ...planOf(row), note: '' };
   const chart = new MetricChart(context, plan, rows, view, undefined, drawn);
@@ -60,9 +63,9 @@ export function detail(
     'Split by',
     view.by,
     [
-      ['', bucket ? 'p50, p99' : 'what fits'],
+      ['', bucket ? 'p50, p99' : 'automatic'],
       ...labels.map((l): [string, string] => [l, `${l} (${row.labels[l]?.length ?? 0})`]),
-      ['*', 'nothing: each series'],
+      ['*', 'individual series'],
     ],
     (by) => change({ by }),
   );
@@ -70,7 +73,7 @@ export function detail(
     choose(
       label,
       view.where[label],
-      [['', 'every'], ...(row.labels[label] ?? []).map((v): [string, string] => [v, v || '(empty)'])],
+      [['', 'all'], ...(row.labels[label] ?? []).map((v): [string, string] => [v, v || '(empty)'])],
       (value) => {
         const where = { ...view.where };
         if (value) where[label] = value;
@@ -79,7 +82,9 @@ export function detail(
       },
     ),
   );
-  const kind = `${row.type || 'no type'}${isCounter(row.type, row.name) ? ', shown as rate a second' : ''}, ${format.int(row.series)} series`;
+  const kind =
+    `${row.type || 'untyped'}${isCounter(row.type, row.name) ? ', shown as a rate per second' : ''}, ` +
+    `${format.int(row.series)} series`;
   const fixed = Object.entries(row.labels)
     .filter(([, v]) => v.length === 1)
     .map(([label, v]) => h('span.chip', null, h('span.dim', null, label), v[0]));
@@ -89,16 +94,16 @@ export function detail(
     h(
       'div.row',
       null,
-      button('All names', back),
-      button('Copy the query', () => copy(selector(row.name, view.where))),
+      button('All metrics', back),
+      button('Copy query', () => copy(selector(row.name, view.where))),
     ),
-    h('p.t2', null, row.help || 'This series has no help text.', ' ', h('span.dim', null, kind)),
+    h('p.t2', null, row.help || 'This metric has no help text.', ' ', h('span.dim', null, kind)),
     fixed.length ? h('div.chips.gap', null, fixed) : null,
     h('div.row.gap', null, labels.length || bucket ? split : null, filters),
     chart.el,
     h(
       'div.tw',
-      { tabindex: '0', role: 'region', 'aria-label': 'The same in numbers' },
+      { tabindex: '0', role: 'region', 'aria-label': 'Values of the chart' },
       h(
         'table',
         null,
@@ -109,7 +114,7 @@ export function detail(
             'tr',
             null,
             h('th', null, 'Series'),
-            ['Now', 'Least', 'Most'].map((t) => h('th.r', null, t)),
+            ['Now', 'Min', 'Max'].map((t) => h('th.r', null, t)),
           ),
         ),
         body,
@@ -121,16 +126,16 @@ export function detail(
 }
 
 function values(line: Line, show: (n: number) => string): HTMLElement {
-  let [least, most] = [NaN, NaN];
+  let [min, max] = [NaN, NaN];
   for (const [, v] of line.points) {
     if (v === null) continue;
-    if (!(v >= least)) least = v;
-    if (!(v <= most)) most = v;
+    if (!(v >= min)) min = v;
+    if (!(v <= max)) max = v;
   }
   return h(
     'tr',
     null,
     h('td.clip.mono', { title: line.name }, h('span.sw', { style: { '--sig': `var(${line.color})` } }), line.name),
-    [last(line), least, most].map((v) => h('td.r', null, show(v))),
+    [last(line), min, max].map((v) => h('td.r', null, show(v))),
   );
 }

@@ -1,16 +1,16 @@
-// The default charts of a host: five sections, drawn from the metric names that node-exporter made common.
+// The default charts for the host and the gateway. Host metrics have the same names as in node-exporter.
 import type { SeriesName } from '../api/types';
 import type { Labels } from './series_semantics';
 
-/** A chart of one or several names. */
+/** The definition of a chart with one or more metrics. */
 export interface Plan {
   title: string;
   note: string;
-  /** Name of a series and how its line is called; several names make one chart. */
+  /** The metrics to draw, each with an optional legend name and label filter. */
   of: readonly { name: string; as?: string; where?: Labels }[];
   by?: string;
   stacked?: boolean;
-  /** Values of `by` that are not drawn: the rest of a whole. */
+  /** Values of `by` that are not drawn, such as idle CPU time. */
   without?: readonly string[];
 }
 
@@ -40,7 +40,7 @@ const HOST: Plan[] = [
   },
   {
     title: 'Memory',
-    note: 'available, of what the machine has',
+    note: 'available and total',
     of: [
       { name: 'node_memory_MemAvailable_bytes', as: 'available' },
       { name: 'node_memory_MemTotal_bytes', as: 'total' },
@@ -50,7 +50,7 @@ const HOST: Plan[] = [
   },
   {
     title: 'Pressure',
-    note: 'share of time a task waited',
+    note: 'share of time with stalled tasks',
     of: [
       { name: 'node_pressure_cpu_waiting_seconds_total', as: 'CPU' },
       { name: 'node_pressure_memory_waiting_seconds_total', as: 'memory' },
@@ -67,7 +67,7 @@ const HOST: Plan[] = [
   },
   {
     title: 'Free space',
-    note: 'for those who are not root, by mount',
+    note: 'for non-root users, by mount point',
     of: [{ name: 'node_filesystem_avail_bytes' }],
     by: 'mountpoint',
   },
@@ -76,7 +76,7 @@ const HOST: Plan[] = [
 ];
 
 const MACHINES: Plan[] = [
-  { title: 'Load', note: 'of the last minute', of: [{ name: 'node_load1' }], by: '*' },
+  { title: 'Load', note: '1-minute average', of: [{ name: 'node_load1' }], by: '*' },
   { title: 'Memory', note: 'available', of: [{ name: 'node_memory_MemAvailable_bytes' }], by: '*' },
 ];
 
@@ -85,20 +85,20 @@ export const OWN_JOB = 'bulkhead';
 const OWN: Plan[] = [
   {
     title: 'Accepted',
-    note: 'records a second, by signal',
+    note: 'records per second, by signal',
     of: [{ name: 'bulkhead_accepted_records_total' }],
     by: 'signal',
   },
   {
-    title: 'Waiting',
+    title: 'Backlog',
     note: 'bytes not yet delivered, by destination',
     of: [{ name: 'bulkhead_waiting_bytes' }],
     by: 'destination',
   },
-  { title: 'Commit', note: 'time of one write to the disk', of: [{ name: 'bulkhead_wal_commit_seconds_bucket' }] },
+  { title: 'Commit', note: 'duration of one WAL commit', of: [{ name: 'bulkhead_wal_commit_seconds_bucket' }] },
 ];
 
-/** The sections whose names exist here; a plan keeps those of its names that do. */
+/** Returns the default sections, without the metrics, charts and sections that have no data. */
 export function curated(names: readonly SeriesName[], node: string): Section[] {
   const known = new Map(names.map((row) => [row.name, row.labels]));
   const present = (plans: Plan[], where: { job: string; instance: string }) =>
@@ -117,13 +117,13 @@ export function curated(names: readonly SeriesName[], node: string): Section[] {
       note: 'read from the kernel by the gateway',
       plans: present(HOST, { job: 'host', instance: node }),
     },
-    { title: 'All machines', note: 'each by itself', plans: hasOthers ? MACHINES : [] },
-    { title: 'This gateway', note: 'its own numbers', plans: present(OWN, { job: OWN_JOB, instance: node }) },
+    { title: 'All machines', note: 'one line per machine', plans: hasOthers ? MACHINES : [] },
+    { title: 'This gateway', note: 'internal metrics', plans: present(OWN, { job: OWN_JOB, instance: node }) },
   ];
   return sections.filter((section) => section.plans.length > 0);
 }
 
-/** The plan of one name, as it is drawn among all. */
+/** Returns the default chart for one metric. */
 export function planOf(row: SeriesName): Plan {
   return { title: row.name, note: row.help, of: [{ name: row.name }] };
 }

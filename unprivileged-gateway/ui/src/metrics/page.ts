@@ -1,4 +1,4 @@
-// Metrics: what did this number do, and what did related ones do at the same moment?
+// The Metrics page shows charts of the stored series on a shared time axis.
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
@@ -16,14 +16,14 @@ import { detail } from './detail';
 import { isCounter } from './series_semantics';
 
 const NAMES_MAX = 500;
-const NAMES_HELD_MAX = 10_000;
+const NAMES_LOADED_MAX = 10_000;
 const CHARTS_STEP = 24;
 const TYPING_MS = 200;
-const NAMES_AGAIN_MS = 15_000;
-const LOOK_MS = 1_000;
-/** Charts query again this often while the window moves; a screenful of small ones must not keep a core busy. */
-const CHART_AGAIN_MS = 5_000;
-const CHART_AGAIN_ALONE_MS = 15_000;
+const NAMES_REFRESH_MS = 15_000;
+const TICK_MS = 1_000;
+/** Live charts reload at this interval. It is long enough that a screen full of charts does not saturate a CPU. */
+const CHART_REFRESH_MS = 5_000;
+const CHART_IDLE_REFRESH_MS = 15_000;
 
 export const metrics: Page = {
   title: 'Metrics',
@@ -43,15 +43,15 @@ class MetricsPage {
   private inner = new PageLifecycle();
   private limit = NAMES_MAX;
   private view: View;
-  /** Only the names of this service's jobs. */
+  /** If set, only the metrics of this service's jobs are shown. */
   private readonly service: string;
   private count = CHARTS_STEP;
-  private turn = 0;
+  private requestId = 0;
   private drawnKey = '';
-  private readonly list = h('div.pins', { role: 'group', 'aria-label': 'Series names' });
+  private readonly list = h('div.pins', { role: 'group', 'aria-label': 'Metric names' });
   private readonly pane = h('div.pane.scroll.pad', { tabindex: '0', role: 'region', 'aria-label': 'Charts' });
   private readonly found = h('p.dim.none', { role: 'status' });
-  private readonly seer: IntersectionObserver;
+  private readonly visibilityObserver: IntersectionObserver;
 
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
@@ -59,7 +59,7 @@ class MetricsPage {
     this.name = args.get('name') ?? '';
     this.service = args.get('service') ?? '';
     this.view = { by: args.get('by') ?? '', where: Object.fromEntries(new URLSearchParams(args.get('where') ?? '')) };
-    const input = field('Series name or help', this.q, () => typed(), 'metric-filter');
+    const input = field('Metric name or help text', this.q, () => typed(), 'metric-filter');
     const typed = debounce(TYPING_MS, () => this.search(input.input.value));
     context.filter(input.input);
     const side = h('aside.side', { id: 'names', class: narrow() ? 'shut' : '', 'aria-label': 'Names' }, this.list);
@@ -74,14 +74,14 @@ class MetricsPage {
       'Names',
     );
     main.append(h('div.split.wideside', null, h('div.finder', null, input.el, open), side, this.pane));
-    this.seer = new IntersectionObserver((entries) => this.look(entries));
-    scope.add(() => this.seer.disconnect());
+    this.visibilityObserver = new IntersectionObserver((entries) => this.onVisibilityChange(entries));
+    scope.add(() => this.visibilityObserver.disconnect());
     scope.add(() => this.inner.end());
     scope.add(app.time.changed.on(() => this.reload()));
     scope.add(app.stream.changed.on((state) => state === 'live' && void this.load()));
     void this.load();
-    scope.every(NAMES_AGAIN_MS, () => this.drawnKey && app.time.live && void this.load());
-    scope.every(LOOK_MS, () => this.tick());
+    scope.every(NAMES_REFRESH_MS, () => this.drawnKey && app.time.live && void this.load());
+    scope.every(TICK_MS, () => this.tick());
   }
 
   private search(q: string): void {
@@ -103,37 +103,38 @@ class MetricsPage {
   }
 
   private async load(): Promise<void> {
-    const turn = ++this.turn;
+    const requestId = ++this.requestId;
     try {
-      const answer = await dimmed(
+      const response = await dimmed(
         this.list,
-        getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_HELD_MAX }, this.context.scope.signal),
+        getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_LOADED_MAX }, this.context.scope.signal),
       );
-      if (turn !== this.turn) return;
+      if (requestId !== this.requestId) return;
       const isOwn = (row: SeriesName) => Number(row.labels['job']?.every((job) => job === OWN_JOB) ?? false);
-      const names = answer.names
+      const names = response.names
         .filter((row) => !this.service || this.whereOf(row)['job'])
         .sort((a, b) => isOwn(a) - isOwn(b));
       this.rows = new Map(names.map((row) => [row.name, row]));
-      const evicted = answer.covers.evicted ? `, ${format.int(answer.covers.evicted)} older evicted` : '';
+      const evicted = response.covers.evicted ? `, ${format.int(response.covers.evicted)} older evicted` : '';
       this.context.summary(
-        answer.names.length
-          ? `${format.int(answer.total)} names, ${format.int(answer.series)} series, covers ${format.hourMinute(answer.covers.from_ms)} to now${evicted}`
+        response.names.length
+          ? `${format.counted(response.total, 'metric')}, ${format.int(response.series)} series, ` +
+              `covers ${format.hourMinute(response.covers.from_ms)} to now${evicted}`
           : this.q
-            ? 'no name matches'
-            : 'nothing held yet',
+            ? 'no metrics match'
+            : 'no data yet',
       );
       text(
         this.found,
-        answer.total > answer.names.length
-          ? `${format.int(answer.total - answer.names.length)} more; type a part of the name`
+        response.total > response.names.length
+          ? `${format.int(response.total - response.names.length)} more; filter by name`
           : '',
       );
       this.drawList();
-      const key = JSON.stringify([this.q, this.name, this.count, answer.names.map((row) => row.name)]);
+      const key = JSON.stringify([this.q, this.name, this.count, response.names.map((row) => row.name)]);
       if (key !== this.drawnKey) this.drawCharts(key);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || turn !== this.turn) return;
+      if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
       this.drawnKey = '';
       fill(
         this.pane,
@@ -172,7 +173,8 @@ class MetricsPage {
         row(
           r.name,
           r.name,
-          `${r.type || 'no type'}${isCounter(r.type, r.name) ? ', shown as rate' : ''}, ${format.int(r.series)} series`,
+          `${r.type || 'untyped'}${isCounter(r.type, r.name) ? ', shown as a rate' : ''}, ` +
+            `${format.int(r.series)} series`,
           true,
         ),
       );
@@ -180,8 +182,8 @@ class MetricsPage {
       this.list,
       row(
         '',
-        this.q ? 'All that match' : 'At a glance',
-        this.q ? `${this.rows.size} names` : 'host, gateway, then everything',
+        this.q ? 'All matches' : 'At a glance',
+        this.q ? format.counted(this.rows.size, 'metric') : 'host, gateway and all metrics',
         false,
       ),
       rows,
@@ -191,7 +193,7 @@ class MetricsPage {
     if (focused !== undefined) this.list.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
 
-  /** OTLP makes the job `namespace/name` of a service. */
+  /** Returns the job filter for the selected service. For OTLP metrics, the job is `namespace/name`. */
   private whereOf(row: SeriesName | undefined): View['where'] {
     const job = row?.labels['job']?.find((one) => one === this.service || one.endsWith(`/${this.service}`));
     return this.service && job ? { job } : {};
@@ -211,7 +213,7 @@ class MetricsPage {
     this.inner.end();
     this.inner = new PageLifecycle();
     this.charts = [];
-    this.seer.disconnect();
+    this.visibilityObserver.disconnect();
     const row = this.rows.get(this.name);
     if (row) {
       const context = { ...this.context, scope: this.inner };
@@ -225,20 +227,24 @@ class MetricsPage {
       );
       this.charts.push(shown.chart);
       fill(this.pane, shown.el);
-      this.seer.observe(shown.chart.el);
+      this.visibilityObserver.observe(shown.chart.el);
       return;
     }
     if (this.name)
       return fill(
         this.pane,
-        gone(this.name, () => this.choose('')),
+        unknownMetric(this.name, () => this.choose('')),
       );
     if (this.service && !this.rows.size)
       return fill(
         this.pane,
-        h('div.empty', null, h('p', null, `No series has the job ${this.service}. `, link('All metrics', '#/metrics'))),
+        h(
+          'div.empty',
+          null,
+          h('p', null, `No series have the job ${this.service}. `, link('All metrics', '#/metrics')),
+        ),
       );
-    if (!this.rows.size) return fill(this.pane, this.q ? noMatch(() => this.clear()) : nothing());
+    if (!this.rows.size) return fill(this.pane, this.q ? noMatch(() => this.clear()) : noMetrics());
     const sections =
       this.q || this.service ? [] : curated([...this.rows.values()], this.context.app.status()?.node.name ?? '');
     const all = [...this.rows.values()];
@@ -249,14 +255,17 @@ class MetricsPage {
       h(
         'section.sec',
         null,
-        head(this.q ? 'Matches' : this.service || 'Everything', 'counters as rates; a name opens it'),
+        head(
+          this.q ? 'Matches' : this.service || 'All metrics',
+          'counters are shown as rates; click a name for details',
+        ),
         this.grid(all.slice(0, this.count).map(planOf)),
       ),
       rest > 0
         ? h(
             'p.gap',
             null,
-            button(`${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.more()),
+            button(`Show ${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.more()),
           )
         : null,
     );
@@ -288,7 +297,7 @@ class MetricsPage {
       );
     });
     this.charts.push(...charts);
-    for (const chart of charts) this.seer.observe(chart.el);
+    for (const chart of charts) this.visibilityObserver.observe(chart.el);
     return h(
       'div.grid',
       null,
@@ -296,36 +305,36 @@ class MetricsPage {
     );
   }
 
-  private look(entries: IntersectionObserverEntry[]): void {
+  private onVisibilityChange(entries: IntersectionObserverEntry[]): void {
     for (const entry of entries) {
       const chart = this.charts.find((c) => c.el === entry.target);
       if (!chart) continue;
-      chart.seen = entry.isIntersecting;
-      if (chart.due(Date.now(), CHART_AGAIN_MS)) void chart.load();
+      chart.isVisible = entry.isIntersecting;
+      if (chart.due(Date.now(), CHART_REFRESH_MS)) void chart.load();
     }
   }
 
   private tick(): void {
     if (!this.context.app.time.live) return;
-    const every = isUserActive() ? CHART_AGAIN_MS : CHART_AGAIN_ALONE_MS;
+    const every = isUserActive() ? CHART_REFRESH_MS : CHART_IDLE_REFRESH_MS;
     for (const chart of this.charts) {
       if (chart.due(Date.now(), every)) void chart.load();
-      else if (chart.seen && isUserActive()) chart.redraw();
+      else if (chart.isVisible && isUserActive()) chart.redraw();
     }
   }
 
-  /** The window has changed: what is seen is queried again, the rest when it comes into view. */
+  /** Reloads the visible charts after the time window has changed. The others reload when they become visible. */
   private reload(): void {
-    for (const chart of this.charts) if (chart.seen) void chart.load();
+    for (const chart of this.charts) if (chart.isVisible) void chart.load();
   }
 }
 
-const gone = (name: string, back: () => void) =>
+const unknownMetric = (name: string, back: () => void) =>
   h(
     'div.empty',
     null,
-    h('p', null, h('b', null, 'No series of this name is held. '), h('span.mono', null, name)),
-    h('p', null, h('button.linklike', { type: 'button', onclick: back }, 'All names')),
+    h('p', null, h('b', null, 'The local view has no metric with this name: '), h('span.mono', null, name)),
+    h('p', null, h('button.linklike', { type: 'button', onclick: back }, 'All metrics')),
   );
 
 const noMatch = (clear: () => void) =>
@@ -335,27 +344,27 @@ const noMatch = (clear: () => void) =>
     h(
       'p',
       null,
-      'No series has this in its name or help. ',
-      h('button.linklike', { type: 'button', onclick: clear }, 'Clear the filter'),
+      'No metric name or help text matches. ',
+      h('button.linklike', { type: 'button', onclick: clear }, 'Clear filter'),
     ),
   );
 
-const nothing = () =>
+const noMetrics = () =>
   h(
     'div.empty',
     { 'data-testid': 'no-metrics' },
     h(
       'p',
       null,
-      h('b', null, 'No series is held yet. '),
-      'The first values come with the first scrape, and appear here by themselves.',
+      h('b', null, 'No metrics have been received yet. '),
+      'They will appear here automatically after the first scrape.',
     ),
     h(
       'p.t2',
       null,
-      'The host and this gateway are read where the configuration has ',
+      'To collect metrics of the host and this gateway, configure ',
       h('code', null, 'scrape: { self: { interval: 15s }, host: { interval: 15s } }'),
       '. ',
-      link('Configuration in force', '#/config'),
+      link('Active configuration', '#/config'),
     ),
   );

@@ -1,4 +1,5 @@
-// What a series name implies about its numbers: unit by suffix, rate for what only grows, quantiles for buckets. Pure.
+// Pure functions that derive a metric's presentation from its name: the unit from its suffix, rates for counters, and
+// quantiles for buckets.
 import type { Point, RangeAnswer, SeriesName } from '../api/types';
 import * as format from '../dom/format';
 
@@ -15,7 +16,7 @@ const PER_SECOND: Record<string, number> = {
 export type Labels = Record<string, string>;
 export type Series = RangeAnswer['series'][number];
 
-/** Shown as a rate: a counter, or a part of a histogram; by suffix where no type was given. */
+/** Whether the metric is shown as a rate. For an untyped metric, the suffix decides. */
 export function isCounter(type: string, name: string): boolean {
   if (type === 'counter' || type === 'histogram') return true;
   return !type && /_(total|count|sum|bucket)$/.test(name);
@@ -33,11 +34,11 @@ const plain = (suffix: string): Unit => ({
   tick: format.tick,
 });
 
-/** `node_network_receive_bytes_total` as rate: bytes a second. Seconds a second have no unit: they are a share, or cores. */
+/** Returns the unit implied by a metric's suffix. A rate of seconds has no unit: it is a share or a core count. */
 export function unitOf(name: string, rate: boolean): Unit {
   const stem = name.replace(/_(total|sum|bucket|count)$/, '');
   if (/_(time|timestamp)_seconds$/.test(stem) && !rate && !/_io_time|_cpu_/.test(stem))
-    return { binary: false, text: moment, tick: format.tick };
+    return { binary: false, text: timestamp, tick: format.tick };
   if (/_count$/.test(name)) return plain(rate ? '/s' : '');
   if (/(^|_)bytes$/.test(stem) || /^node_memory_(?!HugePages_)/.test(stem)) {
     const suffix = rate ? '/s' : '';
@@ -64,7 +65,7 @@ export function unitOf(name: string, rate: boolean): Unit {
 }
 
 const bytes = (n: number) => (n < 0 ? `-${format.bytes(-n)}` : format.bytes(n));
-const moment = (s: number) =>
+const timestamp = (s: number) =>
   Number.isFinite(s) && Math.abs(s) < 8e12
     ? new Date(s * 1000).toISOString().replace('T', ' ').slice(0, 19)
     : format.num(s);
@@ -86,7 +87,7 @@ function shortSeconds(n: number): string {
 
 const escaped = (value: string) => value.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n');
 
-/** The selector for one name with some labels fixed. */
+/** Returns the PromQL selector for a metric with the given label values. */
 export function selector(name: string, where: Labels): string {
   const matchers = Object.entries(where).map(
     ([label, value]) => `${/^[a-z_]\w*$/i.test(label) ? label : `"${escaped(label)}"`}="${escaped(value)}"`,
@@ -95,26 +96,26 @@ export function selector(name: string, where: Labels): string {
   return matchers.length ? `${name}{${matchers.join(',')}}` : name;
 }
 
-/** Labels that distinguish series of this name, those with few values first. */
+/** Returns the labels that distinguish the metric's series, those with the fewest values first. */
 export function splitting(row: SeriesName): string[] {
   const many = Object.entries(row.labels).filter(([, values]) => values.length > 1);
   return many.sort((a, b) => a[1].length - b[1].length || (a[0] < b[0] ? -1 : 1)).map(([label]) => label);
 }
 
-/** One series for each value of `by`, the sum of those that share it. Moments are joined within half a step. */
+/** Sums the series that share a value of the label `by`. Timestamps within half a step are merged. */
 export function summed(series: readonly Series[], by: string, step_ms: number): { name: string; points: Point[] }[] {
   const slot = Math.max(1, step_ms / 2);
   const groups = new Map<string, Map<number, [number, number]>>();
   for (const one of series) {
     const value = one.labels[by] ?? '';
-    // "10" and "10.0" are one bound.
+    // "10" and "10.0" are the same bucket bound.
     const key = by === 'le' && Number.isFinite(Number(value)) ? String(Number(value)) : value;
     const group = groups.get(key) ?? new Map<number, [number, number]>();
     groups.set(key, group);
     for (const [t, v] of one.points) {
       if (v === null) continue;
-      const held = group.get(Math.round(t / slot));
-      if (held) held[1] += v;
+      const sum = group.get(Math.round(t / slot));
+      if (sum) sum[1] += v;
       else group.set(Math.round(t / slot), [t, v]);
     }
   }
@@ -124,14 +125,14 @@ export function summed(series: readonly Series[], by: string, step_ms: number): 
   }));
 }
 
-/** What distinguishes one series from the others: only the labels in which they differ. */
+/** Returns a legend name made of the label values in which a series differs from the others. */
 export function nameOf(labels: Labels, all: readonly Series[]): string {
   const differs = Object.keys(labels).filter((label) => all.some((s) => (s.labels[label] ?? '') !== labels[label]));
   const parts = differs.map((label) => labels[label] ?? '').filter(Boolean);
   return parts.join(' ') || 'all';
 }
 
-/** A quantile of buckets over time, as Prometheus' histogram_quantile: linear inside a bucket, the last finite bound above all. */
+/** Computes a quantile over time in the same way as Prometheus' `histogram_quantile`. */
 export function quantile(buckets: readonly { name: string; points: readonly Point[] }[], q: number): Point[] {
   const bounds = buckets
     .map((b) => ({ le: b.name === '+Inf' ? Infinity : Number(b.name), points: b.points }))

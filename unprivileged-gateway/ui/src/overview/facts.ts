@@ -1,4 +1,4 @@
-// What this instance is and costs.
+// The identity, addresses and resource usage of this gateway.
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import type { Part } from './page';
@@ -12,24 +12,27 @@ export function facts(): Part {
       const commit = storage.commit;
       const rows: [string, string][] = [
         [
-          'Log',
-          `${format.bytes(storage.bytes)} of ${format.size(storage.max_bytes)} in ${format.int(storage.segments)} segments, ${storage.path}`,
+          'WAL',
+          `${format.bytes(storage.bytes)} of ${format.size(storage.max_bytes)} in ` +
+            `${format.counted(storage.segments, 'segment')}, ${storage.path}`,
         ],
-        ['Commit', `${format.int(commit.count)} syncs, p50 ${ms(commit.p50_ms)}, p99 ${ms(commit.p99_ms)}`],
+        ['Commit', `${format.counted(commit.count, 'sync')}, p50 ${ms(commit.p50_ms)}, p99 ${ms(commit.p99_ms)}`],
         [
           'Memory',
-          `${format.bytes(memory.used_bytes)} of ${format.size(memory.budget_bytes)} budget, ${format.bytes(memory.rss_bytes)} resident`,
+          `${format.bytes(memory.used_bytes)} of ${format.size(memory.budget_bytes)} budget, ` +
+            `${format.bytes(memory.rss_bytes)} resident`,
         ],
-        ['Memory by part', memory.parts.map(({ name, bytes }) => `${name} ${format.bytes(bytes)}`).join(', ')],
+        ['Memory by use', memory.parts.map(({ name, bytes }) => `${name} ${format.bytes(bytes)}`).join(', ')],
         [
           'Local view',
           view.enabled
-            ? `${format.bytes(view.bytes)} of ${format.size(view.max_bytes)}${view.covers ? `, covers ${format.hourMinute(view.covers.from_ms)} to now` : ''}`
+            ? `${format.bytes(view.bytes)} of ${format.size(view.max_bytes)}` +
+              (view.covers ? `, covers ${format.hourMinute(view.covers.from_ms)} to now` : '')
             : 'off',
         ],
         [
           'Node',
-          `${status.node.name}, id ${status.node.id.slice(0, 8)}…, since ${format.time(status.node.started_ms)}`,
+          `${status.node.name}, ID ${status.node.id.slice(0, 8)}…, started at ${format.time(status.node.started_ms)}`,
         ],
         ...Object.entries(status.addresses).map(([name, at]): [string, string] => [ADDRESSES[name] ?? name, at]),
       ];
@@ -42,7 +45,7 @@ export function facts(): Part {
 }
 
 export const ADDRESSES: Record<string, string> = {
-  ui: 'This page',
+  ui: 'Web UI',
   otlp_grpc: 'OTLP over gRPC',
   otlp_http: 'OTLP over HTTP',
   remote_write: 'Remote write',

@@ -1,4 +1,4 @@
-// Nothing has arrived yet: the exact lines that change that. The page changes automatically with the first record.
+// The instructions for sending data, which are shown until the first record arrives.
 import type { ConfigAnswer, Status } from '../api/types';
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
@@ -12,9 +12,9 @@ const DEFAULT_HTTP = 'http://127.0.0.1:4318';
 
 type Language = 'any' | 'python' | 'java' | 'node' | 'curl';
 
-/** Environment for an SDK: where to, how, and which exporters. Signals that are not served are turned off, or the SDK complains. */
+/** Returns the environment variables for an SDK. Exporters of unserved signals are disabled to avoid SDK errors. */
 export function environment(status: Status): string {
-  // Of the signals that are served, those that come in over OTLP: metrics of this host alone take no SDK's.
+  // A signal can be served without an OTLP source, for example when only the host's metrics are collected.
   const served = new Set(
     servedSignals(status)
       .map((s) => s.name)
@@ -37,10 +37,13 @@ function endpoint(status: Status): string {
 function linesFor(status: Status): Record<Language, string> {
   const env = environment(status);
   const hello =
-    '{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"hello"}}]},"scopeLogs":[{"logRecords":[{"severityText":"INFO","body":{"stringValue":"hello, bulkhead"}}]}]}]}';
+    '{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"hello"}}]},' +
+    '"scopeLogs":[{"logRecords":[{"severityText":"INFO","body":{"stringValue":"hello, bulkhead"}}]}]}]}';
   return {
     any: `${env}\nyour-app`,
-    python: `${env}\nexport OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED=true\nopentelemetry-instrument python app.py`,
+    python:
+      `${env}\nexport OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED=true\n` +
+      'opentelemetry-instrument python app.py',
     java: `${env}\njava -javaagent:opentelemetry-javaagent.jar -jar app.jar`,
     node: `${env}\nnode --require @opentelemetry/auto-instrumentations-node/register app.js`,
     curl: `curl ${endpoint(status)}/v1/logs -H 'content-type: application/json' -d '${hello}'`,
@@ -52,7 +55,7 @@ const demo = (status: Status) =>
 
 function sending(status: Status): HTMLElement[] {
   const lines = linesFor(status);
-  const box = copyableBlock(lines.any, 'Lines to paste');
+  const box = copyableBlock(lines.any, 'Commands for sending data');
   const choice = segments<Language>(
     'Language',
     [
@@ -68,18 +71,21 @@ function sending(status: Status): HTMLElement[] {
   return [
     h('div.row', null, choice.el),
     box.el,
-    h('p.t2.gap', null, 'Or sample data, until you stop it:'),
+    h('p.t2.gap', null, 'Or send sample data until you stop the command:'),
     copyableBlock(demo(status), 'Command for sample data').el,
   ];
 }
 
-/** Destinations are configured, but nothing has come in: the lines, above the empty pipeline. */
+/** Returns the instructions for a gateway that shows its pipeline but has received nothing over OTLP. */
 export function sendSomething(status: Status): Part {
   return {
     el: h(
       'section.sec.first',
       { 'data-testid': 'first-run' },
-      head('Nothing received over OTLP yet', 'paste this where your program starts; it appears automatically'),
+      head(
+        'Nothing received over OTLP yet',
+        'start your application with these settings; its data will appear automatically',
+      ),
       sending(status),
     ),
     update: () => undefined,
@@ -88,25 +94,25 @@ export function sendSomething(status: Status): Part {
 
 export function firstRun(context: PageContext, status: Status): Part {
   const { view, addresses } = status;
-  const lead = h('p.big', null, 'Running. Nothing leaves this machine.');
+  const lead = h('p.big', null, 'Running. No data leaves this machine.');
   getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
     (config) =>
       text(
         lead,
         config.files.length
-          ? 'Running, with no destination. Nothing leaves this machine.'
-          : 'Running, with no configuration. Nothing leaves this machine.',
+          ? 'Running without a destination. No data leaves this machine.'
+          : 'Running without a configuration. No data leaves this machine.',
       ),
-    () => undefined, // the shorter sentence is true as well
+    () => undefined, // the initial text is still correct
   );
   const kept = view.enabled
-    ? `Bulkhead keeps what arrives in memory for this page, at most ${format.size(view.max_bytes)}.`
-    : 'The local view is off.';
+    ? `Bulkhead keeps up to ${format.size(view.max_bytes)} of received data in memory for the web UI.`
+    : 'The local view is disabled.';
   const shown: [string, string | undefined][] = [
-    ['This page', addresses.ui ?? location.origin],
+    ['Web UI', addresses.ui ?? location.origin],
     ['OTLP over gRPC', addresses.otlp_grpc],
     ['OTLP over HTTP', addresses.otlp_http],
-    ['Scrape this', `${addresses.ui ?? location.origin}/metrics`],
+    ['Metrics endpoint', `${addresses.ui ?? location.origin}/metrics`],
   ];
   if (addresses.remote_write) shown.splice(-1, 0, ['Remote write', addresses.remote_write]);
   const here = h('tbody');
@@ -114,7 +120,7 @@ export function firstRun(context: PageContext, status: Status): Part {
     'div.first',
     { 'data-testid': 'first-run' },
     lead,
-    h('p.t2', null, `${kept} Point a program at one of these addresses.`),
+    h('p.t2', null, `${kept} Point an application at one of these addresses.`),
     h(
       'dl.addr',
       null,
@@ -123,17 +129,17 @@ export function firstRun(context: PageContext, status: Status): Part {
     h(
       'div.cols',
       null,
-      h('section.c7', null, head('Send something', 'then reload nothing: it appears automatically'), sending(status)),
+      h('section.c7', null, head('Send data', 'it will appear without a reload'), sending(status)),
       h(
         'section.c5',
         null,
-        head('Waiting for'),
+        head('Waiting for data'),
         h('table', null, here),
         h(
           'div.sec',
           null,
-          head('Keep it', 'when you want a file to edit'),
-          copyableBlock(keepIt(), 'Configuration to start from').el,
+          head('Forward to a backend', 'start from this configuration'),
+          copyableBlock(exampleConfig(), 'Example configuration').el,
         ),
       ),
     ),
@@ -147,16 +153,15 @@ function waitingFor(status: Status): HTMLElement[] {
       'tr',
       { class: signal.name },
       h('td', null, stateMark('off'), signal.title),
-      h('td.t2', null, 'no record yet'),
-      h('td.r', null, link('Open, it fills automatically', `#/${signal.name}`)),
+      h('td.t2', null, 'no records yet'),
+      h('td.r', null, link(`Open ${signal.title}`, `#/${signal.name}`)),
     ),
   );
 }
 
-/** A dozen lines that also send it somewhere; the kinds and keys of the configuration page. */
-function keepIt(): string {
+function exampleConfig(): string {
   return [
-    '# gateway.yaml, then: gateway run -c gateway.yaml',
+    '# Save as gateway.yaml and run: gateway run -c gateway.yaml',
     'receive:',
     '  otlp: { grpc: 127.0.0.1:4317, http: 127.0.0.1:4318 }',
     'send:',

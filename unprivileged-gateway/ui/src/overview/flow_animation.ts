@@ -1,7 +1,8 @@
-// The pipes between lanes and gauge: two narrow canvases, so that a frame repaints little.
+// Draws the pipes between the sources, the gauge and the destinations on two narrow canvases, which keeps repaints
+// small.
 //
-// Dashes run while bytes flow, faster with more of them (logarithm); a pipe without flow is drawn once. With nothing flowing, or reduced motion,
-// nothing is drawn between the seconds. Positions are measured once a second, not per frame.
+// Dashes move at a speed that is logarithmic in the throughput. Without traffic, or with reduced motion, the pipes are
+// redrawn only once per second. Positions are also measured once per second instead of on every frame.
 import type { SignalName, Status } from '../api/types';
 import { isUserActive } from '../user_activity';
 import type { PageContext } from '../app';
@@ -13,10 +14,10 @@ export type Valve = 'open' | 'refused' | 'shut-wait' | 'shut-risk';
 
 export interface Pipe {
   signal: SignalName;
-  /** Where it meets the lane or the destination, and where the gauge: y in the window. */
+  /** `outer` and `inner` return the viewport y at which the pipe meets its source or destination, and the gauge. */
   outer(): number;
   inner(): number;
-  /** Bytes a second; NaN or 0 is no flow. */
+  /** Returns bytes per second. NaN and 0 mean no traffic. */
   bytes(): number;
   valve(): Valve;
 }
@@ -29,9 +30,9 @@ interface Placed {
   valve: Valve;
 }
 
-const FRAMES = 12;
-/** Of these, one in three is drawn when the user has not touched the page for a while: a frame costs 0.5 % of a core without a GPU. */
-const UNATTENDED_EACH = 3;
+const FRAMES_PER_S = 12;
+/** Only one frame in three is drawn while the user is idle, because a frame costs 0.5 % of a CPU without a GPU. */
+const IDLE_FRAME_DIVISOR = 3;
 const DASH_PX: [number, number] = [7, 13];
 
 export function pipes(
@@ -77,8 +78,8 @@ export function pipes(
     drawLeft.redraw();
     drawRight.redraw();
   };
-  scope.frames(FRAMES, (at) => {
-    if (prefersReducedMotion() || narrow() || (frame++ % UNATTENDED_EACH && !isUserActive())) return;
+  scope.frames(FRAMES_PER_S, (at) => {
+    if (prefersReducedMotion() || narrow() || (frame++ % IDLE_FRAME_DIVISOR && !isUserActive())) return;
     seconds = at;
     if (flows(placedLeft)) drawLeft.redraw();
     if (flows(placedRight)) drawRight.redraw();
@@ -127,7 +128,7 @@ function drawPipe(
   }
 }
 
-/** A closed valve: two triangles and a handle. */
+/** Draws a closed valve as two triangles and a handle. */
 function drawValve(g: CanvasRenderingContext2D, x: number, y: number, color: string): void {
   g.fillStyle = token('--bg');
   g.fillRect(x - 11, y - 10, 22, 20);

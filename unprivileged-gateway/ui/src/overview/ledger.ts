@@ -1,14 +1,14 @@
-// The ledger: for each destination accepted = sent + waiting + quarantined + dropped + damaged, or by how much it is not.
-// The numbers are those of /api/v1/status and /metrics, exact and not rounded.
+// The ledger checks accepted = sent + waiting + quarantined + dropped + damaged for each destination.
+// It shows the exact counters of /api/v1/status and /metrics, without rounding.
 import type { DestinationStatus, SignalName, Status } from '../api/types';
-import { h, text, setAttributes } from '../dom/element';
+import { h, text, setClass } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
 import { isStalled, isView, nameOf, titleOf } from '../health';
 import type { Part } from './page';
 import { SIGNALS } from './pipeline';
 
-/** What the five outcomes leave unexplained; 0 when the row adds up. */
+/** Returns the number of accepted records that the five outcomes do not account for. */
 export const unexplained = (d: DestinationStatus) =>
   d.accepted - (d.sent + d.waiting.records + d.quarantined + d.dropped + d.damaged);
 
@@ -17,19 +17,19 @@ const count = (n: number | null, style = ''): Cell => ({
   text: n === null ? '' : format.int(n),
   style: n ? style : 'z',
 });
-const isHeld = (d: DestinationStatus) => isStalled(d) || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
+const isDelayed = (d: DestinationStatus) => isStalled(d) || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
 const balance = (off: number): Cell =>
   off ? { text: `off by ${format.int(off)}`, style: 'bad' } : { text: 'yes', style: 'z' };
 
 const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | null) => Cell }[] = [
   { title: 'Accepted', cell: (d) => count(d.accepted) },
   { title: 'Sent', cell: (d) => count(d.sent) },
-  { title: 'Waiting', cell: (d) => count(d.waiting.records, isHeld(d) ? 'hold' : '') },
+  { title: 'Waiting', cell: (d) => count(d.waiting.records, isDelayed(d) ? 'hold' : '') },
   { title: 'Quarantined', cell: (d) => count(d.quarantined) },
   { title: 'Dropped', cell: (d) => count(d.dropped, 'bad') },
   { title: 'Damaged', cell: (d) => count(d.damaged, 'bad') },
-  { title: 'Adds up', cell: (d) => balance(unexplained(d)) },
-  { title: 'Refused (sender keeps it)', cell: (_, refused) => count(refused, 'bad') },
+  { title: 'Balanced', cell: (d) => balance(unexplained(d)) },
+  { title: 'Refused (kept by sender)', cell: (_, refused) => count(refused, 'bad') },
 ];
 
 export function ledger(): Part {
@@ -56,8 +56,8 @@ export function ledger(): Part {
       'section.sec',
       null,
       head(
-        'Ledger since start',
-        'accepted = sent + waiting + quarantined + dropped + damaged, per destination; the numbers of /metrics',
+        'Ledger since startup',
+        'accepted = sent + waiting + quarantined + dropped + damaged, per destination, as in /metrics',
       ),
       h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Ledger' }, table),
     ),
@@ -82,7 +82,7 @@ function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] }
   const titles = d.signals.map((name) =>
     h('span', { class: name }, h('span.sw'), SIGNALS.find((s) => s.name === name)?.title ?? name),
   );
-  const name = [titleOf(d), ' ', h('span.dim.hide-s', null, isView(d) ? 'this page' : `send.${d.kind}.${d.name}`)];
+  const name = [titleOf(d), ' ', h('span.dim.hide-s', null, isView(d) ? 'web UI' : `send.${d.kind}.${d.name}`)];
   return {
     el: h(
       'tr',
@@ -95,7 +95,7 @@ function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] }
   };
 }
 
-/** Refusals happen before any destination is known, so each signal's are written once, in its first row. */
+/** Requests are refused before they reach a destination, so the count appears only in each signal's first row. */
 function refusedAtIntake(status: Status, d: DestinationStatus, seen: Set<SignalName>): number | null {
   const fresh = d.signals.filter((signal) => !seen.has(signal));
   for (const signal of fresh) seen.add(signal);
@@ -111,6 +111,6 @@ function write(cells: HTMLElement[], d: DestinationStatus, refused: number | nul
     const [el, cell] = [cells[i], column.cell(d, refused)];
     if (!el) return;
     text(el, cell.text);
-    setAttributes(el, `r ${cell.style}`.trim());
+    setClass(el, `r ${cell.style}`.trim());
   });
 }

@@ -1,11 +1,11 @@
-// Overview: is everything delivered? If not: what waits, how long does the space last, is anything lost?
+// The Overview page shows whether all data is delivered, the backlog, the remaining disk space, and any data loss.
 import type { Page, PageContext } from '../app';
 import type { Status } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
 import { acceptedOf, assessHealth, keepsLocal } from '../health';
-import { paceOf } from '../fill_rate';
+import { walRatesOf } from '../fill_rate';
 import { PageLifecycle } from '../page_lifecycle';
 import { skeleton } from '../placeholders';
 import { facts } from './facts';
@@ -15,7 +15,7 @@ import { pipeline } from './pipeline';
 import { quarantine } from './quarantine';
 import { strips } from './throughput';
 
-/** A part of the page that is brought up to date once a second. */
+/** A section of the Overview page that is updated once per second. */
 export interface Part {
   el: HTMLElement;
   update(status: Status): void;
@@ -65,7 +65,7 @@ export const overview: Page = {
   },
 };
 
-/** What decides the layout. While it is the same, only numbers change, and nothing moves. */
+/** Returns a key for everything that affects the layout. Sections are rebuilt only when it changes. */
 function shapeOf(status: Status): string {
   const served = Object.entries(status.signals).filter(([, s]) => s?.served);
   return JSON.stringify([
@@ -77,7 +77,7 @@ function shapeOf(status: Status): string {
   ]);
 }
 
-/** Records that came in over OTLP. */
+/** Returns the number of records accepted over OTLP. */
 const pushed = (status: Status) =>
   status.sources.filter((s) => s.name.startsWith('otlp/')).reduce((sum, s) => sum + s.accepted, 0);
 
@@ -96,7 +96,7 @@ function build(context: PageContext, status: Status): Part[] {
 }
 
 function drawBanner(el: HTMLElement, status: Status, context: PageContext): void {
-  const health = assessHealth(status, paceOf(status, context.app.history));
+  const health = assessHealth(status, walRatesOf(status, context.app.history));
   if (!health.lead) return el.childElementCount ? el.replaceChildren() : undefined;
   const line = `${health.lead} ${health.detail}`;
   if (el.textContent === line) return;

@@ -1,11 +1,12 @@
-// Sources, gauge, destinations: every pipe is a real flow, every closed valve a destination that does not take data.
+// The pipeline diagram of sources, WAL gauge and destinations. A pipe shows measured throughput, and a closed valve
+// marks a destination that is not accepting data.
 import type { DestinationStatus, SignalName, Status } from '../api/types';
 import type { PageContext } from '../app';
-import { setAttributes, fill, h, text } from '../dom/element';
+import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { setMark, stateMark, type State } from '../dom/parts';
 import { catchingUp, destinationState, isStalled, isView, nameOf, isUnderPressure, titleOf } from '../health';
-import { paceOf } from '../fill_rate';
+import { walRatesOf } from '../fill_rate';
 import type { Part } from './page';
 import { pipes, type Pipe } from './flow_animation';
 import { setAside } from './setaside';
@@ -18,7 +19,7 @@ export const SIGNALS: readonly { name: SignalName; title: string; unit: string }
   { name: 'profiles', title: 'Profiles', unit: 'profiles/s' },
 ];
 
-/** For the width of a pipe into the local view, which takes records and counts no bytes. */
+/** The assumed record size for the width of the pipe to the local view, which does not count bytes. */
 const NOMINAL_RECORD_BYTES = 200;
 
 export const servedSignals = (status: Status) => SIGNALS.filter((s) => status.signals[s.name]?.served);
@@ -35,7 +36,7 @@ export function pipeline(context: PageContext, status: Status): Part {
     'div.pipe',
     { role: 'group', 'aria-label': 'Pipeline: sources, write-ahead log, destinations' },
     h('div.colh', null, h('span', null, 'Sources'), h('span', null, 'accepted')),
-    h('div.colh', null, h('span', null, 'Write-ahead log, waiting over time'), cap),
+    h('div.colh', null, h('span', null, 'Write-ahead log, backlog over time'), cap),
     h('div.colh', null, h('span', null, 'Destinations'), h('span', null, 'delivered')),
   );
   const updates: ((status: Status) => void)[] = [];
@@ -50,9 +51,9 @@ export function pipeline(context: PageContext, status: Status): Part {
     left.push(...lane.pipes);
     root.append(lane.el);
   });
-  const water = walGauge(context);
-  root.append(water.el);
-  updates.push(water.update);
+  const walArea = walGauge(context);
+  root.append(walArea.el);
+  updates.push(walArea.update);
   const outs = h('div.outs');
   for (const d of status.destinations) {
     const row = destinationRow(context, d);
@@ -68,13 +69,13 @@ export function pipeline(context: PageContext, status: Status): Part {
       h(
         'p.dim',
         null,
-        'No destination and no local view: nothing is accepted. ',
+        'No data is accepted, because there is no destination and the local view is disabled. ',
         h('a.linklike', { href: '#/config' }, 'Configuration'),
       ),
     );
   root.append(outs);
-  for (const el of [water.el, outs]) el.style.setProperty('--span', String(Math.max(1, served.length)));
-  const drawing = pipes(context, root, water.el, left, right);
+  for (const el of [walArea.el, outs]) el.style.setProperty('--span', String(Math.max(1, served.length)));
+  const drawing = pipes(context, root, walArea.el, left, right);
   updates.push(drawing);
   return {
     el: root,
@@ -92,11 +93,11 @@ function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNAL
     { class: signal.name },
     h('div.nm', null, h('span.sw'), h('b', null, signal.title), rate),
   );
-  const mine = status.sources.filter((s) => s.signal === signal.name);
+  const sources = status.sources.filter((s) => s.signal === signal.name);
   const updates: (() => void)[] = [];
   const drawn: Pipe[] = [];
   const { history } = context.app;
-  mine.forEach((source, i) => {
+  sources.forEach((source, i) => {
     const via = sourceDetail(source.name, signal.name);
     const value = h('span');
     const note = h('span.dim', null, via);
@@ -105,18 +106,18 @@ function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNAL
     updates.push(() => {
       const refused = history.sourceRate(source, 'refused');
       text(value, format.num(history.hasWholeInterval(signal.name) ? history.sourceRate(source, 'accepted') : NaN));
-      text(note, refused > 0 ? `${format.num(refused)}/s refused, sender keeps it` : via);
-      setAttributes(note, refused > 0 ? 'risk' : 'dim');
+      text(note, refused > 0 ? `${format.num(refused)}/s refused, kept by sender` : via);
+      setClass(note, refused > 0 ? 'risk' : 'dim');
     });
     drawn.push({
       signal: signal.name,
       outer: () => middle(row),
-      inner: () => middle(el) + (i - (mine.length - 1) / 2) * 7,
+      inner: () => middle(el) + (i - (sources.length - 1) / 2) * 7,
       bytes: () => history.sourceRate(source, 'bytes'),
       valve: () => (history.sourceRate(source, 'refused') > 0 ? 'refused' : 'open'),
     });
   });
-  if (!mine.length) el.append(h('div.src', null, h('span.dim', null, 'no source configured')));
+  if (!sources.length) el.append(h('div.src', null, h('span.dim', null, 'no source configured')));
   return {
     el,
     pipes: drawn,
@@ -127,7 +128,7 @@ function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNAL
   };
 }
 
-/** Returns the way by which the records of a source come, where its title does not say so. */
+/** Returns the protocol or mechanism of a source, if its title does not include it. */
 function sourceDetail(name: string, signal: SignalName): string {
   const details: Record<string, string> = {
     'otlp/grpc': 'gRPC',
@@ -136,7 +137,7 @@ function sourceDetail(name: string, signal: SignalName): string {
     probe: signal === 'logs' ? 'log files' : 'stacks',
     journal: 'journalctl',
     host: 'kernel counters',
-    own: 'its own numbers',
+    own: 'internal metrics',
   };
   return details[name] ?? '';
 }
@@ -157,7 +158,7 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
   const more = h('div.sub.err');
   const aside = setAside(context, first);
   const title = titleOf(first);
-  const key = isView(first) ? 'this page' : `send.${first.kind}.${first.name}`;
+  const key = isView(first) ? 'web UI' : `send.${first.kind}.${first.name}`;
   const el = h(
     'div.dst',
     { 'data-testid': 'destination', 'data-name': nameOf(first) },
@@ -171,12 +172,12 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
     el,
     update(status) {
       const d = find(status, first);
-      const state = destinationState(d, isUnderPressure(status, paceOf(status, context.app.history)));
+      const state = destinationState(d, isUnderPressure(status, walRatesOf(status, context.app.history)));
       setMark(mark, state);
       el.dataset['state'] = state;
       text(rate, format.num(context.app.history.sentRate(d)));
-      text(sub, sentence(d, status.now_ms));
-      setAttributes(sub, `sub ${tone(state)}`.trim());
+      text(sub, statusLine(d, status.now_ms));
+      setClass(sub, `sub ${tone(state)}`.trim());
       text(more, figures(d, status.now_ms));
       aside.update(d);
     },
@@ -185,35 +186,36 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
 
 const tone = (state: State) => (state === 'wait' || state === 'risk' ? state : '');
 
-function sentence(d: DestinationStatus, now_ms: number): string {
+const backlogOf = (d: DestinationStatus) =>
+  `${format.bytes(d.waiting.bytes)} backlog, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`;
+
+function statusLine(d: DestinationStatus, now_ms: number): string {
   if (d.summary && d.state !== 'removed') return format.shown(d.summary);
-  const held = `${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`;
-  if (d.state === 'removed') return `not configured any more, ${held}; gateway wal forget ${nameOf(d)} deletes them`;
+  const backlog = backlogOf(d);
+  if (d.state === 'removed') return `no longer configured, ${backlog}; "gateway wal forget ${nameOf(d)}" deletes it`;
   if (d.state === 'retrying') {
     const next =
-      d.next_try_ms === null ? '' : `, next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`;
-    return `down, ${held}${next}`;
+      d.next_try_ms === null ? '' : `, next retry in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`;
+    return `down, ${backlog}${next}`;
   }
-  if (d.state === 'stopped') return `stopped, ${held}`;
-  if (catchingUp(d))
-    return `catching up, ${format.bytes(d.waiting.bytes)} left, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`;
+  if (d.state === 'stopped') return `stopped, ${backlog}`;
+  if (catchingUp(d)) return `catching up, ${backlog}`;
   const aside = d.quarantined > 0 ? `, ${format.int(d.quarantined)} in quarantine` : '';
   if (d.state === 'idle' && d.sent === 0) return `idle, nothing to send yet${aside}`;
-  const delay = d.waiting.records > 0 ? `waits ${format.dur(d.waiting.oldest_age_s ?? 0)}` : 'nothing waits';
+  const delay = d.waiting.records > 0 ? `lag ${format.dur(d.waiting.oldest_age_s ?? 0)}` : 'no backlog';
   return `${delay}, ${format.num(d.sent)} sent${aside}`;
 }
 
-/** What the summary leaves out; without one, the last error. */
+/** Returns the counters that the gateway's summary omits, or the last error if there is no summary. */
 function figures(d: DestinationStatus, now_ms: number): string {
   if (d.state === 'removed') return '';
   if (!d.summary) return d.state === 'retrying' && d.last_error ? d.last_error.text : '';
   const all: string[] = [];
-  if (isStalled(d) || catchingUp(d))
-    all.push(`${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`);
+  if (isStalled(d) || catchingUp(d)) all.push(backlogOf(d));
   else if (d.sent > 0) all.push(`${format.num(d.sent)} sent`);
   if (d.state === 'retrying' && d.next_try_ms !== null)
-    all.push(`next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`);
-  if (d.quarantined > 0) all.push(`${format.int(d.quarantined)} rejected since the start`);
+    all.push(`next retry in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`);
+  if (d.quarantined > 0) all.push(`${format.int(d.quarantined)} rejected since startup`);
   return all.join(', ');
 }
 
@@ -239,7 +241,7 @@ function destinationPipe(
       const status = app.status();
       const now = find(status, d);
       if (isStalled(now) && status)
-        return destinationState(now, isUnderPressure(status, paceOf(status, app.history))) === 'risk'
+        return destinationState(now, isUnderPressure(status, walRatesOf(status, app.history))) === 'risk'
           ? 'shut-risk'
           : 'shut-wait';
       return now.state === 'stopped' || now.state === 'removed' ? 'shut-wait' : 'open';

@@ -1,6 +1,7 @@
-// Quarantine: what destinations have refused permanently, why, and a way to send it again once the reason is gone.
+// Lists the records that destinations have rejected, with the reasons and a button that sends them again.
 //
-// Shown only while it is not empty. The list is read from the disk, so it is requested when the number changes, not periodically.
+// The section is hidden while the quarantine is empty. The gateway reads the list from disk, so it is requested only
+// when the record count changes.
 import { getJson, postJson } from '../api/client';
 import type { QuarantineAnswer, QuarantinedPiece, ReplayAnswer } from '../api/types';
 import type { PageContext } from '../app';
@@ -11,14 +12,14 @@ import { errorNotice } from '../placeholders';
 import type { Part } from './page';
 
 const ROWS = 20;
-const COLUMNS = ['Refused', 'Destination', 'Reason', 'In its words', 'Labels'];
+const COLUMNS = ['Rejected at', 'Destination', 'Reason', 'Message', 'Labels'];
 
 export function quarantine({ scope }: PageContext): Part {
   const el = h('section.sec', { 'data-testid': 'quarantine' });
   const note = h('span');
   const reported = h('div.said', { role: 'status' });
   const rows = h('tbody');
-  const again = button('Send again', () => void send());
+  const replayButton = button('Send again', () => void send());
   const table = h(
     'table.quarantine',
     null,
@@ -35,25 +36,27 @@ export function quarantine({ scope }: PageContext): Part {
     rows,
   );
   const inside = [
-    head('Quarantine', note, again),
+    head('Quarantine', note, replayButton),
     reported,
     h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Quarantine' }, table),
   ];
-  let held = 0;
+  let lastCount = 0;
 
   const load = async () => {
     try {
-      const answer = await getJson<QuarantineAnswer>('wal/quarantine', { limit: ROWS }, scope.signal);
-      const more = answer.total > answer.items.length ? `, the newest ${answer.items.length} are shown` : '';
+      const response = await getJson<QuarantineAnswer>('wal/quarantine', { limit: ROWS }, scope.signal);
+      const more =
+        response.total > response.items.length ? `; the newest ${response.items.length} items are shown` : '';
       text(
         note,
-        `${counted(answer.records, 'record')} in ${counted(answer.total, 'piece')}, kept until sent again${more}`,
+        `${format.counted(response.records, 'record')} in ${format.counted(response.total, 'item')}, ` +
+          `kept until sent again${more}`,
       );
-      fill(rows, answer.items.map(row));
-      // A user who has just sent everything still wants to read what became of it.
-      if (answer.total || reported.childElementCount) fill(el, inside);
+      fill(rows, response.items.map(row));
+      // Keep the result of a replay visible even if it emptied the quarantine.
+      if (response.total || reported.childElementCount) fill(el, inside);
       else fill(el);
-      again.disabled = answer.total === 0;
+      replayButton.disabled = response.total === 0;
     } catch (cause) {
       if (!scope.signal.aborted)
         fill(
@@ -64,11 +67,11 @@ export function quarantine({ scope }: PageContext): Part {
   };
 
   const send = async () => {
-    again.disabled = true;
-    fill(reported, h('p.dim', null, 'Sending, the oldest first\u2026'));
+    replayButton.disabled = true;
+    fill(reported, h('p.dim', null, 'Sending, oldest first\u2026'));
     try {
-      const answer = await postJson<ReplayAnswer>('wal/quarantine/replay', {}, scope.signal);
-      fill(reported, answer.destinations.map(outcome));
+      const response = await postJson<ReplayAnswer>('wal/quarantine/replay', {}, scope.signal);
+      fill(reported, response.destinations.map(outcome));
     } catch (cause) {
       if (!scope.signal.aborted) fill(reported, errorNotice(cause));
     }
@@ -79,31 +82,30 @@ export function quarantine({ scope }: PageContext): Part {
     el,
     update(status) {
       const now = status.quarantine?.records ?? 0;
-      if (now !== held) void load();
-      held = now;
+      if (now !== lastCount) void load();
+      lastCount = now;
     },
   };
 }
 
-const counted = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? '' : 's'}`;
-
-function row(piece: QuarantinedPiece): HTMLElement {
+function row(item: QuarantinedPiece): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'quarantined' },
-    h('td', null, format.time(piece.at_ms)),
-    h('td', null, piece.destination),
-    h('td', null, piece.reason),
-    h('td.wrap', null, format.shown(piece.text)),
-    h('td.mono.wrap', null, format.shown(piece.labels)),
-    h('td.r', { 'data-unit': piece.records === 1 ? ' record' : ' records' }, format.int(piece.records)),
+    h('td', null, format.time(item.at_ms)),
+    h('td', null, item.destination),
+    h('td', null, item.reason),
+    h('td.wrap', null, format.shown(item.text)),
+    h('td.mono.wrap', null, format.shown(item.labels)),
+    h('td.r', { 'data-unit': item.records === 1 ? ' record' : ' records' }, format.int(item.records)),
   );
 }
 
 function outcome(one: ReplayAnswer['destinations'][number]): HTMLElement {
-  const stays = one.refused + one.left;
-  const rest = stays
-    ? `; ${format.int(one.refused)} refused again, ${format.int(one.left)} not tried: ${format.shown(one.why ?? '')}`
+  const remaining = one.refused + one.left;
+  const rest = remaining
+    ? `; ${format.int(one.refused)} rejected again, ${format.int(one.left)} not attempted: ` +
+      format.shown(one.why ?? '')
     : '';
-  return h('p', null, h('b', null, one.destination), ` ${counted(one.sent, 'piece')} sent${rest}`);
+  return h('p', null, h('b', null, one.destination), ` ${format.counted(one.sent, 'item')} sent${rest}`);
 }

@@ -1,6 +1,6 @@
-// The remedy for a destination that fails on some records: they go to quarantine, and the others get through.
+// The button that quarantines the records on which a destination keeps failing, so that the others can be delivered.
 //
-// Requires a confirmation, and shows where the records are afterwards. Shown only while there is something to set aside.
+// It is shown only while such records exist, and asks for confirmation.
 import { postJson } from '../api/client';
 import type { DestinationStatus, SetAsideAnswer } from '../api/types';
 import type { PageContext } from '../app';
@@ -18,18 +18,18 @@ export function setAside(
 
   const offer = () => fill(el, button('Set aside\u2026', confirm));
   const confirm = () => {
-    const go = button('Set aside', () => void send());
+    const confirmButton = button('Set aside', () => void send());
     fill(
       el,
       h(
         'p',
         null,
-        'These records go to quarantine, and what waits behind them is sent. From quarantine they can be sent again.',
+        'The failing records will be quarantined so that the backlog can be delivered. You can send them again later.',
       ),
-      go,
-      button('Leave them', offer),
+      confirmButton,
+      button('Cancel', offer),
     );
-    go.focus();
+    confirmButton.focus();
   };
   const send = async () => {
     fill(el, h('p.dim', { role: 'status' }, 'Setting aside\u2026'));
@@ -39,7 +39,7 @@ export function setAside(
         {},
         scope.signal,
       );
-      fill(el, h('p.dim', { role: 'status' }, 'They go to quarantine with the next try.'));
+      fill(el, h('p.dim', { role: 'status' }, 'The records will be quarantined at the next retry.'));
     } catch (cause) {
       if (!scope.signal.aborted) fill(el, errorNotice(cause, offer));
     }

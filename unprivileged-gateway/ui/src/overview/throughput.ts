@@ -1,4 +1,4 @@
-// In and out of each signal over the window: colour is accepted, grey is delivered.
+// Charts of the accepted (coloured) and delivered (grey) records of each signal.
 import type { SignalName, Status } from '../api/types';
 import type { PageContext } from '../app';
 import { Strip } from '../chart/strip';
@@ -31,7 +31,7 @@ export function strips(context: PageContext, first: Status): Part {
       left: LEFT_PX,
       mode: 'area',
       series: () => series,
-      label: `${signal.title}: accepted and delivered a second`,
+      label: `${signal.title}: accepted and delivered per second`,
     });
     updates.push(() => {
       strip.update();
@@ -53,21 +53,21 @@ export function strips(context: PageContext, first: Status): Part {
   scope.add(app.history.changed.on(draw));
   draw();
   return {
-    el: h('section.sec', null, head('In and out', 'colour: accepted, grey: delivered'), h('div.strips', null, boxes)),
+    el: h('section.sec', null, head('Throughput', 'colour: accepted, grey: delivered'), h('div.strips', null, boxes)),
     update: () => undefined,
   };
 }
 
-/** What comes in bursts is shown as the mean of the interval that ends there: spikes would be unreadable. */
+/** Averages a signal that arrives in bursts over the preceding interval, because spikes would be unreadable. */
 function accepted(context: PageContext, signal: SignalName, t: number, span: number): number {
   const wide = spanOf(signal) > RATE_WINDOW_MS ? Math.max(span, spanOf(signal)) : span;
   return context.app.history.mean(`in.${signal}`, t + span - wide, wide);
 }
 
-/** Destinations of this signal alone: one that takes several cannot report how its records divide. */
+/** Skips destinations with several signals, because they do not report their records per signal. */
 function delivered(context: PageContext, status: Status, signal: SignalName) {
-  const alone = status.destinations.filter((d) => d.signals.length === 1 && d.signals[0] === signal);
-  return alone.map((d) => ({
+  const singleSignal = status.destinations.filter((d) => d.signals.length === 1 && d.signals[0] === signal);
+  return singleSignal.map((d) => ({
     name: destinationKey(d),
     color: '--t3',
     at: (t: number, span: number) => context.app.history.mean(`out.${destinationKey(d)}`, t, span),

@@ -1,33 +1,33 @@
-// The gauge is the write-ahead log: its surface is the waiting bytes over the window, its height storage.max, its marks the real
-// thresholds; the right edge is now. Drawn once a second.
+// The WAL gauge plots the backlog over the time window. Its full height is storage.max, and the dashed lines are the
+// configured thresholds. It is redrawn once per second.
 //
-// Limitation: if the gateway's history has only the total (`waiting_bytes` without `waiting.logs` …), the area before this page was opened has no
-// signal colours.
+// If the gateway's history has only the total (`waiting_bytes` but not `waiting.logs` and so on), the time before the
+// web UI was opened is not coloured by signal.
 import type { Status } from '../api/types';
 import type { PageContext } from '../app';
 import { canvas, font } from '../chart/canvas';
-import { setAttributes, fill, h, text } from '../dom/element';
+import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
 import { isView, assessHealth, keepsLocal, secondsToFull, secondsToRefusal } from '../health';
-import { paceOf } from '../fill_rate';
+import { walRatesOf } from '../fill_rate';
 import { alpha, token } from '../theme';
 import type { Part } from './page';
 import { SIGNALS } from './pipeline';
 
 const COLUMN_PX = 3;
-const LEAST_PX = 1.5;
+const MIN_HEIGHT_PX = 1.5;
 const THRESHOLD_WORDS = ['warn', 'high', 'critical'];
 
 export function walGauge(context: PageContext): Part {
   const { app, scope } = context;
   const big = h('div.big');
   const share = h('span');
-  const room = h('span');
-  const water = h('canvas');
-  const el = h('div.gauge', { role: 'img', 'data-testid': 'gauge' }, water, h('div.read', null, big, share, room));
-  const drawing = canvas(water, scope, (g, w, hgt) => {
+  const forecast = h('span');
+  const plot = h('canvas');
+  const el = h('div.gauge', { role: 'img', 'data-testid': 'gauge' }, plot, h('div.read', null, big, share, forecast));
+  const drawing = canvas(plot, scope, (g, w, hgt) => {
     const status = app.status();
     if (status) draw(g, w, hgt, status, context);
   });
@@ -42,9 +42,9 @@ export function walGauge(context: PageContext): Part {
       e.clientX,
       e.clientY,
       keyValues([
-        [format.time(t), 'waiting'],
+        [format.time(t), 'backlog'],
         ...each.map(([name, v]) => [name, format.bytes(v)] as const),
-        ['All', format.bytes(app.history.at('waiting_bytes', t))],
+        ['Total', format.bytes(app.history.at('waiting_bytes', t))],
       ]),
     );
   });
@@ -53,20 +53,20 @@ export function walGauge(context: PageContext): Part {
   return {
     el,
     update(status) {
-      const pace = paceOf(status, app.history);
+      const rates = walRatesOf(status, app.history);
       const waiting = app.history.last('waiting_bytes');
       const oldest = Math.max(
         0,
         ...status.destinations.filter((d) => !isView(d)).map((d) => d.waiting.oldest_age_s ?? 0),
       );
-      fill(big, format.bytes(waiting), h('small', null, 'waiting, all of it on disk'));
+      fill(big, format.bytes(waiting), h('small', null, 'backlog on disk'));
       text(share, shareOf(waiting, status, oldest));
-      const full_s = secondsToFull(status, pace);
-      const alone_s = secondsToRefusal(status, pace.inflow_bps);
-      const health = assessHealth(status, pace);
-      const line = roomFor(status, full_s, alone_s, health.state !== 'ok');
-      text(room, line);
-      setAttributes(room, health.state === 'risk' ? 'risk' : health.state === 'wait' ? 'wait' : '');
+      const full_s = secondsToFull(status, rates);
+      const outage_s = secondsToRefusal(status, rates.inflow_bps);
+      const health = assessHealth(status, rates);
+      const line = forecastFor(status, full_s, outage_s, health.state !== 'ok');
+      text(forecast, line);
+      setClass(forecast, health.state === 'risk' ? 'risk' : health.state === 'wait' ? 'wait' : '');
       el.setAttribute('aria-label', `Write-ahead log. ${big.textContent ?? ''}. ${share.textContent ?? ''}. ${line}.`);
     },
   };
@@ -74,18 +74,21 @@ export function walGauge(context: PageContext): Part {
 
 function shareOf(waiting: number, status: Status, oldest_s: number): string {
   const { max_bytes } = status.storage;
-  if (waiting === 0) return `of ${format.size(max_bytes)}, nothing waits`;
+  if (waiting === 0) return `of ${format.size(max_bytes)}, all delivered`;
   const share = waiting / max_bytes;
-  return `${format.percent(share, share < 0.01 ? 2 : 1)} of ${format.size(max_bytes)}, oldest record ${format.dur(oldest_s)}`;
+  return (
+    `${format.percent(share, share < 0.01 ? 2 : 1)} of ${format.size(max_bytes)}, ` +
+    `oldest record ${format.dur(oldest_s)}`
+  );
 }
 
-function roomFor(status: Status, full_s: number, alone_s: number, troubled: boolean): string {
+function forecastFor(status: Status, full_s: number, outage_s: number, isUnhealthy: boolean): string {
   if (status.storage.state === 'closed' || status.storage.state === 'full' || full_s === 0) return 'Full';
-  if (keepsLocal(status)) return 'No destination: only the local view reads along';
-  if (Number.isFinite(full_s) && troubled) return `Room for ${format.dur(full_s)} more at this rate`;
-  return Number.isFinite(alone_s)
-    ? `Room for ${format.dur(alone_s)} with every destination down`
-    : 'Next to nothing flows in';
+  if (keepsLocal(status)) return 'No destination is configured; data goes only to the local view';
+  if (Number.isFinite(full_s) && isUnhealthy) return `Full in ${format.dur(full_s)} at this rate`;
+  return Number.isFinite(outage_s)
+    ? `Space for ${format.dur(outage_s)} if all destinations go down`
+    : 'Almost no data is arriving';
 }
 
 function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: Status, context: PageContext): void {
@@ -94,10 +97,10 @@ function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: Statu
   const columns = Math.max(2, Math.round(w / COLUMN_PX));
   const cap = Math.max(1, status.storage.max_bytes);
   const at = (i: number) => from + ((to - from) * i) / columns - (i === columns ? history.step_s * 500 : 0);
-  const Y = (bytes: number) => Math.min(hgt - LEAST_PX, hgt - (bytes / cap) * hgt);
+  const Y = (bytes: number) => Math.min(hgt - MIN_HEIGHT_PX, hgt - (bytes / cap) * hgt);
   const sample = (name: string) => Array.from({ length: columns + 1 }, (_, i) => history.at(name, at(i)));
   const live = (list: number[], name: string) => {
-    // The newest column may not have begun yet: now is what was received last.
+    // The newest column may still be empty, so use the last received value.
     if (!Number.isFinite(list[columns])) list[columns] = time.live ? history.last(name) : NaN;
     return list;
   };

@@ -1,7 +1,7 @@
-// Numbers that the kernel gives, in the words of its own headers. Pure.
+// Pure functions that give names to capability bits, seccomp modes and unwind results.
 import { shown } from '../dom/format';
 
-/** Position is the bit; from include/uapi/linux/capability.h. */
+/** The index is the bit number in include/uapi/linux/capability.h. */
 const CAPABILITIES = [
   'CHOWN',
   'DAC_OVERRIDE',
@@ -46,14 +46,14 @@ const CAPABILITIES = [
   'CHECKPOINT_RESTORE',
 ];
 
-/** Sixteen hexadecimal digits, as in /proc/PID/status. */
+/** Formats a mask as sixteen hexadecimal digits, as in /proc/PID/status. */
 export function mask(bits: number): string {
   return BigInt(Math.max(0, Math.trunc(bits) || 0))
     .toString(16)
     .padStart(16, '0');
 }
 
-/** Names of the bits that are set; a bit without a name here is shown by its number. */
+/** Returns the names of the set bits. An unknown bit is shown by its number. */
 export function capabilities(bits: number): string[] {
   const names: string[] = [];
   let rest = BigInt(Math.max(0, Math.trunc(bits) || 0));
@@ -65,24 +65,24 @@ export function seccompMode(mode: number): string {
   return ['0, off', '1, strict', '2, filter'][mode] ?? String(mode);
 }
 
-/** How a stack ended, in words; whole are those that reached the program's start. */
-const ENDS: Record<string, [title: string, whole: boolean]> = {
+/** The description of each unwind result, and whether it means that the stack is complete. */
+const UNWIND_RESULTS: Record<string, [title: string, isComplete: boolean]> = {
   complete: ['complete', true],
-  kernel_only: ['kernel thread, no user part', true],
-  no_mapping: ['address in no mapped file', false],
-  gap: ['no row for this address', false],
-  unsupported: ['rule not supported', false],
+  kernel_only: ['kernel thread, no user stack', true],
+  no_mapping: ['address not mapped', false],
+  gap: ['no unwind rule for address', false],
+  unsupported: ['unsupported unwind rule', false],
   read_fault: ['stack could not be read', false],
-  depth: ['deeper than the limit', false],
-  bad_pc: ['address makes no sense', false],
-  frame_pointer: ['frame pointer led nowhere', false],
-  no_table: ['table not there yet', false],
+  depth: ['depth limit exceeded', false],
+  bad_pc: ['invalid return address', false],
+  frame_pointer: ['finished with frame pointers', false],
+  no_table: ['unwind table not loaded', false],
 };
 
 export function endTitle(name: string): string {
-  return ENDS[name]?.[0] ?? shown(name).replace(/_/g, ' ');
+  return UNWIND_RESULTS[name]?.[0] ?? shown(name).replace(/_/g, ' ');
 }
 
-export function whole(name: string): boolean {
-  return ENDS[name]?.[1] ?? false;
+export function isComplete(name: string): boolean {
+  return UNWIND_RESULTS[name]?.[1] ?? false;
 }

@@ -1,4 +1,4 @@
-// Samples a second of each CPU against what is wanted. The page remembers the last two minutes itself, as long as it is open.
+// Charts of each CPU's samples per second against the configured rate. The last two minutes are kept in the browser.
 import type { PageContext } from '../app';
 import type { Point, ProbeAnswer, ProbeHello, ProbeStatus } from '../api/types';
 import { Lines } from '../chart/lines';
@@ -6,21 +6,21 @@ import { h, text } from '../dom/element';
 
 const SHOWN_MS = 120_000;
 const KEPT = 200;
-const STEP_MS = 10_000; // the page may poll this rarely when no user looks
-/** Space above the wanted rate, so that its mark is seen. */
+const STEP_MS = 10_000; // the polling interval while the user is idle
+/** Leaves space above the configured rate, so that its line is visible. */
 const HEADROOM = 1.15;
 
-const memory = new Map<number, Point[]>();
+const pointsByCpu = new Map<number, Point[]>();
 let start = '';
 
-/** Called with every answer, so that going to another page and back loses nothing but the time between. */
-export function savePreference(answer: ProbeAnswer, now_ms: number): void {
-  const begun = answer.hello?.start ?? '';
-  if (begun !== start) memory.clear();
+/** Records the rates of a response. They are kept when the user visits another page. */
+export function recordRates(response: ProbeAnswer, now_ms: number): void {
+  const begun = response.hello?.start ?? '';
+  if (begun !== start) pointsByCpu.clear();
   start = begun;
-  for (const { cpu, per_s } of answer.rates?.cpus ?? []) {
-    const points = memory.get(cpu) ?? [];
-    memory.set(cpu, points);
+  for (const { cpu, per_s } of response.rates?.cpus ?? []) {
+    const points = pointsByCpu.get(cpu) ?? [];
+    pointsByCpu.set(cpu, points);
     points.push([now_ms, per_s]);
     if (points.length > KEPT) points.shift();
   }
@@ -28,11 +28,11 @@ export function savePreference(answer: ProbeAnswer, now_ms: number): void {
 
 export interface Strips {
   el: HTMLElement;
-  update(answer: ProbeAnswer, status: ProbeStatus, hello: ProbeHello | null): void;
+  update(response: ProbeAnswer, status: ProbeStatus, hello: ProbeHello | null): void;
 }
 
 export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips {
-  let wanted = 0;
+  let configuredHz = 0;
   const last = (): [number, number] => [context.app.time.now() - SHOWN_MS, context.app.time.now()];
   const rows = cpus.map((cpu) => {
     const value = h('span');
@@ -48,7 +48,7 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
       el,
       update(per_s: number, hz: number) {
         text(value, `${Number.isFinite(per_s) ? per_s.toFixed(0) : '–'}\u2009/s of ${hz}`);
-        if (!lines || wanted !== hz) {
+        if (!lines || configuredHz !== hz) {
           host.replaceChildren();
           lines = new Lines(host, {
             scope: context.scope,
@@ -57,11 +57,11 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
             bare: true,
             max: hz * HEADROOM,
             limit: hz,
-            label: `CPU ${cpu}, samples a second; ${hz} wanted`,
+            label: `CPU ${cpu}, samples per second; ${hz} configured`,
             format: (n) => n.toFixed(0),
           });
         }
-        lines.show([{ name: 'samples/s', color: '--profiles', points: memory.get(cpu) ?? [] }], STEP_MS);
+        lines.show([{ name: 'samples/s', color: '--profiles', points: pointsByCpu.get(cpu) ?? [] }], STEP_MS);
       },
     };
   });
@@ -71,11 +71,11 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
       null,
       rows.map((row) => row.el),
     ),
-    update(answer, status, hello) {
+    update(response, status, hello) {
       const hz = Math.max(1, hello?.hz ?? status.hz_now);
-      const rates = new Map((answer.rates?.cpus ?? []).map((c) => [c.cpu, c.per_s]));
+      const rates = new Map((response.rates?.cpus ?? []).map((c) => [c.cpu, c.per_s]));
       rows.forEach((row, i) => row.update(rates.get(cpus[i] ?? -1) ?? NaN, hz));
-      wanted = hz;
+      configuredHz = hz;
     },
   };
 }

@@ -1,4 +1,4 @@
-// Probe: is a sample or a byte lost, what does it cost, which privilege is really held?
+// The Probe page shows lost samples and log data, the probe's resource usage, and its actual privileges.
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
@@ -8,12 +8,12 @@ import * as format from '../dom/format';
 import { head, keyValues, stateMark } from '../dom/parts';
 import { PageLifecycle } from '../page_lifecycle';
 import { dimmed, skeleton, errorNotice } from '../placeholders';
-import { capabilities, endTitle, mask, seccompMode, whole } from './caps';
-import { cpuStrips, savePreference } from './cpus';
+import { capabilities, endTitle, mask, seccompMode, isComplete } from './caps';
+import { cpuStrips, recordRates } from './cpus';
 import { disconnected } from './state';
 
 const POLL_MS = 2_000;
-const POLL_ALONE_EACH = 5;
+const IDLE_REFRESH_FACTOR = 5;
 const GROUPS_SHOWN = 8;
 
 export const probe: Page = {
@@ -26,21 +26,21 @@ export const probe: Page = {
     context.main.append(body);
     body.append(skeleton([60, 220, 220]));
     const view = new ProbeView(context, body);
-    let turns = 0;
-    context.scope.every(POLL_MS, () => (isUserActive() || turns++ % POLL_ALONE_EACH === 0) && void view.load());
+    let ticks = 0;
+    context.scope.every(POLL_MS, () => (isUserActive() || ticks++ % IDLE_REFRESH_FACTOR === 0) && void view.load());
     context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
   },
 };
 
 interface Parts {
-  update(answer: ProbeAnswer, hello: ProbeHello | null, status: ProbeStatus): void;
+  update(response: ProbeAnswer, hello: ProbeHello | null, status: ProbeStatus): void;
 }
 
 class ProbeView {
   private shape = '';
   private inner = new PageLifecycle();
   private parts: Parts | null = null;
-  private turn = 0;
+  private requestId = 0;
 
   constructor(
     private readonly context: PageContext,
@@ -50,12 +50,12 @@ class ProbeView {
   }
 
   async load(): Promise<void> {
-    const turn = ++this.turn;
+    const requestId = ++this.requestId;
     try {
-      const answer = await dimmed(this.body, getJson<ProbeAnswer>('probe', {}, this.context.scope.signal));
-      if (turn === this.turn) this.show(answer);
+      const response = await dimmed(this.body, getJson<ProbeAnswer>('probe', {}, this.context.scope.signal));
+      if (requestId === this.requestId) this.show(response);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || turn !== this.turn) return;
+      if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
       this.shape = '';
       fill(
         this.body,
@@ -64,33 +64,33 @@ class ProbeView {
     }
   }
 
-  private show(answer: ProbeAnswer): void {
-    const { status, hello } = answer;
-    this.context.summary(summary(answer));
+  private show(response: ProbeAnswer): void {
+    const { status, hello } = response;
+    this.context.summary(summary(response));
     const shape =
-      answer.connected && status
+      response.connected && status
         ? JSON.stringify([hello?.start, status.cpus.length])
-        : JSON.stringify([answer.configured, answer.connected, answer.last_error]);
+        : JSON.stringify([response.configured, response.connected, response.last_error]);
     if (shape !== this.shape) {
       this.shape = shape;
       this.inner.end();
       this.inner = new PageLifecycle();
       this.parts = null;
-      if (!answer.connected) fill(this.body, disconnected(answer));
+      if (!response.connected) fill(this.body, disconnected(response));
       else if (!status)
         fill(
           this.body,
           h(
             'div.empty',
             null,
-            h('p', null, 'The probe is connected and has not reported yet. It does so every second.'),
+            h('p', null, 'The probe is connected but has not sent its status yet. It reports once per second.'),
           ),
         );
       else this.build(status);
     }
     if (status && this.parts) {
-      savePreference(answer, this.context.app.time.now());
-      this.parts.update(answer, hello ?? null, status);
+      recordRates(response, this.context.app.time.now());
+      this.parts.update(response, hello ?? null, status);
     }
   }
 
@@ -107,7 +107,7 @@ class ProbeView {
       log: h('div'),
       features: h('tbody'),
       caps: h('tbody'),
-      rights: h('div'),
+      privileges: h('div'),
       proofs: h('tbody'),
       sandbox: h('div'),
       idle: h('p.dim'),
@@ -138,7 +138,7 @@ class ProbeView {
         null,
         head(
           'Samples per CPU',
-          'last two minutes; a sample needs a running thread: an idle CPU shows less than wanted, and nothing is lost',
+          'last two minutes; idle time is not sampled, so a rate below the configured one does not mean lost samples',
         ),
         boxes.idle,
         strips.el,
@@ -149,19 +149,19 @@ class ProbeView {
         h(
           'div.c7',
           null,
-          h('section.sec', null, h('div.head', null, h('h2', null, 'How stacks end'), boxes.endsNote), boxes.ends),
+          h('section.sec', null, h('div.head', null, h('h2', null, 'Unwind results'), boxes.endsNote), boxes.ends),
           h(
             'section.sec',
             null,
-            head('Privileges held', 'as the kernel says, not as requested'),
-            table(['Set', 'Value', 'Means'], boxes.caps, 'Capability sets'),
-            h('div.gap', null, boxes.rights),
+            head('Privileges', 'as reported by the kernel'),
+            table(['Set', 'Mask', 'Capabilities'], boxes.caps, 'Capability sets'),
+            h('div.gap', null, boxes.privileges),
           ),
           h(
             'section.sec',
             null,
-            head('Proof of the drop', 'tried after it, at every start'),
-            table(['Tried', 'Answer of the kernel'], boxes.proofs, 'Functional proofs'),
+            head('Privilege checks', 'attempted at startup, after dropping privileges'),
+            table(['Operation', 'Result'], boxes.proofs, 'Privilege checks'),
           ),
         ),
         h(
@@ -170,41 +170,41 @@ class ProbeView {
           h(
             'section.sec',
             null,
-            head('Lost', 'every cause is counted, also when zero'),
-            table(['Cause', 'Since start'], boxes.lost, 'Lost samples and bytes by cause'),
+            head('Lost data', 'by cause'),
+            table(['Cause', 'Since startup'], boxes.lost, 'Lost samples and bytes by cause'),
           ),
-          h('section.sec', null, head('Cost'), boxes.cost),
+          h('section.sec', null, head('Resource usage'), boxes.cost),
           h('section.sec', null, head('Log bytes'), boxes.log),
           h('section.sec', null, head('Features'), table(['Feature', 'State'], boxes.features, 'Features')),
           h(
             'section.sec',
             null,
-            head('Parser sandbox', 'the process that starts the parsers of program files'),
+            head('Parser sandbox', 'the process that runs the parsers for executables'),
             boxes.sandbox,
           ),
         ),
       ),
     );
     this.parts = {
-      update(answer, hello, now) {
+      update(response, hello, now) {
         const off = hello?.features.find((f) => f.name === 'cpu' && !f.on);
         fill(
           boxes.idle,
           off
-            ? `Nothing is sampled: the feature "cpu" is off: ${off.reason || 'no reason given'}`
+            ? `No samples are taken because the feature "cpu" is off: ${off.reason || 'no reason given'}`
             : now.cpus.length
               ? null
-              : 'No sample has been taken yet.',
+              : 'No samples have been taken yet.',
         );
-        strips.update(answer, now, hello);
+        strips.update(response, now, hello);
         text(boxes.endsNote, endsNote(now));
         fill(boxes.ends, endRows(now));
         fill(boxes.lost, lostRows(now));
-        fill(boxes.cost, keyValues(costs(answer, now)));
-        fill(boxes.log, keyValues(logFacts(answer, now)));
+        fill(boxes.cost, keyValues(costs(response, now)));
+        fill(boxes.log, keyValues(logFacts(response, now)));
         fill(boxes.features, featureRows(hello, now));
         fill(boxes.caps, capRows(now));
-        fill(boxes.rights, keyValues(rights(now)));
+        fill(boxes.privileges, keyValues(privileges(now)));
         fill(boxes.proofs, proofRows(now));
         fill(boxes.sandbox, keyValues(sandbox(now, off)));
       },
@@ -212,12 +212,12 @@ class ProbeView {
   }
 }
 
-function summary(answer: ProbeAnswer): string {
-  if (!answer.connected) return answer.configured ? 'not connected' : 'none configured';
-  const { hello, since_ms } = answer;
+function summary(response: ProbeAnswer): string {
+  if (!response.connected) return response.configured ? 'not connected' : 'not configured';
+  const { hello, since_ms } = response;
   return [
     hello?.kernel ? `kernel ${hello.kernel}` : '',
-    `connected over ${answer.socket ?? 'its socket'}`,
+    `connected over ${response.socket ?? 'its socket'}`,
     since_ms ? `since ${format.time(since_ms)}` : '',
   ]
     .filter(Boolean)
@@ -228,17 +228,18 @@ const sum = (counts: readonly { value: number }[]) => counts.reduce((total, c) =
 
 function endsNote(status: ProbeStatus): string {
   const total = sum(status.ends);
-  if (!total) return 'no stack yet';
-  return `${format.percent(sum(status.ends.filter((e) => whole(e.name))) / total, 2)} whole of ${format.int(total)} since its start`;
+  if (!total) return 'no stacks yet';
+  const complete = sum(status.ends.filter((e) => isComplete(e.name)));
+  return `${format.percent(complete / total, 2)} complete, of ${format.counted(total, 'stack')} since startup`;
 }
 
-/** Complete first, then by number: what is not whole is hatched, and reports it. */
+/** Lists complete stacks first, then the others by count. The bars of truncated stacks are hatched. */
 function endRows(status: ProbeStatus): HTMLElement[] {
   const total = sum(status.ends);
   const order = [...status.ends].sort(
     (a, b) =>
       Number(b.name === 'complete') - Number(a.name === 'complete') ||
-      Number(whole(b.name)) - Number(whole(a.name)) ||
+      Number(isComplete(b.name)) - Number(isComplete(a.name)) ||
       b.value - a.value,
   );
   return order.map(({ name, value }) => {
@@ -249,7 +250,7 @@ function endRows(status: ProbeStatus): HTMLElement[] {
       h('span', { title: name }, endTitle(name)),
       h(
         'div.meter',
-        { class: whole(name) ? 'whole' : 'cutoff', 'aria-hidden': 'true' },
+        { class: isComplete(name) ? 'whole' : 'cutoff', 'aria-hidden': 'true' },
         h('i', { style: { width: `${value ? Math.max(0.6, share * 100) : 0}%` } }),
       ),
       h('span.n', null, format.num(value)),
@@ -295,17 +296,17 @@ function lostRows(status: ProbeStatus): HTMLElement[] {
   });
 }
 
-function costs(answer: ProbeAnswer, status: ProbeStatus): [string, string][] {
-  const { hello, rates } = answer;
+function costs(response: ProbeAnswer, status: ProbeStatus): [string, string][] {
+  const { hello, rates } = response;
   const percent = rates?.probe_cpu_percent;
   return [
-    ['CPU now', percent === undefined ? 'not known' : `${format.percent(percent / 100, 2)} of one core`],
-    ['CPU time', `${format.dur(status.cpu_ns / 1e9)} since its start`],
+    ['CPU now', percent === undefined ? 'unknown' : `${format.percent(percent / 100, 2)} of one core`],
+    ['CPU time', `${format.dur(status.cpu_ns / 1e9)} since startup`],
     [
       'BPF programs',
       status.bpf_ns
-        ? `${format.dur(status.bpf_ns / 1e9)} since its start`
-        : 'not known: the kernel counts it only with kernel.bpf_stats_enabled',
+        ? `${format.dur(status.bpf_ns / 1e9)} since startup`
+        : 'unknown; requires the sysctl kernel.bpf_stats_enabled',
     ],
     ['Memory', `${format.bytes(status.rss_bytes)} resident`],
     [
@@ -319,26 +320,28 @@ function costs(answer: ProbeAnswer, status: ProbeStatus): [string, string][] {
       'Rate',
       !status.cpus.length && !status.hz_now
         ? 'not sampled'
-        : `${format.int(status.hz_now)} of ${format.int(hello?.hz ?? status.hz_now)} samples a second and CPU${hello && status.hz_now < hello.hz ? ', thinned under pressure' : ''}`,
+        : `${format.int(status.hz_now)} of ${format.int(hello?.hz ?? status.hz_now)} samples per second per CPU` +
+          (hello && status.hz_now < hello.hz ? ', reduced under load' : ''),
     ],
-    ['Stacks waiting', `${format.bytes(status.ring_bytes)} of ${format.size(status.ring_max)}`],
+    ['Buffered stacks', `${format.bytes(status.ring_bytes)} of ${format.size(status.ring_max)}`],
   ];
 }
 
-function logFacts(answer: ProbeAnswer, { log }: ProbeStatus): [string, string][] {
+function logFacts(response: ProbeAnswer, { log }: ProbeStatus): [string, string][] {
   return [
-    ['Now', `${format.bytes(answer.rates?.log_bytes_per_s ?? NaN)}/s`],
+    ['Now', `${format.bytes(response.rates?.log_bytes_per_s ?? NaN)}/s`],
     ['Read', format.bytes(log.read)],
     ['Sent', format.bytes(log.sent)],
-    ['Durable', `${format.bytes(log.durable)}, on the disk of the gateway`],
-    ['Waiting', format.bytes(log.waiting)],
+    ['Durable', `${format.bytes(log.durable)}, synced by the gateway`],
+    ['Backlog', format.bytes(log.waiting)],
     ['Files', `${format.int(log.files_open)} open, ${format.int(log.files_known)} known`],
   ];
 }
 
 function featureRows(hello: ProbeHello | null, status: ProbeStatus): HTMLElement[] {
   const rows = hello?.features ?? [];
-  if (!rows.length) return [h('tr', null, h('td.dim', { colspan: '2' }, `none named; ${status.processes} processes`))];
+  if (!rows.length)
+    return [h('tr', null, h('td.dim', { colspan: '2' }, `none reported; processes: ${status.processes}`))];
   return rows.map((f) =>
     h(
       'tr',
@@ -362,27 +365,28 @@ function capRows(status: ProbeStatus): HTMLElement[] {
         'td.wrap',
         { class: names.length ? '' : 'dim' },
         names.length > 20
-          ? `${names.length}, with ${names.includes('SYS_ADMIN') ? 'SYS_ADMIN' : names.slice(0, 3).join(', ')}`
+          ? `${names.length} capabilities, ` +
+              `including ${names.includes('SYS_ADMIN') ? 'SYS_ADMIN' : names.slice(0, 3).join(', ')}`
           : names.join(', ') || 'none',
       ),
     );
   });
 }
 
-function rights(status: ProbeStatus): [string, HTMLElement | string][] {
+function privileges(status: ProbeStatus): [string, HTMLElement | string][] {
   const word = (good: boolean, yes: string, no: string) =>
     h('span', null, stateMark(good ? 'ok' : 'risk'), ` ${good ? yes : no}`);
   const groups = status.groups.slice(0, GROUPS_SHOWN).join(', ') + (status.groups.length > GROUPS_SHOWN ? ', …' : '');
   return [
     ['User, group', `${status.uid}, ${status.gid}`],
-    ['More groups', groups || 'none'],
-    ['No new privileges', word(status.no_new_privs, '1', '0: a set-uid program could give some back')],
+    ['Supplementary groups', groups || 'none'],
+    ['No new privileges', word(status.no_new_privs, '1', '0: a setuid program could regain privileges')],
     [
       'Seccomp',
       word(
         status.seccomp === 2,
         `mode ${seccompMode(status.seccomp)}`,
-        `mode ${seccompMode(status.seccomp)}: every system call is open`,
+        `mode ${seccompMode(status.seccomp)}: system calls are not filtered`,
       ),
     ],
     ['SYS_ADMIN', word(!capabilities(status.caps.effective).includes('SYS_ADMIN'), 'not held', 'held')],
@@ -390,7 +394,7 @@ function rights(status: ProbeStatus): [string, HTMLElement | string][] {
 }
 
 function proofRows(status: ProbeStatus): HTMLElement[] {
-  if (!status.dropped_proof.length) return [h('tr', null, h('td.dim', { colspan: '2' }, 'nothing was tried'))];
+  if (!status.dropped_proof.length) return [h('tr', null, h('td.dim', { colspan: '2' }, 'no checks were run'))];
   return status.dropped_proof.map(([what, refused]) =>
     h(
       'tr',
@@ -400,7 +404,7 @@ function proofRows(status: ProbeStatus): HTMLElement[] {
         'td',
         null,
         stateMark(refused ? 'ok' : 'risk'),
-        refused ? 'refused, as wanted' : 'allowed, which it should not be',
+        refused ? 'denied, as expected' : 'allowed, but should be denied',
       ),
     ),
   );
@@ -415,14 +419,14 @@ function sandbox({ nursery: n }: ProbeStatus, off: { reason: string } | undefine
         null,
         stateMark(n.alive ? 'ok' : off ? 'off' : 'wait'),
         n.alive
-          ? ' alive'
+          ? ' running'
           : off
-            ? ' not needed while nothing is sampled'
-            : ' gone: programs that start now get no table',
+            ? ' not needed while sampling is off'
+            : ' not running; new programs get no unwind tables',
       ),
     ],
     ['Parsers run', format.int(n.parsers_run)],
-    ['Found nothing', format.int(n.failed)],
-    ['Ended by force', format.int(n.killed)],
+    ['No usable data', format.int(n.failed)],
+    ['Killed', format.int(n.killed)],
   ];
 }

@@ -1,4 +1,4 @@
-// Is the probe there, and if not, what is to be done? The same words on Probe and on Profiles.
+// The instructions that the Probe and Profiles pages show when no probe is connected.
 import type { ProbeAnswer } from '../api/types';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
@@ -6,32 +6,33 @@ import { link, copyableBlock } from '../dom/parts';
 
 const SOCKET = '/run/bulkhead/probe.sock';
 
-/** Why no data of the probe is here, in one sentence; null while it is connected. */
-export function probeMissingNotice(answer: ProbeAnswer): string | null {
-  if (answer.connected) return null;
-  if (!answer.configured) return 'No probe is configured, so none is expected.';
-  return `No probe answers on ${answer.socket || SOCKET}.`;
+/** Returns the reason why there is no data from the probe, or null if it is connected. */
+export function probeMissingNotice(response: ProbeAnswer): string | null {
+  if (response.connected) return null;
+  if (!response.configured) return 'No probe is configured.';
+  return `Cannot connect to the probe at ${response.socket || SOCKET}.`;
 }
 
-/** The sentence, the last error, and the lines that change it. */
-export function disconnected(answer: ProbeAnswer): HTMLElement {
-  const socket = answer.socket || SOCKET;
-  const error = answer.last_error;
-  const steps = answer.configured
+/** Shows the reason, the last error, and the commands that start the probe. */
+export function disconnected(response: ProbeAnswer): HTMLElement {
+  const socket = response.socket || SOCKET;
+  const error = response.last_error;
+  const steps = response.configured
     ? [
         h(
           'p.t2',
           null,
-          'Start it beside the gateway, as root. It loads its programs, gives up what it no longer needs, and connects automatically; this page follows.',
+          'Start the probe as root on the same machine. ' +
+            'It loads its eBPF programs and drops its privileges, and the gateway connects automatically.',
         ),
         copyableBlock(`probe --socket ${socket}`, 'Command that starts the probe').el,
-        h('p.t2', null, 'If it does start and is not admitted, this shows what it finds and what it needs:'),
+        h('p.t2', null, 'If the probe is running but does not connect, check its requirements:'),
         copyableBlock('probe doctor', 'Command that checks the machine').el,
       ]
     : [
-        h('p.t2', null, 'Add this line to the configuration and start the gateway again:'),
+        h('p.t2', null, 'Add this line to the configuration and restart the gateway:'),
         copyableBlock(`probe: { socket: ${SOCKET} }`, 'Line to add').el,
-        h('p.t2', null, 'Then start the probe, as root:'),
+        h('p.t2', null, 'Then start the probe as root:'),
         copyableBlock(`probe --socket ${SOCKET}`, 'Command that starts the probe').el,
       ];
   return h(
@@ -41,15 +42,16 @@ export function disconnected(answer: ProbeAnswer): HTMLElement {
     h(
       'p',
       null,
-      probeMissingNotice(answer) ?? '',
-      error ? h('span.wait', null, ` Last error, ${format.time(error.at_ms)}: ${error.text}`) : null,
+      probeMissingNotice(response) ?? '',
+      error ? h('span.wait', null, ` Last error at ${format.time(error.at_ms)}: ${error.text}`) : null,
     ),
     steps,
     h(
       'p.dim',
       null,
-      'The probe is a second process, the only one with a privilege: it samples stacks and opens log files. Without it the gateway still takes OTLP, the journal and the numbers of this host. ',
-      link('Configuration in force', '#/config'),
+      'The probe is a separate, privileged process that samples stacks and reads log files. Without it, ' +
+        'the gateway still receives OTLP and collects the journal and host metrics. ',
+      link('Active configuration', '#/config'),
     ),
   );
 }

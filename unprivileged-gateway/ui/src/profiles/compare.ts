@@ -1,4 +1,4 @@
-// Two time ranges compared: each function's share of its range, the largest change first. Shares, because the ranges differ in length.
+// Compares two time ranges, largest change first. It uses each function's share, because the ranges differ in length.
 import { h } from '../dom/element';
 import * as format from '../dom/format';
 import { table, type Column } from '../dom/table';
@@ -35,14 +35,14 @@ const points = (n: number) =>
 const COLUMNS: Column<Change>[] = [
   ['Function', (c) => h('bdi.mono', null, c.name), 'lead'],
   ['Self, baseline', (c) => format.percent(c.self[0]), 'r'],
-  ['Self, shown', (c) => format.percent(c.self[1]), 'r'],
-  ['Change, points', (c) => points(growth(c.self)), 'r'],
-  ['Of total, points', (c) => points(growth(c.total)), 'r'],
+  ['Self, selected', (c) => format.percent(c.self[1]), 'r'],
+  ['Self change, % points', (c) => points(growth(c.self)), 'r'],
+  ['Total change, % points', (c) => points(growth(c.total)), 'r'],
 ];
 
 export function comparison(baseline: Tree, current: Tree, q: string): HTMLElement {
   return table(
-    'Changes against the baseline',
+    'Changes from the baseline',
     COLUMNS,
     changes(baseline, current)
       .filter((c) => c.name.toLowerCase().includes(q.toLowerCase()))

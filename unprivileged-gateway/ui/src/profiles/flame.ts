@@ -1,8 +1,9 @@
-// The flame graph: a canvas that is as large as what is seen of it, over a tree that may be far larger.
+// The flame graph. Its canvas covers only the visible area of a tree that may be far larger.
 //
-// The canvas sticks to the top of a box that scrolls; each drawing walks down from the zoomed node and leaves out what is narrower than
-// half a pixel, off to a side, or in a row that is scrolled away. Origin is colour and pattern: a kernel frame has a bar along its
-// foot, a runtime's frame a row of dots, a truncated one is hatched. Arrows walk the frames and announce them; the table holds the same numbers.
+// The canvas sticks to the top of a scrolling box. Drawing starts at the zoomed node and skips frames that are narrower
+// than half a pixel or out of view. A frame's origin is shown by colour and pattern: kernel frames have a bar at the
+// bottom, runtime frames have dots, and truncated frames are hatched. The arrow keys move between frames and announce
+// them to screen readers.
 import { canvas, font, type Canvas } from '../chart/canvas';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
@@ -13,8 +14,8 @@ import { alpha, themeChanged, token } from '../theme';
 import { KERNEL, KINDS, PYTHON, TRUNCATED, matching, nameAt, pathTo, type Tree } from './tree';
 
 export const ROW_PX = 20;
-const LEAST_PX = 0.5;
-const LABEL_LEAST_PX = 34;
+const MIN_WIDTH_PX = 0.5;
+const LABEL_MIN_WIDTH_PX = 34;
 const LABEL_PX = 11.5;
 const NARROWEST_LETTER_PX = 3;
 const TIP_NAME_MAX = 400;
@@ -22,7 +23,7 @@ const COLORS = ['--f-user', '--f-kernel', '--f-python', '--f-cut', '--f-java', '
 
 export interface FlameOptions {
   scope: PageLifecycle;
-  /** A node was clicked or entered: the graph now begins there. */
+  /** Called when the user zooms to a node. */
   zoomed(node: number): void;
   /** Nanoseconds that one sample represents. */
   period_ns(): number;
@@ -30,7 +31,7 @@ export interface FlameOptions {
 
 export class Flame {
   readonly el: HTMLElement;
-  private readonly face: Canvas;
+  private readonly surface: Canvas;
   private readonly paper = h('div.paper');
   private tree: Tree | null = null;
   private zoom = 0;
@@ -38,37 +39,38 @@ export class Flame {
   private hover = -1;
   private flags: Uint8Array | null = null;
   private hatch: CanvasPattern | null = null;
-  /** Boxes of the last drawing, for tests and debugging. */
+  /** The number of boxes in the last drawing, for tests and debugging. */
   drawn = 0;
 
   constructor(private readonly o: FlameOptions) {
     const el = h('canvas', { 'data-testid': 'flamegraph', tabindex: '0' });
     this.paper.append(el);
     this.el = h('div.flame.scroll', null, this.paper);
-    this.face = canvas(
+    this.surface = canvas(
       el,
       o.scope,
       (g, w, hgt) => this.draw(g, w, hgt),
-      'Flame graph. Arrow keys walk the frames, Enter zooms, Escape zooms out. The table below holds the same numbers.',
+      'Flame graph. Arrow keys move between frames, Enter zooms in, Escape zooms out. ' +
+        'The table below has the same data.',
     );
     el.setAttribute('role', 'application');
     el.setAttribute('aria-roledescription', 'flame graph');
-    o.scope.listen(this.el, 'scroll', () => this.face.redraw());
-    const seen = new ResizeObserver(() => el.style.setProperty('--seen', `${this.el.clientHeight}px`));
-    seen.observe(this.el);
-    o.scope.add(() => seen.disconnect());
+    o.scope.listen(this.el, 'scroll', () => this.surface.redraw());
+    const observer = new ResizeObserver(() => el.style.setProperty('--seen', `${this.el.clientHeight}px`));
+    observer.observe(this.el);
+    o.scope.add(() => observer.disconnect());
     o.scope.add(themeChanged.on(() => (this.hatch = null)));
     el.addEventListener('pointermove', (e) => this.point(e));
     el.addEventListener('pointerleave', () => this.leave());
     el.addEventListener('click', (e) => this.click(e));
     el.addEventListener('keydown', (e) => this.key(e));
-    el.addEventListener('focus', () => this.face.redraw());
+    el.addEventListener('focus', () => this.surface.redraw());
     el.addEventListener('blur', () => this.leave());
   }
 
-  /** The user points at it or walks in it: it must not change under them. */
+  /** Whether the graph is hovered or focused, in which case it must not be refreshed. */
   get busy(): boolean {
-    return this.hover >= 0 || document.activeElement === this.face.el;
+    return this.hover >= 0 || document.activeElement === this.surface.el;
   }
 
   show(tree: Tree, zoom = 0): void {
@@ -77,12 +79,12 @@ export class Flame {
     this.hover = -1;
     hideTip();
     this.paper.style.height = `${(tree.deepest + 1) * ROW_PX + 4}px`;
-    this.face.redraw();
+    this.surface.redraw();
   }
 
   search(q: string): void {
     this.flags = this.tree && matching(this.tree, q);
-    this.face.redraw();
+    this.surface.redraw();
   }
 
   zoomTo(node: number): void {
@@ -90,12 +92,12 @@ export class Flame {
     this.zoom = this.focus = node;
     hideTip();
     this.reveal(node);
-    this.face.redraw();
-    announce(`${nameAt(this.tree, node)} fills the width`);
+    this.surface.redraw();
+    announce(`Zoomed to ${nameAt(this.tree, node)}`);
     this.o.zoomed(node);
   }
 
-  /** [left, width] in px; the zoomed node and those above it fill the width. */
+  /** Returns [left, width] in pixels. The zoomed node and its ancestors fill the width. */
   private box(tree: Tree, node: number, w: number): [number, number] {
     const [x0, all] = [tree.x[this.zoom] ?? 0, tree.total[this.zoom] || 1];
     if ((tree.depth[node] ?? 0) <= (tree.depth[this.zoom] ?? 0)) return [0, w];
@@ -113,21 +115,21 @@ export class Flame {
     g.textAlign = 'left';
     g.direction = 'ltr';
     for (const node of pathTo(tree, this.zoom)) this.drawBox(g, tree, node, 0, w, top, hgt);
-    const least = (LEAST_PX / w) * (tree.total[this.zoom] || 1);
+    const minSamples = (MIN_WIDTH_PX / w) * (tree.total[this.zoom] || 1);
     const stack = [this.zoom];
     while (stack.length) {
       const node = stack.pop() ?? 0;
       if ((tree.depth[node] ?? 0) >= lowest) continue;
       for (let i = tree.first[node] ?? 0; i < (tree.first[node + 1] ?? 0); i++) {
         const kid = tree.kids[i] ?? 0;
-        if ((tree.total[kid] ?? 0) < least) break; // widest first
+        if ((tree.total[kid] ?? 0) < minSamples) break; // children are sorted widest first
         const [x, width] = this.box(tree, kid, w);
         this.drawBox(g, tree, kid, x, width, top, hgt);
         stack.push(kid);
       }
     }
     g.globalAlpha = 1;
-    this.face.el.dataset['drawn'] = String(this.drawn);
+    this.surface.el.dataset['drawn'] = String(this.drawn);
   }
 
   private drawBox(
@@ -147,12 +149,12 @@ export class Flame {
     const hit = !this.flags || this.flags[tree.name[node] ?? 0] === 1;
     const above = (tree.depth[node] ?? 0) < (tree.depth[this.zoom] ?? 0);
     const wide = width > 3;
-    const shownWidth = Math.max(LEAST_PX, width - (wide ? 1 : 0));
+    const shownWidth = Math.max(MIN_WIDTH_PX, width - (wide ? 1 : 0));
     g.globalAlpha = this.flags && !hit ? 0.28 : above ? 0.55 : 1;
     g.fillStyle = token(root ? '--f-root' : (COLORS[kind] ?? '--f-user'));
     g.fillRect(x, y, shownWidth, ROW_PX - 1);
     if (!root && wide) this.drawPattern(g, tree, node, kind, x, y, shownWidth);
-    if (width > LABEL_LEAST_PX) {
+    if (width > LABEL_MIN_WIDTH_PX) {
       const faint = this.flags !== null && !hit;
       g.globalAlpha = 1;
       g.fillStyle = token(faint ? '--t3' : root || kind === TRUNCATED ? '--t1' : '--f-text');
@@ -160,7 +162,7 @@ export class Flame {
       if (label) g.fillText(label, x + 5, y + ROW_PX / 2);
     }
     const focused =
-      node === this.focus && document.activeElement === this.face.el && this.face.el.matches(':focus-visible');
+      node === this.focus && document.activeElement === this.surface.el && this.surface.el.matches(':focus-visible');
     if (node !== this.hover && !focused) return;
     g.globalAlpha = 1;
     g.strokeStyle = token(focused ? '--focus' : '--t1');
@@ -183,7 +185,7 @@ export class Flame {
       g.fillRect(x, y, width, ROW_PX - 1);
       return;
     }
-    // A little lighter or darker by name, so that adjacent frames of one origin stay distinct.
+    // Vary the shade by name, so that adjacent frames of the same origin are distinguishable.
     const shade = ((tree.name[node] ?? 0) * 7) % 5;
     if (shade) {
       g.fillStyle = shade & 1 ? `rgba(255,255,255,${0.025 * shade})` : `rgba(0,0,0,${0.028 * shade})`;
@@ -198,7 +200,7 @@ export class Flame {
   private at(event: PointerEvent | MouseEvent): number {
     const tree = this.tree;
     if (!tree) return -1;
-    const box = this.face.el.getBoundingClientRect();
+    const box = this.surface.el.getBoundingClientRect();
     const depth = Math.floor((event.clientY - box.top + this.el.scrollTop) / ROW_PX);
     const zoomDepth = tree.depth[this.zoom] ?? 0;
     if (depth <= zoomDepth) return pathTo(tree, this.zoom)[Math.max(0, depth)] ?? -1;
@@ -221,8 +223,8 @@ export class Flame {
     const node = this.at(event);
     if (node !== this.hover) {
       this.hover = node;
-      this.face.el.classList.toggle('hit', node >= 0);
-      this.face.redraw();
+      this.surface.el.classList.toggle('hit', node >= 0);
+      this.surface.redraw();
     }
     if (node < 0 || !this.tree) return hideTip();
     showTip(event.clientX, event.clientY, this.about(this.tree, node));
@@ -231,7 +233,7 @@ export class Flame {
   private leave(): void {
     this.hover = -1;
     hideTip();
-    this.face.redraw();
+    this.surface.redraw();
   }
 
   private click(event: MouseEvent): void {
@@ -245,13 +247,9 @@ export class Flame {
     const kind = tree.kind[node] ?? 0;
     const file = tree.files[tree.file[node] ?? 0] ?? '';
     const cpu = (n: number) => format.dur((n * this.o.period_ns()) / 1e9);
-    const share = (n: number) => `${format.percent(n / all, 2)}, ${format.int(n)} samples, ${cpu(n)} of CPU`;
+    const share = (n: number) => `${format.percent(n / all, 2)}, ${format.counted(n, 'sample')}, ${cpu(n)} of CPU`;
     const origin =
-      node === 0
-        ? 'every stack'
-        : kind === TRUNCATED
-          ? 'truncated: what called the rest is not known'
-          : (KINDS[kind] ?? '');
+      node === 0 ? 'all stacks' : kind === TRUNCATED ? 'truncated: the callers are unknown' : (KINDS[kind] ?? '');
     return keyValues([
       ['frame', h('bdi.mono', null, name.length > TIP_NAME_MAX ? name.slice(0, TIP_NAME_MAX) + '…' : name)],
       ['origin', origin],
@@ -288,8 +286,8 @@ export class Flame {
   private sibling(tree: Tree, by: number): void {
     if (this.focus === 0) return;
     const above = tree.parent[this.focus] ?? 0;
-    const mine = tree.kids.subarray(tree.first[above], tree.first[above + 1]);
-    const next = mine[mine.indexOf(this.focus) + by];
+    const siblings = tree.kids.subarray(tree.first[above], tree.first[above + 1]);
+    const next = siblings[siblings.indexOf(this.focus) + by];
     this.walk(next ?? 0, next !== undefined);
   }
 
@@ -303,13 +301,14 @@ export class Flame {
       this.o.zoomed(this.zoom);
     }
     this.reveal(node);
-    this.face.redraw();
+    this.surface.redraw();
     const kids = (tree.first[node + 1] ?? 0) - (tree.first[node] ?? 0);
     const kind = node === 0 ? '' : `, ${KINDS[tree.kind[node] ?? 0] ?? ''}`;
     announce(
-      `${nameAt(tree, node)}${kind}, ${format.percent((tree.total[node] ?? 0) / (tree.total[0] || 1))} of samples, self ${format.percent((tree.self[node] ?? 0) / (tree.total[0] || 1))}, ${kids} callees`,
+      `${nameAt(tree, node)}${kind}, ${format.percent((tree.total[node] ?? 0) / (tree.total[0] || 1))} of samples, ` +
+        `self ${format.percent((tree.self[node] ?? 0) / (tree.total[0] || 1))}, ${format.counted(kids, 'callee')}`,
     );
-    const box = this.face.el.getBoundingClientRect();
+    const box = this.surface.el.getBoundingClientRect();
     const [x] = this.box(tree, node, box.width);
     showTip(
       box.left + Math.max(0, x) + 20,
@@ -345,19 +344,19 @@ function hatching(g: CanvasRenderingContext2D): CanvasPattern | null {
   return g.createPattern(tile, 'repeat');
 }
 
-/** As much of a name as fits; of a Rust or C++ path the end, because the beginning is shared. */
-function fitted(g: CanvasRenderingContext2D, name: string, room: number): string {
-  const letters = Math.ceil(room / NARROWEST_LETTER_PX);
-  if (name.length <= letters && g.measureText(name).width <= room) return name;
+/** Shortens a name to fit. Rust and C++ paths lose their prefix first, because many functions share it. */
+function fitted(g: CanvasRenderingContext2D, name: string, availableWidth: number): string {
+  const letters = Math.ceil(availableWidth / NARROWEST_LETTER_PX);
+  if (name.length <= letters && g.measureText(name).width <= availableWidth) return name;
   let rest = name;
   for (let at = rest.indexOf('::'); at >= 0 && at < rest.length - 2; at = rest.indexOf('::')) {
     rest = rest.slice(at + 2);
-    if (rest.length <= letters && g.measureText(rest).width <= room) return rest;
+    if (rest.length <= letters && g.measureText(rest).width <= availableWidth) return rest;
   }
   let [low, high] = [0, Math.min(rest.length, letters)];
   while (low < high) {
     const mid = (low + high + 1) >> 1;
-    if (g.measureText(rest.slice(0, mid) + '…').width <= room) low = mid;
+    if (g.measureText(rest.slice(0, mid) + '…').width <= availableWidth) low = mid;
     else high = mid - 1;
   }
   return low > 1 ? rest.slice(0, low) + '…' : '';

@@ -1,4 +1,4 @@
-// Profiles: which process and function use the CPU, when did it change, how much of it is not known?
+// The Profiles page shows the CPU usage of processes and functions over time, and the share of truncated stacks.
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
@@ -7,7 +7,7 @@ import { Strip } from '../chart/strip';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, debounce, field, link, segments, toast } from '../dom/parts';
-import { endTitle, whole } from '../probe/caps';
+import { endTitle, isComplete } from '../probe/caps';
 import { probeMissingNotice, disconnected } from '../probe/state';
 import { narrow } from '../theme';
 import { withView } from '../local_view_guard';
@@ -22,9 +22,9 @@ import { rangeFromArg, rangeToArg, type Range } from '../timewindow';
 import { comparison } from './compare';
 
 const TYPING_MS = 200;
-/** The probe sends a window each 15 s; more often there is nothing new. */
-const AGAIN_MS = 15_000;
-const AGAIN_EMPTY_MS = 3_000;
+/** The probe sends a profile every 15 s, so more frequent requests would return nothing new. */
+const REFRESH_MS = 15_000;
+const EMPTY_REFRESH_MS = 3_000;
 const LEFT_PX = 34;
 const EDGE_MS = 1_000;
 const CRUMBS_SHOWN = 4;
@@ -48,7 +48,7 @@ class ProfilesPage {
   private q: string;
   private pod: string;
   private kind: '' | 'off_cpu';
-  /** The range that the shown one is compared with. */
+  /** The time range with which the selected range is compared. */
   private baseline: Range | null;
   private baselineTree: Tree | null = null;
   private readonly legend = h('div');
@@ -57,14 +57,14 @@ class ProfilesPage {
   private readonly compare = button('Compare', () => this.toggleBaseline());
   private view: View = 'all';
   private range: [number, number] | null = null;
-  private answer: ProfileAnswer | null = null;
+  private response: ProfileAnswer | null = null;
   private tree: Tree | null = null;
   private shown: Tree | null = null;
   private fns: Fn[] = [];
   private key = -1;
   private path: string[] = [];
-  private turn = 0;
-  private requested = 0;
+  private requestId = 0;
+  private requested_ms = 0;
   private processes: ProcessesAnswer | null = null;
   private probe: ProbeAnswer | null = null;
   private readonly flame: Flame;
@@ -103,7 +103,7 @@ class ProfilesPage {
     const saving = (format: string, name: string) =>
       button(
         `Save ${format}`,
-        () => save(name, bodyOf('profile', { ...this.bounds(), ...this.who(), format })),
+        () => save(name, bodyOf('profile', { ...this.bounds(), ...this.selection(), format })),
         'hide-s',
       );
     this.list = new ProcessList(
@@ -113,7 +113,7 @@ class ProfilesPage {
     this.flame = new Flame({
       scope,
       zoomed: (node) => this.zoomed(node),
-      period_ns: () => this.answer?.period_ns ?? 0,
+      period_ns: () => this.response?.period_ns ?? 0,
     });
     this.views = segments<View>(
       'View',
@@ -123,7 +123,7 @@ class ProfilesPage {
         ['callees', 'Callees'],
       ],
       'all',
-      (v) => this.look(v),
+      (v) => this.setView(v),
     );
     const search = field('Search functions', this.q, () => typed(), 'frame-search');
     const typed = debounce(TYPING_MS, () => this.search(search.input.value));
@@ -159,7 +159,7 @@ class ProfilesPage {
       mode: 'area',
       left: LEFT_PX,
       series: () => [line],
-      label: 'Cores used by all processes. Drag to choose a range',
+      label: 'Cores used by all processes. Drag to select a range',
       format: (n) => format.num(n),
       brush: { get: () => this.range, set: (range, done) => this.brush(range, done) },
       column_ms: () => Math.max(1000, this.processes?.timeline.step_ms ?? 0),
@@ -194,7 +194,7 @@ class ProfilesPage {
 
   private coresAt(ms: number): number {
     const t = this.processes?.timeline;
-    // A column that begins where the newest window ends holds none of it: not known yet, which is not zero.
+    // A column that starts at the end of the newest profile has no data yet, which is not the same as zero.
     if (ms > (this.processes?.covers.to_ms ?? 0) - EDGE_MS) return NaN;
     return t?.step_ms ? (t.cores[Math.floor((ms - t.t0_ms) / t.step_ms)] ?? NaN) : NaN;
   }
@@ -206,15 +206,15 @@ class ProfilesPage {
       : { from_ms: Math.round(from) };
   }
 
-  /** The query parameters that select the process, pod and kind. */
-  private who(): Record<string, string> {
+  /** Returns the query parameters that select the process, pod and kind. */
+  private selection(): Record<string, string> {
     return { ...this.picked, pod: this.pod, kind: this.kind };
   }
 
-  /** What is shown becomes the baseline; the user then draws another range. */
+  /** Makes the displayed range the baseline, or clears the baseline. */
   private toggleBaseline(): void {
     this.baseline = this.baseline ? null : (this.range ?? this.context.app.time.bounds());
-    if (this.baseline) toast('This range is the baseline. Drag over another one in the chart.');
+    if (this.baseline) toast('This range is now the baseline. Drag in the chart to select a range to compare.');
     void this.load();
   }
 
@@ -235,8 +235,8 @@ class ProfilesPage {
   }
 
   private async load(): Promise<void> {
-    const turn = ++this.turn;
-    this.requested = Date.now();
+    const requestId = ++this.requestId;
+    this.requested_ms = Date.now();
     this.keep();
     const [from_ms, to_ms] = this.baseline?.map(Math.round) ?? [];
     const { signal } = this.context.scope;
@@ -249,32 +249,34 @@ class ProfilesPage {
             { ...this.bounds(this.baseline ? null : this.range), kind: this.kind },
             signal,
           ),
-          getJson<ProfileAnswer>('profile', { ...this.bounds(), ...this.who() }, signal),
-          // Only gives the reason: a gateway that cannot answer it still shows what it holds.
+          getJson<ProfileAnswer>('profile', { ...this.bounds(), ...this.selection() }, signal),
+          // The probe's status only explains missing data, so its failure must not hide the profiles.
           getJson<ProbeAnswer>('probe', {}, signal).catch(() => null),
-          this.baseline && getJson<ProfileAnswer>('profile', { from_ms, to_ms, ...this.who(), baseline: 1 }, signal),
+          this.baseline &&
+            getJson<ProfileAnswer>('profile', { from_ms, to_ms, ...this.selection(), baseline: 1 }, signal),
         ]),
       );
-      if (turn !== this.turn) return;
+      if (requestId !== this.requestId) return;
       this.baselineTree = baseline && buildTree(baseline);
-      this.learn(processes, profile, probe);
+      this.showResponse(processes, profile, probe);
     } catch (cause) {
-      if (signal.aborted || turn !== this.turn) return;
-      this.answer = null;
+      if (signal.aborted || requestId !== this.requestId) return;
+      this.response = null;
       this.swap(errorNotice(cause, () => void this.load()));
     }
   }
 
-  private learn(processes: ProcessesAnswer, profile: ProfileAnswer, probe: ProbeAnswer | null): void {
-    [this.processes, this.probe, this.answer] = [processes, probe, profile];
-    this.list.learn(processes);
-    const held = processes.covers.to_ms > 0;
-    if (!held) return this.swap(this.nothing());
+  private showResponse(processes: ProcessesAnswer, profile: ProfileAnswer, probe: ProbeAnswer | null): void {
+    [this.processes, this.probe, this.response] = [processes, probe, profile];
+    this.list.setData(processes);
+    const hasProfiles = processes.covers.to_ms > 0;
+    if (!hasProfiles) return this.swap(this.noProfiles());
     this.swap(null);
     const { covers } = processes;
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
     this.context.summary(
-      `${format.int(processes.groups.length)} services, covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`,
+      `${format.counted(processes.groups.length, 'service')}, ` +
+        `covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`,
     );
     this.tree = buildTree(profile);
     fill(this.legend, legend(this.tree));
@@ -283,17 +285,22 @@ class ProfilesPage {
     if (this.key >= 0 && !this.fns.some((fn) => fn.key === this.key)) this.key = -1;
     this.strip.update();
     this.strip.relabel(
-      `${format.num(this.coresAt(covers.to_ms - processes.timeline.step_ms))} cores in the newest window`,
+      `${format.num(this.coresAt(covers.to_ms - processes.timeline.step_ms))} cores in the latest profile`,
     );
-    const gone = probe && !probe.connected ? probeMissingNotice(probe) : null;
+    const missingNotice = probe && !probe.connected ? probeMissingNotice(probe) : null;
     fill(
       this.notice,
-      gone
+      missingNotice
         ? h(
             'div.banner',
             { 'data-testid': 'probe-gone' },
             h('b', null, 'No probe connected: '),
-            h('span', null, `${gone} What is shown is older. `, link('What to do', '#/probe')),
+            h(
+              'span',
+              null,
+              `${missingNotice} The profiles below were received earlier. `,
+              link('How to start the probe', '#/probe'),
+            ),
           )
         : null,
     );
@@ -301,8 +308,8 @@ class ProfilesPage {
     this.drawGraph(true);
   }
 
-  private nothing(): Child {
-    this.context.summary('nothing held yet');
+  private noProfiles(): Child {
+    this.context.summary('no data yet');
     const { probe } = this;
     if (probe && !probe.connected) return disconnected(probe);
     const off = probe?.hello?.features.find((f) => f.name === 'cpu' && !f.on);
@@ -310,19 +317,19 @@ class ProfilesPage {
       return h(
         'div.empty',
         { 'data-testid': 'no-cpu' },
-        h('p.big', null, 'The probe is connected, and does not sample.'),
+        h('p.big', null, 'The probe is connected but is not sampling.'),
         h('p', null, `Its feature "cpu" is off: ${off.reason || 'no reason given'}.`),
-        h('p', null, link('Everything the probe says', '#/probe')),
+        h('p', null, link('Show probe status', '#/probe')),
       );
     return h(
       'div.empty',
       { 'data-testid': 'no-profile' },
-      h('p.big', null, 'No stack has arrived yet.'),
-      h('p.t2', null, 'The probe gathers a window of 15 s before it sends one; the first appears here automatically.'),
+      h('p.big', null, 'No profiles have been received yet.'),
+      h('p.t2', null, 'The probe sends a profile every 15 s. The first one will appear here automatically.'),
     );
   }
 
-  /** The graph, or what is in its place. */
+  /** Shows `instead` in place of the graph, or shows the graph if it is null. */
   private swap(instead: Child): void {
     this.pane.hidden = instead !== null;
     this.empty.hidden = instead === null;
@@ -334,15 +341,16 @@ class ProfilesPage {
       Math.max(profile.covers.from_ms, this.context.app.time.bounds()[0]),
       profile.covers.to_ms,
     ];
-    const small = profile.cut ? `, ${format.int(profile.cut)} small frames left out` : '';
+    const small = profile.cut ? `, ${format.counted(profile.cut, 'small frame')} omitted` : '';
     fill(
       this.cover,
       this.range && 'profiles that overlap ',
-      `${format.time(from)} to ${format.time(to)}, ${format.int(profile.samples)} samples, ${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.kind ? 'asleep' : 'of CPU'}${small}`,
-      this.range ? [' ', button('Whole window', () => this.brush(null, true), 'ghost')] : null,
+      `${format.time(from)} to ${format.time(to)}, ${format.counted(profile.samples, 'sample')}, ` +
+        `${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.kind ? 'asleep' : 'of CPU'}${small}`,
+      this.range ? [' ', button('Clear selection', () => this.brush(null, true), 'ghost')] : null,
     );
     const reasons = Object.entries(profile.ends)
-      .filter(([name, n]) => !whole(name) && n > 0)
+      .filter(([name, n]) => !isComplete(name) && n > 0)
       .sort((a, b) => b[1] - a[1]);
     const sum = reasons.reduce((all, [, n]) => all + n, 0);
     const named = reasons
@@ -352,13 +360,13 @@ class ProfilesPage {
       (c) => c.name === 'executable_no_permission' && c.value > 0,
     );
     if (unreadable && sum > profile.samples / 4)
-      named.push('the probe may not read some programs: open their folders to other users');
+      named.push('the probe cannot read some executables; make their directories accessible to other users');
     text(
       this.cut,
       profile.samples
         ? sum
           ? `${format.percent(sum / profile.samples)} of samples are truncated: ${named.join(', ')}`
-          : 'every stack is complete'
+          : 'all stacks are complete'
         : '',
     );
   }
@@ -385,7 +393,7 @@ class ProfilesPage {
   private drawTable(): void {
     const { tree } = this;
     const fn = this.fn();
-    if (!tree || !this.answer) return;
+    if (!tree || !this.response) return;
     const choose = (key: number) => this.choose(key);
     fill(
       this.table,
@@ -393,7 +401,7 @@ class ProfilesPage {
         ? callersAndCallees(tree, fn, choose)
         : this.baselineTree
           ? comparison(this.baselineTree, tree, this.q)
-          : topTable(tree, this.fns, this.q, this.answer.period_ns, choose),
+          : topTable(tree, this.fns, this.q, this.response.period_ns, choose),
     );
   }
 
@@ -436,7 +444,7 @@ class ProfilesPage {
     if (this.view !== 'all') this.drawTable();
   }
 
-  /** A function was chosen in a table: who calls it? */
+  /** Shows the callers of a function that was selected in a table. */
   private choose(key: number): void {
     this.key = key;
     this.path = [];
@@ -446,7 +454,7 @@ class ProfilesPage {
     this.table.scrollTop = 0;
   }
 
-  private look(view: View): void {
+  private setView(view: View): void {
     this.view = view;
     this.path = [];
     this.drawGraph(false);
@@ -470,7 +478,7 @@ class ProfilesPage {
 
   private keep(): void {
     this.context.keep({
-      ...this.who(),
+      ...this.selection(),
       q: this.q,
       time: rangeToArg(this.range),
       baseline: rangeToArg(this.baseline),
@@ -495,8 +503,8 @@ class ProfilesPage {
     const { live } = this.context.app.time;
     if (!live) return;
     this.strip.update();
-    const late = Date.now() - this.requested;
-    if (late < (this.empty.hidden ? AGAIN_MS : AGAIN_EMPTY_MS)) return;
-    if (!this.flame.busy && (isUserActive() || late > 2 * AGAIN_MS || !this.empty.hidden)) void this.load();
+    const age_ms = Date.now() - this.requested_ms;
+    if (age_ms < (this.empty.hidden ? REFRESH_MS : EMPTY_REFRESH_MS)) return;
+    if (!this.flame.busy && (isUserActive() || age_ms > 2 * REFRESH_MS || !this.empty.hidden)) void this.load();
   }
 }

@@ -1,4 +1,4 @@
-// CPU use by service and process, in cores over the shown range.
+// The list of services and processes, with their share of the samples in the displayed range.
 import type { ProcessGroup, ProcessesAnswer } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
@@ -14,7 +14,7 @@ export interface Picked {
 
 export class ProcessList {
   readonly el = h('div', { role: 'group', 'aria-label': 'Processes' });
-  private answer: ProcessesAnswer | null = null;
+  private response: ProcessesAnswer | null = null;
   private filter = '';
 
   constructor(
@@ -22,8 +22,8 @@ export class ProcessList {
     private readonly pick: (picked: Picked) => void,
   ) {}
 
-  learn(answer: ProcessesAnswer): void {
-    this.answer = answer;
+  setData(response: ProcessesAnswer): void {
+    this.response = response;
     this.draw();
   }
 
@@ -33,15 +33,15 @@ export class ProcessList {
   }
 
   draw(): void {
-    const { answer } = this;
-    if (!answer) return;
+    const { response } = this;
+    if (!response) return;
     const focused =
       document.activeElement instanceof HTMLElement && this.el.contains(document.activeElement)
         ? document.activeElement.dataset['key']
         : undefined;
     const now = this.picked();
-    const most = Math.max(1, ...answer.groups.map((g) => g.samples));
-    const found = answer.groups.filter(
+    const maxSamples = Math.max(1, ...response.groups.map((g) => g.samples));
+    const found = response.groups.filter(
       (g) =>
         !this.filter ||
         [
@@ -52,10 +52,10 @@ export class ProcessList {
           ...g.processes.flatMap((p) => [p.comm, p.script ?? '', p.service ?? '', String(p.pid)]),
         ].some((t) => t.toLowerCase().includes(this.filter)),
     );
-    const share = (n: number) => (answer.total_samples ? format.percent(n / answer.total_samples) : '–');
+    const share = (n: number) => (response.total_samples ? format.percent(n / response.total_samples) : '–');
     fill(
       this.el,
-      this.row('', 'All processes', answer.total_samples ? '100\u2009%' : '–', '', 0, !now.service, {
+      this.row('', 'All processes', response.total_samples ? '100\u2009%' : '–', '', 0, !now.service, {
         service: '',
         pid: '',
       }),
@@ -90,14 +90,14 @@ export class ProcessList {
             titleOf(g),
             share(g.samples),
             [...names, where].join(', '),
-            g.samples / most,
+            g.samples / maxSamples,
             open && !now.pid,
             { service: g.service, pid: '' },
           ),
           pids,
         ];
       }),
-      found.length ? null : h('p.dim.none', null, answer.groups.length ? 'No process matches.' : 'none yet'),
+      found.length ? null : h('p.dim.none', null, response.groups.length ? 'No processes match.' : 'none yet'),
       found.length > GROUPS_SHOWN
         ? h('p.dim.none', null, `and ${format.int(found.length - GROUPS_SHOWN)} more; filter by name`)
         : null,
@@ -134,7 +134,7 @@ export class ProcessList {
   }
 }
 
-/** `ebpf/python3` reads as "python3": the prefix is the same for all. */
+/** Strips the `ebpf/` prefix, which all services share. */
 function titleOf(group: ProcessGroup): string {
   return group.service.replace(/^ebpf\//, '') || group.comm;
 }

@@ -1,4 +1,4 @@
-// The flame graph as tables: the functions that use most, or the callers and callees of one.
+// The flame graph's data as tables: the top functions, or the callers and callees of one function.
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { KINDS, TRUNCATED, around, functions, matching, nameAt, type Fn, type Tree } from './tree';
@@ -19,10 +19,9 @@ export function topTable(
   const flags = matching(tree, q);
   const found = all.filter((fn) => !flags || flags[Math.floor(fn.key / KINDS.length)] === 1);
   const rows = found.slice(0, ROWS_MAX);
-  const whole = tree.total[0] || 1;
-  const most = rows[0]?.self || 1;
-  if (!rows.length)
-    return h('p.dim.pad', null, q ? 'No function has this in its name.' : 'No stack in this stretch of time.');
+  const totalSamples = tree.total[0] || 1;
+  const maxSelf = rows[0]?.self || 1;
+  if (!rows.length) return h('p.dim.pad', null, q ? 'No functions match.' : 'No samples in this time range.');
   const row = (fn: Fn) =>
     h(
       'tr',
@@ -33,19 +32,22 @@ export function topTable(
         h('button.open', { type: 'button', onclick: () => choose(fn.key) }, h('bdi', null, fn.name)),
       ),
       h('td.dim', null, swatch(fn.kind), h('span.hide-s', { 'aria-hidden': 'true' }, KINDS[fn.kind])),
-      h('td.r', null, format.percent(fn.self / whole, 2)),
+      h('td.r', null, format.percent(fn.self / totalSamples, 2)),
       h(
         'td.hide-s',
         { 'aria-hidden': 'true' },
-        h('span.self-bar', { class: `k${fn.kind}`, style: { width: `${Math.max(1, (fn.self / most) * BAR_PX)}px` } }),
+        h('span.self-bar', {
+          class: `k${fn.kind}`,
+          style: { width: `${Math.max(1, (fn.self / maxSelf) * BAR_PX)}px` },
+        }),
       ),
-      h('td.r', null, format.percent(fn.total / whole, 2)),
+      h('td.r', null, format.percent(fn.total / totalSamples, 2)),
       h('td.r.hide-s', null, format.dur((fn.self * period_ns) / 1e9)),
     );
   return [
     h(
       'table',
-      { 'aria-label': 'Functions by the CPU they use themselves' },
+      { 'aria-label': 'Functions by self time' },
       h(
         'thead',
         null,
@@ -63,14 +65,14 @@ export function topTable(
       h('tbody', null, rows.map(row)),
     ),
     found.length > ROWS_MAX
-      ? h('p.dim.pad', null, `${format.int(found.length - ROWS_MAX)} more; the search narrows.`)
+      ? h('p.dim.pad', null, `${format.int(found.length - ROWS_MAX)} more; search to narrow the list.`)
       : null,
   ];
 }
 
-/** Callers and callees one step away, with their share of what this function used. */
+/** Lists the direct callers and callees of a function, with their share of its samples. */
 export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => void): Child {
-  const whole = tree.total[0] || 1;
+  const totalSamples = tree.total[0] || 1;
   const side = (title: string, direction: 'callers' | 'callees', own: string): HTMLElement => {
     const near = around(tree, fn.key, direction);
     const middle = near.kids[near.first[0] ?? 0] ?? 0;
@@ -120,25 +122,22 @@ export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => v
       h(
         'span.note',
         null,
-        `self ${format.percent(fn.self / whole, 2)}, total ${format.percent(fn.total / whole, 2)}, ${KINDS[fn.kind] ?? ''}${fn.file ? `, ${fn.file}` : ''}`,
+        `self ${format.percent(fn.self / totalSamples, 2)}, total ${format.percent(fn.total / totalSamples, 2)}, ` +
+          `${KINDS[fn.kind] ?? ''}${fn.file ? `, ${fn.file}` : ''}`,
       ),
     ),
     h(
       'div.cols',
       { 'data-testid': 'sandwich' },
-      side(
-        'Called by',
-        'callers',
-        fn.kind === TRUNCATED ? '(the stack is cut here)' : '(nothing above: the stack begins here)',
-      ),
-      side('Calls', 'callees', '(itself)'),
+      side('Called by', 'callers', fn.kind === TRUNCATED ? '(stack truncated)' : '(root of the stack)'),
+      side('Calls', 'callees', '(self)'),
     ),
   ];
 }
 
 export const ranked = functions;
 
-/** The origins that occur, each with its colour, pattern and word. */
+/** Returns a legend of the frame origins that occur in the tree. */
 export function legend(tree: Tree): HTMLElement {
   return h(
     'div.legend',

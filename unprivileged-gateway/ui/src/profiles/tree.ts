@@ -1,7 +1,7 @@
-// A flame graph as numbers: who calls whom, how wide, how deep; and the queries on it. Pure, no recursion.
+// The call tree behind a flame graph, and queries on it. The functions are pure and do not recurse.
 //
-// Columns instead of objects, children of each node side by side and widest first: 50,000 nodes are laid out once, and a drawing walks down only
-// while a box is wide enough to be seen. Limitation: widest first means that the order does not reflect time.
+// Nodes are stored in typed arrays, with each node's children adjacent and sorted widest first. Up to 50,000 nodes are
+// laid out once, and drawing stops at the first child that is too narrow. Horizontal order does not reflect time.
 import type { ProfileAnswer, ProfileNode } from '../api/types';
 import { shown } from '../dom/format';
 
@@ -11,7 +11,7 @@ export const PYTHON = 2;
 export const TRUNCATED = 3;
 export const KINDS = ['program', 'kernel', 'Python', 'truncated', 'Java', 'JavaScript', 'PHP', 'Ruby'] as const;
 const KIND_COUNT = KINDS.length;
-/** Most nodes of a tree made here, as many as the gateway sends. */
+/** The maximum number of nodes in a derived tree. It equals the gateway's limit. */
 const NODES_MAX = 50_000;
 
 export interface Tree {
@@ -25,7 +25,7 @@ export interface Tree {
   readonly self: Float64Array;
   readonly total: Float64Array;
   readonly depth: Int32Array;
-  /** Left edge, in samples from the left of the root. */
+  /** The left edge of each node, in samples from the left edge of the root. */
   readonly x: Float64Array;
   /** Children of `i` are `kids[first[i]] … kids[first[i + 1] - 1]`. */
   readonly first: Int32Array;
@@ -35,7 +35,7 @@ export interface Tree {
 
 type Source = Pick<ProfileAnswer, 'names' | 'files'> & { nodes: readonly ProfileNode[] };
 
-/** A node that names a parent behind it, or text that is not there, hangs on the root or is unnamed; nothing throws. */
+/** Never throws. A node with an invalid parent is attached to the root, and one with an invalid name is unnamed. */
 export function buildTree({ names, files, nodes }: Source): Tree {
   const count = Math.max(1, nodes.length);
   const int = () => new Int32Array(count);
@@ -64,10 +64,11 @@ export function buildTree({ names, files, nodes }: Source): Tree {
     first[slot] = (first[slot] ?? 0) + 1;
   }
   for (let i = 0; i < count; i++) {
-    const mine = kids.subarray(first[i], first[i + 1]);
-    if (mine.length > 1) mine.sort((a, b) => (total[b] ?? 0) - (total[a] ?? 0) || (name[a] ?? 0) - (name[b] ?? 0));
+    const children = kids.subarray(first[i], first[i + 1]);
+    if (children.length > 1)
+      children.sort((a, b) => (total[b] ?? 0) - (total[a] ?? 0) || (name[a] ?? 0) - (name[b] ?? 0));
     let at = x[i] ?? 0;
-    for (const kid of mine) {
+    for (const kid of children) {
       x[kid] = at;
       at += total[kid] ?? 0;
     }
@@ -79,24 +80,24 @@ export function nameAt(tree: Tree, node: number): string {
   return node === 0 ? 'all' : shown(tree.names[tree.name[node] ?? 0] ?? '');
 }
 
-/** What a function is known by: its name and origin, wherever it is called. */
+/** Identifies a function by its name and origin, regardless of its callers. */
 export const keyOf = (tree: Tree, node: number) => (tree.name[node] ?? 0) * KIND_COUNT + (tree.kind[node] ?? 0);
 
-/** From the root to `node`, both included. */
+/** Returns the nodes from the root to `node`, including both. */
 export function pathTo(tree: Tree, node: number): number[] {
   const path = [node];
   while (node > 0) path.push((node = tree.parent[node] ?? 0));
   return path.reverse();
 }
 
-/** One flag a name: does it hold `q`, in any case? */
+/** Returns one flag per name, which is set if the name contains `q`, ignoring case. */
 export function matching(tree: Tree, q: string): Uint8Array | null {
   const needle = q.trim().toLowerCase();
   if (!needle) return null;
   return Uint8Array.from(tree.names, (name) => (shown(name).toLowerCase().includes(needle) ? 1 : 0));
 }
 
-/** Samples whose stack holds a match, each counted once. */
+/** Returns the number of samples whose stack contains a match, counting each sample once. */
 export function matched(tree: Tree, flags: Uint8Array): number {
   const below = new Uint8Array(tree.count);
   let sum = 0;
@@ -118,7 +119,7 @@ export interface Fn {
   total: number;
 }
 
-/** Every function with what it used itself and in all; a function that calls itself counts once a stack. Largest self first. */
+/** Returns all functions by descending self time. A recursive function counts once per stack. */
 export function functions(tree: Tree): Fn[] {
   const found = new Map<number, Fn>();
   walkOutermost(tree, (node, outermost) => {
@@ -133,9 +134,9 @@ export function functions(tree: Tree): Fn[] {
   return [...found.values()].sort((a, b) => b.self - a.self || b.total - a.total);
 }
 
-/** Visits every node but the root, parents first; `outermost`: nothing above has the same key. */
+/** Visits every node except the root, parents first. `outermost` is true if no ancestor has the same key. */
 function walkOutermost(tree: Tree, visit: (node: number, outermost: boolean) => void): void {
-  const open = new Map<number, number>(); // key -> how many of it are above
+  const open = new Map<number, number>(); // the number of ancestors with each key
   const stack: number[] = [];
   const push = (node: number) => {
     for (let i = (tree.first[node + 1] ?? 0) - 1; i >= (tree.first[node] ?? 0); i--) stack.push(tree.kids[i] ?? 0);
@@ -152,23 +153,23 @@ function walkOutermost(tree: Tree, visit: (node: number, outermost: boolean) => 
     const above = open.get(key) ?? 0;
     visit(node, above === 0);
     open.set(key, above + 1);
-    stack.push(-node); // closes it once its children are done
+    stack.push(-node); // a negative entry closes the node after its children
     push(node);
   }
 }
 
-/** One function at the root: above it (`callers`) everything that leads to it, or below it (`callees`) everything it calls. */
+/** Builds a tree that is rooted at one function and contains either its callers or its callees. */
 export function around(tree: Tree, key: number, direction: 'callers' | 'callees'): Tree {
   const nodes: [number, number, number, number, number, number][] = [[0, 0, 0, 0, 0, 0]];
-  const made = new Map<number, number>();
+  const nodeById = new Map<number, number>();
   const span = tree.names.length * KIND_COUNT + KIND_COUNT;
   const child = (above: number, node: number): number => {
     const id = above * span + keyOf(tree, node);
-    const held = made.get(id);
-    if (held !== undefined) return held;
-    if (nodes.length >= NODES_MAX) return above; // the rest counts for the one above
+    const existing = nodeById.get(id);
+    if (existing !== undefined) return existing;
+    if (nodes.length >= NODES_MAX) return above; // further samples count towards the parent
     const at = nodes.push([above, tree.name[node] ?? 0, tree.file[node] ?? 0, tree.kind[node] ?? 0, 0, 0]) - 1;
-    made.set(id, at);
+    nodeById.set(id, at);
     return at;
   };
   const add = (at: number, slot: 4 | 5, n: number) => {
@@ -183,7 +184,7 @@ export function around(tree: Tree, key: number, direction: 'callers' | 'callees'
       add(next, 5, weight);
       now = next;
     }
-    add(now, 4, weight); // here the stack begins
+    add(now, 4, weight); // the outermost caller
   };
   const descend = (node: number, at: number) => {
     const stack: [number, number][] = [[node, at]];
@@ -211,7 +212,7 @@ export function around(tree: Tree, key: number, direction: 'callers' | 'callees'
   return buildTree({ names: tree.names as string[], files: tree.files as string[], nodes });
 }
 
-/** The node at the end of the same names, after new samples have come; the nearest that still exists. */
+/** Finds a path of names in a refreshed tree. Returns the deepest node on that path that still exists. */
 export function same(tree: Tree, names: readonly string[]): number {
   let node = 0;
   for (const name of names) {

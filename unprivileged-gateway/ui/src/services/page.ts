@@ -1,4 +1,4 @@
-// Services: which one fails or is slow, since when? Each number leads to the records behind it.
+// The Services page lists request rates, errors and latency by service. Each number links to the records behind it.
 import type { Page, PageContext, PageName } from '../app';
 import { getJson } from '../api/client';
 import type { ServiceRow, ServicesAnswer } from '../api/types';
@@ -10,8 +10,8 @@ import { withView } from '../local_view_guard';
 import { errorNotice } from '../placeholders';
 import { readRoute, routeOf } from '../shell/router';
 
-const AGAIN_MS = 3_000;
-const CHANGES = { more_errors: 'more errors', slower: 'slower', silent: 'has stopped sending', new: 'new', none: '' };
+const REFRESH_MS = 3_000;
+const CHANGES = { more_errors: 'more errors', slower: 'slower', silent: 'stopped sending', new: 'new', none: '' };
 
 export const services: Page = {
   title: 'Services',
@@ -21,10 +21,10 @@ export const services: Page = {
   mount: (context) => withView(context, [45, 400], () => start(context)),
 };
 
-/** An address without a page leads here once a service has sent spans; until then Overview shows how to send. */
+/** Makes this the start page if any service has sent spans. Otherwise Overview explains how to send data. */
 export async function beginWithServices(): Promise<void> {
-  const answer = await getJson<ServicesAnswer>('services').catch(() => null);
-  if (answer?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview')
+  const response = await getJson<ServicesAnswer>('services').catch(() => null);
+  if (response?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview')
     location.replace(routeOf('services'));
 }
 
@@ -87,13 +87,15 @@ const COLUMNS: Column<ServiceRow>[] = [
 
 function start(context: PageContext): void {
   const body = h('div.tw.gap');
-  let answer: ServicesAnswer = { services: [], is_cut: false };
+  let response: ServicesAnswer = { services: [], is_cut: false };
   const draw = () => {
     const q = filter.input.value.toLowerCase();
-    const rows = answer.services.filter((row) => row.name.toLowerCase().includes(q));
+    const rows = response.services.filter((row) => row.name.toLowerCase().includes(q));
     context.keep({ q });
     context.summary(
-      `${answer.services.length} services, ${answer.services.filter((row) => row.errors_since_ms).length} with errors; rates of the last one to two minutes`,
+      `${format.counted(response.services.length, 'service')}, ` +
+        `${response.services.filter((row) => row.errors_since_ms).length} with errors; ` +
+        'rates cover the last one to two minutes',
     );
     const empty = h(
       'div.empty',
@@ -102,19 +104,19 @@ function start(context: PageContext): void {
         'p',
         null,
         q
-          ? 'No service has this name.'
-          : ['No service has sent lines or spans in the last 15 minutes. ', link('How to send', '#/overview')],
+          ? 'No services match.'
+          : ['No service has sent logs or spans in the last 15 minutes. ', link('How to send data', '#/overview')],
       ),
     );
     refill(
       body,
       rows.length ? table('Services', COLUMNS, rows) : empty,
-      answer.is_cut && h('p.dim', null, 'Some services are left out; ', link('Usage', '#/usage'), ' lists more.'),
+      response.is_cut && h('p.dim', null, 'Some services are omitted; ', link('Usage', '#/usage'), ' lists more.'),
     );
   };
   const load = async () => {
     try {
-      answer = await getJson<ServicesAnswer>('services', {}, context.scope.signal);
+      response = await getJson<ServicesAnswer>('services', {}, context.scope.signal);
       if (!body.querySelector('a:hover')) draw();
     } catch (cause) {
       fill(
@@ -126,5 +128,5 @@ function start(context: PageContext): void {
   const filter = field('Service', context.args.get('q') ?? '', draw, 'service-filter');
   context.filter(filter.input);
   context.main.append(h('div.row', null, filter.el), body);
-  context.scope.every(AGAIN_MS, () => void load());
+  context.scope.every(REFRESH_MS, () => void load());
 }

@@ -1,4 +1,4 @@
-// The list of keys, as a dialog.
+// The dialog that lists the keyboard shortcuts.
 import { h } from '../dom/element';
 import { KEYS } from './keyboard';
 
@@ -31,11 +31,11 @@ export function helpDialog(): HTMLDialogElement {
   const close = h('button.btn', { type: 'button', onclick: () => dialog.close() }, 'Close');
   const dialog = h(
     'dialog',
-    { id: 'help', 'aria-label': 'Keyboard' },
+    { id: 'help', 'aria-label': 'Keyboard shortcuts' },
     h(
       'div.pad',
       null,
-      h('div.head', null, h('h2', null, 'Keyboard'), h('span.push', null, close)),
+      h('div.head', null, h('h2', null, 'Keyboard shortcuts'), h('span.push', null, close)),
       h('div.kc', null, KEYS.map(row), JUMPS.map(row)),
     ),
   );

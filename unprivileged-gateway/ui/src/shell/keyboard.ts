@@ -1,4 +1,4 @@
-// Keys of the whole page. None fires while the user types, inside a dialog, or with a modifier (Ctrl K apart).
+// Global keyboard shortcuts. Except for Ctrl K, they are ignored in inputs, in dialogs and with a modifier key.
 
 export interface KeyActions {
   palette(): void;
@@ -7,23 +7,23 @@ export interface KeyActions {
   filter(): void;
   pause(): void;
   range(by: 1 | -1): void;
-  /** `g` + letter; false if the letter means nothing. */
+  /** Handles the letter pressed after `g`. Returns false if no page has that letter. */
   go(letter: string): boolean;
   escape(): void;
 }
 
 export const KEYS: readonly (readonly [string, string])[] = [
   ['/', 'search or go to'],
-  ['Ctrl K', 'the same'],
-  ['f', 'filter of this page'],
-  ['Space', 'pause, go live'],
-  ['[ ]', 'shorter, longer time range'],
-  ['t', 'light, dark'],
-  ['↑ ↓', 'walk lines, traces, spans'],
+  ['Ctrl K', 'search or go to'],
+  ['f', 'focus the filter'],
+  ['Space', 'pause or resume'],
+  ['[ ]', 'shorter or longer time range'],
+  ['t', 'switch theme'],
+  ['↑ ↓', 'previous or next row'],
   ['Enter', 'expand'],
-  ['Esc', 'clear, close'],
-  ['Shift →', 'widen the time brush'],
-  ['?', 'this list'],
+  ['Esc', 'clear or close'],
+  ['Shift →', 'widen the selected range'],
+  ['?', 'show this list'],
 ];
 
 const SECOND_KEY_MS = 1_200;
@@ -45,7 +45,7 @@ export function listenKeys(actions: KeyActions): void {
       event.preventDefault();
       return actions.palette();
     }
-    if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey || taken(event)) return;
+    if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey || isCaptured(event)) return;
     const armed = event.timeStamp - since < SECOND_KEY_MS;
     since = -Infinity;
     if (armed && actions.go(event.key)) return event.preventDefault();
@@ -60,7 +60,7 @@ export function listenKeys(actions: KeyActions): void {
   });
 }
 
-function taken(event: KeyboardEvent): boolean {
+function isCaptured(event: KeyboardEvent): boolean {
   if (document.querySelector('dialog[open]')) return true;
   const target = event.target;
   if (!(target instanceof HTMLElement) || !/^(INPUT|SELECT|TEXTAREA)$/.test(target.tagName)) return false;
@@ -68,7 +68,7 @@ function taken(event: KeyboardEvent): boolean {
   return true;
 }
 
-/** Space already means "press" here. */
+/** Whether Space already activates the target. */
 function pressable(target: EventTarget | null): boolean {
   return target instanceof HTMLElement && target.closest('button, a, summary, [role=button]') !== null;
 }

@@ -1,4 +1,4 @@
-// What the palette finds in the gateway's data: services, metrics, targets, processes, a trace by its id.
+// Searches the gateway's data for the command palette: services, metrics, targets, processes and trace IDs.
 import type { PageName } from '../app';
 import { getJson } from '../api/client';
 import type { ProcessesAnswer, SeriesAnswer, ServicesAnswer, TargetsAnswer } from '../api/types';
@@ -44,6 +44,6 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
       entry('Target', addressOf(t), t.health, 'targets', { q: t.labels['instance'] ?? text, job: t.scrapePool }),
     ),
   );
-  const answers = await Promise.allSettled([...(hasView ? inView() : []), targets]);
-  return answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []));
+  const results = await Promise.allSettled([...(hasView ? inView() : []), targets]);
+  return results.flatMap((result) => (result.status === 'fulfilled' ? result.value : []));
 }

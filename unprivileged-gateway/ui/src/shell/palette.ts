@@ -1,4 +1,4 @@
-// `/` or Ctrl K: type a part of a name, go there.
+// The command palette, which opens with `/` or Ctrl K.
 import { fill, h } from '../dom/element';
 import { debounce } from '../dom/parts';
 
@@ -20,7 +20,7 @@ export class Palette {
   private readonly list = h('ul', { role: 'listbox', id: 'palette-list', 'aria-label': 'Results' });
   private readonly input = h('input', {
     type: 'text',
-    placeholder: 'Page, service, metric, target, process, trace id',
+    placeholder: 'Page, service, metric, target, process, trace ID',
     role: 'combobox',
     'aria-expanded': 'true',
     'aria-controls': 'palette-list',
@@ -40,8 +40,8 @@ export class Palette {
     const foot = h(
       'div.foot',
       null,
-      h('span', null, h('kbd', null, '↑'), ' ', h('kbd', null, '↓'), ' choose'),
-      h('span', null, h('kbd', null, 'Enter'), ' go'),
+      h('span', null, h('kbd', null, '↑'), ' ', h('kbd', null, '↓'), ' select'),
+      h('span', null, h('kbd', null, 'Enter'), ' open'),
       h('span', null, h('kbd', null, 'Esc'), ' close'),
     );
     this.el.append(this.input, this.list, foot);
@@ -86,10 +86,7 @@ export class Palette {
         h('span.h', null, e.hint),
       ),
     );
-    fill(
-      this.list,
-      rows.length ? rows : h('li.dim', { role: 'option', 'aria-selected': 'false' }, 'Nothing has this name.'),
-    );
+    fill(this.list, rows.length ? rows : h('li.dim', { role: 'option', 'aria-selected': 'false' }, 'No results.'));
     this.input.setAttribute('aria-activedescendant', this.found.length ? `palette-${this.at}` : '');
     this.list.children[this.at]?.scrollIntoView({ block: 'nearest' });
   }
@@ -114,7 +111,7 @@ export class Palette {
   }
 }
 
-/** All words must occur; the earlier they are in the name, the better. */
+/** Keeps the entries that contain every word, and ranks earlier matches higher. */
 export function rank(all: readonly Entry[], words: readonly string[]): Entry[] {
   const scored: [number, Entry][] = [];
   for (const entry of all) {

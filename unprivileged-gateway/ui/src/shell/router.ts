@@ -1,4 +1,4 @@
-// `#/logs?q=…`: which page, and its state. Every page owns the part behind the question mark.
+// Routes of the form `#/logs?q=…`. The path selects a page, and the query holds that page's state.
 import { PAGES, type PageName } from '../app';
 
 export interface Route {
@@ -18,12 +18,12 @@ export function routeOf(page: PageName, args: Record<string, string> = {}): stri
   return `#/${page}${text ? `?${text}` : ''}`;
 }
 
-/** Changes the address without leaving the page, and without a step in the history. */
+/** Changes the URL without navigating or adding a history entry. */
 export function rewrite(page: PageName, args: Record<string, string>): void {
   history.replaceState(null, '', routeOf(page, args));
 }
 
-/** The token of the printed URL has become a cookie by now; it need not stay in the address bar or the history. */
+/** Removes the token from the address bar and the history. The gateway has already stored it in a cookie. */
 export function forgetToken(): void {
   const url = new URL(location.href);
   if (!url.searchParams.has('token')) return;

@@ -1,4 +1,4 @@
-// Files for the user: what a page shows in the format of another tool, or the view as HTML.
+// Downloads: a page's data in another tool's format, or the current view as one HTML file.
 import type { App } from '../app';
 import { address, request, type Query } from '../api/client';
 import { keyOf, requests, type SavedView } from '../api/saved';
@@ -13,7 +13,7 @@ export function save(name: string, content: BlobPart | Promise<BlobPart>): void 
     h('a', { href, download: name }).click();
     setTimeout(() => URL.revokeObjectURL(href), DOWNLOAD_START_MS);
   };
-  Promise.resolve(content).then(download, (cause: Error) => toast(`${name} is not saved: ${cause.message}`));
+  Promise.resolve(content).then(download, (cause: Error) => toast(`Failed to save ${name}: ${cause.message}`));
 }
 
 export const bodyOf = async (path: string, query: Query): Promise<Blob> => (await request(address(path, query))).blob();
@@ -26,8 +26,10 @@ export async function viewAsHtml(app: App): Promise<string> {
   const read = async (url = '') => (await request(url)).text();
   const style = await read(document.querySelector<HTMLLinkElement>('link[rel=stylesheet]')?.href);
   const script = await read(document.querySelector<HTMLScriptElement>('script[src]')?.src);
-  return `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
-<meta http-equiv="content-security-policy" content="default-src 'none'; script-src data:; style-src 'unsafe-inline'; img-src data:">
+  return `<!doctype html><html lang="en"><meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta http-equiv="content-security-policy"
+ content="default-src 'none'; script-src data:; style-src 'unsafe-inline'; img-src data:">
 <title>Bulkhead</title><style>${style}</style>
 <script type="application/json" id="saved-view">${JSON.stringify(view).replaceAll('<', '\\u003c')}</script>
 <script type="module" src="data:text/javascript,${encodeURIComponent(script)}"></script>`;

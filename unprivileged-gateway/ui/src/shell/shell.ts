@@ -1,12 +1,12 @@
-// The frame around every page: rail, header, state pill, dialogs, and the change from one page to the next.
+// The frame around every page: navigation rail, header, status pill and dialogs. It also switches between pages.
 import { PAGES, type App, type Page, type PageName } from '../app';
-import { setAttributes, fill, h, text } from '../dom/element';
+import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon, mark } from '../dom/icon';
 import { segments, setMark, stateMark } from '../dom/parts';
 import { hideTip } from '../dom/tip';
 import { assessHealth, fullest, nameOf, type Health } from '../health';
-import { paceOf } from '../fill_rate';
+import { walRatesOf } from '../fill_rate';
 import { PageLifecycle } from '../page_lifecycle';
 import { prefersReducedMotion, flipTheme } from '../theme';
 import { RANGES } from '../timewindow';
@@ -35,7 +35,7 @@ export class Shell {
     this.mark,
     this.word,
   );
-  /** Blinks with each status that arrives: it reflects the stream, not a timer. */
+  /** The dot blinks on each status event instead of on a timer, so it shows that the stream works. */
   private readonly dot = h('span.d');
   private readonly live = h(
     'button.btn.live',
@@ -45,7 +45,7 @@ export class Shell {
   );
   private readonly range = segments('Time range', RANGES, 900, (s) => this.app.time.setRange(s));
   private readonly times = h('div.tools.time', null, this.range.el, this.live);
-  private readonly who = h('div.me');
+  private readonly nodeInfo = h('div.me');
   private readonly notice = h('div.notice', { role: 'alert' });
   private readonly menu = h(
     'button.btn.icon.menu',
@@ -88,7 +88,7 @@ export class Shell {
       { 'aria-label': 'Pages' },
       h('a.brand', { href: '#/overview' }, mark(), h('span.t', null, 'Bulkhead')),
       nav,
-      this.who,
+      this.nodeInfo,
     );
   }
 
@@ -111,8 +111,8 @@ export class Shell {
       this.pill,
       tool('search', 'Search or go to (/ or Ctrl K)', () => this.palette.open()),
       saved ? null : tool('save', 'Save this view as one HTML file', () => this.save()),
-      tool('theme', 'Light or dark (t)', flipTheme),
-      tool('help', 'Keyboard (?)', () => this.help.showModal()),
+      tool('theme', 'Switch theme (t)', flipTheme),
+      tool('help', 'Keyboard shortcuts (?)', () => this.help.showModal()),
     );
     return h('header.bar', null, this.menu, this.title, this.sum, this.times, right);
   }
@@ -144,7 +144,7 @@ export class Shell {
     });
   }
 
-  /** Leaves the page that is shown and shows the one the address names. */
+  /** Unmounts the current page and mounts the one that the URL names. */
   private enter(): void {
     const { page: name, args } = readRoute();
     const page = this.pages[name];
@@ -160,7 +160,7 @@ export class Shell {
     hideTip();
     this.drawer(false);
     this.main.replaceChildren();
-    setAttributes(this.main, page.fill ? 'main fill' : 'main');
+    setClass(this.main, page.fill ? 'main fill' : 'main');
     this.main.scrollTop = 0;
     text(this.title, page.title);
     text(this.sum, '');
@@ -185,13 +185,13 @@ export class Shell {
     const status = this.app.status();
     this.frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
     this.drawNotice();
-    const health = status ? assessHealth(status, paceOf(status, this.app.history)) : null;
+    const health = status ? assessHealth(status, walRatesOf(status, this.app.history)) : null;
     this.drawPill(health);
     const badge = health && health.state !== 'ok' && status ? `${format.percent(fullest(status), 0)} full` : '';
     const overview = this.links.get('overview');
     if (overview) {
       text(overview.n, badge);
-      setAttributes(overview.n, `n ${badge ? (health?.state ?? '') : ''}`.trim());
+      setClass(overview.n, `n ${badge ? (health?.state ?? '') : ''}`.trim());
     }
     if (status) {
       const local = status.destinations.every((d) => d.kind === 'view');
@@ -200,12 +200,14 @@ export class Shell {
         `gateway ${status.node.version}`,
         local ? 'local view' : `role ${status.node.role}`,
       ];
-      lines.forEach((line, i) => text(this.who.children[i] ?? this.who.appendChild(h(i ? 'span' : 'b')), line));
+      lines.forEach((line, i) =>
+        text(this.nodeInfo.children[i] ?? this.nodeInfo.appendChild(h(i ? 'span' : 'b')), line),
+      );
     }
     document.title = `${badge ? `(${badge}) ` : ''}${this.pages[this.current].title} · Bulkhead`;
   }
 
-  /** Only when it changes: it is an alert, and would be read out again each time. */
+  /** Redraws the notice only when it changes, because screen readers announce an alert on every update. */
   private drawNotice(): void {
     const { link, why } = this.app.stream;
     const key = `${link} ${why}`;
@@ -214,7 +216,7 @@ export class Shell {
     fill(
       this.notice,
       saved
-        ? h('div.banner', null, `Saved at ${new Date(saved.now_ms).toISOString()}; it holds this view only.`)
+        ? h('div.banner', null, `Saved at ${new Date(saved.now_ms).toISOString()}. This file contains only one view.`)
         : linkNotice(this.app.stream, this.app.status()),
     );
   }
@@ -223,7 +225,7 @@ export class Shell {
     const { link } = this.app.stream;
     const [state, word] =
       link === 'gone'
-        ? (['off', 'No answer'] as const)
+        ? (['off', 'No response'] as const)
         : link === 'unauthorised'
           ? (['off', 'No access'] as const)
           : health
@@ -231,7 +233,7 @@ export class Shell {
             : (['off', 'Connecting'] as const);
     setMark(this.mark, state);
     text(this.word, word);
-    setAttributes(this.pill, state === 'wait' || state === 'risk' ? `pill ${state}` : 'pill');
+    setClass(this.pill, state === 'wait' || state === 'risk' ? `pill ${state}` : 'pill');
   }
 
   private drawTools(): void {
@@ -281,17 +283,17 @@ export class Shell {
         run: go(routeOf(name)),
       })),
       ...(status?.destinations ?? []).map((d) => ({
-        group: 'Send',
+        group: 'Destination',
         name: nameOf(d),
         hint: d.url ?? d.state,
         run: go('#/overview'),
       })),
       { group: 'Logs', name: 'Errors', hint: 'level error', run: go(routeOf('logs', { level: 'error' })) },
       { group: 'Traces', name: 'Failed traces', hint: 'status error', run: go(routeOf('traces', { show: 'error' })) },
-      { group: 'Do', name: 'Save this view', hint: 'as one HTML file', run: () => this.save() },
-      { group: 'Do', name: 'Light or dark', hint: 't', run: flipTheme },
-      { group: 'Do', name: this.app.time.live ? 'Pause' : 'Go live', hint: 'space', run: () => this.pause() },
-      { group: 'Do', name: 'Keyboard help', hint: '?', run: () => this.help.showModal() },
+      { group: 'Action', name: 'Save this view', hint: 'as one HTML file', run: () => this.save() },
+      { group: 'Action', name: 'Switch theme', hint: 't', run: flipTheme },
+      { group: 'Action', name: this.app.time.live ? 'Pause' : 'Resume', hint: 'space', run: () => this.pause() },
+      { group: 'Action', name: 'Keyboard shortcuts', hint: '?', run: () => this.help.showModal() },
     ];
   }
 }

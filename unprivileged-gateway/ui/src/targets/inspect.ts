@@ -1,4 +1,4 @@
-// What helps with one target: its curves, its labels after each rule, and its answer as it is.
+// Diagnostics for one target: scrape charts, its labels after each relabelling rule, and its raw response.
 import type { PageContext } from '../app';
 import { getJson, postJson } from '../api/client';
 import type { Target } from '../api/types';
@@ -8,8 +8,8 @@ import { button } from '../dom/parts';
 import { MetricChart } from '../metrics/chart';
 import type { Labels } from '../metrics/series_semantics';
 
-const AGAIN_MS = 15_000;
-const CURVES = [
+const REFRESH_MS = 15_000;
+const CHARTS = [
   ['Duration', 'scrape_duration_seconds'],
   ['Samples', 'scrape_samples_scraped'],
 ] as const;
@@ -30,24 +30,24 @@ export function inspect(context: PageContext, target: Target): Child {
         output.hidden = false;
         fill(output, shown);
       });
-  const answer = async () => {
+  const rawResponse = async () => {
     const got = await postJson<{ content_type: string; bytes: number; is_cut: boolean; text: string }>(
       'targets/response',
       query,
       signal,
     );
-    return `${got.content_type}, ${format.bytes(got.bytes)}${got.is_cut ? ', of which this is the beginning' : ''}\n\n${got.text}`;
+    return `${got.content_type}, ${format.bytes(got.bytes)}${got.is_cut ? ', truncated' : ''}\n\n${got.text}`;
   };
   const steps = async () =>
     describe(target.discoveredLabels, (await getJson<{ steps: Step[] }>('targets/relabeling', query, signal)).steps);
   const where = { job: target.labels['job'] ?? '', instance: target.labels['instance'] ?? '' };
   const charts = context.app.status()?.view.enabled
-    ? CURVES.map(
+    ? CHARTS.map(
         ([title, name]) =>
-          new MetricChart(context, { title, note: 'of each scrape', of: [{ name }] }, new Map(), { by: '', where }),
+          new MetricChart(context, { title, note: 'per scrape', of: [{ name }] }, new Map(), { by: '', where }),
       )
     : [];
-  context.scope.every(AGAIN_MS, () => charts.forEach((chart) => void chart.load()));
+  context.scope.every(REFRESH_MS, () => charts.forEach((chart) => void chart.load()));
   return [
     h(
       'div.grid',
@@ -57,7 +57,7 @@ export function inspect(context: PageContext, target: Target): Child {
     h(
       'div.row.gap',
       null,
-      button('Fetch the raw answer', () => show(answer())),
+      button('Fetch raw response', () => show(rawResponse())),
       button('Relabelling steps', () => show(steps())),
     ),
     output,
@@ -73,5 +73,5 @@ function describe(discovered: Labels, steps: readonly Step[]): string {
       ...changed.map((name) => `  ${name}: ${before[name] ?? '(none)'} -> ${labels[name] ?? '(none)'}`),
     ];
   });
-  return lines.join('\n') || 'Its job has no rules.';
+  return lines.join('\n') || 'This job has no relabelling rules.';
 }

@@ -1,6 +1,6 @@
-// Ten thousand targets in some forty elements: the list is as high as all of them, and only the rows in sight exist.
+// A virtual list of targets. It has the height of all rows, but only the visible rows are in the DOM.
 //
-// Rows come from the gateway a window at a time; while one is loading its rows are empty, and the list does not move.
+// Rows are loaded in pages. While a page is loading, its rows are empty and the scroll position is unchanged.
 import type { Target } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -8,19 +8,19 @@ import { stateMark, type State } from '../dom/parts';
 import type { PageLifecycle } from '../page_lifecycle';
 
 const ROW_PX = 27;
-/** Rows per request; more than any screen shows. */
+/** The number of rows per request, which is more than fit on any screen. */
 export const WINDOW = 200;
-const BEYOND = 10;
+const OVERSCAN_ROWS = 10;
 
 const STATES: Record<Target['health'], State> = { up: 'ok', down: 'risk', unknown: 'off' };
 
 export const keyOf = (t: Target) => `${t.scrapePool} ${t.key}`;
 
-/** The targets of a blackbox job differ only in a masked query value, so their instance tells them apart. */
+/** Adds the instance for blackbox targets, whose URLs differ only in a masked query value. */
 export const addressOf = (t: Target): string =>
   t.scrapeUrl.includes('(secret)') && t.labels['instance'] ? `${t.labels['instance']} via ${t.scrapeUrl}` : t.scrapeUrl;
 
-/** Why the last scrape failed, was skipped or lacks samples; empty if it is complete. */
+/** Returns the reason why the last scrape failed, was skipped or is incomplete, or an empty string. */
 export const problemOf = (t: Target): string => t.lastError || t.lastSkipped || t.lastWarning || '';
 
 export class TargetList {
@@ -46,13 +46,13 @@ export class TargetList {
     this.el.addEventListener('keydown', (e) => this.key(e));
   }
 
-  /** Another list: what was known of the old one is forgotten. */
+  /** Discards the loaded rows after the query has changed. */
   begin(): void {
     this.rows.clear();
     this.el.scrollTop = 0;
   }
 
-  /** Rows from `offset` on, of `total`. */
+  /** Stores the rows that start at `offset` in a list of `total` rows. */
   show(offset: number, targets: readonly Target[], total: number): void {
     if (total !== this.total) for (const at of [...this.rows.keys()]) if (at >= total) this.rows.delete(at);
     this.total = total;
@@ -63,16 +63,15 @@ export class TargetList {
     this.draw();
   }
 
-  /** Something other than rows. */
   showMessage(what: Child): void {
     this.total = 0;
     this.rows.clear();
-    this.el.setAttribute('role', 'group'); // a listbox must hold options
+    this.el.setAttribute('role', 'group'); // a listbox must contain options
     this.el.removeAttribute('aria-activedescendant');
     fill(this.el, what);
   }
 
-  /** The first row in sight, for refreshing the visible rows. */
+  /** The index of the first visible row. */
   get first(): number {
     return Math.floor(this.el.scrollTop / ROW_PX);
   }
@@ -84,16 +83,16 @@ export class TargetList {
 
   private draw(): void {
     if (!this.total) return;
-    const from = Math.max(0, this.first - BEYOND);
-    const to = Math.min(this.total, this.first + Math.ceil(this.el.clientHeight / ROW_PX) + BEYOND);
-    const seen: HTMLElement[] = [];
+    const from = Math.max(0, this.first - OVERSCAN_ROWS);
+    const to = Math.min(this.total, this.first + Math.ceil(this.el.clientHeight / ROW_PX) + OVERSCAN_ROWS);
+    const visible: HTMLElement[] = [];
     let missing = -1;
     for (let at = from; at < to; at++) {
       const target = this.rows.get(at);
-      if (target) seen.push(this.row(at, target));
+      if (target) visible.push(this.row(at, target));
       else if (missing < 0) missing = at;
     }
-    this.space.replaceChildren(...seen);
+    this.space.replaceChildren(...visible);
     if (missing >= 0) this.need(Math.floor(missing / WINDOW) * WINDOW);
   }
 

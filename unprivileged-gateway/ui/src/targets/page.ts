@@ -1,4 +1,4 @@
-// Targets: which are scraped, which fail and why, and which are dropped.
+// The Targets page lists the scraped and dropped targets, and the reasons why scrapes fail.
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
@@ -12,8 +12,8 @@ import { PageLifecycle } from '../page_lifecycle';
 import { inspect } from './inspect';
 
 const TYPING_MS = 150;
-const AGAIN_MS = 5_000; // what is seen is requested again this often,
-const AGAIN_EACH = 6; // and one time in six of that when the user has not touched the page for a while
+const REFRESH_MS = 5_000;
+const IDLE_REFRESH_FACTOR = 6;
 const DROPPED_MAX = 500;
 
 type Show = 'all' | Health | 'dropped';
@@ -41,15 +41,15 @@ class TargetsPage {
   private show: Show;
   private job: string;
   private selected: string;
-  private turn = 0;
-  /** The offset of the window that is loading. */
+  private requestId = 0;
+  /** The offset of the rows that are being loaded, or -1. */
   private pending = -1;
   private readonly list: TargetList;
   private readonly jobs = h('div.jobs', { role: 'group', 'aria-label': 'Jobs' });
   private readonly notes = h('div.job-notes', { 'data-testid': 'job-notes', hidden: true });
   private readonly detail = h('div.detail', { role: 'region', 'aria-label': 'Selected target', tabindex: '0' });
   private readonly shows;
-  /** Of the open target; only its facts change with each answer. */
+  /** The details of the selected target. Only `facts` is redrawn with each response. */
   private opened = { key: '', scope: new PageLifecycle(), facts: h('div') };
 
   constructor(private readonly context: PageContext) {
@@ -58,7 +58,7 @@ class TargetsPage {
     this.job = args.get('job') ?? '';
     this.selected = args.get('target') ?? '';
     this.show = SHOWS.find(([show]) => show === args.get('show'))?.[0] ?? 'all';
-    // Each step of a scroll finds the same rows missing.
+    // Successive scroll events report the same missing rows, which are requested only once.
     const need = (offset: number) => void (offset === this.pending || this.load(offset));
     this.list = new TargetList(scope, need, (target) => this.select(target));
     const input = field('Address, label, error', this.q, () => typed(), 'target-filter');
@@ -72,12 +72,13 @@ class TargetsPage {
       h('div.two', null, this.list.el, this.detail),
     );
     this.list.showMessage(skeleton([300]));
-    fill(this.detail, h('p.dim.pad', null, 'Choose a target.'));
+    fill(this.detail, h('p.dim.pad', null, 'Select a target.'));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load(0)));
     scope.add(() => this.opened.scope.end());
-    let turns = 0;
-    scope.every(AGAIN_MS, () => {
-      if (turns++ % AGAIN_EACH === 0 || isUserActive()) void this.load(Math.floor(this.list.first / WINDOW) * WINDOW);
+    let ticks = 0;
+    scope.every(REFRESH_MS, () => {
+      if (ticks++ % IDLE_REFRESH_FACTOR === 0 || isUserActive())
+        void this.load(Math.floor(this.list.first / WINDOW) * WINDOW);
     });
   }
 
@@ -108,46 +109,46 @@ class TargetsPage {
   }
 
   private async load(offset: number): Promise<void> {
-    const turn = ++this.turn;
+    const requestId = ++this.requestId;
     this.pending = offset;
     try {
       const { data } = await dimmed(
         this.list.el,
         getJson<TargetsAnswer>('targets', this.query(offset), this.context.scope.signal),
       );
-      if (turn !== this.turn) return;
+      if (requestId !== this.requestId) return;
       this.pending = -1;
       this.sum(data.jobs);
       this.detail.hidden = !data.total;
       if (this.show === 'dropped') return this.list.showMessage(dropped(data));
-      if (!data.total) return this.list.showMessage(data.jobs.length ? this.noMatch() : nothing());
+      if (!data.total) return this.list.showMessage(data.jobs.length ? this.noMatch() : noTargets());
       this.list.show(offset, data.activeTargets, data.total);
-      this.again(data.activeTargets);
+      this.refreshSelection(data.activeTargets);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn)
+      if (!this.context.scope.signal.aborted && requestId === this.requestId)
         this.list.showMessage(errorNotice(cause, () => void this.load(offset)));
     }
   }
 
-  /** The target that is open may have been scraped again meanwhile. */
-  private again(shown: readonly Target[]): void {
+  /** Refreshes the details of the selected target, or selects one if there is no selection. */
+  private refreshSelection(shown: readonly Target[]): void {
     const open = shown.find((target) => keyOf(target) === this.selected);
     if (open) this.select(open, false);
     else if (!this.selected && shown[0])
       this.select(shown.find((target) => target.health === 'down') ?? shown[0], false);
   }
 
-  private select(target: Target, byReader = true): void {
+  private select(target: Target, byUser = true): void {
     this.selected = keyOf(target);
-    if (byReader) this.keep();
+    if (byUser) this.keep();
     this.list.mark(this.selected);
     if (this.opened.key !== this.selected) {
       this.opened.scope.end();
       const { scope, facts } = (this.opened = { key: this.selected, scope: new PageLifecycle(), facts: h('div') });
       const sections = [
         h('section.sec', null, inspect({ ...this.context, scope }, target)),
-        labels('Labels of its series', target.labels),
-        labels('Before relabelling', target.discoveredLabels),
+        labels('Target labels', target.labels),
+        labels('Discovered labels', target.discoveredLabels),
       ];
       fill(this.detail, h('div.pad', { 'data-testid': 'target-details' }, facts, sections));
     }
@@ -160,8 +161,9 @@ class TargetsPage {
     const down = of('down');
     this.context.summary(
       jobs.length
-        ? `${format.int(all)} scraped by this node, ${down ? `${format.int(down)} down` : 'none down'}, ${format.int(of('dropped'))} dropped by rules`
-        : 'nothing is scraped',
+        ? `${format.int(all)} scraped by this node, ${down ? `${format.int(down)} down` : 'none down'}, ` +
+            `${format.int(of('dropped'))} dropped by rules`
+        : 'no targets configured',
     );
     const pick = (job: ScrapeJob) => {
       const on = job.id === this.job;
@@ -208,17 +210,12 @@ class TargetsPage {
     return h(
       'div.empty',
       null,
-      h(
-        'p',
-        null,
-        'No target matches. ',
-        h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter'),
-      ),
+      h('p', null, 'No targets match. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear all filters')),
     );
   }
 }
 
-/** The messages of a job in full. Its button has room only for the start of one. */
+/** Returns the full messages of a job. Its button has space only for the start of one. */
 function notesOf(job: ScrapeJob): string[] {
   const notes = [
     ['Problem', job.problem],
@@ -241,7 +238,7 @@ const labels = (title: string, of: Record<string, string>) =>
 
 function details(t: Target): Child {
   const requested = Date.parse(t.lastScrape);
-  const when = requested > 0 ? `${format.time(requested)}, took ${format.dur(t.lastScrapeDuration)}` : 'not yet';
+  const when = requested > 0 ? `${format.time(requested)}, took ${format.dur(t.lastScrapeDuration)}` : 'never';
   return [
     head(addressOf(t)),
     problemOf(t) ? h('p.risk', { 'data-testid': 'target-error' }, format.shown(problemOf(t))) : null,
@@ -255,7 +252,7 @@ function details(t: Target): Child {
             : t.health,
       ],
       ['last scrape', when],
-      ['every', `${t.scrapeInterval}, timeout ${t.scrapeTimeout}`],
+      ['interval', `${t.scrapeInterval}, timeout ${t.scrapeTimeout}`],
       ['job', t.scrapePool],
       ['scraped by', t.owner],
     ]),
@@ -264,7 +261,7 @@ function details(t: Target): Child {
 
 function dropped(data: TargetsAnswer['data']): Child {
   const all = Object.values(data.droppedTargetCounts).reduce((sum, count) => sum + count, 0);
-  if (!all) return h('div.empty', null, h('p', null, 'No rule has dropped a target.'));
+  if (!all) return h('div.empty', null, h('p', null, 'No targets were dropped by relabelling rules.'));
   const rows = data.droppedTargets.map((target) =>
     h(
       'details.lost',
@@ -282,16 +279,20 @@ function dropped(data: TargetsAnswer['data']): Child {
   return h(
     'div.pad',
     null,
-    h('p.dim', null, `${format.int(all)} dropped by rules; the first of each job are kept to be looked at.`),
+    h(
+      'p.dim',
+      null,
+      `${format.counted(all, 'target')} dropped by relabelling rules. Only the first ones of each job are listed.`,
+    ),
     rows,
   );
 }
 
-const nothing = () =>
+const noTargets = () =>
   h(
     'div.empty',
     { 'data-testid': 'no-targets' },
-    h('p.big', null, 'Nothing is scraped.'),
-    h('p.t2', null, 'Name a target in the configuration; every program that shows Prometheus metrics is one:'),
+    h('p.big', null, 'No targets are configured.'),
+    h('p.t2', null, 'To scrape a program that exposes Prometheus metrics, add it to the configuration:'),
     copyableBlock('scrape: { static: { node: { targets: [ "127.0.0.1:9100" ] } } }', 'Line to add').el,
   );

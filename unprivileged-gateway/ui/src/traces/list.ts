@@ -1,4 +1,4 @@
-// The list of traces: arrows walk, a click or Enter opens. The bar is the square root of the duration, so that short ones stay visible.
+// The list of traces. A bar's width is the square root of the duration, so that short traces stay visible.
 import type { TraceRow } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -9,7 +9,7 @@ const SHOWN = 200;
 export class TraceList {
   readonly el = h('div.traces', { role: 'listbox', 'aria-label': 'Traces', tabindex: '0' });
   private ids: string[] = [];
-  /** Rows that are shown, so that a list that grows by one is not built again. */
+  /** The displayed rows, which are reused so that a new trace does not rebuild the whole list. */
   private rows = new Map<string, HTMLElement>();
 
   constructor(private readonly select: (id: string) => void) {
@@ -20,7 +20,7 @@ export class TraceList {
     });
   }
 
-  show(rows: TraceRow[], selected: string, nothingHeld: boolean): void {
+  show(rows: TraceRow[], selected: string, isViewEmpty: boolean): void {
     const top = this.el.scrollTop;
     const shown = rows.slice(0, SHOWN);
     const longest = Math.max(0.001, ...shown.map((t) => t.duration_ms));
@@ -40,7 +40,7 @@ export class TraceList {
     this.el.replaceChildren(...next.values());
     if (!shown.length)
       this.showMessage(
-        nothingHeld ? empty() : h('p.dim.pad', null, 'No trace matches. Clear the filter, or choose All.'),
+        isViewEmpty ? empty() : h('p.dim.pad', null, 'No traces match. Clear the filter, or select All.'),
       );
     this.mark(selected);
     this.el.scrollTop = top;
@@ -49,7 +49,7 @@ export class TraceList {
   showMessage(what: Child): void {
     this.ids = [];
     this.rows.clear();
-    this.el.setAttribute('role', 'group'); // a listbox must hold options
+    this.el.setAttribute('role', 'group'); // a listbox must contain options
     this.el.removeAttribute('aria-activedescendant');
     fill(this.el, what);
   }
@@ -92,7 +92,7 @@ function row(t: TraceRow): HTMLElement {
     h('span', null, failed ? h('span.vh', null, 'failed ') : null, t.name, ' ', h('span.dim', null, t.service)),
     h('span.d', null, h('i')),
     h('span.r', null, format.dur(t.duration_ms / 1000)),
-    h('span.dim.sp.r', null, t.spans, h('span.vh', null, ' spans')),
+    h('span.dim.sp.r', null, t.spans, h('span.vh', null, t.spans === 1 ? ' span' : ' spans')),
   );
 }
 
@@ -100,6 +100,6 @@ const empty = () =>
   h(
     'div.empty',
     null,
-    h('p', null, 'No span has arrived yet. Traces appear here by themselves.'),
-    h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'),
+    h('p', null, 'No spans have been received yet. Traces will appear here automatically.'),
+    h('p.dim', null, 'See ', h('a.linklike', { href: '#/overview' }, 'Overview'), ' for how to send data.'),
   );

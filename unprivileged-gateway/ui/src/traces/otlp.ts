@@ -1,4 +1,4 @@
-// A trace as OTLP JSON, from what the local view holds: without links, and with long values cut.
+// Exports a trace as OTLP JSON. The local view does not store span links, and it truncates long values.
 import type { TraceAnswer } from '../api/types';
 
 const KINDS = ['unspecified', 'internal', 'server', 'client', 'producer', 'consumer'];

@@ -1,4 +1,4 @@
-// Traces: what is slow or failed, and in which span does the time go?
+// The Traces page lists slow and failed traces, and shows which spans took the time.
 import type { Page, PageContext } from '../app';
 import { ApiError, getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
@@ -17,8 +17,8 @@ const TRACES_MAX = 200;
 const SLOW_MS = 400;
 const TYPING_MS = 200;
 const SCROLLED_PX = 40;
-const AGAIN_MS = 2_000; // the list is requested at most this often while traces arrive,
-const AGAIN_EACH = 5; // and one time in five of that when the user has not touched the page for a while
+const REFRESH_MS = 2_000;
+const IDLE_REFRESH_FACTOR = 5;
 
 type Show = 'all' | 'error' | 'slow';
 type Order = 'new' | 'slow';
@@ -34,7 +34,7 @@ export const traces: Page = {
 class TracesPage {
   private range: Range | null;
   private arrived = 0;
-  private readonly news = button('Show new', () => void this.load(), 'away');
+  private readonly showNewButton = button('Show new', () => void this.load(), 'away');
   private q: string;
   private show: Show;
   private order: Order;
@@ -42,9 +42,9 @@ class TracesPage {
   private selected: string;
   private span: string;
   private rows: TraceRow[] = [];
-  private turn = 0;
-  /** Spans of the trace that is shown. */
-  private opened = Infinity;
+  private requestId = 0;
+  /** The number of spans in the displayed trace. */
+  private openSpanCount = Infinity;
   private readonly list: TraceList;
   private readonly detail = h('div.detail', { role: 'region', 'aria-label': 'Selected trace', tabindex: '0' });
   private readonly dots: { update(): void };
@@ -64,7 +64,7 @@ class TracesPage {
     this.order = args.get('order') === 'slow' ? 'slow' : 'new';
     this.range = rangeFromArg(args.get('time'));
     this.list = new TraceList((id) => this.select(id));
-    const input = field('Name, trace id, key=value', this.q, () => typed(), 'trace-filter');
+    const input = field('Name, trace ID, key=value', this.q, () => typed(), 'trace-filter');
     const typed = debounce(TYPING_MS, () => this.request({ q: input.input.value }));
     context.filter(input.input);
     const host = h('div.chart', { 'data-testid': 'chart' });
@@ -106,7 +106,7 @@ class TracesPage {
         shows.el,
         orders.el,
         narrowed,
-        this.news,
+        this.showNewButton,
       ),
       h('div.hist.tall', null, host),
       h('div.two', null, this.list.el, this.detail),
@@ -121,15 +121,16 @@ class TracesPage {
     scope.add(app.time.changed.on(() => void this.load()));
     scope.add(app.stream.traces.on((event) => (this.arrived += event.new)));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load()));
-    let turns = 0;
-    scope.every(AGAIN_MS, () => {
+    let ticks = 0;
+    scope.every(REFRESH_MS, () => {
       // Rows must not move under the pointer, or while the user reads further down.
-      if (this.list.el.scrollTop > SCROLLED_PX || this.list.el.querySelector('.tl:hover')) return this.drawNews();
-      if (this.arrived && app.time.live && (turns++ % AGAIN_EACH === 0 || isUserActive())) void this.load();
+      if (this.list.el.scrollTop > SCROLLED_PX || this.list.el.querySelector('.tl:hover'))
+        return this.drawShowNewButton();
+      if (this.arrived && app.time.live && (ticks++ % IDLE_REFRESH_FACTOR === 0 || isUserActive())) void this.load();
     });
     this.drawServices([]);
     if (this.selected) void this.open();
-    else fill(this.detail, h('p.dim.pad', null, 'Choose a trace.'));
+    else fill(this.detail, h('p.dim.pad', null, 'Select a trace.'));
     void this.load();
   }
 
@@ -141,8 +142,8 @@ class TracesPage {
     void this.load();
   }
 
-  private drawNews(): void {
-    this.news.classList.toggle('away', !this.arrived);
+  private drawShowNewButton(): void {
+    this.showNewButton.classList.toggle('away', !this.arrived);
   }
 
   private keep(): void {
@@ -158,7 +159,7 @@ class TracesPage {
   }
 
   private query(): Query {
-    // The gateway's own traces show when they are searched for.
+    // The gateway's own traces are listed only in search results.
     const filter = {
       own: this.service || this.q ? '' : 0,
       from_ms: this.range?.[0],
@@ -176,28 +177,31 @@ class TracesPage {
   }
 
   private async load(): Promise<void> {
-    const turn = ++this.turn;
+    const requestId = ++this.requestId;
     this.arrived = 0;
-    this.drawNews();
+    this.drawShowNewButton();
     try {
-      const answer = await dimmed(
+      const response = await dimmed(
         this.list.el,
         getJson<TracesAnswer>('traces', this.query(), this.context.scope.signal),
       );
-      if (turn !== this.turn) return;
-      this.rows = answer.traces;
-      this.drawServices(answer.services);
+      if (requestId !== this.requestId) return;
+      this.rows = response.traces;
+      this.drawServices(response.services);
       this.context.summary(
-        answer.total
-          ? `${answer.traces.length < TRACES_MAX ? '' : `${this.order === 'slow' ? 'slowest' : 'newest'} ${TRACES_MAX} shown, `}${format.int(answer.total)} held, covers ${format.hourMinute(answer.covers.from_ms)} to now`
-          : 'nothing held yet',
+        response.total
+          ? (response.traces.length < TRACES_MAX
+              ? ''
+              : `${this.order === 'slow' ? 'slowest' : 'newest'} ${TRACES_MAX} shown, `) +
+              `${format.int(response.total)} stored, covers ${format.hourMinute(response.covers.from_ms)} to now`
+          : 'no data yet',
       );
-      this.draw(answer.total === 0);
+      this.draw(response.total === 0);
       if (!this.selected) this.selectFirst();
       const row = this.rows.find((t) => t.trace_id === this.selected);
-      if (row && row.spans > this.opened) void this.open(); // more of it has arrived
+      if (row && row.spans > this.openSpanCount) void this.open(); // more spans have arrived
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn)
+      if (!this.context.scope.signal.aborted && requestId === this.requestId)
         this.list.showMessage(errorNotice(cause, () => void this.load()));
     }
   }
@@ -207,19 +211,19 @@ class TracesPage {
     if (first) this.select(first.trace_id, false);
   }
 
-  private draw(nothingHeld = false): void {
+  private draw(isViewEmpty = false): void {
     const sorted = [...this.rows].sort(
       this.order === 'new' ? (a, b) => b.start_ms - a.start_ms : (a, b) => b.duration_ms - a.duration_ms,
     );
-    this.list.show(sorted, this.selected, nothingHeld);
+    this.list.show(sorted, this.selected, isViewEmpty);
     this.dots.update();
   }
 
-  private select(id: string, byReader = true): void {
+  private select(id: string, byUser = true): void {
     if (id !== this.selected) this.span = '';
-    this.opened = Infinity; // until its spans are here
+    this.openSpanCount = Infinity; // until the trace is loaded
     this.selected = id;
-    if (byReader) this.keep();
+    if (byUser) this.keep();
     this.list.mark(id);
     this.dots.update();
     void this.open();
@@ -228,15 +232,15 @@ class TracesPage {
   private async open(): Promise<void> {
     const id = this.selected;
     try {
-      const answer = await dimmed(
+      const response = await dimmed(
         this.detail,
         getJson<TraceAnswer>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal),
       );
       if (id !== this.selected) return;
-      this.opened = answer.spans.length;
+      this.openSpanCount = response.spans.length;
       fill(
         this.detail,
-        waterfall(answer, this.span, (span) => {
+        waterfall(response, this.span, (span) => {
           this.span = span;
           this.keep();
         }),
@@ -245,8 +249,8 @@ class TracesPage {
       if (this.context.scope.signal.aborted || id !== this.selected) return;
       fill(
         this.detail,
-        cause instanceof ApiError && cause.trouble === 'missing'
-          ? notHeld(id)
+        cause instanceof ApiError && cause.kind === 'missing'
+          ? notFound(id)
           : errorNotice(cause, () => void this.open()),
       );
     }
@@ -259,21 +263,21 @@ class TracesPage {
     this.services.dataset['key'] = key;
     fill(
       this.services,
-      h('option', { value: '' }, 'Every service'),
+      h('option', { value: '' }, 'All services'),
       all.map((name) => h('option', { value: name, selected: name === this.service }, name)),
     );
   }
 }
 
-function notHeld(id: string): HTMLElement {
+function notFound(id: string): HTMLElement {
   return h(
     'div.empty',
     null,
     h(
       'p',
       null,
-      h('b', null, 'This trace is not held here. '),
-      'The local view keeps the newest traces only; it may have been evicted, or its spans have not arrived.',
+      h('b', null, 'This trace is not in the local view. '),
+      'Only the newest traces are kept. It may have been evicted, or its spans may not have arrived yet.',
     ),
     h('p', null, h('code', null, id)),
     h('p', null, h('a.linklike', { href: `#/logs?trace_id=${encodeURIComponent(id)}` }, 'Logs of this trace')),

@@ -1,4 +1,4 @@
-// Duration of each trace over time, logarithmic; failed ones are squares. The list next to it is its text alternative.
+// A scatter plot of trace durations on a logarithmic axis. The list of traces is its text alternative.
 import type { TraceRow } from '../api/types';
 import type { PageContext } from '../app';
 import { drawTimeAxis } from '../chart/axis';
@@ -18,7 +18,7 @@ interface Scale {
   decades: number;
 }
 
-/** Whole decades around what is shown, at least three. */
+/** Returns a scale of at least three whole decades that covers all durations. */
 function scaleOf(rows: readonly TraceRow[]): Scale {
   const known = rows.map((t) => Math.max(0.001, t.duration_ms));
   const low = Math.floor(Math.log10(Math.min(10, ...known)));
@@ -52,7 +52,7 @@ export function scatter(
       for (const t of rows())
         drawTrace(g, X(t.start_ms, w), Y(t.duration_ms, hgt, scale), t, t.trace_id === selected());
     },
-    'Duration of each trace over time; failed ones are squares. The list below has the same traces.',
+    'Duration of each trace over time; failed traces are squares. The list below has the same traces.',
   );
   const nearest = (event: MouseEvent): TraceRow | undefined => {
     const box = drawing.el.getBoundingClientRect();

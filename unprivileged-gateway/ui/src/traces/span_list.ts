@@ -1,8 +1,8 @@
-// The rows of a trace. Only those around the visible part are in the document; the arrows choose.
+// A virtual list of the spans of a trace. Only the rows near the visible area are in the DOM.
 import { h } from '../dom/element';
 import type { Timed } from './timing';
 
-const ROW_PX = 25; // as `.wf`
+const ROW_PX = 25; // must match the height of `.wf`
 const SPARE_ROWS = 10;
 
 export class SpanList {
@@ -35,7 +35,7 @@ export class SpanList {
     this.draw();
   }
 
-  /** Scrolls to it if it is out of sight. */
+  /** Marks a span as selected, and scrolls it into view. */
   mark(span: Timed): void {
     this.chosen = span;
     const top = this.spans.indexOf(span) * ROW_PX;
@@ -44,9 +44,9 @@ export class SpanList {
     this.draw();
   }
 
-  /** Chooses the next one that fits, from the top again at the end. */
-  next(fits: (span: Timed) => boolean): void {
-    const found = this.spans.slice(this.position() + 1).find(fits) ?? this.spans.find(fits);
+  /** Selects the next span that matches, wrapping around at the end. */
+  next(matches: (span: Timed) => boolean): void {
+    const found = this.spans.slice(this.position() + 1).find(matches) ?? this.spans.find(matches);
     if (found) this.choose(found);
   }
 

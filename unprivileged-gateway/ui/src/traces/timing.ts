@@ -1,4 +1,5 @@
-// Where the time of a trace went. Pure, and without recursion, since a trace may be 10,000 spans deep.
+// Computes the self times and the critical path of a trace. It does not recurse, because a trace may be 10,000 spans
+// deep.
 import { nanosBetween } from '../dom/format';
 import type { Placed } from './tree';
 
@@ -6,13 +7,13 @@ import type { Placed } from './tree';
 export interface Timed extends Placed {
   start: number;
   end: number;
-  /** While none of its children ran. */
+  /** The time during which none of the span's children ran. */
   self: number;
-  /** The trace would have ended sooner if this span had. */
+  /** Whether the trace would have ended sooner if this span had. */
   critical: boolean;
 }
 
-/** `placed`: depth first, siblings by their start. */
+/** `placed` must be in depth-first order, with siblings sorted by start time. */
 export function timeSpans(placed: readonly Placed[], start_ns: string): Timed[] {
   const spans = placed.map((p): Timed => ({
     ...p,
@@ -34,7 +35,7 @@ export function timeSpans(placed: readonly Placed[], start_ns: string): Timed[] 
       span.self += Math.max(0, Math.min(child.start, span.end) - covered);
       covered = Math.max(covered, child.end);
     }
-    // Backwards: the child that ended last, then the last that ended before that one began.
+    // Work backwards: the child that ended last is critical, then the last one that ended before it started.
     let until = span.end;
     for (const child of below.sort((a, b) => b.end - a.end)) {
       child.critical = span.critical && child.start < until && Math.min(child.end, span.end) <= until;
@@ -44,7 +45,7 @@ export function timeSpans(placed: readonly Placed[], start_ns: string): Timed[] 
   return spans;
 }
 
-/** Largest first. Spans that run side by side all count. */
+/** Returns the self time of each service, largest first. Concurrent spans are all counted. */
 export function selfTimeByService(spans: readonly Timed[]): [string, number][] {
   const sums = new Map<string, number>();
   for (const { span, self } of spans) sums.set(span.service, (sums.get(span.service) ?? 0) + self);

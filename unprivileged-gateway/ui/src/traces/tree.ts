@@ -1,11 +1,11 @@
-// Spans as a tree: parents before children, children by start. Foreign data: a parent that never came, a span that names itself or a
-// loop of parents must neither hang nor hide a span; each becomes a root.
+// Orders spans as a tree, with parents before children and siblings by start time. The data is untrusted, so a span
+// with a missing parent, itself as parent or a cycle of parents becomes a root.
 import type { Span } from '../api/types';
 
 export interface Placed {
   span: Span;
   depth: number;
-  /** Names a parent that is not here. */
+  /** Whether the span is a root although it has a parent ID. */
   orphan: boolean;
   children: number;
 }
@@ -41,6 +41,6 @@ export function buildSpanTree(spans: readonly Span[]): Placed[] {
     }
   };
   roots.forEach(grow);
-  for (const span of byStart) if (!seen.has(span)) grow(span); // what is left is a loop
+  for (const span of byStart) if (!seen.has(span)) grow(span); // the rest are in cycles
   return out;
 }

@@ -1,4 +1,4 @@
-// One trace: a row a span on a common time axis, and the details of the span that is chosen.
+// The waterfall of one trace, with one row per span and the details of the selected span.
 import type { Span, TraceAnswer } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -20,9 +20,9 @@ interface Axis {
   length_s: number;
 }
 
-export function waterfall(answer: TraceAnswer, wanted: string, chosen: (span: string) => void): HTMLElement {
-  const axis = axisOf(answer.spans);
-  const spans = timeSpans(buildSpanTree(answer.spans), axis.start_ns);
+export function waterfall(response: TraceAnswer, wanted: string, chosen: (span: string) => void): HTMLElement {
+  const axis = axisOf(response.spans);
+  const spans = timeSpans(buildSpanTree(response.spans), axis.start_ns);
   const hue = hues(spans);
   const failed = spans.filter(hasFailed).length;
   const services = selfTimeByService(spans);
@@ -45,12 +45,12 @@ export function waterfall(answer: TraceAnswer, wanted: string, chosen: (span: st
   );
   list.show(spans);
   const first = spans.find((p) => p.span.span_id === wanted) ?? spans.findLast(hasFailed) ?? spans[0];
-  // It can be scrolled once the caller has put it into the document.
+  // The list can be scrolled only after the caller has attached it to the document.
   if (first) queueMicrotask(() => open(first));
   const logs = h(
     'a.btn',
-    { href: routeOf('logs', { trace_id: answer.trace_id }) },
-    answer.logs ? `Logs of this trace, ${format.int(answer.logs)}` : 'Logs of this trace',
+    { href: routeOf('logs', { trace_id: response.trace_id }) },
+    response.logs ? `Logs of this trace (${format.int(response.logs)})` : 'Logs of this trace',
   );
   return h(
     'div.pad.trace',
@@ -58,21 +58,22 @@ export function waterfall(answer: TraceAnswer, wanted: string, chosen: (span: st
     h(
       'div.head',
       null,
-      h('h2', null, spans[0]?.span.name ?? 'No span'),
+      h('h2', null, spans[0]?.span.name ?? 'No spans'),
       h(
         'span.note',
         null,
-        `${format.dur(axis.length_s)}, ${count(spans.length, 'span')}, ${count(services.length, 'service')}`,
+        `${format.dur(axis.length_s)}, ${format.counted(spans.length, 'span')}, ` +
+          `${format.counted(services.length, 'service')}`,
       ),
       failed ? h('span.risk', null, `${failed} failed`) : null,
     ),
     h(
       'div.row.id',
       null,
-      h('code.dim', null, answer.trace_id),
-      button('Copy', () => copy(answer.trace_id), 'ghost'),
+      h('code.dim', null, response.trace_id),
+      button('Copy', () => copy(response.trace_id), 'ghost'),
       logs,
-      button('Save OTLP', () => save(`trace-${answer.trace_id}.json`, asOtlp(answer))),
+      button('Save OTLP', () => save(`trace-${response.trace_id}.json`, asOtlp(response))),
     ),
     tools(spans, list),
     h(
@@ -118,7 +119,7 @@ function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
       (p, i) => (p.critical || !isCritical) && words.every((word) => texts?.[i]?.includes(word)),
     );
     list.show(kept);
-    fill(found, kept.length < spans.length && count(kept.length, 'span'));
+    fill(found, kept.length < spans.length && format.counted(kept.length, 'span'));
   };
   const search = field('Search spans', '', narrow, 'span-search');
   const critical = button('Critical path', () => {
@@ -135,24 +136,23 @@ function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
   );
 }
 
-/** To the profile windows of its process or pod that overlap the span. */
+/** Returns a link to the profiles of the span's process or pod that overlap the span. */
 function stacksLink({ instance, service, start_ns, end_ns }: Span): Child {
   if (!instance) return null;
-  const who = 'pid' in instance ? { pid: String(instance.pid) } : { pod: `${instance.namespace}/${instance.pod}` };
+  const instanceFilter =
+    'pid' in instance ? { pid: String(instance.pid) } : { pod: `${instance.namespace}/${instance.pod}` };
   return h(
     'a.btn',
     {
       href: routeOf('profiles', {
         service,
-        ...who,
+        ...instanceFilter,
         time: rangeToArg([format.nanosToMs(start_ns), format.nanosToMs(end_ns) + 1]),
       }),
     },
     'Stacks at this time',
   );
 }
-
-const count = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? '' : 's'}`;
 
 function axisOf(spans: readonly Span[]): Axis {
   let start = '';
@@ -165,7 +165,7 @@ function axisOf(spans: readonly Span[]): Axis {
   return { start_ns: start || '0', length_s: Math.max(1e-9, format.nanosBetween(start || '0', end || '0')) };
 }
 
-/** A hue for each service, in the order in which they appear. */
+/** Assigns a colour to each service in order of appearance. */
 function hues(placed: readonly Placed[]): (service: string) => string {
   const order = [...new Set(placed.map((p) => p.span.service))];
   return (service) => `var(--c${(order.indexOf(service) % HUES) + 1})`;
@@ -205,7 +205,7 @@ function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
 
 const share = (seconds: number, axis: Axis) => Math.max(0, Math.min(100, (seconds / axis.length_s) * 100 || 0));
 
-/** Right of the bar, else left of it, else inside: wherever there is space. */
+/** Places the label to the right of the bar if it fits, otherwise to the left, otherwise inside. */
 function barLabel(words: string, left: number, wide: number, failed: boolean): HTMLElement {
   const need = Math.min(60, 8 + words.length * 1.6);
   const end = left + wide;
@@ -227,8 +227,11 @@ function spanDetails(p: Timed, axis: Axis): Child {
     ['status', failed ? 'error' : span.status, failed ? 'risk' : ''],
     ['kind', span.kind],
     ['scope', span.scope || 'none'],
-    ['span id', h('code', null, span.span_id)],
-    ['parent', span.parent_id ? [h('code', null, span.parent_id), p.orphan ? ' (not received)' : ''] : 'none, root'],
+    ['span ID', h('code', null, span.span_id)],
+    [
+      'parent',
+      span.parent_id ? [h('code', null, span.parent_id), p.orphan ? ' (not received)' : ''] : 'none (root span)',
+    ],
   ];
   return [
     h(
@@ -247,7 +250,7 @@ function spanDetails(p: Timed, axis: Axis): Child {
       h('div.c6', null, attributes('Attributes', span.attributes), attributes('Resource', span.resource)),
     ),
     span.events.length
-      ? [h('h3.fh', null, `Events, ${span.events.length}`), span.events.slice(0, 50).map((e) => event(e, axis))]
+      ? [h('h3.fh', null, `Events (${span.events.length})`), span.events.slice(0, 50).map((e) => event(e, axis))]
       : null,
   ];
 }

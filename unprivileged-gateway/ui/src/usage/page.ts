@@ -1,4 +1,4 @@
-// Usage: the volume of each sender, and its cost.
+// The Usage page shows the data volume and cost of each sender.
 import type { Page } from '../app';
 import { getJson } from '../api/client';
 import type { UsageAnswer } from '../api/types';
@@ -8,7 +8,7 @@ import { segments } from '../dom/parts';
 import { table, type Column } from '../dom/table';
 import { errorNotice } from '../placeholders';
 
-const AGAIN_MS = 5_000;
+const REFRESH_MS = 5_000;
 const ROWS_MAX = 200;
 const DIMENSIONS = [
   ['service', 'Service'],
@@ -26,21 +26,21 @@ export const usage: Page = {
     const body = h('div.tw.gap', { tabindex: '0', role: 'region', 'aria-label': 'Usage' });
     const load = (): void =>
       void getJson<UsageAnswer>('usage', { by }, context.scope.signal).then(
-        (answer) => fill(body, senders(answer)),
+        (response) => fill(body, senders(response)),
         (cause) => fill(body, errorNotice(cause, load)),
       );
     const choice = segments<string>('Group by', DIMENSIONS, by, (value) => {
       context.keep({ by: (by = value) });
       load();
     });
-    context.summary('rates of the last one to two minutes; totals since the gateway started');
+    context.summary('rates cover the last one to two minutes; totals since the gateway started');
     context.main.append(h('div.row', null, choice.el), body);
-    context.scope.every(AGAIN_MS, load);
+    context.scope.every(REFRESH_MS, load);
   },
 };
 
 function senders({ rows }: UsageAnswer): Child {
-  if (!rows.length) return h('div.empty', null, h('p', null, 'Nothing has arrived yet.'));
+  if (!rows.length) return h('div.empty', null, h('p', null, 'No data has been received yet.'));
   const all = rows.reduce((sum, row) => sum + row.bytes_per_s, 0) || 1;
   const columns: Column<UsageAnswer['rows'][number]>[] = [
     [
@@ -55,13 +55,17 @@ function senders({ rows }: UsageAnswer): Child {
     ['Bytes', (r) => format.bytes(r.bytes), 'r'],
     ['Records', (r) => format.int(r.records), 'r'],
     ['First seen', (r) => new Date(r.first_ms).toLocaleString('sv').slice(5, 16), 'r'],
-    ['Cost a month', (r) => r.cost_per_month?.toFixed(2) ?? '–', 'r'],
+    ['Cost per month', (r) => r.cost_per_month?.toFixed(2) ?? '–', 'r'],
   ];
   return [
     table('Senders', columns, rows.slice(0, ROWS_MAX)),
     rows.length > ROWS_MAX &&
-      h('p.dim.gap', null, `And ${format.int(rows.length - ROWS_MAX)} smaller ones; gateway top --by lists all.`),
+      h(
+        'p.dim.gap',
+        null,
+        `${format.counted(rows.length - ROWS_MAX, 'smaller sender')} not shown. Run "gateway top --by" to list all.`,
+      ),
     rows[0]?.cost_per_month === null &&
-      h('p.dim.gap', null, 'For costs, set ', h('code', null, 'usage.price_per_gb'), '.'),
+      h('p.dim.gap', null, 'To estimate costs, set ', h('code', null, 'usage.price_per_gb'), '.'),
   ];
 }
