@@ -74,4 +74,5 @@ jobs:
         run: |
           sha256sum bulkhead* >SHA256SUMS
           cosign sign-blob --yes --bundle SHA256SUMS.bundle SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file ../../CHANGELOG.md ./*
+          awk '/^## / { releases++; next } releases == 1' ../../CHANGELOG.md >../notes.md
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file ../notes.md ./*

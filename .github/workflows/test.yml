@@ -1,0 +1,18 @@
+# Runs `make test` for every pull request. The tests of the probe and of the cluster need root.
+name: test
+on: pull_request
+permissions: { contents: read }
+concurrency: { group: "test-${{ github.ref }}", cancel-in-progress: true }
+env:
+  RUSTUP_TOOLCHAIN: "1.95"
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        # The chart's upgrade test reads the chart of an earlier release from the history.
+        with: { fetch-depth: 0, persist-credentials: false }
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
+      - run: sudo --preserve-env env PATH="$PATH" .ci/run
