@@ -19,6 +19,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/deliver
     ../unprivileged-gateway/discovery
     ../unprivileged-gateway/fuzz/bodies
+    ../unprivileged-gateway/fuzz/seeds
     ../unprivileged-gateway/gateway
     ../unprivileged-gateway/loadgen
     ../unprivileged-gateway/model

@@ -1,5 +1,8 @@
 //! Tests of the parser: rows compared with gimli's, names, segments, and malicious files.
 
+#[path = "../../../unprivileged-gateway/fuzz/bodies/elf.rs"]
+mod fuzz;
+
 use super::*;
 use ebpf_abi::{Kind, RBP_AT_RBP, RBP_LOST, UnwindRow};
 use gimli::{CfaRule, EhFrame, EndianSlice, Reader, RegisterRule, UnwindContext, X86_64};
@@ -265,15 +268,7 @@ fn ten_thousand_mutations_of_a_system_binary_never_cause_a_panic() {
         if round % 10 == 0 {
             bytes.truncate(rng.below(original.len()));
         }
-        let parse_request = match round % 2 {
-            0 => ParseRequest::Layout,
-            _ => ParseRequest::Names((0..64).map(|_| rng.next() % 0x10000).collect()),
-        };
-        let answer = answer(&bytes[..], &parse_request);
-        parsed += usize::from(!matches!(answer, ParseReply::Rejected(_)));
-        let sent = answer.encode();
-        assert!(sent.len() <= wire::REPLY_BYTES_MAX);
-        assert!(ParseReply::decode(&sent).is_ok(), "round {round}: a valid reply was rejected");
+        parsed += usize::from(fuzz::executable(&bytes));
     }
     assert!(parsed > 2000, "the mutations are too destructive: only {parsed} files were parsed");
 }

@@ -1,8 +1,8 @@
-//! A cluster member that receives arbitrary messages.
+//! Sends arbitrary messages to a cluster member.
 //!
-//! The input is a sequence of messages: kind (1 byte), length (2 bytes), body. Kinds of `docs/wire.md` get a valid envelope, so that the code after
-//! the seal check is reached; all others are sent unchanged. Whatever it receives, the member does not panic, counts no fault, and stays within its
-//! limits.
+//! The input is a sequence of messages: kind (1 byte), length (2 bytes), body. Kinds of `docs/wire.md` get a valid
+//! envelope, so that the code after the seal check is reached; all others are sent unchanged. Whatever it receives, the
+//! member does not panic, counts no fault, and stays within its limits.
 
 use cluster::{Effect, MemberInfo, MemberState, Node, Settings};
 use std::net::SocketAddr;
@@ -12,23 +12,23 @@ use xxhash_rust::{xxh3::xxh3_128, xxh64::xxh64};
 const CLUSTER: &str = "fuzz";
 const MEMBERS_MAX: usize = 10;
 const NOW: Duration = Duration::from_secs(100);
-/// Sessions of the member and of its peer.
+/// The sessions of the member and of its peer.
 const ME: u64 = 0x0123_4567_89ab_cdef;
 const OTHER: u64 = 0xfedc_ba98_7654_3210;
-/// Well above all message numbers used during the join.
+/// This is well above all message numbers that the join uses.
 const FIRST_NUMBER: u64 = 500;
 /// The first response kind.
 const CHALLENGE: u8 = 32;
 
 pub(crate) fn packets(data: &[u8]) {
-    talk(data, |member, kind, body| {
+    exchange(data, |member, kind, body| {
         let bytes = member.envelope(kind, 0, body);
         let _ = member.node.packet(member.now, at(1), &bytes);
     });
 }
 
 pub(crate) fn streams(data: &[u8]) {
-    talk(data, |member, kind, body| {
+    exchange(data, |member, kind, body| {
         if kind < CHALLENGE {
             let bytes = member.envelope(kind, 0, body);
             let _ = member.node.exchange(member.now, at(1), &bytes);
@@ -43,7 +43,7 @@ pub(crate) fn streams(data: &[u8]) {
     });
 }
 
-/// One message of the input, as `packets` and `streams` read it.
+/// Encodes one message of the input, as `packets` and `streams` read it.
 pub(crate) fn piece(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u16).to_le_bytes(), body].concat()
 }
@@ -71,14 +71,14 @@ fn node(n: u8, session: u64) -> Node {
     Node::new(settings, info, random, NOW)
 }
 
-fn talk(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
+fn exchange(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
     let (mut other, node) = (node(1, OTHER), node(2, ME));
     let mut member = Member { node, now: NOW, number: FIRST_NUMBER, requested: Vec::new() };
     other.join(NOW, &[at(2)]);
-    while let Some(todo) = other.poll() {
-        if let Effect::Exchange { to, request } = todo {
-            let answer = member.node.exchange(NOW, at(1), &request).map_err(|why| why.to_string());
-            other.exchanged(NOW, to, answer.as_deref().map_err(String::clone));
+    while let Some(effect) = other.poll() {
+        if let Effect::Exchange { to, request } = effect {
+            let response = member.node.exchange(NOW, at(1), &request).map_err(|why| why.to_string());
+            other.exchanged(NOW, to, response.as_deref().map_err(String::clone));
         }
     }
     assert_eq!(member.node.members().len(), 2, "the peer has joined");
@@ -99,20 +99,20 @@ fn talk(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
 impl Member {
     /// Drains the node's effects; the last two requests stay pending, older ones fail.
     fn receive(&mut self) {
-        while let Some(todo) = self.node.poll() {
-            let Effect::Exchange { to, request } = todo else { continue };
+        while let Some(effect) = self.node.poll() {
+            let Effect::Exchange { to, request } = effect else { continue };
             let number = request.get(14..22).and_then(|n| n.try_into().ok()).map(u64::from_le_bytes);
-            self.requested.push((to, number.expect("an envelope of ours has a number")));
+            self.requested.push((to, number.expect("an envelope has a number")));
             if self.requested.len() > 2 {
                 let (silent, _) = self.requested.remove(0);
-                self.node.exchanged(self.now, silent, Err("no member there".into()));
+                self.node.exchanged(self.now, silent, Err("connection refused".into()));
             }
         }
     }
 
-    /// The envelope of `docs/wire.md`, without a cluster key. Only for kinds that exist.
+    /// Adds the envelope of `docs/wire.md`, without a cluster key, if the kind exists.
     fn envelope(&mut self, kind: u8, request: u64, body: &[u8]) -> Vec<u8> {
-        if !matches!(kind, 1 | 2 | 16..=18 | 32..=34) {
+        if !matches!(kind, 1..=3 | 16..=18 | 32..=34) {
             return body.to_vec();
         }
         self.number += 1;

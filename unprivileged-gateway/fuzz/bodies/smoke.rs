@@ -4,6 +4,16 @@
 
 const ROUNDS: u64 = 4_000;
 
+/// Reads the files in `fuzz/seeds/TARGET`.
+#[allow(dead_code, reason = "some tests build their seeds in code")]
+pub(crate) fn seeds(target: &str) -> Vec<Vec<u8>> {
+    let directory = format!("{}/../fuzz/seeds/{target}", env!("CARGO_MANIFEST_DIR"));
+    let files = std::fs::read_dir(directory).expect("list the seeds");
+    let mut seeds: Vec<_> = files.flatten().map(|file| std::fs::read(file.path()).expect("read a seed")).collect();
+    seeds.sort();
+    seeds
+}
+
 pub(crate) fn run_case(seeds: &[Vec<u8>], body: impl Fn(&[u8])) {
     seeds.iter().for_each(|seed| body(seed));
     let mut state = 1;

@@ -1,4 +1,4 @@
-//! Gossip in datagrams.
+//! Fuzzes gossip in datagrams.
 #![no_main]
 
 #[path = "../bodies/gossip.rs"]

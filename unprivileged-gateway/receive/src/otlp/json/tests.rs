@@ -1,5 +1,10 @@
 //! Tests the converter against the published descriptors, another decoder and invalid data.
 
+#[path = "../../../../fuzz/bodies/otlp_json.rs"]
+mod fuzz;
+#[path = "../../../../fuzz/bodies/smoke.rs"]
+mod smoke;
+
 use super::schema::{ALL, Message as Table, Presence, Type};
 use super::*;
 use crate::otlp::tests::{logs, traces};
@@ -319,4 +324,9 @@ fn mutated_json_never_panics_and_never_makes_broken_protobuf() {
         }
     }
     assert!(accepted > 100, "only {accepted} inputs were accepted; the mutations are too destructive");
+}
+
+#[test]
+fn arbitrary_json_is_rejected_or_converted_to_a_valid_request() {
+    smoke::run_case(&smoke::seeds("otlp_json"), fuzz::request);
 }

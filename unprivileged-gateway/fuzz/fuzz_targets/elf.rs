@@ -1,0 +1,9 @@
+//! Fuzzes the probe's parser of executables.
+#![no_main]
+
+#[path = "../bodies/elf.rs"]
+mod elf;
+
+use probe::parser::{ParseReply, ParseRequest, answer};
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| _ = elf::executable(data));
