@@ -73,7 +73,7 @@ fn convert(dir: &Path, alloy: &str, code: i32) -> PathBuf {
     let yaml = fs::read_to_string(&new).expect("read the file").replace(SECRETS, path_str(&secrets));
     fs::write(&new, yaml).expect("write the file");
     let (exit, text) = run_gateway(&["check", "--offline", "-c", path_str(&new)]);
-    assert!(exit == Some(0) && text.ends_with(": fine\n"), "{text}");
+    assert!(exit == Some(0) && text.ends_with(": valid\n"), "{text}");
     new
 }
 
@@ -114,7 +114,7 @@ async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
         });
     }
     let log = fs::read_to_string(setup.stderr_path()).expect("read the process log");
-    assert!(log.contains("`--storage.path` is Alloy's flag") && log.contains("write `--storage DIR`"), "{log}");
+    assert!(log.contains("`--storage.path` is an Alloy flag") && log.contains("write `--storage DIR`"), "{log}");
 }
 
 /// The number of targets in the cluster, and of series per target.

@@ -185,7 +185,7 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     };
     let (code, text) = send_request(&["peers"]);
     assert!(members.iter().all(|member| text.contains(&member.setup.name)), "{text}");
-    assert!(code == Some(1) && text.contains("1 of the addresses behind cluster.join did not answer"), "{text}");
+    assert!(code == Some(1) && text.contains("1 of the addresses behind cluster.join did not respond"), "{text}");
     let url = members[1].scraped_urls().remove(0);
     let instance = url.trim_start_matches("http://").trim_end_matches("/metrics");
     let (code, text) = send_request(&["owner", &format!("{{instance=\"{instance}\"}}")]);
@@ -232,7 +232,7 @@ async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone()
     assert_eq!(foreign.sees(), BTreeSet::from(["n3".to_owned()]));
     let log = || std::fs::read_to_string(members[0].setup.stderr_path()).unwrap_or_default();
     wait_for("the first member logs the key mismatch", TIMEOUT, || {
-        log().contains("compare the contents of `cluster.key_file`").then_some(())
+        log().contains("check that `cluster.key_file` has the same contents").then_some(())
     });
 }
 

@@ -98,7 +98,7 @@ async fn the_last_good_list_survives_errors_and_a_reload() {
     assert_eq!(wait("the reload", &|job| job["scrapeInterval"] == "2s" && has_problem(job, "500"))["total"], 2);
     wait("a third denial", &|_| closed.requests().len() >= 3);
     list.respond(200, "[]");
-    wait("the targets are removed", &|job| job["emptyReason"] == "the server's list is empty");
+    wait("the targets are removed", &|job| job["emptyReason"] == "the server returned no targets");
 
     let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
     assert_eq!(log.matches("denies the scrape").count(), 1, "{log}");

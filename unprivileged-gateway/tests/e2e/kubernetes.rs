@@ -58,6 +58,6 @@ async fn an_unreachable_api_only_delays_readiness_by_ten_seconds() {
         });
     });
     let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
-    assert_eq!(log.matches("cannot be reached").count(), 1, "the error should be logged once:\n{log}");
-    assert_eq!(log.matches("answers again").count(), 1, "{log}");
+    assert_eq!(log.matches("cannot reach").count(), 1, "the error should be logged once:\n{log}");
+    assert_eq!(log.matches("is reachable again").count(), 1, "{log}");
 }

@@ -157,7 +157,10 @@ async fn data_on_an_ephemeral_disk_is_not_lost_silently() {
     let (status, _) = gateway.terminate();
     let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");
     assert_eq!(status.code(), Some(1), "{log}");
-    assert!(log.contains("lost with the disk") && log.contains(&format!("{} records", sent.summary.acked)), "{log}");
+    assert!(
+        log.contains("not handed over are lost") && log.contains(&format!("{} in the backlog", sent.summary.acked)),
+        "{log}"
+    );
 }
 
 /// The quarantine must be handed over too, because nobody can read it once the disk is deleted.

@@ -70,7 +70,7 @@ fn campaign(sink: &Sink, signal: Signal) {
     ));
     // On an overloaded machine the backend may not respond before a stopping gateway has to exit.
     let log = fs::read_to_string(setup.stderr_path()).expect("read the process log");
-    let may_repeat = signal == Signal::SIGKILL || log.contains("stopped within a batch");
+    let may_repeat = signal == Signal::SIGKILL || log.contains("stopped during a batch");
     assert!(report.duplicates == 0 || may_repeat, "{} duplicate lines after {signal}", report.duplicates);
 }
 

@@ -49,7 +49,7 @@ async fn systemd_is_notified_of_readiness_liveness_and_shutdown() {
     let gateway = setup.spawn(&command);
     let reported = systemd.receive("READY=1");
     assert!(gateway.ready(), "the gateway sent READY=1 but is not ready");
-    assert!(reported.contains(&format!("STATUS=serving; the page is at {}", setup.http)), "{reported}");
+    assert!(reported.contains(&format!("STATUS=serving; the web UI is at {}", setup.http)), "{reported}");
     systemd.receive("WATCHDOG=1");
     systemd.receive("WATCHDOG=1");
     gateway.signal(Signal::SIGTERM);
@@ -178,5 +178,5 @@ async fn rates_are_printed_for_scripts_and_a_terminal_is_restored() {
     assert!(running.terminate().0.success());
     let out = gateway(&setup, &once);
     let text = String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.code() == Some(69) && text.contains("no running gateway"), "{text}");
+    assert!(out.status.code() == Some(69) && text.contains("cannot reach the gateway"), "{text}");
 }

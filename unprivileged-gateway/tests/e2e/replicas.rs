@@ -159,7 +159,7 @@ async fn without_the_right_to_list_pods_the_other_entries_and_the_timeout_apply(
         "without the pod list, the replica should wait for the join timeout"
     );
     let logged = log(&first);
-    assert_eq!(logged.matches("the right to list pods in telemetry").count(), 1, "{logged}");
+    assert_eq!(logged.matches("permission to list pods in telemetry").count(), 1, "{logged}");
     assert!(logged.contains("ready alone"), "{logged}");
 
     let second = replicas.setup(1, &format!(", '{}'", address(0)), PATIENT);

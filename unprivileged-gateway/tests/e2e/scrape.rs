@@ -78,7 +78,7 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
 
     let down = get(setup.http, "/api/v1/targets?health=down&limit=1&search=silent-7");
     let first = &down["data"]["activeTargets"][0];
-    assert_eq!(first["lastError"], format!("timed out after {timeout}s: connected, but no answer began"));
+    assert_eq!(first["lastError"], format!("timed out after {timeout}s: connected, but received no response"));
     assert_eq!(first["owner"], "e2e");
     // The local view holds 50,000 series.
     if all <= 1000 {
@@ -108,7 +108,7 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
         "the command should fail if a target is down: {text}{}",
         String::from_utf8_lossy(&process.stderr)
     );
-    assert_eq!(text.matches("no answer began").count(), silent_count, "{text}");
+    assert_eq!(text.matches("received no response").count(), silent_count, "{text}");
     let (status, took) = gateway.terminate();
     assert!(
         status.success() && took < Duration::from_secs(5),
@@ -199,8 +199,13 @@ async fn wide_series_and_utf8_names_arrive_and_skipped_samples_are_reported() {
         Some(()).filter(|()| response["series"][0]["labels"]["z.z"] == *long)
     });
     for (job, health, field, text) in [
-        ("meter", "up", "lastWarning", "1 sample is left out (too large, as in \"huge\""),
-        ("ahead", "down", "lastError", "no sample is kept: 1 sample is left out (more than ten minutes ahead"),
+        ("meter", "up", "lastWarning", "1 sample was skipped (series too large, such as \"huge\""),
+        (
+            "ahead",
+            "down",
+            "lastError",
+            "no samples were stored: 1 sample was skipped (timestamp more than ten minutes in the future",
+        ),
     ] {
         wait_for(text, TIMEOUT, || {
             let target =

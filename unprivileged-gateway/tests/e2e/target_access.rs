@@ -334,7 +334,7 @@ async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_n
         });
         let requested = requested.lock().expect("the lock should not be poisoned").join("\n");
         assert!(requested.contains(&tunnel) && requested.contains(&format!("CONNECT {INNER}:{grpc} ")), "{requested}");
-        assert!(health(&setup)["a"].1.starts_with("no connection to"), "{:?}", health(&setup));
+        assert!(health(&setup)["a"].1.starts_with("cannot connect to"), "{:?}", health(&setup));
     }
 }
 
@@ -357,15 +357,19 @@ async fn check_and_a_run_report_the_same_errors_without_the_password_of_the_prox
         (
             "tunnel",
             format!("endpoint: 'https://{INNER}:{}'", e2e::free_port()),
-            format!("{through}no tunnel to {INNER}"),
+            format!("{through}cannot open a tunnel to {INNER}"),
         ),
-        ("unverified", format!("endpoint: 'https://{INNER}:{secure}'"), format!("{through}no TLS with {INNER}")),
+        (
+            "unverified",
+            format!("endpoint: 'https://{INNER}:{secure}'"),
+            format!("{through}TLS handshake with {INNER}:{secure} failed"),
+        ),
         (
             "anonymous",
             format!(
                 "endpoint: 'https://localhost:{secure}', tls: {{ insecure: true }}, proxy: 'http://me:hunter2@{proxy}'"
             ),
-            format!("{through}no TLS with localhost:{secure}: the server requires a client certificate"),
+            format!("{through}TLS handshake with localhost:{secure} failed: the server requires a client certificate"),
         ),
     ];
     let entries: Vec<_> =

@@ -499,7 +499,7 @@ fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
     let storage = format!("storage: {{ path: '{}' }}\n", dir.path().join("wal").display());
     let good = write("good.yaml", &format!("{storage}receive: {{ otlp: {{}} }}\nlocal_view: {{}}\n"))?;
     assert_eq!(cli::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
-    assert!(String::from_utf8(out.clone())?.ends_with("good.yaml: fine\n") && err.is_empty());
+    assert!(String::from_utf8(out.clone())?.ends_with("good.yaml: valid\n") && err.is_empty());
     let bad = write("bad.yaml", &with_secrets().replace("listen", "listn"))?;
     assert_eq!(cli::check(&bad, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Config);
     assert_eq!(cli::check(&bad, true, cli::Format::Json, &mut out, &mut err)?, cli::Exit::Config);

@@ -261,7 +261,7 @@ async fn a_refused_connection_is_reported_with_the_address() {
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let target = target(&free.to_string(), Duration::from_secs(5));
     let fault = client().get(&target, &Settings::default(), "*/*", &mut TargetConnection::default()).await.unwrap_err();
-    assert_eq!((fault.reason, fault.text), ("connect", format!("no connection to {free}: Connection refused")));
+    assert_eq!((fault.reason, fault.text), ("connect", format!("cannot connect to {free}: Connection refused")));
 }
 
 fn with_token(redirects: bool) -> Settings {
