@@ -1,6 +1,6 @@
 apiVersion: v2
 name: bulkhead
-description: Telemetry that is on a disk before it is answered. A gateway for the cluster, a collector for each node.
+description: A telemetry gateway that syncs data to disk before acknowledging it, and a collector for each node.
 type: application
 version: 0.3.0
 appVersion: "0.3.0"

@@ -1,259 +1,274 @@
-# The values of the chart. README.md and values.schema.json are made from this file (`make chart`): a `# --` comment is a row of the
-# table, `# @schema` narrows what the default's type allows.
+# `make chart` generates values.schema.json and the table in README.md from this file. Each `# --` comment becomes a row
+# of the table, and `# @schema` narrows the type that follows from the default.
 
-# -- Part of every object's name, in place of the chart's.
+# -- Replaces the chart's name in object names.
 nameOverride: ""
-# -- Name of every object, in place of release and chart.
+# -- Replaces the combination of release name and chart name in object names.
 fullnameOverride: ""
 
 global:
-  # -- Registry of both images, such as `example.azurecr.io`. There are no published images of Bulkhead: build and push your own.
+  # -- The registry of both images, such as `example.azurecr.io`. No images are published, so build and push your own.
   imageRegistry: ""
-  # -- Secrets with the registry's credentials, as a pod lists them.
-  # @schema { items: { type: object, required: [ name ], properties: { name: { type: string } }, additionalProperties: false } }
+  # -- Secrets with registry credentials, in the form of a pod's `imagePullSecrets`.
+  # @schema {items: {type: object, required: [name], properties: {name: {type: string}}, additionalProperties: false}}
   imagePullSecrets: []
 
 images:
   gateway:
-    # -- Image of the gateway, used by both workloads.
+    # -- The gateway image, which both workloads use.
     repository: bulkhead-gateway
-    # -- Its tag; default: the chart's `appVersion`.
+    # -- The tag of the gateway image. Defaults to the chart's `appVersion`.
     tag: ""
-    # -- Its digest, `sha256:...`; wins over the tag.
+    # -- The digest of the gateway image, as `sha256:...`. It takes precedence over the tag.
     # @schema { pattern: "^(sha256:[0-9a-f]{64})?$" }
     digest: ""
-    # -- When the image is fetched.
+    # -- The pull policy of the gateway image.
     # @schema { enum: [ Always, IfNotPresent, Never ] }
     pullPolicy: IfNotPresent
   probe:
-    # -- Image of the probe, used by the collector.
+    # -- The probe image, which the collector uses.
     repository: bulkhead-probe
-    # -- Its tag; default: the chart's `appVersion`.
+    # -- The tag of the probe image. Defaults to the chart's `appVersion`.
     tag: ""
-    # -- Its digest, `sha256:...`; wins over the tag.
+    # -- The digest of the probe image, as `sha256:...`. It takes precedence over the tag.
     # @schema { pattern: "^(sha256:[0-9a-f]{64})?$" }
     digest: ""
-    # -- When the image is fetched.
+    # -- The pull policy of the probe image.
     # @schema { enum: [ Always, IfNotPresent, Never ] }
     pullPolicy: IfNotPresent
 
-# -- Backends of both workloads, as `send` in the gateway's configuration. An entry of the same kind and name below `gateway.config.send`
-# or `collector.config.send` takes its place there. A receiver of `remote_write` needs an out-of-order window.
+# -- Destinations for both workloads, in the form of `send` in the gateway's configuration. An entry with the same kind
+# and name in `gateway.config.send` or `collector.config.send` replaces it for that workload. A `remote_write` receiver
+# needs an out-of-order window.
 # @schema { $ref: "#/definitions/Send" }
 send: {}
 
-# -- Labels and annotations of pods, namespaces and nodes that both workloads add to their records, as `kubernetes.metadata`
-# (docs/pod-metadata.md). A list in a workload's own `config` replaces it there.
+# -- Labels and annotations of pods, namespaces and nodes that both workloads add to their records, in the form of
+# `kubernetes.metadata` (docs/pod-metadata.md). A list in a workload's own `config` replaces this one.
 # @schema { items: { $ref: "#/definitions/PodMetadata" } }
 metadata: []
 
 workloadIdentity:
-  # -- Client id of an Azure identity. Both workloads get the annotation and the pod label that `azuread.workload_identity` needs.
+  # -- The client ID of an Azure identity. Both workloads get the annotation and the pod label that
+  # `azuread.workload_identity` needs.
   # @schema { pattern: "^([0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})?$" }
   clientId: ""
-  # -- The identity's tenant, if it is not the cluster's.
+  # -- The identity's tenant ID, if it differs from the cluster's.
   tenantId: ""
 
-# -- Secret with the keys `cluster-key` (at least 16 characters, shared by all replicas) and `page-token` (opens the page). Empty: made once
-# by Helm, where it can look into the cluster.
+# -- An existing Secret with the keys `cluster-key` (at least 16 characters, shared by all replicas) and `page-token`
+# (the web UI's token). If empty, Helm generates a Secret once, provided that it has access to the cluster.
 existingSecret: ""
 
 gateway:
-  # -- Take OTLP, scrape, forward: a few replicas for the whole cluster.
+  # -- Deploy the gateway, whose replicas receive OTLP, scrape targets and forward data for the whole cluster.
   enabled: true
-  # -- `StatefulSet`, or `Deployment` for volumes that go with their pod.
+  # -- The kind of workload. `Deployment` requires a volume that is deleted with its pod.
   # @schema { enum: [ StatefulSet, Deployment ] }
   kind: StatefulSet
-  # -- Replicas without autoscaling.
+  # -- The number of replicas if autoscaling is disabled.
   # @schema { minimum: 0 }
   replicas: 2
   autoscaling:
-    # -- Let the load decide how many replicas there are.
+    # -- Scale the number of replicas with the load.
     enabled: true
-    # -- Least replicas.
+    # -- The minimum number of replicas.
     # @schema { minimum: 1 }
     min: 2
-    # -- Most replicas.
+    # -- The maximum number of replicas.
     # @schema { minimum: 1 }
     max: 6
-    # -- Aim at this share of the requested processor time, in percent; 0: not looked at.
+    # -- The target CPU utilisation, in percent of the request. 0 disables scaling on CPU.
     # @schema { minimum: 0 }
     cpu: 70
-    # -- Aim at this share of the requested memory, in percent; 0: not looked at.
+    # -- The target memory utilisation, in percent of the request. 0 disables scaling on memory.
     # @schema { minimum: 0 }
     memory: 80
     backlog:
-      # -- Also scale on `bulkhead_backlog_seconds`. `keda`: by a ScaledObject. `hpa`: by the custom metrics API, which needs an adapter.
+      # -- Also scale on `bulkhead_backlog_seconds`. `keda` creates a ScaledObject. `hpa` uses the custom metrics API,
+      # which needs an adapter.
       # @schema { enum: [ none, keda, hpa ] }
       source: none
-      # -- Aim at this backlog, averaged over the replicas.
+      # -- The target backlog in seconds, averaged over the replicas.
       # @schema { minimum: 2 }
       seconds: 10
-      # -- With `keda`: a Prometheus that scrapes the replicas. Empty: KEDA (2.20 or later) reads their `/metrics` itself.
+      # -- The URL of a Prometheus that scrapes the replicas, for `keda`. If empty, KEDA (2.20 or later) reads their
+      # `/metrics` directly.
       prometheusUrl: ""
-  # -- The gateway's configuration (docs/configuration.md). The chart adds `node.name`, `storage`, `cluster`, `http.hosts` and `http.auth`.
+  # -- The gateway's configuration (docs/configuration.md). The chart adds `node.name`, `storage`, `cluster`,
+  # `http.hosts` and `http.auth`.
   # @schema { $ref: "#/definitions/Config" }
   config:
     http: { listen: "0.0.0.0:12345" }
-    # Any client that reaches the ports may send; a NetworkPolicy narrows that.
+    # Any client that can reach these ports may send. Use `networkPolicy.producers` to restrict that.
     receive: { otlp: { grpc: "0.0.0.0:4317", http: "0.0.0.0:4318", auth: none } }
     kubernetes: {}
     scrape: { self: {} }
-    # The last minutes, in memory, for the web UI.
+    # Keeps the last minutes of data in memory for the web UI.
     local_view: {}
-  # -- ConfigMap with further `*.yaml` files; they win over `config`.
+  # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
   existingConfigMap: ""
-  # -- Secrets whose keys are files below `/etc/bulkhead/secrets/NAME/`, for `bearer_file` and its like.
+  # -- Secrets to mount at `/etc/bulkhead/secrets/NAME/`, for keys such as `bearer_file`.
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
   kubelet:
-    # -- Scrape the kubelet and cAdvisor of every node, without an operator. Leave it off where a ServiceMonitor already does.
+    # -- Scrape the kubelet and cAdvisor of every node without an operator. Leave this off if a ServiceMonitor already
+    # covers them.
     enabled: false
-    # -- Verify the kubelets' certificates against the cluster's CA. Many clusters have self-signed ones.
+    # -- Verify the kubelets' certificates against the cluster's CA. In many clusters they are self-signed.
     verifyCertificate: false
   cluster:
-    # -- Share scrape targets out among the replicas, and hand over what a leaving one still holds. `auto`: if there is a key for it.
+    # -- Distribute scrape targets among the replicas, and hand over the backlog of a replica that leaves. `auto`
+    # enables this if a cluster key is available.
     # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
     enabled: auto
   storage:
-    # -- `claim`: a volume for each replica, kept at a scale-down. `ephemeral`: a volume that is deleted with its pod. `emptyDir`: the node's
-    # disk, likewise.
+    # -- The type of volume. `claim` gives each replica a volume that is kept after a scale-down. `ephemeral` uses a
+    # volume that is deleted with its pod. `emptyDir` uses the node's disk and is also deleted with its pod.
     # @schema { enum: [ claim, ephemeral, emptyDir ] }
     type: claim
-    # -- Size of the volume; the log takes nine tenths of it.
+    # -- The size of each volume. The WAL may use 90 % of it.
     # @schema { pattern: "^[1-9][0-9]*(Mi|Gi|Ti)$" }
     size: 10Gi
-    # -- Storage class; empty: the cluster's default.
+    # -- The storage class. Defaults to the cluster's default class.
     className: ""
-    # -- Accept losing what an `emptyDir` holds when its pod ends and no other replica could take it.
+    # -- Confirms that the backlog in an `emptyDir` may be lost if its pod is deleted and no other replica takes it
+    # over.
     acceptLoss: false
   service:
-    # -- Name of the Service, such as `alloy` where producers know that one; empty: that of the release.
+    # -- The name of the Service, such as `alloy` if senders already use that name. Defaults to the workload's name.
     # @schema { maxLength: 63, pattern: "^([a-z]([-a-z0-9]*[a-z0-9])?)?$" }
     name: ""
-    # -- Its type. With another than `ClusterIP`, the web UI and the API move to the Service `NAME-ui`, inside the cluster.
+    # -- The type of the Service. With any type but `ClusterIP`, the web UI and the API move to the internal Service
+    # `NAME-ui`.
     # @schema { enum: [ ClusterIP, NodePort, LoadBalancer ] }
     type: ClusterIP
-    # -- With `LoadBalancer`: use Azure's internal load balancer.
+    # -- Use Azure's internal load balancer. Requires the type `LoadBalancer`.
     internal: false
-    # -- With `LoadBalancer`: the networks that may send.
+    # -- The networks that may send data. Requires the type `LoadBalancer`.
     # @schema { items: { type: string, pattern: "^[0-9a-fA-F:.]+/[0-9]+$" } }
     loadBalancerSourceRanges: []
-    # -- Empty: `Local`, which keeps the sender's address, if the NetworkPolicy selects producers by address; otherwise `Cluster`.
+    # -- The Service's `externalTrafficPolicy`. Defaults to `Local`, which preserves the sender's address, if the
+    # NetworkPolicy selects producers by address, and to `Cluster` otherwise.
     # @schema { enum: [ "", Cluster, Local ] }
     externalTrafficPolicy: ""
-    # -- Its annotations.
+    # -- Annotations of the Service.
     annotations: {}
   ingress:
-    # -- Show the page outside of the cluster.
+    # -- Expose the web UI through an Ingress.
     enabled: false
-    # -- Ingress class, such as `webapprouting.kubernetes.azure.com`.
+    # -- The Ingress class, such as `webapprouting.kubernetes.azure.com`.
     className: ""
-    # -- Host name.
+    # -- The host name of the Ingress.
     host: ""
-    # -- Secret with the host's certificate.
+    # -- The Secret with the host's TLS certificate.
     tlsSecret: ""
     # -- Annotations of the Ingress.
     annotations: {}
   httpRoute:
-    # -- Show the web UI through the Gateway API.
+    # -- Expose the web UI through an HTTPRoute of the Gateway API.
     enabled: false
     # -- The Gateways that the route attaches to.
     # @schema { items: { type: object, required: [ name ] } }
     parentRefs: []
-    # -- Host name.
+    # -- The host name of the route.
     host: ""
   networkPolicy:
-    # -- Let only replicas reach the cluster's ports.
+    # -- Create a NetworkPolicy that allows only replicas to reach the clustering ports.
     enabled: true
-    # -- Who may send OTLP, as `from` of a NetworkPolicy; empty: all clients.
+    # -- The clients that may send data, in the form of a NetworkPolicy's `from`. If empty, all clients may.
     producers: []
-    # -- Who may reach the page and `/metrics`; empty: all clients.
+    # -- The clients that may reach the web UI and `/metrics`. If empty, all clients may.
     viewers: []
   podDisruptionBudget:
-    # -- Let a drain of nodes take one replica at a time.
+    # -- Create a PodDisruptionBudget, which by default allows one replica to be evicted at a time.
     enabled: true
-    # -- Replicas that a drain must leave, as a number or a percentage.
+    # -- The number or percentage of replicas that must stay available during a node drain.
     # @schema { type: [ integer, string, "null" ] }
     minAvailable: null
-    # -- Replicas that a drain may take, instead of one.
+    # -- The number or percentage of replicas that may be unavailable during a node drain. Defaults to 1.
     # @schema { type: [ integer, string, "null" ] }
     maxUnavailable: null
-  # -- Requests and limits.
+  # -- Resource requests and limits of each replica.
   # @schema { $ref: "#/definitions/Resources" }
   resources:
     requests: { cpu: 500m, memory: 1Gi }
     limits: { cpu: "4", memory: 4Gi }
   serviceAccount:
-    # -- Make one; otherwise `name` exists.
+    # -- Create a service account. If false, `name` must refer to an existing one.
     create: true
-    # -- Its name; empty: that of the release.
+    # -- The name of the service account. Defaults to the workload's name.
     name: ""
-    # -- Its annotations, such as `azure.workload.identity/client-id`.
+    # -- Annotations of the service account, such as `azure.workload.identity/client-id`.
     annotations: {}
   rbac:
-    # -- Make the rights that the configuration needs.
+    # -- Create the roles and bindings that the configuration needs.
     create: true
-    # -- Grant `get` on `nodes/metrics` and `/metrics` if monitors are scraped or a job presents the pod's token. The kubelet and the
-    # control plane require them.
+    # -- Grant `get` on `nodes/metrics` and `/metrics` if monitors are scraped or a job presents the pod's token. The
+    # kubelet and the control plane require these permissions.
     controlPlane: true
     operatorCa:
-      # -- With `scrape.servicemonitors`, grant `get` on the one Secret that has the CA of kube-prometheus-stack's operator.
+      # -- With `scrape.servicemonitors`, grant `get` on the one Secret that holds the CA of kube-prometheus-stack's
+      # operator.
       enabled: true
-      # -- Release names of that stack, from which the Secret's name follows. Helm also finds a stack that is already installed.
+      # -- Release names of kube-prometheus-stack, from which the Secret's name is derived. Helm also detects a stack
+      # that is already installed.
       # @schema { items: { type: string, pattern: "^[a-z0-9][-a-z0-9.]*$" } }
       releases: [ kube-prometheus-stack, prometheus, monitoring, kps ]
-    # -- Secrets and ConfigMaps with the credentials of monitors: a list of names for each namespace.
+    # -- The Secrets and ConfigMaps with the credentials of monitors, as a list of names for each namespace.
     # @schema { additionalProperties: { type: array, minItems: 1, items: { type: string } } }
     credentials: {}
-    # -- Further rules of its ClusterRole.
+    # -- Additional rules for the gateway's ClusterRole.
     # @schema { items: { type: object, required: [ verbs ] } }
     extraRules: []
   # -- Annotations of the pods.
   podAnnotations: {}
-  # -- Further labels of the pods, such as `azure.workload.identity/use`.
+  # -- Additional pod labels, such as `azure.workload.identity/use`.
   podLabels: {}
-  # -- Seconds that a replica has to stop; one that leaves permanently hands over within 25. The pod's grace period is longer by
-  # `config.receive.otlp.shutdown_delay`, which the chart sets to 5 s.
+  # -- The time in seconds that a replica has to stop. A replica that leaves permanently hands over its backlog within
+  # 25 s. The pod's grace period also includes `config.receive.otlp.shutdown_delay`, which the chart sets to 5 s.
   # @schema { minimum: 5 }
   terminationGracePeriodSeconds: 30
-  # -- Further variables, for `${NAME}` in the configuration.
+  # -- Additional environment variables, which the configuration can use as `${NAME}`.
   # @schema { items: { type: object, required: [ name ] } }
   extraEnv: []
-  # -- ConfigMaps and Secrets whose keys become variables of the gateway, as `envFrom` of a container.
+  # -- ConfigMaps and Secrets that provide environment variables, in the form of a container's `envFrom`.
   # @schema { items: { type: object } }
   envFrom: []
-  # -- Further ports of the gateway's container, its Service and its NetworkPolicy, for listeners that `existingConfigMap` adds.
+  # -- Additional ports for the container, the Service and the NetworkPolicy. Use them for listeners that
+  # `existingConfigMap` adds.
   # @schema { $ref: "#/definitions/Ports" }
   extraPorts: []
-  # -- Keys of the pod's `securityContext`; each replaces the chart's.
+  # -- Overrides for individual keys of the pod's `securityContext`.
   podSecurityContext: {}
-  # -- The same for the gateway's container.
+  # -- Overrides for individual keys of the gateway container's `securityContext`.
   securityContext: {}
-  # -- Further volumes.
+  # -- Additional volumes.
   # @schema { items: { type: object, required: [ name ] } }
   extraVolumes: []
-  # -- Where they are mounted.
+  # -- Additional volume mounts of the gateway container.
   # @schema { items: { type: object, required: [ name, mountPath ] } }
   extraVolumeMounts: []
-  # -- Labels of the nodes that may run it.
+  # -- The node selector of the pods.
   nodeSelector: { kubernetes.io/os: linux }
-  # -- Taints it may live with.
+  # -- Tolerations of the pods.
   tolerations: []
-  # -- Affinity rules.
+  # -- Affinity rules of the pods.
   affinity: {}
-  # -- Spread replicas over zones and nodes, as far as there are any.
+  # -- Spread replicas across zones and nodes where possible.
   topologySpread: true
-  # -- Constraints in place of those. One without a `labelSelector` selects the replicas.
+  # -- Constraints that replace those of `topologySpread`. A constraint without a `labelSelector` selects the replicas.
   # @schema { items: { type: object, required: [ maxSkew, topologyKey, whenUnsatisfiable ] } }
   topologySpreadConstraints: []
-  # -- Priority class.
+  # -- The priority class of the pods.
   priorityClassName: ""
 
 collector:
-  # -- Read pod logs and sample processor time on every node. Needs a namespace with the Pod Security level `privileged`.
+  # -- Deploy the collector, which reads pod logs and profiles CPU usage on every node. It needs a namespace with the
+  # Pod Security level `privileged`.
   enabled: true
-  # -- Configuration of the gateway beside the probe. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and `http.auth`.
+  # -- The configuration of the collector's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and
+  # `http.auth`.
   # @schema { $ref: "#/definitions/Config" }
   config:
     http: { listen: "0.0.0.0:12345" }
@@ -262,152 +277,159 @@ collector:
     kubernetes: {}
     scrape: { self: {} }
     local_view: {}
-  # -- ConfigMap with further `*.yaml` files; they win over `config`.
+  # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
   existingConfigMap: ""
-  # -- Secrets whose keys are files below `/etc/bulkhead/secrets/NAME/`.
+  # -- Secrets to mount at `/etc/bulkhead/secrets/NAME/`.
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
-  # -- Report each node's state to the gateway replicas, for their page Cluster.
+  # -- Report each node's state to the gateway replicas, which show it on the web UI's Cluster page.
   reportToGateway: false
   journal:
-    # -- With `config.logs.journal`: the journal's folder on the node.
+    # -- The journal directory on the node, which is mounted if `config.logs.journal` is set.
     # @schema { pattern: "^/" }
     path: /var/log/journal
-    # -- Groups that may read it; `stat -c %g /var/log/journal` on a node prints one. 4 is `adm`.
+    # -- The IDs of groups that may read the journal. `stat -c %g /var/log/journal` on a node prints one; 4 is `adm`.
     # @schema { items: { type: integer } }
     groups: [ 4 ]
-  # -- Write this into the node's `kernel.perf_event_paranoid` if it is higher; above 2 there are no profiles. Null: leave it alone.
+  # -- Lower the node's `kernel.perf_event_paranoid` to this value if it is higher. Profiling needs 2 or less. If null,
+  # the setting is not changed.
   # @schema { type: [ integer, "null" ], minimum: -1, maximum: 2 }
   perfEventParanoid: null
   storage:
-    # -- Folder on the node for what was read and not yet sent; one for each release.
+    # -- The directory on the node for data that has not been delivered yet. Each release uses its own subdirectory.
     # @schema { pattern: "^/[^.]+$" }
     path: /var/lib/bulkhead
-    # -- Most bytes of it.
+    # -- The maximum size of the WAL on each node.
     # @schema { pattern: "^[1-9][0-9]*(MiB|GiB)$" }
     max: 4GiB
   probe:
-    # -- Samples a second and processor; 0: no profiles.
+    # -- Stack samples per second per CPU. 0 disables profiling.
     # @schema { minimum: 0, maximum: 1000 }
     hz: 97
-    # -- Unwind by `.eh_frame` tables (see docs/probe.md for a patent); false: by frame pointers only.
+    # -- Unwind stacks with `.eh_frame` tables (see docs/probe.md about a patent). If false, only frame pointers are
+    # used.
     tables: true
-    # -- Name the functions of Python, Java, JavaScript, PHP and Ruby (docs/profiles.md).
+    # -- Resolve function names for Python, Java, JavaScript, PHP and Ruby (docs/profiles.md).
     languages: true
-    # -- Size of the unwind table in MiB; it counts towards the probe's memory limit.
+    # -- The size of the unwind table in MiB. It counts towards the probe's memory limit.
     # @schema { minimum: 1, maximum: 1024 }
     rowsMib: 32
-    # -- Also profile sleeps of at least so many milliseconds; 0: off.
+    # -- Also profile off-CPU periods of at least this many milliseconds. 0 disables this.
     # @schema { minimum: 0 }
     offCpuMs: 0
-    # -- Plain log files: for each name below `config.logs.files`, patterns within the probe's mounts.
+    # -- Path patterns of plain log files, for each name in `config.logs.files`. The paths are those in the probe
+    # container.
     # @schema { additionalProperties: { type: array, minItems: 1, items: { type: string, pattern: "^/" } } }
     files: {}
-    # -- Mounts of `extraVolumes` in the probe's container.
+    # -- Additional volume mounts of the probe container, from `extraVolumes`.
     # @schema { items: { type: object, required: [ name, mountPath ] } }
     extraVolumeMounts: []
-    # -- Keys of its `securityContext`; each replaces the chart's.
+    # -- Overrides for individual keys of the probe container's `securityContext`.
     securityContext: {}
-    # -- Requests and limits.
+    # -- Resource requests and limits of the probe container.
     # @schema { $ref: "#/definitions/Resources" }
     resources:
       requests: { cpu: 50m, memory: 128Mi }
       limits: { memory: 512Mi }
-  # -- Requests and limits of the gateway beside it.
+  # -- Resource requests and limits of the gateway container.
   # @schema { $ref: "#/definitions/Resources" }
   resources:
     requests: { cpu: 100m, memory: 128Mi }
     limits: { memory: 512Mi }
   serviceAccount:
-    # -- Make one; otherwise `name` exists.
+    # -- Create a service account. If false, `name` must refer to an existing one.
     create: true
-    # -- Its name; empty: that of the release and `-collector`.
+    # -- The name of the service account. Defaults to the DaemonSet's name.
     name: ""
-    # -- Its annotations.
+    # -- Annotations of the service account.
     annotations: {}
   rbac:
-    # -- Make the rights that the configuration needs. Listing pods gives logs and profiles their names.
+    # -- Create the roles and bindings that the configuration needs. The collector lists pods to label logs and
+    # profiles.
     create: true
     # -- Grant `get` on `nodes/metrics` and `/metrics` if a job of the collector presents the pod's token.
     controlPlane: true
-    # -- Further rules of its ClusterRole.
+    # -- Additional rules for the collector's ClusterRole.
     # @schema { items: { type: object, required: [ verbs ] } }
     extraRules: []
   networkPolicy:
-    # -- Let others reach the gateway's listeners only.
+    # -- Create a NetworkPolicy that allows connections only to the gateway's listeners.
     enabled: true
-    # -- Who may send OTLP, if `config.receive.otlp` is set; empty: all clients.
+    # -- The clients that may send data, if `config.receive` is set. If empty, all clients may.
     producers: []
-    # -- Who may reach the page and `/metrics`; empty: all clients.
+    # -- The clients that may reach the web UI and `/metrics`. If empty, all clients may.
     viewers: []
   # -- Annotations of the pods.
   podAnnotations: {}
-  # -- Further labels of the pods.
+  # -- Additional pod labels.
   podLabels: {}
-  # -- Further variables of the gateway, for `${NAME}` in its configuration.
+  # -- Additional environment variables of the gateway, which the configuration can use as `${NAME}`.
   # @schema { items: { type: object, required: [ name ] } }
   extraEnv: []
-  # -- ConfigMaps and Secrets whose keys become variables of the gateway, as `envFrom` of a container.
+  # -- ConfigMaps and Secrets that provide environment variables to the gateway, in the form of a container's `envFrom`.
   # @schema { items: { type: object } }
   envFrom: []
-  # -- Further ports of the gateway's container, its Service and its NetworkPolicy, for listeners that `existingConfigMap` adds.
+  # -- Additional ports for the gateway container, the Service and the NetworkPolicy. Use them for listeners that
+  # `existingConfigMap` adds.
   # @schema { $ref: "#/definitions/Ports" }
   extraPorts: []
-  # -- Keys of the pod's `securityContext`; each replaces the chart's.
+  # -- Overrides for individual keys of the pod's `securityContext`.
   podSecurityContext: {}
-  # -- The same for the gateway's container.
+  # -- Overrides for individual keys of the gateway container's `securityContext`.
   securityContext: {}
-  # -- Further volumes.
+  # -- Additional volumes.
   # @schema { items: { type: object, required: [ name ] } }
   extraVolumes: []
-  # -- Their mounts in the gateway's container.
+  # -- Additional volume mounts of the gateway container.
   # @schema { items: { type: object, required: [ name, mountPath ] } }
   extraVolumeMounts: []
-  # -- How many nodes an upgrade takes at a time.
+  # -- The number or percentage of collectors that may be unavailable during an upgrade.
   # @schema { type: [ integer, string ] }
   maxUnavailable: 10%
-  # -- Labels of the nodes that are collected from.
+  # -- The node selector of the pods.
   nodeSelector: { kubernetes.io/os: linux }
-  # -- Taints it may live with; by default all.
+  # -- Tolerations of the pods. By default all taints are tolerated.
   tolerations: [ { operator: Exists } ]
-  # -- Affinity rules; by default no virtual nodes.
+  # -- Affinity rules of the pods. By default virtual nodes are excluded.
   affinity:
     nodeAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
         nodeSelectorTerms:
           - matchExpressions: [ { key: type, operator: NotIn, values: [ virtual-kubelet ] } ]
-  # -- Priority class, such as `system-node-critical`.
+  # -- The priority class of the pods, such as `system-node-critical`.
   priorityClassName: ""
 
 # -- Run `gateway check` on the configuration before an install or upgrade changes anything.
 checkBeforeInstall: true
 
 monitoring:
-  # -- Make a ServiceMonitor and a PodMonitor, for a Prometheus operator. Without one, `scrape.self` has the same series.
+  # -- Create a ServiceMonitor and a PodMonitor for the Prometheus operator. Without an operator, `scrape.self` provides
+  # the same series.
   enabled: false
-  # -- Labels by which the operator finds them.
+  # -- Labels by which the operator selects the monitors.
   labels: {}
-  # -- Time between two scrapes.
+  # -- The scrape interval of the monitors.
   # @schema { pattern: "^[0-9]+(ms|s|m|h)$" }
   interval: 30s
-  # -- API group of the monitors; Azure's managed Prometheus reads `azmonitoring.coreos.com`.
+  # -- The API group of the monitors. Azure's managed Prometheus reads `azmonitoring.coreos.com`.
   # @schema { enum: [ monitoring.coreos.com, azmonitoring.coreos.com ] }
   apiGroup: monitoring.coreos.com
-  # -- With `http.tls`: the monitors' `tlsConfig`. Empty: `ca.crt` of the certificate's Secret, and the name `SERVICE.NAMESPACE.svc`.
+  # -- The monitors' `tlsConfig`, if `http.tls` is set. Defaults to `ca.crt` from the certificate's Secret and the
+  # server name `SERVICE.NAMESPACE.svc`.
   tlsConfig: {}
 
 rules:
-  # -- Make a PrometheusRule with the alerts.
+  # -- Create a PrometheusRule with the alerts.
   enabled: false
-  # -- Labels by which the operator finds it.
+  # -- Labels by which the operator selects the PrometheusRule.
   labels: {}
 
 dashboards:
-  # -- Make a ConfigMap for each dashboard.
+  # -- Create a ConfigMap for each Grafana dashboard.
   enabled: false
-  # -- Labels by which Grafana's sidecar finds them.
+  # -- Labels by which Grafana's sidecar selects the ConfigMaps.
   labels: { grafana_dashboard: "1" }
 
-# -- Further objects; templates in them are rendered.
+# -- Additional objects to deploy. They are rendered as templates.
 # @schema { items: { type: [ object, string ] } }
 extraObjects: []

@@ -1,4 +1,5 @@
-# promtool: a gateway on which everything is wrong, and a cluster of two that is well. `ALERTS` is what Prometheus makes of its own rules.
+# Tests for promtool, with a gateway that triggers every alert and a healthy cluster of two. Prometheus generates the
+# `ALERTS` series from its rules.
 rule_files: [ ../bulkhead/files/rules/bulkhead.yaml ]
 evaluation_interval: 1m
 tests:
@@ -63,7 +64,7 @@ tests:
       # check.py compares this number with the rules.
       - { expr: 'count(count by (alertname) (ALERTS{alertstate="firing"}))', eval_time: 32m, exp_samples: [ { labels: "{}", value: 38 } ] }
 
-  - name: none does while all is well
+  - name: no alert fires on a healthy cluster
     interval: 1m
     input_series:
       - { series: 'cluster_node_peers{instance="a", job="gw", cluster_name="c", state="participant"}', values: "2x60" }
@@ -84,7 +85,7 @@ tests:
       - { series: 'bulkhead_cluster_targets_owned{instance="a", job="gw", cluster_name="c"}', values: "6x60" }
       - { series: 'bulkhead_cluster_targets_owned{instance="b", job="gw", cluster_name="c"}', values: "4x60" }
       - { series: 'bulkhead_certificate_expiry_timestamp_seconds{instance="a", job="gw", component="http.tls", file="f"}', values: "7776000x60" }
-      # Nothing arrives and nothing is refused: 0 / 0.
+      # Without traffic, the ratio is 0 / 0.
       - { series: 'otelcol_receiver_accepted_spans_total{instance="a", job="gw", transport="grpc"}', values: "0x60" }
       - { series: 'otelcol_receiver_refused_spans_total{instance="a", job="gw", transport="grpc"}', values: "0x60" }
       - { series: 'otelcol_exporter_sent_spans_total{instance="a", job="gw", exporter="otlp/t"}', values: "0+90x60" }
@@ -92,7 +93,7 @@ tests:
       - { series: 'bulkhead_wal_fill_ratio{instance="a", job="gw", signal="logs"}', values: "0.1x60" }
       - { series: 'bulkhead_wal_open{instance="a", job="gw", signal="logs"}', values: "1x60" }
       - { series: 'bulkhead_wal_damage_total{instance="a", job="gw", signal="logs", kind="damaged_records"}', values: "3x60" }
-      # By the operator's choice, and what an OTLP backend cannot take.
+      # These drops are intentional, or are data that an OTLP backend cannot accept.
       - { series: 'bulkhead_destination_dropped_records_total{instance="a", job="gw", signal="logs", destination="loki/logs", rule="intake_off"}', values: "0+9x60" }
       - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="metrics", rule="scrape_full"}', values: "3x60" }
       - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="logs", rule="intake_off"}', values: "0+9x60" }
@@ -100,10 +101,10 @@ tests:
       - { series: 'bulkhead_destination_refused{instance="a", job="gw", destination="loki/logs"}', values: "0x60" }
       - { series: 'bulkhead_destination_refusal_status{instance="a", job="gw", destination="loki/logs", url="http://loki/push"}', values: "0x60" }
       - { series: 'bulkhead_destination_quarantine_full{instance="a", job="gw", destination="loki/logs"}', values: "0x60" }
-      # The local view holds the last minutes on purpose.
+      # The local view keeps the last minutes intentionally.
       - { series: 'bulkhead_oldest_waiting_seconds{instance="a", job="gw", signal="logs", destination="view/local"}', values: "900x60" }
       - { series: 'bulkhead_oldest_waiting_seconds{instance="a", job="gw", signal="logs", destination="loki/logs"}', values: "1x60" }
-      # Nothing was ever sent: there is nothing to be behind of.
+      # Nothing has been sent yet, so there is no lag to measure.
       - { series: 'prometheus_remote_storage_queue_highest_timestamp_seconds{instance="a", job="gw", remote_name="m", url="u"}', values: "10000x60" }
       - { series: 'prometheus_remote_storage_queue_highest_sent_timestamp_seconds{instance="a", job="gw", remote_name="m", url="u"}', values: "0x60" }
       - { series: 'bulkhead_destination_suspect_records{instance="a", job="gw", destination="loki/logs"}', values: "0x60" }
@@ -120,7 +121,7 @@ tests:
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS)', eval_time: 32m, exp_samples: [] }
 
-  - name: DataDropped ignores the stages of process, and sees a rule's first drop
+  - name: DataDropped ignores the stages of process, and detects a rule's first drop
     interval: 1m
     input_series:
       - { series: 'bulkhead_dropped_records_total{instance="a", job="gw", signal="logs", rule="debug-lines"}', values: "0+50x60" }
@@ -142,7 +143,7 @@ tests:
         eval_time: 35m
         exp_samples: []
 
-  - name: DestinationRefusesEverything names the URL and the status, also while the status changes
+  - name: DestinationRefusesEverything reports the URL and the status, even while the status changes
     interval: 1m
     input_series:
       - { series: 'bulkhead_destination_refused{instance="a", job="gw", destination="loki/logs"}', values: "1 1 1 0" }
@@ -156,10 +157,10 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, job: gw, destination: loki/logs, url: "http://loki/push" }
             exp_annotations:
-              summary: loki/logs (http://loki/push) refuses every request of a with HTTP 400. Records wait; `gateway top` shows the backend's text.
+              summary: loki/logs (http://loki/push) refuses every request from a with HTTP 400. Run `gateway top` to see the response.
               runbook: docs/runbook/DestinationRefusesEverything.md
           - exp_labels: { severity: warning, instance: a, job: gw, destination: otlp/t, url: "https://t" }
             exp_annotations:
-              summary: otlp/t (https://t) refuses every request of a. Records wait; `gateway top` shows the backend's text.
+              summary: otlp/t (https://t) refuses every request from a. Run `gateway top` to see the response.
               runbook: docs/runbook/DestinationRefusesEverything.md
       - { alertname: DestinationRefusesEverything, eval_time: 3m, exp_alerts: [] }

@@ -1,7 +1,7 @@
-"""Grafana dashboards from a list of panels.
+"""Generates the Grafana dashboards from a list of panels.
 
-A panel is a title, a unit and its questions; where it is, how it looks and the drop-down lists above follow from here. `--check` says whether
-the JSON files in the chart are what this file makes.
+A panel is a title, a unit, its queries and a description. The layout, the style and the template variables are derived.
+`--check` verifies that the JSON files in the chart are current.
 """
 
 import json
@@ -9,15 +9,15 @@ import sys
 from pathlib import Path
 
 FILES = Path(__file__).parent.parent / "bulkhead/files/dashboards"
-# Every gateway has it from its start, so that it fills the drop-down lists: Alloy's own boards do the same.
+# Every gateway exports this metric from startup, so it can fill the template variables. Alloy's dashboards use it too.
 ANCHOR = "alloy_component_controller_running_components"
-CHOSEN = 'cluster=~"$cluster", namespace=~"$namespace", job=~"$job", instance=~"$instance"'
+SELECTED = 'cluster=~"$cluster", namespace=~"$namespace", job=~"$job", instance=~"$instance"'
 WIDTH, HEIGHT, COLUMNS = 8, 8, 3
 
 
-def fetch(text: str) -> str:
-    """`[...]` behind a metric's name becomes the chosen instances and what else is in it; `$r` the interval of a rate."""
-    text = text.replace("[]", "{" + CHOSEN + "}").replace("[", "{" + CHOSEN + ", ").replace("]", "}")
+def expand(text: str) -> str:
+    """Expands `[...]` to the selected instances and the matchers in the brackets, and `$r` to the rate interval."""
+    text = text.replace("[]", "{" + SELECTED + "}").replace("[", "{" + SELECTED + ", ").replace("]", "}")
     return text.replace("$r", "[$__rate_interval]")
 
 
@@ -29,7 +29,7 @@ def quantile(metric: str, by: str, select: str = "") -> str:
     return f"histogram_quantile(0.99, sum by (le, {by}) (rate({metric}_bucket[{select}]$r)))"
 
 
-# title, unit, [(question, legend)], what one should know
+# Each panel is (title, unit, [(query, legend)], description).
 BOARDS = {
     "overview": (
         "Bulkhead / Overview",
@@ -38,19 +38,19 @@ BOARDS = {
                 "Accepted",
                 "cps",
                 [(rate("bulkhead_accepted_records_total", "signal"), "{{signal}}")],
-                "Records that were on the disk before their sender was answered.",
+                "Records per second that were synced to the WAL and acknowledged.",
             ),
             (
                 "Sent",
                 "cps",
                 [(rate("bulkhead_sent_records_total", "destination, signal"), "{{destination}} {{signal}}")],
-                "Records that destinations have confirmed.",
+                "Records per second that destinations have acknowledged.",
             ),
             (
                 "Refused",
                 "cps",
                 [(rate("bulkhead_refused_records_total", "signal, reason"), "{{signal}}: {{reason}}")],
-                "Their senders still hold them.",
+                "Records per second that were refused. The senders still have them.",
             ),
             (
                 "Dropped and damaged",
@@ -63,58 +63,58 @@ BOARDS = {
                     ),
                     (rate("bulkhead_destination_damaged_records_total", "destination"), "{{destination}}: damaged"),
                 ],
-                "They are lost.",
+                "Records per second that will not be delivered.",
             ),
             (
-                "Waiting",
+                "Backlog",
                 "short",
                 [("sum by (destination, signal) (bulkhead_waiting_records[])", "{{destination}} {{signal}}")],
-                "On the disk, and not yet with the destination.",
+                "Records that are in the WAL and not yet delivered.",
             ),
             (
-                "Room taken in the log",
+                "WAL usage",
                 "percentunit",
                 [("max by (signal) (bulkhead_wal_fill_ratio[])", "{{signal}}")],
-                "Senders are refused from 85 % on.",
+                "Senders are refused at 85 %.",
             ),
             (
-                "Commit, 99th percentile",
+                "Commit duration, 99th percentile",
                 "s",
                 [(quantile("bulkhead_wal_commit_seconds", "signal"), "{{signal}}")],
-                "One write and one sync. Every sender waits for one.",
+                "The duration of one write and sync of the WAL. Every request waits for a commit.",
             ),
             (
-                "Processor time",
+                "CPU usage",
                 "short",
                 [("sum by (instance) (rate(alloy_resources_process_cpu_seconds_total[]$r))", "{{instance}}")],
-                "Cores in use.",
+                "The number of CPU cores in use.",
             ),
             (
                 "Memory",
                 "bytes",
                 [("max by (instance) (alloy_resources_process_resident_memory_bytes[])", "{{instance}}")],
-                "Resident.",
+                "Resident memory of the process.",
             ),
             (
-                "Age",
+                "Uptime",
                 "s",
                 [("time() - max by (instance) (alloy_resources_process_start_time_seconds[])", "{{instance}}")],
-                "Time since the start: a line that falls to zero is a restart.",
+                "The time since the process started. A drop to zero indicates a restart.",
             ),
             (
                 "Replicas and members",
                 "short",
                 [
                     ("count(alloy_build_info[])", "scraped"),
-                    ("max(sum without (state) (cluster_node_peers[]))", "members, as the best informed one sees it"),
+                    ("max(sum without (state) (cluster_node_peers[]))", "largest reported cluster size"),
                 ],
-                "Two lines that stay apart: gateways that do not find each other, or that nothing scrapes.",
+                "A lasting difference means that some gateways have not joined the cluster or are not scraped.",
             ),
             (
-                "Configuration",
+                "Configuration loaded",
                 "short",
                 [("min by (instance) (alloy_config_last_load_successful[])", "{{instance}}")],
-                "0: the newest file was refused, and the one before it is in force.",
+                "0 means that the newest configuration was rejected and the previous one is still active.",
             ),
         ],
     ),
@@ -125,63 +125,63 @@ BOARDS = {
                 "Members by state",
                 "short",
                 [("sum by (instance, state) (cluster_node_peers[])", "{{instance}} sees {{state}}")],
-                "All should see the same.",
+                "All members should report the same numbers.",
             ),
             (
-                "Targets of each member",
+                "Targets per member",
                 "short",
                 [("sum by (instance) (prometheus_scrape_targets_gauge[])", "{{instance}}")],
-                "Shared out by the ring.",
+                "The hash ring distributes the targets among the members.",
             ),
             (
-                "Targets that moved",
+                "Reassigned targets",
                 "cps",
                 [(rate("prometheus_scrape_targets_moved_total", "instance"), "{{instance}}")],
-                "After a member came, left or was lost.",
+                "Targets are reassigned when a member joins, leaves or fails.",
             ),
             (
-                "News by gossip",
+                "Gossip events",
                 "cps",
                 [(rate("cluster_node_gossip_received_events_total", "event"), "{{event}}")],
-                "By kind.",
+                "Received gossip events per second, by type.",
             ),
             (
-                "Health",
+                "Gossip health score",
                 "short",
                 [("max by (instance) (cluster_node_gossip_health_score[])", "{{instance}}")],
-                "0 is well; higher: this member's probes go unanswered.",
+                "0 is healthy. A higher score means that this member's probes get no response.",
             ),
             (
-                "Bytes on the wire",
+                "Bytes sent",
                 "Bps",
                 [
                     (rate("cluster_transport_tx_bytes_total", "instance"), "{{instance}} packets"),
                     (rate("cluster_transport_stream_tx_bytes_total", "instance"), "{{instance}} streams"),
                 ],
-                "Sent.",
+                "Bytes per second that are sent to other members.",
             ),
             (
                 "Refused messages",
                 "cps",
                 [(rate("bulkhead_cluster_refused_total", "instance, reason"), "{{instance}}: {{reason}}")],
-                "Unknown peers, another key, another cluster's name.",
+                "Messages from unknown peers, or with a different key or cluster name.",
             ),
             (
-                "Handed over by members that left",
+                "Hand-over",
                 "cps",
                 [
                     (
                         rate("bulkhead_accepted_records_total", "instance, signal", 'source="leaver"'),
-                        "{{instance}} took {{signal}}",
+                        "{{instance}} received {{signal}}",
                     )
                 ],
-                "What a replica held when it was taken away.",
+                "Records per second that were received from the backlog of leaving members.",
             ),
             (
-                "Left behind",
+                "Orphaned records",
                 "short",
                 [("max by (node) (bulkhead_orphaned_wal_records[])", "{{node}}")],
-                "Records on volumes of members that were taken away before another member could take them over.",
+                "Records on the volumes of members that were removed before they could hand over their backlog.",
             ),
         ],
     ),
@@ -192,34 +192,34 @@ BOARDS = {
                 "Targets",
                 "short",
                 [("sum by (instance) (prometheus_scrape_targets_gauge[])", "{{instance}}")],
-                "Scraped by each gateway.",
+                "The number of targets that each gateway scrapes.",
             ),
             (
                 "Failed scrapes",
                 "cps",
                 [(rate("bulkhead_scrape_failures_total", "reason"), "{{reason}}")],
-                "The target was down, or its answer was no good.",
+                "The target was down, or its response was invalid.",
             ),
             (
-                "Scrapes left out",
+                "Skipped scrapes",
                 "cps",
                 [(rate("bulkhead_scrapes_missed_total", "instance, reason"), "{{instance}}: {{reason}}")],
-                "The gateway's own fault: no target is called down for it.",
+                "Scrapes that the gateway skipped. Their targets are not marked as down.",
             ),
             (
-                "Duration, 99th percentile",
+                "Scrape duration, 99th percentile",
                 "s",
                 [(quantile("prometheus_target_scrape_duration_seconds", "instance"), "{{instance}}")],
-                "Of one scrape.",
+                "The duration of one scrape.",
             ),
             (
                 "Samples",
                 "cps",
                 [(rate("prometheus_forwarded_samples_total", "instance"), "{{instance}}")],
-                "After relabelling.",
+                "Scraped samples per second, after relabelling.",
             ),
             (
-                "Samples out of order",
+                "Out-of-order and duplicate samples",
                 "cps",
                 [
                     (
@@ -228,25 +228,25 @@ BOARDS = {
                     ),
                     (
                         rate("prometheus_target_scrapes_sample_duplicate_timestamp_total", "instance"),
-                        "{{instance}} twice",
+                        "{{instance}} duplicate",
                     ),
                 ],
-                "Left out at the scrape.",
+                "Samples that were discarded during the scrape.",
             ),
             (
-                "Objects of Kubernetes",
+                "Kubernetes objects",
                 "short",
                 [("max by (role) (bulkhead_kubernetes_objects[])", "{{role}}")],
-                "Known now.",
+                "The number of objects that the gateway currently tracks.",
             ),
             (
-                "Trouble with Kubernetes' API",
+                "Kubernetes API errors",
                 "cps",
                 [(rate("prometheus_sd_kubernetes_failures_total", "instance"), "{{instance}}")],
-                "Targets stay as they were last known.",
+                "While requests fail, the last known targets are kept.",
             ),
             (
-                "Limits that were hit",
+                "Exceeded limits",
                 "cps",
                 [
                     (rate("prometheus_target_scrapes_exceeded_sample_limit_total", "instance"), "{{instance}} samples"),
@@ -255,7 +255,7 @@ BOARDS = {
                         "{{instance}} bytes",
                     ),
                 ],
-                "The whole scrape is refused.",
+                "A scrape that exceeds a limit is rejected entirely.",
             ),
         ],
     ),
@@ -263,65 +263,65 @@ BOARDS = {
         "Bulkhead / Destinations",
         [
             (
-                "Behind",
+                "Lag",
                 "s",
                 [("max by (destination, signal) (bulkhead_oldest_waiting_seconds[])", "{{destination}} {{signal}}")],
-                "Age of the oldest record that the destination has not got.",
+                "The age of the oldest undelivered record.",
             ),
             (
-                "Waiting",
+                "Backlog",
                 "bytes",
                 [("sum by (destination, signal) (bulkhead_waiting_bytes[])", "{{destination}} {{signal}}")],
-                "In the log.",
+                "Bytes that are in the WAL and not yet delivered.",
             ),
             (
-                "Sent again",
+                "Retries",
                 "cps",
                 [(rate("bulkhead_retries_total", "destination, signal"), "{{destination}} {{signal}}")],
-                "Requests.",
+                "Retried requests per second.",
             ),
             (
                 "Quarantined",
                 "cps",
                 [(rate("bulkhead_quarantined_records_total", "destination, reason"), "{{destination}}: {{reason}}")],
-                "Rejected permanently, and kept: gateway wal quarantine list.",
+                "Records that were rejected and quarantined. `gateway wal quarantine list` shows them.",
             ),
             (
                 "Loki: duration, 99th percentile",
                 "s",
                 [(quantile("loki_write_request_duration_seconds", "host, status_code"), "{{host}} {{status_code}}")],
-                "Of one push.",
+                "The duration of one push request.",
             ),
             (
                 "Remote write: duration, 99th percentile",
                 "s",
                 [(quantile("prometheus_remote_storage_sent_batch_duration_seconds", "remote_name"), "{{remote_name}}")],
-                "Of one request.",
+                "The duration of one remote-write request.",
             ),
             (
                 "Remote write: concurrent requests",
                 "short",
                 [
                     ("max by (remote_name) (prometheus_remote_storage_shards[])", "{{remote_name}}"),
-                    ("max by (remote_name) (prometheus_remote_storage_shards_max[])", "{{remote_name}} at most"),
+                    ("max by (remote_name) (prometheus_remote_storage_shards_max[])", "{{remote_name}} maximum"),
                 ],
-                "Follows from what the receiver can take.",
+                "The concurrency adapts to the receiver's capacity.",
             ),
             (
-                "Bytes on the wire",
+                "Bytes sent",
                 "Bps",
                 [
                     (rate("loki_write_sent_bytes_total", "host"), "{{host}}"),
                     (rate("prometheus_remote_storage_bytes_total", "remote_name"), "{{remote_name}}"),
                     (rate("pyroscope_write_sent_bytes_total", "endpoint"), "{{endpoint}}"),
                 ],
-                "Compressed.",
+                "Bytes per second after compression.",
             ),
             (
-                "Cut lines",
+                "Truncated lines",
                 "cps",
                 [(rate("bulkhead_cut_lines_total", "destination"), "{{destination}}")],
-                "Longer than the destination takes.",
+                "Log lines that were truncated to the destination's length limit.",
             ),
         ],
     ),
@@ -335,47 +335,52 @@ BOARDS = {
                 "1 while the probe socket is open.",
             ),
             (
-                "Stacks",
+                "Stack samples",
                 "cps",
                 [(rate("bulkhead_probe_samples_total", "instance"), "{{instance}}")],
-                "97 a second and busy processor.",
+                "By default, the probe takes 97 samples per second on each busy CPU.",
             ),
             (
-                "Lost stacks",
+                "Lost stack samples",
                 "cps",
                 [(rate("bulkhead_probe_samples_lost_total", "instance, cause"), "{{instance}}: {{cause}}")],
-                "They are lost.",
+                "Stack samples per second that were lost, by cause.",
             ),
             (
-                "How stacks end",
+                "Unwind results",
                 "cps",
                 [(rate("bulkhead_probe_stack_end_total", "reason"), "{{reason}}")],
-                "All but `complete` broke off.",
+                "Stacks by the reason that unwinding stopped. All but `complete` and `kernel_only` are truncated.",
             ),
             (
                 "Log bytes",
                 "Bps",
                 [(rate("bulkhead_probe_log_bytes_total", "instance, state"), "{{instance}} {{state}}")],
-                "Read, sent, and known to be on the gateway's disk.",
+                "Bytes per second that the probe has read and sent, and that the gateway has synced.",
             ),
             (
-                "Log bytes that will not be read",
+                "Lost log bytes",
                 "Bps",
                 [(rate("bulkhead_probe_log_bytes_dropped_total", "instance, reason"), "{{instance}}: {{reason}}")],
-                "Files that were deleted or cut short before they were read.",
+                "Bytes in files that were deleted or truncated before they were read.",
             ),
             (
-                "Processor time",
+                "CPU usage",
                 "short",
                 [(rate("bulkhead_probe_cpu_seconds_total", "instance, part"), "{{instance}} {{part}}")],
-                "Cores in use.",
+                "The number of CPU cores in use.",
             ),
-            ("Memory", "bytes", [("max by (instance) (bulkhead_probe_resident_bytes[])", "{{instance}}")], "Resident."),
+            (
+                "Memory",
+                "bytes",
+                [("max by (instance) (bulkhead_probe_resident_bytes[])", "{{instance}}")],
+                "Resident memory of the process.",
+            ),
             (
                 "Parsers",
                 "cps",
                 [(rate("bulkhead_probe_parsers_total", "instance, state"), "{{instance}} {{state}}")],
-                "One short-lived process an executable.",
+                "The probe starts one short-lived parser process per executable.",
             ),
         ],
     ),
@@ -386,65 +391,67 @@ BOARDS = {
                 "Accepted",
                 "cps",
                 [(rate("bulkhead_accepted_records_total", "instance, source"), "{{instance}} {{source}}")],
-                "By source.",
+                "Accepted records per second, by source.",
             ),
             (
-                "Processor time a million records",
+                "CPU time per million records",
                 "s",
                 [
                     (
-                        "1e6 * sum by (instance) (rate(alloy_resources_process_cpu_seconds_total[]$r)) / sum by (instance) (rate(bulkhead_accepted_records_total[]$r))",
+                        "1e6 * sum by (instance) (rate(alloy_resources_process_cpu_seconds_total[]$r))"
+                        " / sum by (instance) (rate(bulkhead_accepted_records_total[]$r))",
                         "{{instance}}",
                     )
                 ],
-                "What a record costs from listener to backend, while the load is steady.",
+                "The CPU cost from the listener to the backend. It is meaningful only under a steady load.",
             ),
             (
                 "Memory",
                 "bytes",
                 [("max by (instance) (alloy_resources_process_resident_memory_bytes[])", "{{instance}}")],
-                "Resident.",
+                "Resident memory of the process.",
             ),
             (
-                "Answer over gRPC, 99th percentile",
+                "gRPC response time, 99th percentile",
                 "ms",
                 [(quantile("rpc_server_duration_milliseconds", "instance"), "{{instance}}")],
-                "The sync included.",
+                "The response time includes the sync of the WAL.",
             ),
             (
-                "Answer over HTTP, 99th percentile",
+                "HTTP response time, 99th percentile",
                 "ms",
                 [(quantile("http_server_duration_milliseconds", "instance"), "{{instance}}")],
-                "The sync included.",
+                "The response time includes the sync of the WAL.",
             ),
             (
-                "Commit, 99th percentile",
+                "Commit duration, 99th percentile",
                 "s",
                 [(quantile("bulkhead_wal_commit_seconds", "instance, signal"), "{{instance}} {{signal}}")],
-                "One write and one sync.",
+                "The duration of one write and sync of the WAL.",
             ),
             (
-                "In less out",
+                "Backlog growth",
                 "cps",
                 [
                     (
-                        "sum by (instance, destination) (rate(bulkhead_destination_accepted_records_total[]$r)) - sum by (instance, destination) (rate(bulkhead_sent_records_total[]$r))",
+                        "sum by (instance, destination) (rate(bulkhead_destination_accepted_records_total[]$r))"
+                        " - sum by (instance, destination) (rate(bulkhead_sent_records_total[]$r))",
                         "{{instance}} {{destination}}",
                     )
                 ],
-                "Above zero for long: the destination does not keep up, and the log grows.",
+                "Accepted minus sent records per second. If it stays above zero, the destination is not keeping up.",
             ),
             (
                 "Refused",
                 "cps",
                 [(rate("bulkhead_refused_records_total", "instance, reason"), "{{instance}}: {{reason}}")],
-                "Their senders still hold them.",
+                "Records per second that were refused. The senders still have them.",
             ),
             (
-                "Room taken in the log",
+                "WAL usage",
                 "percentunit",
                 [("max by (instance, signal) (bulkhead_wal_fill_ratio[])", "{{instance}} {{signal}}")],
-                "",
+                "Senders are refused at 85 %.",
             ),
         ],
     ),
@@ -472,17 +479,17 @@ def board(key: str, title: str, panels: list) -> dict:
             "current": {"text": "All", "value": "$__all"},
         }
 
-    def panel(n: int, name: str, unit: str, questions: list, about: str) -> dict:
+    def panel(n: int, name: str, unit: str, queries: list, description: str) -> dict:
         place = {"x": n % COLUMNS * WIDTH, "y": n // COLUMNS * HEIGHT, "w": WIDTH, "h": HEIGHT}
         targets = [
-            {"refId": chr(ord("A") + i), "datasource": source, "expr": fetch(text), "legendFormat": legend}
-            for i, (text, legend) in enumerate(questions)
+            {"refId": chr(ord("A") + i), "datasource": source, "expr": expand(text), "legendFormat": legend}
+            for i, (text, legend) in enumerate(queries)
         ]
         return {
             "id": n + 1,
             "type": "timeseries",
             "title": name,
-            "description": about,
+            "description": description,
             "datasource": source,
             "gridPos": place,
             "targets": targets,
@@ -526,14 +533,14 @@ def board(key: str, title: str, panels: list) -> dict:
     }
 
 
-def made() -> dict[Path, str]:
+def generated() -> dict[Path, str]:
     return {FILES / f"{key}.json": json.dumps(board(key, *it), indent=1) + "\n" for key, it in BOARDS.items()}
 
 
 if __name__ == "__main__":
-    stale = [path for path, text in made().items() if not path.exists() or path.read_text() != text]
+    stale = [path for path, text in generated().items() if not path.exists() or path.read_text() != text]
     if "--check" in sys.argv:
-        sys.exit(f"not current, run helm/monitoring/boards.py: {', '.join(p.name for p in stale)}" if stale else 0)
+        sys.exit(f"out of date: {', '.join(p.name for p in stale)}; run helm/monitoring/boards.py" if stale else 0)
     FILES.mkdir(parents=True, exist_ok=True)
-    for path, text in made().items():
+    for path, text in generated().items():
         path.write_text(text)

@@ -1,6 +1,8 @@
-"""Alerts, dashboards and the documents' PromQL against what there is: metrics, runbook pages, promtool.
+"""Checks the alerts, the dashboards and the PromQL in docs/ against the list of metrics, the runbook and promtool.
 
-`docs/metrics.md` is the list of metrics; a test of the gateway holds it against a live registry. So a name that is in there exists.
+`docs/metrics.md` is the list of metrics. A test of the gateway compares it with a live registry, so every name in it
+exists.
+
 Usage: check.py [PROMTOOL]
 """
 
@@ -17,60 +19,65 @@ ROOT = Path(__file__).parent.parent.parent
 RULES = ROOT / "helm/bulkhead/files/rules/bulkhead.yaml"
 TESTS = ROOT / "helm/monitoring/alerts.test.yaml"
 METRIC = re.compile(r"\b(?:bulkhead|alloy|cluster|otelcol|prometheus|loki|pyroscope|rpc|http)_[a-z0-9_]+\b")
-# Labels and drop-down lists look like metrics.
+# These label names would otherwise match METRIC.
 NOT_METRICS = {"cluster_name"}
 
 
 def main() -> list[str]:
     listed = set(re.findall(r"^\| `([a-z0-9_]+)`", (ROOT / "docs/metrics.md").read_text(), re.M))
-    wrong = []
+    problems = []
 
     def verify(where: str, text: str) -> None:
         for name in set(METRIC.findall(text)) - NOT_METRICS:
             if name not in listed and re.sub(r"_(bucket|sum|count)$", "", name) not in listed:
-                wrong.append(f"{where}: docs/metrics.md has no metric {name}")
+                problems.append(f"{where}: docs/metrics.md has no metric {name}")
 
     rules = RULES.read_text()
     verify(
         RULES.name,
         "\n".join(line for line in rules.splitlines() if not line.lstrip().startswith(("#", "- name:", "summary:"))),
     )
-    # One may occur twice, with another severity.
+    # An alert may occur twice, with different severities.
     alerts = set(re.findall(r"- alert: (\w+)", rules))
     pages = {page.stem for page in (ROOT / "docs/runbook").glob("*.md")}
-    wrong += [f"{name} points to no page" for name in alerts if f"runbook: docs/runbook/{name}.md" not in rules]
-    wrong += [f"docs/runbook/{name}.md is missing" for name in alerts if name not in pages]
-    wrong += [f"docs/runbook/{name}.md is about no alert" for name in pages - alerts]
+    problems += [
+        f"{name} does not link to its runbook page"
+        for name in alerts
+        if f"runbook: docs/runbook/{name}.md" not in rules
+    ]
+    problems += [f"docs/runbook/{name}.md is missing" for name in alerts if name not in pages]
+    problems += [f"docs/runbook/{name}.md has no matching alert" for name in pages - alerts]
     index = (ROOT / "docs/alerts.md").read_text()
-    wrong += [f"docs/alerts.md lacks {name}" for name in alerts if f"(runbook/{name}.md)" not in index]
+    problems += [f"docs/alerts.md lacks {name}" for name in alerts if f"(runbook/{name}.md)" not in index]
     for page in (ROOT / "docs/runbook").glob("*.md"):
-        wrong += [
-            f"{page.name} points to {link}"
+        problems += [
+            f"{page.name} links to the missing page {link}"
             for link in re.findall(r"\]\((\w+)\.md\)", page.read_text())
             if link not in pages
         ]
     fired = re.search(r"value: (\d+)", TESTS.read_text())
     if not fired or int(fired[1]) != len(alerts):
-        wrong.append(f"{TESTS.name} has {fired and fired[1]} alerts fire, and there are {len(alerts)}")
+        problems.append(f"{TESTS.name} expects {fired and fired[1]} alerts to fire, but there are {len(alerts)}")
 
     panels = 0
-    for path, text in boards.made().items():
+    for path, text in boards.generated().items():
         if not path.exists() or path.read_text() != text:
-            wrong.append(f"{path.name} is not current: run helm/monitoring/boards.py")
+            problems.append(f"{path.name} is out of date: run helm/monitoring/boards.py")
         for panel in json.loads(text)["panels"]:
             panels += 1
             for target in panel["targets"]:
                 verify(f"{path.stem}, {panel['title']}", target["expr"])
     if not documented():
-        wrong.append("docs/ has no question in PromQL any more: is the block's language gone?")
+        problems.append("no PromQL queries were found in docs/; check that the code blocks are marked as promql")
     print(
-        f"{len(alerts)} alerts, each with a page; {len(boards.BOARDS)} dashboards with {panels} panels; {len(listed)} metrics are known"
+        f"{len(alerts)} alerts, each with a runbook page; "
+        f"{len(boards.BOARDS)} dashboards with {panels} panels; {len(listed)} known metrics"
     )
-    return wrong
+    return problems
 
 
 def documented() -> list[str]:
-    """PromQL queries of the documents, one a line."""
+    """Returns the PromQL queries in docs/. Each line of a code block is one query."""
     blocks = [
         block
         for page in sorted((ROOT / "docs").rglob("*.md"))
@@ -80,12 +87,12 @@ def documented() -> list[str]:
 
 
 def as_rules() -> dict:
-    """The dashboards' and documents' questions as recording rules, which promtool can read: what Grafana puts in is there already."""
+    """Returns all queries as recording rules that promtool can check, with Grafana's variables substituted."""
     texts = {
-        boards.fetch(text)
+        boards.expand(text)
         for _, panels in boards.BOARDS.values()
-        for _, _, questions, _ in panels
-        for text, _ in questions
+        for _, _, queries, _ in panels
+        for text, _ in queries
     }
     filled = sorted(
         re.sub(r"\$(cluster|namespace|job|instance)\b", ".*", text.replace("$__rate_interval", "5m")) for text in texts
@@ -100,20 +107,20 @@ def as_rules() -> dict:
 
 
 if __name__ == "__main__":
-    mistakes = main()
-    for mistake in mistakes:
-        print(mistake)
+    errors = main()
+    for error in errors:
+        print(error)
     if len(sys.argv) > 1 and sys.argv[1]:
-        with tempfile.NamedTemporaryFile("w", suffix=".json") as questions:
-            json.dump(as_rules(), questions)
-            questions.flush()
+        with tempfile.NamedTemporaryFile("w", suffix=".json") as queries:
+            json.dump(as_rules(), queries)
+            queries.flush()
             for arguments in (
-                ["check", "rules", questions.name],
+                ["check", "rules", queries.name],
                 ["check", "rules", str(RULES)],
                 ["test", "rules", str(TESTS)],
             ):
                 if subprocess.run([sys.argv[1], *arguments], check=False).returncode:
-                    mistakes.append("promtool")
+                    errors.append("promtool")
     else:
         print("SKIP monitoring: promtool is missing (Debian package prometheus); the rules were not run")
-    sys.exit(1 if mistakes else 0)
+    sys.exit(1 if errors else 0)

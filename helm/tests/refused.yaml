@@ -1,40 +1,40 @@
-# Mistakes that a user might make: the values, and text that the refusal must contain.
+# Invalid values that a user might write, each with text that the error must contain.
 - { says: "additional properties 'replica'", values: { gateway: { replica: 3 } } }
 - { says: "additional properties 'receiv'", values: { gateway: { config: { receiv: {} } } } }
 - { says: "additional properties 'adress'", values: { send: { loki: { logs: { url: "http://loki", adress: x } } } } }
 - { says: "/gateway/config/storage/commit_window", values: { gateway: { config: { storage: { commit_window: 5 } } } } }
 - { says: "/gateway/storage/size", values: { gateway: { storage: { size: 10GB } } } }
-- { says: "name a version, or a digest", values: { images: { gateway: { tag: latest } } } }
+- { says: "set a version or a digest", values: { images: { gateway: { tag: latest } } } }
 - { says: "/images/probe/digest", values: { images: { probe: { digest: "sha256:12" } } } }
-- { says: "min must not be more than max", values: { gateway: { autoscaling: { min: 7 } } } }
-- { says: "looks at neither cpu nor memory", values: { gateway: { autoscaling: { cpu: 0, memory: 0 } } } }
+- { says: "min must not exceed max", values: { gateway: { autoscaling: { min: 7 } } } }
+- { says: "has no metric to scale on", values: { gateway: { autoscaling: { cpu: 0, memory: 0 } } } }
 - { says: "gateway.resources.requests.cpu is not set", values: { gateway: { resources: { requests: { cpu: null } } } } }
-- { says: "Set gateway.storage.acceptLoss=true", values: { gateway: { storage: { type: emptyDir } } } }
+- { says: "set gateway.storage.acceptLoss=true", values: { gateway: { storage: { type: emptyDir } } } }
 - { says: "set gateway.storage.type=ephemeral, or kind=StatefulSet", values: { gateway: { kind: Deployment } } }
-- { says: "a key made here would be another one at every rendering", values: { gateway: { cluster: { enabled: true } } } }
+- { says: "a generated key would change at every rendering", values: { gateway: { cluster: { enabled: true } } } }
 - { says: "would all scrape the same targets (scrape.servicemonitors, scrape.static.shop, profiles.pull)",
     values: { gateway: { config: { scrape: { servicemonitors: {}, static: { shop: { targets: [ "a:1" ] } } }, profiles: { pull: {} } } } } }
-- { says: "name a port, since the NetworkPolicy must open it", values: { existingSecret: a, gateway: { config: { cluster: { hand_over_port: 0 } } } } }
-- { says: "say it in gateway.cluster.enabled", values: { gateway: { config: { cluster: { enabled: false } } } } }
-- { says: "where no kubelet can check", values: { gateway: { config: { http: { listen: "127.0.0.1:12345" } } } } }
-- { says: "write the port as a number", values: { collector: { config: { http: { listen: "${ADDRESS}" } } } } }
-- { says: "would shut out the kubelet", values: { gateway: { config: { http: { tls: { cert_file: a, key_file: b, client_ca_file: c } } } } } }
-- { says: "it mounts the volume at /var/lib/bulkhead", values: { gateway: { config: { storage: { path: /data } } } } }
-- { says: "every client outside of the cluster could send", values: { gateway: { service: { type: LoadBalancer } } } }
+- { says: "set a fixed port", values: { existingSecret: a, gateway: { config: { cluster: { hand_over_port: 0 } } } } }
+- { says: "use gateway.cluster.enabled", values: { gateway: { config: { cluster: { enabled: false } } } } }
+- { says: "the kubelet's health checks cannot reach", values: { gateway: { config: { http: { listen: "127.0.0.1:12345" } } } } }
+- { says: "the port must be a number", values: { collector: { config: { http: { listen: "${ADDRESS}" } } } } }
+- { says: "would block the kubelet", values: { gateway: { config: { http: { tls: { cert_file: a, key_file: b, client_ca_file: c } } } } } }
+- { says: "the chart mounts the volume at /var/lib/bulkhead", values: { gateway: { config: { storage: { path: /data } } } } }
+- { says: "any client outside the cluster could send", values: { gateway: { service: { type: LoadBalancer } } } }
 - { says: "receive.remote_write.auth is none",
     values: { gateway: { service: { type: LoadBalancer }, config: { receive: { otlp: null, remote_write: { auth: none } } } } } }
 - { says: "remote_write listens on loopback", values: { collector: { config: { receive: { remote_write: { listen: "127.0.0.1:9201" } } } } } }
 - { says: "needs gateway.ingress.host", values: { gateway: { ingress: { enabled: true } } } }
-- { says: "would show the page to every client", values: { gateway: { ingress: { enabled: true, host: a.example.org }, config: { http: { auth: none } } } } }
-- { says: "nothing is enabled", values: { gateway: { enabled: false }, collector: { enabled: false } } }
+- { says: "would expose the web UI without authentication", values: { gateway: { ingress: { enabled: true, host: a.example.org }, config: { http: { auth: none } } } } }
+- { says: "no workload is enabled", values: { gateway: { enabled: false }, collector: { enabled: false } } }
 - { says: "add loki to gateway.secrets", values: { send: { loki: { logs: { url: "http://loki", bearer_file: /etc/bulkhead/secrets/loki/token } } } } }
-- { says: "apply to a load balancer", values: { gateway: { service: { internal: true } } } }
+- { says: "apply only to a load balancer", values: { gateway: { service: { internal: true } } } }
 - { says: "needs the type LoadBalancer or NodePort", values: { gateway: { service: { externalTrafficPolicy: Local } } } }
-- { says: "the gateway receives nothing", values: { gateway: { service: { type: NodePort }, config: { receive: null } } } }
+- { says: "the gateway has no receiver", values: { gateway: { service: { type: NodePort }, config: { receive: null } } } }
 - { says: "an ipBlock of the NetworkPolicy cannot match",
     values: { gateway: { service: { type: LoadBalancer, externalTrafficPolicy: Cluster }, networkPolicy: { producers: [ { ipBlock: { cidr: 10.0.0.0/8 } } ] } } } }
 - { says: "needs gateway.httpRoute.parentRefs", values: { gateway: { httpRoute: { enabled: true, host: a.example.org } } } }
-- { says: "has minAvailable and maxUnavailable", values: { gateway: { podDisruptionBudget: { minAvailable: 1, maxUnavailable: 0 } } } }
+- { says: "has both minAvailable and maxUnavailable", values: { gateway: { podDisruptionBudget: { minAvailable: 1, maxUnavailable: 0 } } } }
 - { says: "set gateway.autoscaling.backlog.prometheusUrl",
     values: { gateway: { autoscaling: { backlog: { source: keda } }, config: { http: { tls: { cert_file: a, key_file: b } } } } } }
 - { says: "listens on loopback", values: { collector: { config: { receive: { otlp: {} } } } } }
@@ -42,6 +42,6 @@
 - { says: "needs the gateway of this release", values: { collector: { reportToGateway: true } } }
 - { says: "would all scrape the same targets (scrape.probes, scrape.kubernetes.cadvisor, scrape.kubernetes.kubelet)",
     values: { gateway: { kubelet: { enabled: true }, config: { scrape: { probes: {} } } } } }
-- { says: "finds the nodes through the Kubernetes API", values: { existingSecret: a, gateway: { kubelet: { enabled: true }, config: { kubernetes: null } } } }
+- { says: "discovers nodes through the Kubernetes API", values: { existingSecret: a, gateway: { kubelet: { enabled: true }, config: { kubernetes: null } } } }
 - { says: "set workloadIdentity.clientId", values: { workloadIdentity: { tenantId: a } } }
 - { says: "/workloadIdentity/clientId", values: { workloadIdentity: { clientId: my-identity } } }

@@ -1,5 +1,5 @@
-# The exact rights that follow from some values, by service account and namespace; `*` is the whole cluster. Every case
-# has `existingSecret`. The Role with which replicas find each other is checked by rules.py.
+# The exact permissions that each set of values grants, by service account and namespace. `*` is the whole cluster.
+# Every case also sets `existingSecret`. rules.py checks the Role with which replicas discover each other.
 - name: defaults
   values: {}
   bulkhead: { "*": [ pods ] }
@@ -39,7 +39,7 @@
 - name: the owners of pods
   values: { gateway: { config: { scrape: { kubernetes: { a: { role: pod, namespaces: [ a ], attach_metadata: { deployment: true, cronjob: true } } } } } } }
   bulkhead: { "*": [ pods ], a: [ replicasets, jobs ] }
-- name: a namespace that only a variable names
+- name: a namespace that is given as a variable
   values: { gateway: { config: { scrape: { kubernetes: { a: { role: service, namespaces: [ "${TEAM}" ] } } } } } }
   bulkhead: { "*": [ pods, services ] }
 - name: the kubelet

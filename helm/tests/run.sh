@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# The chart's tests, with Helm's own library from PyPI in a virtual environment below target/. `--update` (make chart) first writes again what follows
-# from other files: values.schema.json, the table of the chart's README, the golden files.
+# Runs the chart's tests with Helm's library from PyPI, in a virtual environment under target/. `--update` (make chart)
+# first regenerates values.schema.json, the table in the chart's README, and the golden files.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/../.." && pwd)
 . "$ROOT/scripts/lib.sh"
 skip() { printf 'SKIP helm: %s\n' "$*"; exit 0; }
 
-need python3 python3 "testing the chart" || skip "there is no python3"
+need python3 python3 "testing the chart" || skip "python3 is missing"
 tools=$(target_dir)/tools/chart
-python_tools "$tools" "$ROOT/helm/tests/requirements.txt" || skip "the packages of helm/tests/requirements.txt cannot be installed"
+python_tools "$tools" "$ROOT/helm/tests/requirements.txt" ||
+    skip "the packages of helm/tests/requirements.txt cannot be installed"
 
 gateway=${BULKHEAD_BIN_DIR:-$(target_dir)/release}/gateway
 if [ "${1:-}" = --update ]; then
@@ -16,5 +17,6 @@ if [ "${1:-}" = --update ]; then
 else
     "$tools/bin/python" "$ROOT/helm/tests/generate.py" --check
 fi
-[ -x "$gateway" ] || { printf 'SKIP helm: rendered configurations are not checked, %s is not built\n' "$gateway" && gateway=; }
+[ -x "$gateway" ] ||
+    { printf 'SKIP helm: rendered configurations are not checked because %s is not built\n' "$gateway" && gateway=; }
 exec "$tools/bin/python" -B "$ROOT/helm/tests/check.py" "$gateway" "$@"

@@ -1,5 +1,5 @@
-# Behind Azure's internal load balancer, on a tainted node pool, scaled by KEDA on the backlog, scraped by managed Prometheus.
-# It scrapes the kubelets itself, and writes to Azure Monitor with a workload identity.
+# A gateway behind Azure's internal load balancer, on a tainted node pool. KEDA scales it on the backlog, and managed
+# Prometheus scrapes it. It scrapes the kubelets itself, and writes to Azure Monitor with a workload identity.
 existingSecret: bulkhead-keys
 send:
   loki: { logs: { url: "https://loki.example.org/loki/api/v1/push", bearer_file: /etc/bulkhead/secrets/loki/token } }

@@ -1,5 +1,5 @@
-# In place of the DaemonSet beside it: pod logs and processor profiles of every node. What is gone: privileged mode, the runtime's socket, and
-# an init container that could write every kernel setting.
+# Replaces an Alloy DaemonSet that collects pod logs and CPU profiles. It needs no privileged mode, no container runtime
+# socket, and no init container that can write every kernel setting.
 global: { imageRegistry: example.azurecr.io }
 existingSecret: bulkhead-keys
 send:

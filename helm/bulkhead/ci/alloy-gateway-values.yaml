@@ -1,5 +1,5 @@
-# In place of a release of Grafana's chart with `controller.type: deployment`: the same Service name, so that producers change nothing; 2 to 6
-# replicas that share ServiceMonitors, annotated pods and pulled profiles; five backends.
+# Replaces a release of Grafana's chart with `controller.type: deployment`. The Service keeps its name, so senders need
+# no change. 2 to 6 replicas share ServiceMonitors, annotated pods and pulled profiles, and send to five backends.
 global: { imageRegistry: example.azurecr.io }
 existingSecret: bulkhead-keys
 send:

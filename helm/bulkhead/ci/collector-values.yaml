@@ -1,4 +1,4 @@
-# The collector alone, with everything it can do and no backend.
+# Only the collector, with all of its features and no backend.
 existingSecret: bulkhead-keys
 gateway: { enabled: false }
 collector: { perfEventParanoid: 2 }

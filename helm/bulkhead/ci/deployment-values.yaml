@@ -1,4 +1,4 @@
-# Volumes that go with their pod, a page shown outside, producers that are named.
+# A Deployment with ephemeral volumes, an exposed web UI, and a list of allowed producers.
 existingSecret: bulkhead-keys
 global: { imagePullSecrets: [ { name: registry } ] }
 gateway:

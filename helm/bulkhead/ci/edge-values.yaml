@@ -1,4 +1,5 @@
-# The core of many sites: other gateways send over QUIC, with certificates from a Secret; the cluster talks over the page's port.
+# A core for many sites. Other gateways send over QUIC with certificates from a Secret, and the cluster gossips over the
+# HTTP port.
 existingSecret: bulkhead-keys
 images:
   gateway: { digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef" }

@@ -1,4 +1,4 @@
-# For trying out: one replica on the node's disk, with a part of its configuration from a ConfigMap that is managed elsewhere.
+# A trial setup with one replica on the node's disk. Part of its configuration comes from an existing ConfigMap.
 gateway:
   existingConfigMap: bulkhead-extra
   autoscaling: { enabled: false }

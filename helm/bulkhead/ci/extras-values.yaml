@@ -1,4 +1,5 @@
-# A gateway with TLS, remote write and additions to its pod; a collector under another user that also takes OTLP, the journal and plain files.
+# A gateway with TLS, remote write and additions to its pod. The collector runs as a different user, and also collects
+# OTLP, the journal and plain files.
 existingSecret: bulkhead-keys
 gateway:
   secrets: [ ui-tls ]

@@ -1,4 +1,4 @@
-# A team's own gateway, which discovers targets in two namespaces and has no right outside of them.
+# A team's own gateway, which discovers targets in two namespaces and has no permissions outside them.
 existingSecret: bulkhead-keys
 gateway:
   config:

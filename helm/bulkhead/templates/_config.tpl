@@ -1,9 +1,9 @@
 {{/*
-The gateway's configuration: what the person wrote, and around it what only the chart knows. A key that is written wins; whether it is written is
-tested by `hasKey`, because the merge functions take `false` for absent.
+Builds the gateway's configuration from the user's values and the settings that the chart derives. The user's keys take
+precedence. They are detected with `hasKey`, because the merge functions treat `false` as absent.
 */}}
 
-{{/* Called with a dict of `root` and `component`; the result is YAML. Its `send` is shared by both workloads. */}}
+{{/* Returns the configuration as YAML, including the shared `send`. Called with a dict of `root` and `component`. */}}
 {{- define "bulkhead.config" -}}
 {{- $root := .root -}}
 {{- $gateway := eq .component "gateway" -}}
@@ -11,21 +11,21 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- include "bulkhead.removeNulls" $config -}}
 {{- $http := $config.http | default dict -}}
 {{- if not (hasKey $http "auth") -}}
-{{- /* Without a Secret the page stays shut: this token never leaves the volume. */ -}}
+{{- /* Without a Secret the web UI is inaccessible, because this token exists only on the volume. */ -}}
 {{- $token := ternary "/etc/bulkhead/secret/page-token" "/var/lib/bulkhead/token" (ne (include "bulkhead.secret" $root) "") -}}
 {{- $_ := set $http "auth" (dict "bearer_file" $token) -}}
-{{- /* The notes say that this token is sent without TLS, so that not every log has to begin with a warning. */ -}}
+{{- /* NOTES.txt warns that this token is sent without TLS, so each pod need not log the same warning. */ -}}
 {{- if not (or (hasKey $http "tls") (hasKey $http "allow_cleartext")) }}{{ $_ := set $http "allow_cleartext" true }}{{ end -}}
 {{- end -}}
 {{- $send := $config.send | default dict -}}
 {{- $shared := deepCopy ($root.Values.send | default dict) -}}
 {{- include "bulkhead.removeNulls" $shared -}}
 {{- range $kind, $entries := $shared -}}
-{{- $own := get $send $kind | default dict -}}
+{{- $destinations := get $send $kind | default dict -}}
 {{- range $name, $entry := $entries -}}
-{{- if not (hasKey $own $name) }}{{ $_ := set $own $name $entry }}{{ end -}}
+{{- if not (hasKey $destinations $name) }}{{ $_ := set $destinations $name $entry }}{{ end -}}
 {{- end -}}
-{{- $_ := set $send $kind $own -}}
+{{- $_ := set $send $kind $destinations -}}
 {{- end -}}
 {{- if $send }}{{ $_ := set $config "send" $send }}{{ end -}}
 {{- if and $root.Values.metadata (hasKey $config "kubernetes") (not (hasKey $config.kubernetes "metadata")) -}}
@@ -42,7 +42,7 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- if not (hasKey $node "name") }}{{ $_ := set $node "name" "${POD_NAME}" }}{{ end -}}
 {{- $receivers := pick $receive "otlp" "remote_write" -}}
 {{- if not (contains "shutdown_delay" (toJson $receivers)) -}}
-{{- /* A Service sends requests to a terminating pod until every kube-proxy has heard of it. */ -}}
+{{- /* A Service sends requests to a terminating pod until every kube-proxy has updated its rules. */ -}}
 {{- range $receivers }}{{ $_ := set . "shutdown_delay" "5s" }}{{ end -}}
 {{- end -}}
 {{- if ($root.Values.gateway.kubelet).enabled }}{{ include "bulkhead.addKubeletJobs" (list $root.Values.gateway.kubelet $config) }}{{ end -}}
@@ -75,9 +75,9 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- if not (hasKey $config.logs.journal "directory") }}{{ $_ := set $config.logs.journal "directory" "/var/log/journal" }}{{ end -}}
 {{- end -}}
 {{- if $root.Values.collector.reportToGateway -}}
-{{- $theirs := $root.Values.gateway.config.http -}}
-{{- $scheme := ternary "http" "https" (empty $theirs.tls) -}}
-{{- $url := printf "%s://%s-cluster.%s.svc:%s" $scheme (include "bulkhead.fullname" $root) $root.Release.Namespace (include "bulkhead.port" $theirs.listen) -}}
+{{- $gatewayHttp := $root.Values.gateway.config.http -}}
+{{- $scheme := ternary "http" "https" (empty $gatewayHttp.tls) -}}
+{{- $url := printf "%s://%s-cluster.%s.svc:%s" $scheme (include "bulkhead.fullname" $root) $root.Release.Namespace (include "bulkhead.port" $gatewayHttp.listen) -}}
 {{- $_ := set $config "fleet" (merge ($config.fleet | default dict) (dict "url" $url "bearer_file" "/etc/bulkhead/secret/page-token")) -}}
 {{- end -}}
 {{- if hasKey $config "kubernetes" -}}
@@ -89,13 +89,13 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- $_ := set $config "http" $http -}}
 {{- $_ := set $config "storage" $storage -}}
 {{- $_ := set $config "node" $node -}}
-{{- /* Helm reads `off` as false; these keys mean the word. */ -}}
+{{- /* Helm parses `off` as false, but these keys need the string. */ -}}
 {{- regexReplaceAll "(?m)^((?: |- )*(?:tls|grpc|http|api)): false$" (toYaml $config) "${1}: \"off\"" -}}
 {{- end -}}
 
 {{/*
 Called with a list of `gateway.kubelet` and a configuration, to which it adds the jobs `kubelet` and `cadvisor`. Their
-labels are kube-prometheus-stack's, so that its dashboards work. A key that the configuration already has for a job wins.
+labels are kube-prometheus-stack's, so that its dashboards work. The user's keys for a job take precedence.
 */}}
 {{- define "bulkhead.addKubeletJobs" -}}
 {{- $account := "/var/run/secrets/kubernetes.io/serviceaccount" -}}
@@ -108,7 +108,7 @@ labels are kube-prometheus-stack's, so that its dashboards work. A key that the 
 {{- $_ := set $job "labels" (dict "job" "kubelet" "metrics_path" $path) -}}
 {{- $_ := set $job "selectors" (list (dict "role" "node" "label" "type!=virtual-kubelet")) -}}
 {{- $_ := set $job "relabel" (list (dict "source_labels" (list "__meta_kubernetes_node_name") "target_label" "node")) -}}
-{{- /* cAdvisor's samples have timestamps of their own, and would otherwise outlive their container by five minutes. */ -}}
+{{- /* cAdvisor's samples have their own timestamps, and would otherwise outlive their container by five minutes. */ -}}
 {{- if eq $name "cadvisor" }}{{ $_ := set $job "track_timestamps_staleness" true }}{{ end -}}
 {{- range $key, $value := get $jobs $name | default dict }}{{ $_ := set $job $key $value }}{{ end -}}
 {{- $_ := set $jobs $name $job -}}
@@ -136,7 +136,7 @@ labels are kube-prometheus-stack's, so that its dashboards work. A key that the 
 {{- end -}}
 {{- end -}}
 
-{{/* The Secrets that a workload mounts, as YAML: its own, and those of the other one that its configuration names, as a shared `send` does. */}}
+{{/* Lists the Secrets that a workload mounts: its own, and the other workload's if its configuration uses them. */}}
 {{- define "bulkhead.secrets" -}}
 {{- $config := include "bulkhead.config" . -}}
 {{- $names := (index .root.Values .component).secrets | default list -}}
@@ -146,20 +146,20 @@ labels are kube-prometheus-stack's, so that its dashboards work. A key that the 
 {{- toYaml (uniq $names) -}}
 {{- end -}}
 
-{{/* `10Gi` as a number of mebibytes. */}}
+{{/* Converts a quantity such as `10Gi` to mebibytes. */}}
 {{- define "bulkhead.mebibytes" -}}
 {{- $number := regexFind "^[0-9]+" . | int64 -}}
 {{- if hasSuffix "Ti" . }}{{ mul $number 1048576 }}{{ else if hasSuffix "Gi" . }}{{ mul $number 1024 }}{{ else }}{{ $number }}{{ end -}}
 {{- end -}}
 
-{{/* The port of an address, or nothing: `0.0.0.0:4317` is 4317, `off` and false are closed. */}}
+{{/* Returns the port of an address such as `0.0.0.0:4317`, or nothing for `off` and false. */}}
 {{- define "bulkhead.port" -}}
 {{- toString . | regexFind "[0-9]+$" -}}
 {{- end -}}
 
 {{/*
-A workload's listeners as YAML, a list of name, port and protocol. Which are open follows from its configuration, so that Service, NetworkPolicy and
-pod cannot disagree with it.
+Returns a workload's listeners as a YAML list of name, port and protocol. The list is derived from the configuration, so
+the Service, the NetworkPolicy and the pod always match it.
 */}}
 {{- define "bulkhead.ports" -}}
 {{- $config := include "bulkhead.config" . | fromYaml -}}

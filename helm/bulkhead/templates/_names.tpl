@@ -1,10 +1,10 @@
-{{/* Names, labels, images: what every object needs. */}}
+{{/* Names, labels and image references. */}}
 
 {{- define "bulkhead.name" -}}
 {{- default .Chart.Name .Values.nameOverride | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 
-{{/* At most 52 characters: the longest thing that is added has 11. */}}
+{{/* Truncated to 52 characters, which leaves space for a suffix of 11. */}}
 {{- define "bulkhead.fullname" -}}
 {{- $name := include "bulkhead.name" . -}}
 {{- if .Values.fullnameOverride -}}
@@ -20,7 +20,7 @@
 {{- include "bulkhead.fullname" . }}-collector
 {{- end -}}
 
-{{/* The Service that producers know. */}}
+{{/* The name of the Service to which senders connect. */}}
 {{- define "bulkhead.service" -}}
 {{- .Values.gateway.service.name | default (include "bulkhead.fullname" .) -}}
 {{- end -}}
@@ -61,8 +61,9 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version | replace 
 {{- end -}}
 
 {{/*
-The Secret with the cluster's key and the page's token: the one that is named, or one of ours where Helm can look into the cluster. A renderer
-that cannot (helm template, Argo CD) would make a new key at every rendering, so there it is empty. kube-system exists in every cluster.
+Returns the name of the Secret with the cluster key and the web UI's token: `existingSecret`, or the chart's own if Helm
+has access to the cluster. Without access (helm template, Argo CD) the key would change at every rendering, so the
+result is empty. Access is tested by looking up kube-system, which exists in every cluster.
 */}}
 {{- define "bulkhead.secret" -}}
 {{- if .Values.existingSecret -}}
@@ -72,7 +73,7 @@ that cannot (helm template, Argo CD) would make a new key at every rendering, so
 {{- end -}}
 {{- end -}}
 
-{{/* "true" or nothing. */}}
+{{/* Returns "true" if clustering is enabled, and nothing otherwise. */}}
 {{- define "bulkhead.clustered" -}}
 {{- $wanted := toString .Values.gateway.cluster.enabled -}}
 {{- if or (eq $wanted "true") (and (eq $wanted "auto") (include "bulkhead.secret" .)) -}}true{{- end -}}

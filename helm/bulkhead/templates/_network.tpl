@@ -5,7 +5,7 @@
 - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}, protocol: {{ .protocol }}{{ with .app }}, appProtocol: {{ . }}{{ end }} }
 {{- end -}}
 
-{{/* The gateway's producers as `from` of a NetworkPolicy, in YAML. Where they are restricted, the balancer's source ranges are among them. */}}
+{{/* Returns the NetworkPolicy's `from` for producers. If it is not empty, it includes `loadBalancerSourceRanges`. */}}
 {{- define "bulkhead.producers" -}}
 {{- $producers := .Values.gateway.networkPolicy.producers | default list -}}
 {{- if $producers -}}
@@ -14,7 +14,7 @@
 {{- toYaml (uniq $producers) -}}
 {{- end -}}
 
-{{/* "true" if the NetworkPolicy has to see the address of a sender outside the cluster. */}}
+{{/* Returns "true" if the NetworkPolicy needs the address of a sender outside the cluster. */}}
 {{- define "bulkhead.needsSourceAddress" -}}
 {{- if and (ne .Values.gateway.service.type "ClusterIP") .Values.gateway.networkPolicy.enabled (contains "ipBlock:" (include "bulkhead.producers" .)) }}true{{ end -}}
 {{- end -}}

@@ -1,6 +1,6 @@
 {{/* Parts that the pods of both workloads share. Called with a dict of `root` and `component`, as in _config.tpl. */}}
 
-{{/* Without any privilege: Pod Security level `restricted`. */}}
+{{/* A container security context that meets the Pod Security level `restricted`. */}}
 {{- define "bulkhead.unprivileged" -}}
 runAsNonRoot: true
 runAsUser: 473
@@ -11,7 +11,10 @@ capabilities: { drop: [ ALL ] }
 seccompProfile: { type: RuntimeDefault }
 {{- end -}}
 
-{{/* Called with a list of YAML text and a dict, whose keys replace those of the text; null removes one. `merge` would ignore `false`. */}}
+{{/*
+Called with a list of YAML text and a dict. The dict's keys replace those of the text, and null removes a key. `merge`
+is not used because it ignores `false`.
+*/}}
 {{- define "bulkhead.override" -}}
 {{- $result := fromYaml (first .) -}}
 {{- range $key, $value := last . }}{{ $_ := set $result $key $value }}{{ end -}}
@@ -24,8 +27,9 @@ seccompProfile: { type: RuntimeDefault }
 {{- end -}}
 
 {{/*
-Kubernetes has no ambient capabilities, so the probe starts as user 0 and changes to 62474 first. From then on it holds the first three, and
-SYS_PTRACE alone once its programs run. The runtime's AppArmor profile would deny access to processes of other containers.
+Kubernetes has no ambient capabilities, so the probe starts as root and switches to user 62474 first. It then keeps BPF,
+PERFMON and SYS_PTRACE, and only SYS_PTRACE once its programs are running. The runtime's AppArmor profile would deny
+access to the processes of other containers.
 */}}
 {{- define "bulkhead.probe.privileges" -}}
 runAsUser: 0
@@ -53,12 +57,12 @@ appArmorProfile: { type: Unconfined }
 
 {{/* The gateway's container of either workload, without its mounts. */}}
 {{- define "bulkhead.container" -}}
-{{- $own := index .root.Values .component -}}
+{{- $values := index .root.Values .component -}}
 image: {{ include "bulkhead.image" (dict "root" .root "image" "gateway") }}
 imagePullPolicy: {{ .root.Values.images.gateway.pullPolicy }}
 args: [ run, -c, /etc/bulkhead/config ]
 env:  {{- include "bulkhead.env" . | nindent 2 }}
-{{- with $own.envFrom }}
+{{- with $values.envFrom }}
 envFrom:  {{- toYaml . | nindent 2 }}
 {{- end }}
 ports:
@@ -66,7 +70,7 @@ ports:
   - { name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }} }
   {{- end }}
 {{ include "bulkhead.probes" . }}
-resources:  {{- toYaml $own.resources | nindent 2 }}
+resources:  {{- toYaml $values.resources | nindent 2 }}
 securityContext:  {{- include "bulkhead.securityContext" . | nindent 2 }}
 {{- end -}}
 
@@ -99,7 +103,7 @@ livenessProbe:
 {{- end -}}
 
 {{- define "bulkhead.configMounts" -}}
-{{- $own := index .root.Values .component -}}
+{{- $values := index .root.Values .component -}}
 - { name: config, mountPath: /etc/bulkhead/config, readOnly: true }
 {{- if include "bulkhead.secret" .root }}
 - { name: keys, mountPath: /etc/bulkhead/secret, readOnly: true }
@@ -107,12 +111,12 @@ livenessProbe:
 {{- range include "bulkhead.secrets" . | fromYamlArray }}
 - { name: secret-{{ replace "." "-" . }}, mountPath: /etc/bulkhead/secrets/{{ . }}, readOnly: true }
 {{- end }}
-{{- with $own.extraVolumeMounts }}
+{{- with $values.extraVolumeMounts }}
 {{ toYaml . }}
 {{- end }}
 {{- end -}}
 
-{{/* A folder with 10-chart.yaml and whatever files the other ConfigMap has: read in name order, later ones win. Also takes `map`, its name. */}}
+{{/* Combines 10-chart.yaml from the ConfigMap `map` with `existingConfigMap`. Later file names take precedence. */}}
 {{- define "bulkhead.configVolume" -}}
 - name: config
   projected:
@@ -141,22 +145,22 @@ livenessProbe:
 {{- end }}
 {{- end -}}
 
-{{/* Where a pod may run and how it is started. `nodesOnly` is for the check: anti-affinity to the replicas could leave it no node. */}}
+{{/* Scheduling and pull secrets. The check job sets `nodesOnly`, since anti-affinity could leave it no node. */}}
 {{- define "bulkhead.placement" -}}
-{{- $own := index .root.Values .component -}}
+{{- $values := index .root.Values .component -}}
 {{- with .root.Values.global.imagePullSecrets }}
 imagePullSecrets:  {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with $own.priorityClassName }}
+{{- with $values.priorityClassName }}
 priorityClassName: {{ . }}
 {{- end }}
-{{- with $own.nodeSelector }}
+{{- with $values.nodeSelector }}
 nodeSelector:  {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with $own.tolerations }}
+{{- with $values.tolerations }}
 tolerations:  {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- $affinity := $own.affinity | default dict }}
+{{- $affinity := $values.affinity | default dict }}
 {{- with ternary (pick $affinity "nodeAffinity") $affinity (hasKey . "nodesOnly") }}
 affinity:  {{- toYaml . | nindent 2 }}
 {{- end }}

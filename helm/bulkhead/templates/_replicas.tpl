@@ -1,15 +1,15 @@
 {{/*
-The gateway's `replicas` under autoscaling, or nothing where the field is left to the autoscaler.
+Returns the gateway's `replicas` under autoscaling, or nothing if the field is left to the autoscaler.
 
 A new workload starts with the minimum. Removing the field later would reset it to 1, so a workload that has had it
 keeps it with its live value, which an annotation records. That ends once the autoscaler owns the field under
-server-side apply. A renderer that cannot look into the cluster writes no number, because it would undo the autoscaler's
-work at every sync.
+server-side apply. Without access to the cluster the field is omitted, because a fixed number would override the
+autoscaler at every sync.
 */}}
 {{- define "bulkhead.replicasUnderAutoscaling" -}}
-{{- $own := .Values.gateway -}}
+{{- $values := .Values.gateway -}}
 {{- $name := include "bulkhead.fullname" . -}}
-{{- with lookup "apps/v1" $own.kind .Release.Namespace $name -}}
+{{- with lookup "apps/v1" $values.kind .Release.Namespace $name -}}
 {{- $hasAutoscaler := false -}}
 {{- range (lookup "autoscaling/v2" "HorizontalPodAutoscaler" $.Release.Namespace "").items -}}
 {{- if eq .spec.scaleTargetRef.name $name }}{{ $hasAutoscaler = true }}{{ end -}}
@@ -22,8 +22,8 @@ work at every sync.
 {{- if and (eq (toString .subresource) "scale") (hasKey $fields "f:replicas") }}{{ $wasScaled = true }}{{ end -}}
 {{- end -}}
 {{- $hasField := or (not $hasAutoscaler) (hasKey (.metadata.annotations | default dict) "bulkhead/keeps-replicas") -}}
-{{- if and $hasField (not (and $isApplied $wasScaled .spec.replicas)) }}{{ .spec.replicas | default $own.autoscaling.min }}{{ end -}}
+{{- if and $hasField (not (and $isApplied $wasScaled .spec.replicas)) }}{{ .spec.replicas | default $values.autoscaling.min }}{{ end -}}
 {{- else -}}
-{{- if lookup "apps/v1" $own.kind .Release.Namespace "" }}{{ $own.autoscaling.min }}{{ end -}}
+{{- if lookup "apps/v1" $values.kind .Release.Namespace "" }}{{ $values.autoscaling.min }}{{ end -}}
 {{- end -}}
 {{- end -}}

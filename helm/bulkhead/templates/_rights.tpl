@@ -1,9 +1,9 @@
 {{/*
-The rights that a workload's configuration needs, each in the namespaces to which the configuration limits it. All
-definitions are called with a dict of `root` and `component`, unless they say otherwise.
+Derives a workload's RBAC permissions from its configuration, and limits them to the configured namespaces. Unless noted
+otherwise, each definition is called with a dict of `root` and `component`.
 */}}
 
-{{/* What the workload lists and watches, as a YAML list of `resources` and `namespaces`. No namespaces means all. */}}
+{{/* Returns the watched resources as a YAML list of `resources` and `namespaces`. No namespaces means all. */}}
 {{- define "bulkhead.watched" -}}
 {{- $config := include "bulkhead.config" . | fromYaml -}}
 {{- $scrape := $config.scrape | default dict -}}
@@ -26,7 +26,7 @@ definitions are called with a dict of `root` and `component`, unless they say ot
 {{- if and (eq $kind "servicemonitors") (not (hasKey $scrape "podmonitors")) }}
 - { resources: [ podmonitors ], namespaces: {{ toJson $namespaces }} }
 {{- end }}
-{{- /* An object can select targets in any namespace and ask for labels of nodes, which the chart cannot know. */}}
+{{- /* The chart cannot know whether an object selects targets in other namespaces or requests node labels. */}}
 {{- if and $limit $namespaces }}
 - { resources: {{ toJson $targets }}, namespaces: {{ concat $limit $namespaces | toJson }} }
 {{- else }}
@@ -61,12 +61,12 @@ definitions are called with a dict of `root` and `component`, unless they say ot
 {{- end }}
 {{- end -}}
 
-{{/* "true" if another ConfigMap may add jobs that the chart cannot see. The gateway then gets all their rights. */}}
+{{/* Returns "true" if another ConfigMap may add jobs. The gateway then gets every permission that a job can need. */}}
 {{- define "bulkhead.hasUnseenConfig" -}}
 {{- if and (eq .component "gateway") .root.Values.gateway.existingConfigMap }}true{{ end -}}
 {{- end -}}
 
-{{/* "true" if scrapes may present the pod's own token, which the kubelet and the control plane check. */}}
+{{/* Returns "true" if scrapes may present the pod's own token, which the kubelet and the control plane check. */}}
 {{- define "bulkhead.presentsOwnToken" -}}
 {{- $scrape := (include "bulkhead.config" . | fromYaml).scrape | default dict -}}
 {{- $hasObjects := pick $scrape "servicemonitors" "podmonitors" "scrapeconfigs" -}}
@@ -74,8 +74,9 @@ definitions are called with a dict of `root` and `component`, unless they say ot
 {{- end -}}
 
 {{/*
-The Secrets with the CA of kube-prometheus-stack's operator, as a YAML list of `name` and `namespaces`. One found
-through its monitor is granted only in that monitor's namespace, so that a monitor cannot open another team's Secret.
+Returns the Secrets with the CA of kube-prometheus-stack's operator, as a YAML list of `name` and `namespaces`. A Secret
+that is found through a monitor is granted only in that monitor's namespace, so that a monitor cannot give access to
+another team's Secret.
 */}}
 {{- define "bulkhead.operatorSecrets" -}}
 {{- $scrape := (include "bulkhead.config" . | fromYaml).scrape | default dict -}}
@@ -103,7 +104,7 @@ through its monitor is granted only in that monitor's namespace, so that a monit
 
 {{/*
 Adds `names` to the dict `scopes`, under each of `namespaces`. The key "" stands for the whole cluster, which is also
-the scope of a namespace that only a variable names. Also takes `root`.
+the scope of a namespace that is given as a variable. Also takes `root`.
 */}}
 {{- define "bulkhead.addToScopes" -}}
 {{- range .namespaces | default (list "") -}}

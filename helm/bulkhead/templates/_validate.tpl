@@ -1,36 +1,36 @@
-{{/* What no single value can break, and the schema therefore cannot see. Each refusal says what to do. */}}
+{{/* Checks that the schema cannot express, such as combinations of values. Each error must suggest a fix. */}}
 {{- define "bulkhead.validate" -}}
 {{- $gateway := .Values.gateway -}}
 {{- if not (or $gateway.enabled .Values.collector.enabled) -}}
-{{- fail "nothing is enabled: set gateway.enabled or collector.enabled" -}}
+{{- fail "no workload is enabled: set gateway.enabled or collector.enabled" -}}
 {{- end -}}
 {{- if and (.Values.workloadIdentity).tenantId (not .Values.workloadIdentity.clientId) -}}
 {{- fail "workloadIdentity.tenantId has no effect without an identity: set workloadIdentity.clientId" -}}
 {{- end -}}
 {{- range $name, $image := .Values.images -}}
 {{- if and (eq $image.tag "latest") (not $image.digest) -}}
-{{- fail (printf "images.%s.tag is latest, which changes without notice: name a version, or a digest" $name) -}}
+{{- fail (printf "images.%s.tag is latest, which can change without notice: set a version or a digest" $name) -}}
 {{- end -}}
 {{- end -}}
 {{- range $component := list "gateway" "collector" -}}
-{{- $own := index $.Values $component -}}
-{{- if $own.enabled -}}
-{{- $config := deepCopy ($own.config | default dict) -}}
+{{- $values := index $.Values $component -}}
+{{- if $values.enabled -}}
+{{- $config := deepCopy ($values.config | default dict) -}}
 {{- include "bulkhead.removeNulls" $config -}}
 {{- include "bulkhead.validate.secrets" (dict "root" $ "component" $component) -}}
 {{- $http := $config.http | default dict -}}
 {{- $listen := toString ($http.listen | default "127.0.0.1:12345") -}}
 {{- if or (hasPrefix "127." $listen) (hasPrefix "localhost" $listen) (hasPrefix "[::1]" $listen) -}}
-{{- fail (printf "%s.config.http.listen is %s, where no kubelet can check whether the pod is ready: write 0.0.0.0:12345" $component $listen) -}}
+{{- fail (printf "%s.config.http.listen is %s, which the kubelet's health checks cannot reach: use 0.0.0.0:12345" $component $listen) -}}
 {{- end -}}
 {{- if not (include "bulkhead.port" $listen) -}}
-{{- fail (printf "%s.config.http.listen is %s: write the port as a number, since the Service needs it too" $component $listen) -}}
+{{- fail (printf "%s.config.http.listen is %s: the port must be a number, because the Service needs it too" $component $listen) -}}
 {{- end -}}
 {{- if dig "tls" "client_ca_file" "" $http -}}
-{{- fail (printf "%s.config.http.tls.client_ca_file would shut out the kubelet, which shows no certificate: use http.auth instead" $component) -}}
+{{- fail (printf "%s.config.http.tls.client_ca_file would block the kubelet's health checks, which present no client certificate: use http.auth instead" $component) -}}
 {{- end -}}
 {{- if dig "storage" "path" "" $config -}}
-{{- fail (printf "%s.config.storage.path is set by the chart: it mounts the volume at /var/lib/bulkhead; remove the key" $component) -}}
+{{- fail (printf "%s.config.storage.path cannot be changed, because the chart mounts the volume at /var/lib/bulkhead: remove the key" $component) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -41,46 +41,46 @@
 {{- $config := deepCopy ($gateway.config | default dict) -}}
 {{- include "bulkhead.removeNulls" $config -}}
 {{- if not (or (kindIs "invalid" $gateway.podDisruptionBudget.minAvailable) (kindIs "invalid" $gateway.podDisruptionBudget.maxUnavailable)) -}}
-{{- fail "gateway.podDisruptionBudget has minAvailable and maxUnavailable: set one of them" -}}
+{{- fail "gateway.podDisruptionBudget has both minAvailable and maxUnavailable: set only one of them" -}}
 {{- end -}}
 {{- if and ($gateway.kubelet).enabled (or (not (hasKey $config "kubernetes")) (has (toString ($config.kubernetes).api) (list "off" "false"))) -}}
-{{- fail "gateway.kubelet.enabled finds the nodes through the Kubernetes API, which gateway.config.kubernetes turns off: set gateway.config.kubernetes={}" -}}
+{{- fail "gateway.kubelet.enabled discovers nodes through the Kubernetes API, which is disabled in gateway.config.kubernetes: set gateway.config.kubernetes={}" -}}
 {{- end -}}
 {{- $scaling := $gateway.autoscaling -}}
 {{- if and $scaling.enabled (gt (int $scaling.min) (int $scaling.max)) -}}
-{{- fail (printf "gateway.autoscaling.min is %d and max is %d: min must not be more than max" (int $scaling.min) (int $scaling.max)) -}}
+{{- fail (printf "gateway.autoscaling.min is %d and max is %d: min must not exceed max" (int $scaling.min) (int $scaling.max)) -}}
 {{- end -}}
 {{- $backlog := ($scaling.backlog).source | default "none" -}}
 {{- if and $scaling.enabled (eq $backlog "keda") (not $scaling.backlog.prometheusUrl) $config.http.tls -}}
-{{- fail "KEDA would read each replica by its address, which the certificate of gateway.config.http.tls does not name: set gateway.autoscaling.backlog.prometheusUrl" -}}
+{{- fail "KEDA would connect to each replica by IP address, which the certificate in gateway.config.http.tls does not cover: set gateway.autoscaling.backlog.prometheusUrl" -}}
 {{- end -}}
 {{- if and $scaling.enabled (not $scaling.cpu) (not $scaling.memory) (eq $backlog "none") -}}
-{{- fail "gateway.autoscaling looks at neither cpu nor memory: set a percentage for one of them, backlog.source, or gateway.autoscaling.enabled=false" -}}
+{{- fail "gateway.autoscaling has no metric to scale on: set cpu, memory or backlog.source, or set gateway.autoscaling.enabled=false" -}}
 {{- end -}}
 {{- range $name := list "cpu" "memory" -}}
 {{- if and $scaling.enabled (get $scaling $name) (not (dig "requests" $name "" ($gateway.resources | default dict))) -}}
-{{- fail (printf "gateway.autoscaling.%s is a share of what is requested, and gateway.resources.requests.%s is not set: set it, or the share to 0" $name $name) -}}
+{{- fail (printf "gateway.autoscaling.%s is a percentage of the request, but gateway.resources.requests.%s is not set: set the request, or set the percentage to 0" $name $name) -}}
 {{- end -}}
 {{- end -}}
 {{- $storage := $gateway.storage -}}
 {{- if and (eq $storage.type "emptyDir") (not $storage.acceptLoss) -}}
-{{- fail "gateway.storage.type is emptyDir: what has been answered and not yet sent is lost with the pod if no other replica can take it. Set gateway.storage.acceptLoss=true if that may be, or type=claim" -}}
+{{- fail "gateway.storage.type is emptyDir, so acknowledged but undelivered data is lost with the pod unless another replica takes it over: set gateway.storage.acceptLoss=true to accept that, or use type=claim" -}}
 {{- end -}}
 {{- if and (eq $gateway.kind "Deployment") (eq $storage.type "claim") -}}
-{{- fail "gateway.kind is Deployment, whose replicas cannot have a kept volume each: set gateway.storage.type=ephemeral, or kind=StatefulSet" -}}
+{{- fail "gateway.kind is Deployment, which cannot give each replica a persistent volume: set gateway.storage.type=ephemeral, or kind=StatefulSet" -}}
 {{- end -}}
 {{- $clustered := include "bulkhead.clustered" . -}}
 {{- if and $clustered (not (include "bulkhead.secret" .)) -}}
-{{- fail (printf "gateway.cluster is enabled and has no key: this renderer cannot look into the cluster, so a key made here would be another one at every rendering. Run `kubectl -n %s create secret generic bulkhead-keys --from-literal=cluster-key=$(openssl rand -hex 32) --from-literal=page-token=$(openssl rand -hex 32)` and set existingSecret=bulkhead-keys" .Release.Namespace) -}}
+{{- fail (printf "gateway.cluster is enabled but has no key. Without access to the cluster, a generated key would change at every rendering. Run `kubectl -n %s create secret generic bulkhead-keys --from-literal=cluster-key=$(openssl rand -hex 32) --from-literal=page-token=$(openssl rand -hex 32)` and set existingSecret=bulkhead-keys" .Release.Namespace) -}}
 {{- end -}}
 {{- if hasKey ($config.cluster | default dict) "enabled" -}}
-{{- fail "gateway.config.cluster.enabled: say it in gateway.cluster.enabled, since Service and NetworkPolicy depend on it too" -}}
+{{- fail "gateway.config.cluster.enabled is not supported, because the Service and the NetworkPolicy depend on it too: use gateway.cluster.enabled" -}}
 {{- end -}}
 {{- if and $clustered (eq (toString (dig "cluster" "hand_over_port" 7947 $config)) "0") -}}
-{{- fail "gateway.config.cluster.hand_over_port is 0, any free one: name a port, since the NetworkPolicy must open it" -}}
+{{- fail "gateway.config.cluster.hand_over_port is 0 (any free port), which the NetworkPolicy cannot allow: set a fixed port" -}}
 {{- end -}}
-{{- $most := ternary $scaling.max $gateway.replicas $scaling.enabled | int -}}
-{{- if and (not $clustered) (gt $most 1) -}}
+{{- $maxReplicas := ternary $scaling.max $gateway.replicas $scaling.enabled | int -}}
+{{- if and (not $clustered) (gt $maxReplicas 1) -}}
 {{- $shared := list -}}
 {{- $scrape := (include "bulkhead.config" (dict "root" . "component" "gateway") | fromYaml).scrape | default dict -}}
 {{- range $job := list "servicemonitors" "podmonitors" "probes" "scrapeconfigs" "annotated_pods" -}}
@@ -93,7 +93,7 @@
 {{- end -}}
 {{- if and (hasKey ($config.profiles | default dict) "pull") (ne (toString (dig "profiles" "pull" "clustered" true $config)) "false") }}{{ $shared = append $shared "profiles.pull" }}{{ end -}}
 {{- if $shared -}}
-{{- fail (printf "up to %d replicas without a cluster would all scrape the same targets (%s): set existingSecret, so that there is a key for gateway.cluster; or run one replica" $most (join ", " $shared)) -}}
+{{- fail (printf "without clustering, up to %d replicas would all scrape the same targets (%s): set existingSecret to provide a key for gateway.cluster, or run one replica" $maxReplicas (join ", " $shared)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -105,7 +105,7 @@
 {{- $mounted := false -}}
 {{- range $mounts }}{{ if hasPrefix (printf "%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $path) }}{{ $mounted = true }}{{ end }}{{ end -}}
 {{- if not $mounted -}}
-{{- fail (printf "the %s's configuration names %s, which is not mounted: add %s to %s.secrets" $.component $path (dir $path | base) $.component) -}}
+{{- fail (printf "the %s's configuration refers to %s, which is not mounted: add %s to %s.secrets" $.component $path (dir $path | base) $.component) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -113,24 +113,24 @@
 {{- define "bulkhead.validate.exposure" -}}
 {{- $gateway := .Values.gateway -}}
 {{- $service := $gateway.service -}}
-{{- $part := dict "root" . "component" "gateway" -}}
-{{- $config := include "bulkhead.config" $part | fromYaml -}}
+{{- $workload := dict "root" . "component" "gateway" -}}
+{{- $config := include "bulkhead.config" $workload | fromYaml -}}
 {{- if and (ne $service.type "LoadBalancer") (or $service.internal $service.loadBalancerSourceRanges) -}}
-{{- fail "gateway.service.internal and loadBalancerSourceRanges apply to a load balancer: set gateway.service.type=LoadBalancer" -}}
+{{- fail "gateway.service.internal and loadBalancerSourceRanges apply only to a load balancer: set gateway.service.type=LoadBalancer" -}}
 {{- end -}}
 {{- if eq $service.type "ClusterIP" -}}
 {{- if $service.externalTrafficPolicy }}{{ fail "gateway.service.externalTrafficPolicy needs the type LoadBalancer or NodePort" }}{{ end -}}
-{{- else if not (contains "for: producers" (include "bulkhead.ports" $part)) -}}
-{{- fail (printf "gateway.service.type is %s, and the gateway receives nothing: for the web UI use gateway.ingress or gateway.httpRoute" $service.type) -}}
+{{- else if not (contains "for: producers" (include "bulkhead.ports" $workload)) -}}
+{{- fail (printf "gateway.service.type is %s, but the gateway has no receiver: to expose the web UI, use gateway.ingress or gateway.httpRoute" $service.type) -}}
 {{- else if not (or $gateway.networkPolicy.producers $service.loadBalancerSourceRanges) -}}
 {{- range list "otlp" "remote_write" -}}
 {{- if eq (toString (dig "receive" . "auth" "" $config)) "none" -}}
-{{- fail (printf "gateway.service.type is %s, and receive.%s.auth is none: every client outside of the cluster could send. Set auth, gateway.service.loadBalancerSourceRanges or gateway.networkPolicy.producers" $service.type .) -}}
+{{- fail (printf "gateway.service.type is %s and receive.%s.auth is none, so any client outside the cluster could send data: set auth, gateway.service.loadBalancerSourceRanges or gateway.networkPolicy.producers" $service.type .) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- if and (include "bulkhead.needsSourceAddress" .) (eq (toString $service.externalTrafficPolicy) "Cluster") -}}
-{{- fail "gateway.service.externalTrafficPolicy is Cluster, which replaces the sender's address, so an ipBlock of the NetworkPolicy cannot match: set Local" -}}
+{{- fail "gateway.service.externalTrafficPolicy is Cluster, which replaces the sender's address, so an ipBlock of the NetworkPolicy cannot match: set it to Local" -}}
 {{- end -}}
 {{- range $kind := list "ingress" "httpRoute" -}}
 {{- $route := get $gateway $kind | default dict -}}
@@ -138,13 +138,13 @@
 {{- if not $route.host }}{{ fail (printf "gateway.%s.enabled needs gateway.%s.host" $kind $kind) }}{{ end -}}
 {{- if and (eq $kind "httpRoute") (not $route.parentRefs) }}{{ fail "gateway.httpRoute.enabled needs gateway.httpRoute.parentRefs" }}{{ end -}}
 {{- if eq (toString $config.http.auth) "none" -}}
-{{- fail (printf "gateway.%s would show the page to every client: gateway.config.http.auth is none; remove it, and the page requires the token of the Secret" $kind) -}}
+{{- fail (printf "gateway.%s would expose the web UI without authentication, because gateway.config.http.auth is none: remove that key to require the token from the Secret" $kind) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The API server would refuse this too, but only after Helm has changed the other objects. */}}
+{{/* The API server would reject this too, but only after Helm has changed the other objects. */}}
 {{- define "bulkhead.validate.claims" -}}
 {{- $name := include "bulkhead.fullname" . -}}
 {{- $storage := .Values.gateway.storage -}}
@@ -155,28 +155,28 @@
 {{- end -}}
 {{- $wanted := ternary (printf "claims of %sMi and class %q" (include "bulkhead.mebibytes" $storage.size) ($storage.className | default "")) "no claims" (eq $storage.type "claim") -}}
 {{- if ne $live $wanted -}}
-{{- fail (printf "gateway.storage has %s, the StatefulSet has %s and cannot be changed: run `kubectl -n %s delete statefulset %s --cascade=orphan`, which keeps pods and volumes, and upgrade again (docs/upgrading.md)" $wanted $live $.Release.Namespace $name) -}}
+{{- fail (printf "gateway.storage specifies %s, but the StatefulSet has %s and cannot be changed: run `kubectl -n %s delete statefulset %s --cascade=orphan`, which keeps pods and volumes, and upgrade again (docs/upgrading.md)" $wanted $live $.Release.Namespace $name) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 
 {{- define "bulkhead.validate.collector" -}}
-{{- $own := .Values.collector -}}
+{{- $values := .Values.collector -}}
 {{- $config := include "bulkhead.config" (dict "root" . "component" "collector") | fromYaml -}}
 {{- if hasKey ($config.receive | default dict) "otlp" -}}
 {{- if not (regexMatch "(0\\.0\\.0\\.0|\\[::\\]|\\}):[0-9]" (printf "%v %v" $config.receive.otlp.grpc $config.receive.otlp.http)) -}}
-{{- fail "collector.config.receive.otlp listens on loopback, where no other pod reaches it: write grpc: 0.0.0.0:4317 or http: 0.0.0.0:4318, and auth" -}}
+{{- fail "collector.config.receive.otlp listens on loopback, which other pods cannot reach: set grpc to 0.0.0.0:4317 or http to 0.0.0.0:4318, and set auth" -}}
 {{- end -}}
 {{- end -}}
 {{- if not (regexMatch "(0\\.0\\.0\\.0|\\[::\\]|\\}):[0-9]" (dig "receive" "remote_write" "listen" "0.0.0.0:9201" $config | toString)) -}}
-{{- fail "collector.config.receive.remote_write listens on loopback, where no other pod reaches it: remove listen, and set auth" -}}
+{{- fail "collector.config.receive.remote_write listens on loopback, which other pods cannot reach: remove listen, and set auth" -}}
 {{- end -}}
 {{- range $source, $_ := ($config.logs).files -}}
-{{- if not (hasKey ($own.probe.files | default dict) $source) -}}
+{{- if not (hasKey ($values.probe.files | default dict) $source) -}}
 {{- fail (printf "collector.config.logs.files.%s has no files: list their patterns in collector.probe.files.%s" $source $source) -}}
 {{- end -}}
 {{- end -}}
-{{- if and $own.reportToGateway (not (and .Values.gateway.enabled (include "bulkhead.secret" .))) -}}
-{{- fail "collector.reportToGateway needs the gateway of this release and its token: set gateway.enabled and existingSecret, or name another gateway in collector.config.fleet" -}}
+{{- if and $values.reportToGateway (not (and .Values.gateway.enabled (include "bulkhead.secret" .))) -}}
+{{- fail "collector.reportToGateway needs the gateway of this release and its token: set gateway.enabled and existingSecret, or configure another gateway in collector.config.fleet" -}}
 {{- end -}}
 {{- end -}}

@@ -1,14 +1,14 @@
 {{- /*
-Before anything changes: the very configuration that is about to be installed, checked by the gateway itself. Helm stops when the job fails, and
-the job stays, so that its log shows which line to fix.
+Runs `gateway check` on the new configuration before Helm changes anything. If the job fails, Helm stops and keeps the
+job, whose output shows the line to fix.
 */ -}}
 {{- if .Values.checkBeforeInstall }}
 {{- $name := printf "%s-check" (include "bulkhead.fullname" .) }}
-{{- $parts := list }}
+{{- $components := list }}
 {{- range $component := list "gateway" "collector" }}
-{{- if (index $.Values $component).enabled }}{{ $parts = append $parts $component }}{{ end }}
+{{- if (index $.Values $component).enabled }}{{ $components = append $components $component }}{{ end }}
 {{- end }}
-{{- $first := dict "root" . "component" (first $parts | default "gateway") "nodesOnly" true }}
+{{- $first := dict "root" . "component" (first $components | default "gateway") "nodesOnly" true }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -19,7 +19,7 @@ metadata:
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 data:
-  {{- range $parts }}
+  {{- range $components }}
   {{ . }}.yaml: | {{- include "bulkhead.config" (dict "root" $ "component" .) | nindent 4 }}
   {{- end }}
 ---
@@ -46,7 +46,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       {{- with include "bulkhead.placement" $first | trim }}{{ . | nindent 6 }}{{ end }}
       containers:
-        {{- range $parts }}
+        {{- range $components }}
         - name: {{ . }}
           image: {{ include "bulkhead.image" (dict "root" $ "image" "gateway") }}
           imagePullPolicy: {{ $.Values.images.gateway.pullPolicy }}
@@ -55,7 +55,7 @@ spec:
           {{- with (index $.Values .).envFrom }}
           envFrom:  {{- toYaml . | nindent 12 }}
           {{- end }}
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:  {{- include "bulkhead.securityContext" (dict "root" $ "component" .) | nindent 12 }}
@@ -63,13 +63,13 @@ spec:
             - { name: {{ . }}, mountPath: /etc/bulkhead/config, readOnly: true }
         {{- end }}
       volumes:
-        {{- range $parts }}
+        {{- range $components }}
         - name: {{ . }}
           projected:
             sources:
               - configMap: { name: {{ $name }}, items: [ { key: {{ . }}.yaml, path: 10-chart.yaml } ] }
               {{- with (index $.Values .).existingConfigMap }}
-              # One that comes with this very release is not there yet.
+              # The ConfigMap does not exist yet if this release creates it.
               - configMap: { name: {{ . }}, optional: true }
               {{- end }}
         {{- end }}

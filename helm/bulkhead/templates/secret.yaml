@@ -1,4 +1,4 @@
-{{- /* Made once: what is there already stays, so an upgrade changes no key. */ -}}
+{{- /* The values are generated once and then reused, so an upgrade does not change them. */ -}}
 {{- if and (not .Values.existingSecret) (include "bulkhead.secret" .) }}
 {{- $name := include "bulkhead.secret" . }}
 {{- $old := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}

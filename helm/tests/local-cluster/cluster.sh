@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Kubernetes from packages: a control plane, CoreDNS, and two nodes with a kubelet, kube-proxy and containerd.
+# Runs Kubernetes from packages: a control plane, CoreDNS, and two nodes with a kubelet, kube-proxy and containerd.
 #
 #     cluster.sh up                      starts it; exit code 69 means that this machine cannot run it
-#     cluster.sh images GATEWAY PROBE    makes the product's images of these programs and loads them on every node
+#     cluster.sh images GATEWAY PROBE    builds the images from these binaries and loads them on every node
 #     cluster.sh run COMMAND...          runs kubectl, helm or any other command in the cluster's network
 #     cluster.sh on NODE COMMAND...      runs a command as root on a node
 #     cluster.sh down                    stops it and deletes everything but the downloads
@@ -50,7 +50,7 @@ up() {
     findmnt -t cgroup -O memory >/dev/null || unavailable "its nodes need cgroup v1, and this machine has only v2"
     unshare --net --mount --pid --cgroup --fork true || unavailable "this process may not create namespaces"
     for node in $(own_cgroups); do [ -w "$node" ] || unavailable "the cgroup $node is not writable"; done
-    ! hub_pid >/dev/null || fail "a cluster already runs in $CLUSTER_DIR"
+    ! hub_pid >/dev/null || fail "a cluster is already running in $CLUSTER_DIR"
     download
     down
     mkdir -p "$LIVE"/{log,pki,nodes}

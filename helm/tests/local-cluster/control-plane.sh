@@ -1,5 +1,5 @@
-# etcd, the API server, the controllers, the scheduler and CoreDNS, as processes in the hub. Each serves its metrics at
-# the usual port and checks rights as usual, so that monitors can be tested against them.
+# Starts etcd, the API server, the controllers, the scheduler and CoreDNS as processes in the hub. Each serves metrics
+# on its standard port with standard authorization, so that monitors can be tested against them.
 # shellcheck shell=bash
 
 start_control_plane() {
@@ -12,17 +12,17 @@ start_control_plane() {
         --kubelet-client-certificate="$PKI/admin.crt" --kubelet-client-key="$PKI/admin.key"
 }
 
-# Starts the API server's clients, and creates what a managed cluster comes with.
+# Starts the API server's clients, and creates the objects that a managed cluster provides.
 configure_control_plane() {
     local access=(--kubeconfig="$KUBECONFIG" --authentication-kubeconfig="$KUBECONFIG" --authentication-skip-lookup
         --authorization-kubeconfig="$KUBECONFIG" --leader-elect=false --kube-api-qps=100)
     await "the API server" run kubectl get --raw /readyz
-    # The long grace period keeps a busy machine from losing its nodes.
+    # The long grace period prevents nodes from being marked NotReady on a busy machine.
     background kube-controller-manager kube-controller-manager "${access[@]}" --node-monitor-grace-period=5m \
         --root-ca-file="$PKI/ca.crt" --service-account-private-key-file="$PKI/accounts.key" \
         --flex-volume-plugin-dir="$LIVE/flex"
     background kube-scheduler kube-scheduler "${access[@]}"
-    # AKS caches answers for 30 s too. Without the cache, replicas would find each other sooner than they do there.
+    # AKS also caches DNS responses for 30 s. Without the cache, replicas would find each other sooner than on AKS.
     cat >"$LIVE/Corefile" <<END
 .:53 {
     errors

@@ -12,7 +12,7 @@ download() {
     [ "$(cat "$CACHE/complete" 2>/dev/null)" != "$KUBERNETES_VERSION $NODE_PACKAGES" ] || return 0
     command -v micromamba >/dev/null || unavailable "micromamba is missing; it installs Kubernetes from conda-forge"
     need debootstrap debootstrap "the nodes' file system" || unavailable "debootstrap is missing"
-    echo "installing Kubernetes $KUBERNETES_VERSION and Debian 13 in $CACHE, which takes some minutes the first time"
+    echo "installing Kubernetes $KUBERNETES_VERSION and Debian 13 in $CACHE, which takes a few minutes the first time"
     rm -rf --one-file-system "$CACHE"
     mkdir -p "$CACHE"
     micromamba create -y -q -p "$CACHE/kube" -c conda-forge "kubernetes-server=$KUBERNETES_VERSION" \

@@ -1,4 +1,4 @@
-# Makes container images of local files and loads them into each node's containerd, so that no registry is needed.
+# Builds container images from local files and loads them into each node's containerd, so that no registry is needed.
 # shellcheck shell=bash
 
 # The registry that the manual's commands name. Nothing is pulled from it, since the nodes already have the images.
@@ -14,7 +14,7 @@ new_image() {
     printf 'root:x:0:0:root:/root:/sbin/nologin\n' >"$IMAGE_ROOT/etc/passwd"
 }
 
-# add_libraries SYSTEM FILE...: copies the libraries that these files load, out of the system whose root is SYSTEM.
+# add_libraries SYSTEM FILE...: copies the libraries that these files load, from the root file system SYSTEM.
 add_libraries() {
     local library
     chroot "$1" ldd "${@:2}" | grep -o '/[^ ]* (' | tr -d ' (' | sort -u | while read -r library; do
@@ -69,8 +69,8 @@ gateway_image() {
         "Entrypoint":["/usr/bin/gateway"]}' "${tags[@]/#/$REGISTRY/bulkhead-gateway:}"
 }
 
-# images GATEWAY PROBE: users, paths and entry points are the Dockerfile's, and there is no shell either. The libraries
-# are this machine's. The tag `earlier` is for the upgrade: BULKHEAD_OLD_GATEWAY, or else the same program.
+# images GATEWAY PROBE: users, paths and entry points match the Dockerfile, and there is no shell. The libraries
+# come from this machine. The upgrade scenario uses the tag `earlier`, which has BULKHEAD_OLD_GATEWAY if that is set.
 images() {
     local version
     version=$(sed -n 's/^appVersion: "\(.*\)"$/\1/p' "$ROOT/helm/bulkhead/Chart.yaml")

@@ -1,8 +1,8 @@
 # The namespaces and cgroups that separate the cluster from this machine. The "hub" is the outermost set: it holds the
-# control plane, and the nodes' namespaces are nested in it, so everything ends with the hub's first process.
+# control plane, and the nodes' namespaces are nested in it, so everything exits with the hub's first process.
 # shellcheck shell=bash
 
-# Prints the id of the hub's first process. Fails if no cluster runs, also if another process has that id by now.
+# Prints the PID of the hub's first process. Fails if no cluster is running, even if the PID has been reused.
 hub_pid() {
     local pid
     pid=$(cat "$LIVE/hub.pid" 2>/dev/null) && grep -qaF "$LIVE" "/proc/$pid/cmdline" 2>/dev/null && echo "$pid"
@@ -13,7 +13,7 @@ run() {
     if [ -n "${IN_HUB:-}" ]; then
         "$@"
     else
-        pid=$(hub_pid) || fail "no cluster runs in $CLUSTER_DIR"
+        pid=$(hub_pid) || fail "no cluster is running in $CLUSTER_DIR"
         IN_HUB=1 nsenter --target "$pid" --net --pid --mount --wd="$PWD" \
             env -u http_proxy -u https_proxy -u HTTP_PROXY -u HTTPS_PROXY "$@"
     fi
@@ -36,7 +36,7 @@ start_hub() {
 
 hub_init() {
     local pid
-    # This is still the machine's /proc, so the id is the one outside.
+    # This is still the machine's /proc, so this is the PID outside the namespace.
     read -r pid _ </proc/self/stat
     mount -t proc proc /proc
     ip link set lo up
@@ -46,7 +46,7 @@ hub_init() {
     echo 1 >/proc/sys/net/ipv4/ip_forward
     echo 0 | tee /proc/sys/net/ipv4/conf/{all,lan}/send_redirects >/dev/null
     echo "$pid" >"$LIVE/hub.pid"
-    # The shell stays, because the first process has to reap orphans.
+    # The shell keeps running, because the first process has to reap orphans.
     while :; do sleep 3600 & wait; done
 }
 
@@ -59,7 +59,7 @@ stop_hub() {
         for group in "${groups[@]}"; do
             find "$group" -name freezer.state -exec tee {} + <<<THAWED >/dev/null 2>&1 || true
         done
-        await "the cluster's end" test ! -e "/proc/$pid/ns/net"
+        await "the cluster to exit" test ! -e "/proc/$pid/ns/net"
     fi
     for group in "${groups[@]}"; do
         [ ! -d "$group" ] || await "the removal of $group" find "$group" -depth -type d -exec rmdir {} +
@@ -89,7 +89,8 @@ enter_node() {
         for file in cpuset.cpus cpuset.mems; do
             [ ! -e "$group/cgroup.clone_children" ] || [ ! -e "$group/$file" ] || cat "$parent/$file" >"$group/$file"
         done
-        # By default a whole node would get as much of a busy machine as one process, and liveness checks would fail.
+        # By default a whole node would get the CPU share of one process on a busy machine, and liveness checks would
+        # fail.
         [ ! -e "$group/cpu.shares" ] || echo 4096 >"$group/cpu.shares"
         echo $$ >"$group/cgroup.procs"
     done

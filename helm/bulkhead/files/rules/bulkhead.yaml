@@ -1,5 +1,5 @@
-# Alerts of Bulkhead, for Prometheus and for the operator's PrometheusRule. Each has a page in docs/runbook/. The names of the groups alloy_* and what
-# they mean are those of Alloy's mixin, so that routes and silences continue working.
+# Bulkhead's alerts, for Prometheus and for the operator's PrometheusRule. Each has a page in docs/runbook/. The alerts
+# in the alloy_* groups have the same names and meanings as in Alloy's mixin, so routes and silences keep working.
 groups:
   - name: alloy_clustering
     rules:
@@ -8,7 +8,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The members of {{ $labels.cluster_name }} do not see the same members.
+          summary: The members of {{ $labels.cluster_name }} report different cluster sizes.
           runbook: docs/runbook/ClusterNotConverging.md
       - alert: ClusterNodeCountMismatch
         expr: >-
@@ -18,28 +18,28 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} sees {{ $value }} members, and another number is scraped."
+          summary: "{{ $labels.instance }} reports a cluster size of {{ $value }}, which differs from the number of scraped members."
           runbook: docs/runbook/ClusterNodeCountMismatch.md
       - alert: ClusterNodeUnhealthy
         expr: cluster_node_gossip_health_score > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Probes of {{ $labels.instance }} go unanswered.
+          summary: Gossip probes from {{ $labels.instance }} get no response.
           runbook: docs/runbook/ClusterNodeUnhealthy.md
       - alert: ClusterNodeNameConflict
         expr: sum without (event) (rate(cluster_node_gossip_received_events_total{event="node_conflict"}[2m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Two members of {{ $labels.cluster_name }} have one name.
+          summary: Two members of {{ $labels.cluster_name }} have the same name.
           runbook: docs/runbook/ClusterNodeNameConflict.md
       - alert: ClusterNodeStuckTerminating
         expr: sum without (state) (cluster_node_peers{state="terminating"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} sees a member that has been ending for ten minutes."
+          summary: "{{ $labels.instance }} sees a member that has been terminating for ten minutes."
           runbook: docs/runbook/ClusterNodeStuckTerminating.md
       - alert: ClusterConfigurationDrift
         expr: >-
@@ -58,7 +58,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Some targets of {{ $labels.cluster_name }} have no owner.
+          summary: Some targets of {{ $labels.cluster_name }} are not scraped by any member.
           runbook: docs/runbook/TargetsUnowned.md
       - alert: TargetsDoubleOwned
         expr: >-
@@ -67,7 +67,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Some targets of {{ $labels.cluster_name }} are scraped by two members.
+          summary: Some targets of {{ $labels.cluster_name }} are scraped by more than one member.
           runbook: docs/runbook/TargetsDoubleOwned.md
   - name: alloy_controller
     rules:
@@ -76,14 +76,14 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} parts of {{ $labels.instance }} are not well."
+          summary: "{{ $labels.instance }} has unhealthy components ({{ $value }})."
           runbook: docs/runbook/UnhealthyComponents.md
       - alert: SlowComponentEvaluations
         expr: sum without (component_id, component_path) (rate(alloy_component_evaluation_slow_seconds[10m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: A part of {{ $labels.instance }} takes over a minute to take up its settings.
+          summary: A component of {{ $labels.instance }} takes more than a minute to apply its settings.
           runbook: docs/runbook/SlowComponentEvaluations.md
   - name: alloy_otelcol
     rules:
@@ -96,7 +96,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses more than 5 % of the spans; their senders hold them."
+          summary: "{{ $labels.instance }} is refusing more than 5 % of incoming spans."
           runbook: docs/runbook/OtelcolReceiverRefusedSpans.md
       - alert: OtelcolReceiverRefusedMetrics
         expr: >-
@@ -107,7 +107,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses more than 5 % of the metric points; their senders hold them."
+          summary: "{{ $labels.instance }} is refusing more than 5 % of incoming metric points."
           runbook: docs/runbook/OtelcolReceiverRefusedMetrics.md
       - alert: OtelcolReceiverRefusedLogs
         expr: >-
@@ -118,7 +118,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses more than 5 % of the log records; their senders hold them."
+          summary: "{{ $labels.instance }} is refusing more than 5 % of incoming log records."
           runbook: docs/runbook/OtelcolReceiverRefusedLogs.md
       - alert: OtelcolExporterFailedSpans
         expr: >-
@@ -129,7 +129,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: More than 5 % of the spans for {{ $labels.exporter }} fail.
+          summary: More than 5 % of the spans sent to {{ $labels.exporter }} are rejected.
           runbook: docs/runbook/OtelcolExporterFailedSpans.md
       - alert: OtelcolExporterFailedLogs
         expr: >-
@@ -140,7 +140,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: More than 5 % of the log records for {{ $labels.exporter }} fail.
+          summary: More than 5 % of the log records sent to {{ $labels.exporter }} are rejected.
           runbook: docs/runbook/OtelcolExporterFailedLogs.md
       - alert: OtelcolExporterFailedMetrics
         expr: >-
@@ -151,7 +151,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: More than 5 % of the metric points for {{ $labels.exporter }} fail.
+          summary: More than 5 % of the metric points sent to {{ $labels.exporter }} are rejected.
           runbook: docs/runbook/OtelcolExporterFailedMetrics.md
   - name: bulkhead_log
     rules:
@@ -160,31 +160,31 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The {{ $labels.signal }} log of {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
+          summary: "The {{ $labels.signal }} WAL of {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
           runbook: docs/runbook/QueueFilling.md
       - alert: QueueNearlyFull
         expr: bulkhead_wal_fill_ratio{signal!="quarantine"} > 0.8
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "The {{ $labels.signal }} log of {{ $labels.instance }} is {{ $value | humanizePercentage }} full: senders are refused from 85 % on."
+          summary: "The {{ $labels.signal }} WAL of {{ $labels.instance }} is {{ $value | humanizePercentage }} full. Senders are refused at 85 %."
           runbook: docs/runbook/QueueNearlyFull.md
       - alert: IntakeClosed
         expr: bulkhead_wal_open == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The disk under the {{ $labels.signal }} log of {{ $labels.instance }} takes nothing: senders and files hold their records."
+          summary: "Writes to the {{ $labels.signal }} WAL of {{ $labels.instance }} are failing, so new records are refused."
           runbook: docs/runbook/IntakeClosed.md
       - alert: WalCorrupted
         expr: sum without (kind) (increase(bulkhead_wal_damage_total[10m])) > 0
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} has damaged records of the {{ $labels.signal }} log that were acknowledged."
+          summary: "Acknowledged records in the {{ $labels.signal }} WAL of {{ $labels.instance }} are damaged."
           runbook: docs/runbook/WalCorrupted.md
-      # A rule's series appears with its first drop, which increase() does not see; the `or` finds it. Each
-      # `unless` after it excludes what is dropped on purpose. A stage of `process` may have the name of another rule, so a series
-      # is excluded only if the stage accounts for all of it.
+      # A rule's series appears with its first drop, which increase() does not detect; the `or` does. Each `unless`
+      # after it excludes intentional drops. A stage of `process` may have the name of another rule, so a series is
+      # excluded only if the stage accounts for all of it.
       - alert: DataDropped
         expr: >-
           sum by (cluster, namespace, job, instance, signal, rule) (
@@ -197,14 +197,14 @@ groups:
           )
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has dropped {{ $value | humanize }} records of {{ $labels.signal }} ({{ $labels.rule }}): they are lost."
+          summary: "{{ $labels.instance }} has dropped undelivered {{ $labels.signal }} (rule: {{ $labels.rule }}, records: {{ $value | humanize }})."
           runbook: docs/runbook/DataDropped.md
       - alert: OrphanedWal
         expr: max by (cluster, namespace, job, cluster_name, node) (bulkhead_orphaned_wal_records) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.node }} is gone with {{ $value | humanize }} undelivered records; they are on its volume."
+          summary: "{{ $labels.node }} has left the cluster with a backlog on its volume (records: {{ $value | humanize }})."
           runbook: docs/runbook/OrphanedWal.md
   - name: bulkhead_destinations
     rules:
@@ -213,7 +213,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.destination }} is {{ $value | humanizeDuration }} behind with {{ $labels.signal }} of {{ $labels.instance }}."
+          summary: "Delivery of {{ $labels.signal }} from {{ $labels.instance }} to {{ $labels.destination }} is {{ $value | humanizeDuration }} behind."
           runbook: docs/runbook/DestinationBehind.md
       - alert: RemoteWriteBehind
         expr: >-
@@ -230,28 +230,28 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: >-
-            {{ $labels.destination }} ({{ $labels.url }}) refuses every request of {{ $labels.instance }}
-            {{- if gt $value 0.0 }} with HTTP {{ $value }}{{ end }}. Records wait; `gateway top` shows the backend's text.
+            {{ $labels.destination }} ({{ $labels.url }}) refuses every request from {{ $labels.instance }}
+            {{- if gt $value 0.0 }} with HTTP {{ $value }}{{ end }}. Run `gateway top` to see the response.
           runbook: docs/runbook/DestinationRefusesEverything.md
       - alert: DestinationFailsOnRecords
         expr: bulkhead_destination_suspect_records > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.destination }} of {{ $labels.instance }} accepts others and fails on {{ $value | humanize }} records."
+          summary: "{{ $labels.destination }} keeps failing on some records from {{ $labels.instance }} ({{ $value | humanize }}) while it accepts others."
           runbook: docs/runbook/DestinationFailsOnRecords.md
       - alert: RecordsQuarantined
         expr: sum without (reason) (increase(bulkhead_quarantined_records_total[10m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.destination }} has refused {{ $value | humanize }} records of {{ $labels.signal }} permanently; {{ $labels.instance }} keeps them for you."
+          summary: "{{ $labels.instance }} has quarantined {{ $labels.signal }} that {{ $labels.destination }} rejected (records: {{ $value | humanize }})."
           runbook: docs/runbook/RecordsQuarantined.md
       - alert: QuarantineNearlyFull
         expr: bulkhead_wal_fill_ratio{signal="quarantine"} > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The quarantine of {{ $labels.instance }} is {{ $value | humanizePercentage }} full: when it is full, destinations that reject records stop."
+          summary: "The quarantine of {{ $labels.instance }} is {{ $value | humanizePercentage }} full. When it fills up, delivery stops for destinations that reject records."
           runbook: docs/runbook/QuarantineNearlyFull.md
       - alert: QuarantineFull
         expr: bulkhead_destination_quarantine_full == 1
@@ -267,7 +267,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.destination }} has left the configuration of {{ $labels.instance }}, and its records fill the log."
+          summary: "{{ $labels.destination }} was removed from the configuration of {{ $labels.instance }}, but its backlog still uses space in the WAL."
           runbook: docs/runbook/DestinationForgotten.md
   - name: bulkhead_collecting
     rules:
@@ -276,35 +276,35 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has refused its new configuration and runs the old one."
+          summary: "{{ $labels.instance }} has rejected its new configuration and is still using the previous one."
           runbook: docs/runbook/ReloadFailed.md
       - alert: CertificateExpiring
         expr: bulkhead_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.file }}, which {{ $labels.instance }} uses for {{ $labels.component }}, ends in {{ $value | humanizeDuration }}."
+          summary: "The certificate {{ $labels.file }}, which {{ $labels.instance }} uses for {{ $labels.component }}, expires in {{ $value | humanizeDuration }}."
           runbook: docs/runbook/CertificateExpiring.md
       - alert: CertificateExpiring
         expr: bulkhead_certificate_expiry_timestamp_seconds - time() < 3 * 86400
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.file }}, which {{ $labels.instance }} uses for {{ $labels.component }}, has ended or does so within three days."
+          summary: "The certificate {{ $labels.file }}, which {{ $labels.instance }} uses for {{ $labels.component }}, has expired or will expire within three days."
           runbook: docs/runbook/CertificateExpiring.md
       - alert: ScrapesMissed
         expr: sum without (reason, component_id, component_path) (rate(bulkhead_scrapes_missed_total[10m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} leaves scrapes out: it lacks processor time, memory, or room in its log."
+          summary: "{{ $labels.instance }} is skipping scrapes because it lacks CPU, memory or WAL space, or because a target is slow."
           runbook: docs/runbook/ScrapesMissed.md
       - alert: ProbeDown
         expr: bulkhead_probe_connected == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not reach its probe: no pod logs, no CPU profiles."
+          summary: "{{ $labels.instance }} is not connected to its probe, so it collects no pod logs or CPU profiles."
           runbook: docs/runbook/ProbeDown.md
       - alert: ProbeNotSampling
         expr: bulkhead_probe_sampling_unavailable == 1
@@ -320,13 +320,13 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The probe of {{ $labels.instance }} loses {{ $value | humanizePercentage }} of its stacks."
+          summary: "The probe of {{ $labels.instance }} is losing {{ $value | humanizePercentage }} of its stack samples."
           runbook: docs/runbook/ProbeSamplesLost.md
       - alert: ProbeGaps
         expr: sum without (stream) (increase(bulkhead_probe_gaps_total[10m])) > 0
         labels: { severity: critical }
         annotations:
-          summary: "The probe of {{ $labels.instance }} could not supply what its gateway had been promised."
+          summary: "Log data or profiles were lost between the probe and the gateway of {{ $labels.instance }}."
           runbook: docs/runbook/ProbeGaps.md
       - alert: LogTailBehind
         expr: >-
@@ -335,5 +335,5 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanize1024 }}B of log files wait between the probe and the gateway of {{ $labels.instance }}."
+          summary: "{{ $value | humanize1024 }}B of log data has been read by the probe but not yet synced by {{ $labels.instance }}."
           runbook: docs/runbook/LogTailBehind.md

@@ -1,29 +1,29 @@
 {{- if .Values.collector.enabled }}
 {{- $name := include "bulkhead.collector.fullname" . }}
-{{- $part := dict "root" . "component" "collector" }}
+{{- $workload := dict "root" . "component" "collector" }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 data:
-  10-chart.yaml: | {{- include "bulkhead.config" $part | nindent 4 }}
+  10-chart.yaml: | {{- include "bulkhead.config" $workload | nindent 4 }}
 {{- if .Values.collector.serviceAccount.create }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "bulkhead.collector.serviceAccount" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
-  {{- with include "bulkhead.accountAnnotations" $part }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
+  {{- with include "bulkhead.accountAnnotations" $workload }}
   annotations:  {{- nindent 4 . }}
   {{- end }}
 {{- end }}
 {{- if .Values.collector.rbac.create }}
-{{- /* It requests the pods of its own node only; rights cannot be narrowed that far. */}}
+{{- /* A collector requests only the pods of its own node, but RBAC cannot express that limit. */}}
 {{- include "bulkhead.roles" (dict "root" . "component" "collector" "name" $name "account" (include "bulkhead.collector.serviceAccount" .)) }}
 {{- end }}
-{{- $intake := include "bulkhead.ports" $part | fromYamlArray | rest }}
+{{- $intake := include "bulkhead.ports" $workload | fromYamlArray | rest }}
 {{- if $intake }}
 ---
 # Each sender reaches the collector of its own node.
@@ -31,10 +31,10 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   internalTrafficPolicy: Local
-  selector:  {{- include "bulkhead.selector" $part | nindent 4 }}
+  selector:  {{- include "bulkhead.selector" $workload | nindent 4 }}
   ports:
     {{- range $intake }}
     {{ include "bulkhead.servicePort" . }}
@@ -46,10 +46,10 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   podSelector:
-    matchLabels:  {{- include "bulkhead.selector" $part | nindent 6 }}
+    matchLabels:  {{- include "bulkhead.selector" $workload | nindent 6 }}
   policyTypes: [ Ingress ]
   ingress:
     - ports: [ { port: http-metrics, protocol: TCP } ]

@@ -1,49 +1,49 @@
 {{- if .Values.collector.enabled }}
-{{- $own := .Values.collector }}
+{{- $values := .Values.collector }}
 {{- $name := include "bulkhead.collector.fullname" . }}
-{{- $part := dict "root" . "component" "collector" "map" $name }}
-{{- $config := include "bulkhead.config" $part | fromYaml }}
-{{- $user := (include "bulkhead.securityContext" $part | fromYaml).runAsUser | default 473 | int }}
-{{- $other := ne $own.existingConfigMap "" }}
-{{- $logs := or $other (hasKey ($config.logs | default dict) "pods") }}
-{{- $cpu := and (gt (int $own.probe.hz) 0) (or $other (hasKey ($config.profiles | default dict) "cpu")) }}
+{{- $workload := dict "root" . "component" "collector" "map" $name }}
+{{- $config := include "bulkhead.config" $workload | fromYaml }}
+{{- $user := (include "bulkhead.securityContext" $workload | fromYaml).runAsUser | default 473 | int }}
+{{- $hasUnseenConfig := ne $values.existingConfigMap "" }}
+{{- $logs := or $hasUnseenConfig (hasKey ($config.logs | default dict) "pods") }}
+{{- $cpu := and (gt (int $values.probe.hz) 0) (or $hasUnseenConfig (hasKey ($config.profiles | default dict) "cpu")) }}
 {{- $journal := hasKey ($config.logs | default dict) "journal" }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: {{ $name }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   selector:
-    matchLabels:  {{- include "bulkhead.selector" $part | nindent 6 }}
+    matchLabels:  {{- include "bulkhead.selector" $workload | nindent 6 }}
   updateStrategy:
-    rollingUpdate: { maxUnavailable: {{ $own.maxUnavailable }} }
+    rollingUpdate: { maxUnavailable: {{ $values.maxUnavailable }} }
   template:
     metadata:
-      labels:  {{- include "bulkhead.labels" $part | nindent 8 }}
-        {{- with include "bulkhead.podLabels" $part }}{{ nindent 8 . }}{{ end }}
+      labels:  {{- include "bulkhead.labels" $workload | nindent 8 }}
+        {{- with include "bulkhead.podLabels" $workload }}{{ nindent 8 . }}{{ end }}
       annotations:
-        checksum/config: {{ include "bulkhead.config" $part | sha256sum }}
-        {{- if hasKey (include "bulkhead.podLabels" $part | fromYaml) "azure.workload.identity/use" }}
-        {{- if not (hasKey ($own.podAnnotations | default dict) "azure.workload.identity/skip-containers") }}
+        checksum/config: {{ include "bulkhead.config" $workload | sha256sum }}
+        {{- if hasKey (include "bulkhead.podLabels" $workload | fromYaml) "azure.workload.identity/use" }}
+        {{- if not (hasKey ($values.podAnnotations | default dict) "azure.workload.identity/skip-containers") }}
         azure.workload.identity/skip-containers: prepare;probe
         {{- end }}
         {{- end }}
-        {{- with $own.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with $values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ include "bulkhead.collector.serviceAccount" . }}
-      # The gateway gets a token below; the probe, which has privileges, gets none.
+      # Only the gateway gets a token, through a volume below. The privileged probe gets none.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Whose stack a sample is: the probe reads /proc of every process.
+      # The probe reads /proc of every process to attribute stack samples.
       hostPID: true
       terminationGracePeriodSeconds: 30
       {{- $context := dict "fsGroup" 473 "seccompProfile" (dict "type" "RuntimeDefault") }}
-      {{- if $journal }}{{ $_ := set $context "supplementalGroups" (($own.journal).groups | default (list 4)) }}{{ end }}
-      securityContext:  {{- include "bulkhead.override" (list (toYaml $context) $own.podSecurityContext) | nindent 8 }}
-      {{- with include "bulkhead.placement" $part | trim }}{{ . | nindent 6 }}{{ end }}
+      {{- if $journal }}{{ $_ := set $context "supplementalGroups" (($values.journal).groups | default (list 4)) }}{{ end }}
+      securityContext:  {{- include "bulkhead.override" (list (toYaml $context) $values.podSecurityContext) | nindent 8 }}
+      {{- with include "bulkhead.placement" $workload | trim }}{{ . | nindent 6 }}{{ end }}
       initContainers:
-        # Folders on the node belong to user 0; each process gets one of its own. It has one capability and ends before the others start.
+        # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
           image: {{ include "bulkhead.image" (dict "root" . "image" "probe") }}
           imagePullPolicy: {{ .Values.images.probe.pullPolicy }}
@@ -51,8 +51,8 @@ spec:
             - prepare
             - --folder=/state/probe=62474
             - --folder=/state/gateway={{ $user }}
-            {{- if ne (toString $own.perfEventParanoid) "<nil>" }}
-            - --at-most=/node/perf_event_paranoid={{ $own.perfEventParanoid }}
+            {{- if ne (toString $values.perfEventParanoid) "<nil>" }}
+            - --at-most=/node/perf_event_paranoid={{ $values.perfEventParanoid }}
             {{- end }}
           resources: { requests: { cpu: 10m, memory: 16Mi }, limits: { memory: 64Mi } }
           securityContext:
@@ -63,8 +63,8 @@ spec:
             capabilities: { drop: [ ALL ], add: [ CHOWN ] }
           volumeMounts:
             - { name: state, mountPath: /state }
-            {{- if ne (toString $own.perfEventParanoid) "<nil>" }}
-            # This one setting, and nothing else below /proc/sys.
+            {{- if ne (toString $values.perfEventParanoid) "<nil>" }}
+            # Only this one setting is mounted from /proc/sys.
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
             {{- end }}
       containers:
@@ -75,41 +75,41 @@ spec:
             - run
             - --peer-uid={{ $user }}
             {{- if $cpu }}
-            - --hz={{ $own.probe.hz }}
-            {{- if not $own.probe.tables }}
+            - --hz={{ $values.probe.hz }}
+            {{- if not $values.probe.tables }}
             - --no-tables
             {{- end }}
-            {{- if not (dig "languages" true $own.probe) }}
+            {{- if not (dig "languages" true $values.probe) }}
             - --no-languages
             {{- end }}
-            {{- if ne (int ($own.probe.rowsMib | default 32)) 32 }}
-            - --rows-mib={{ $own.probe.rowsMib }}
+            {{- if ne (int ($values.probe.rowsMib | default 32)) 32 }}
+            - --rows-mib={{ $values.probe.rowsMib }}
             {{- end }}
-            {{- with $own.probe.offCpuMs }}
+            {{- with $values.probe.offCpuMs }}
             - --off-cpu-ms={{ . }}
             {{- end }}
             {{- else }}
             - --no-cpu
             {{- end }}
-            {{- if not (or $logs $own.probe.files) }}
+            {{- if not (or $logs $values.probe.files) }}
             - --no-logs
             {{- end }}
-            {{- range $source, $patterns := $own.probe.files }}
+            {{- range $source, $patterns := $values.probe.files }}
             {{- range $patterns }}
             - {{ printf "--files=%s=%s" $source . | quote }}
             {{- end }}
             {{- end }}
-          resources:  {{- toYaml $own.probe.resources | nindent 12 }}
-          securityContext:  {{- include "bulkhead.override" (list (include "bulkhead.probe.privileges" .) $own.probe.securityContext) | nindent 12 }}
+          resources:  {{- toYaml $values.probe.resources | nindent 12 }}
+          securityContext:  {{- include "bulkhead.override" (list (include "bulkhead.probe.privileges" .) $values.probe.securityContext) | nindent 12 }}
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             {{- if $logs }}
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
             {{- end }}
-            {{- with $own.probe.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- with $values.probe.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
         - name: gateway
-          {{- include "bulkhead.container" $part | nindent 10 }}
+          {{- include "bulkhead.container" $workload | nindent 10 }}
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead, subPath: gateway }
@@ -117,25 +117,25 @@ spec:
             {{- if $journal }}
             - { name: journal, mountPath: {{ $config.logs.journal.directory }}, readOnly: true }
             {{- end }}
-            {{- include "bulkhead.configMounts" $part | nindent 12 }}
+            {{- include "bulkhead.configMounts" $workload | nindent 12 }}
       volumes:
         - name: socket
           emptyDir: { sizeLimit: 1Mi }
         - name: state
           hostPath:
-            path: {{ printf "%s/%s.%s" (trimSuffix "/" $own.storage.path) .Release.Namespace $name }}
+            path: {{ printf "%s/%s.%s" (trimSuffix "/" $values.storage.path) .Release.Namespace $name }}
             type: DirectoryOrCreate
         {{- if $logs }}
         - name: pod-logs
           hostPath: { path: /var/log/pods, type: Directory }
         {{- end }}
-        {{- if ne (toString $own.perfEventParanoid) "<nil>" }}
+        {{- if ne (toString $values.perfEventParanoid) "<nil>" }}
         - name: perf-event-paranoid
           hostPath: { path: /proc/sys/kernel/perf_event_paranoid, type: File }
         {{- end }}
         {{- if $journal }}
         - name: journal
-          hostPath: { path: {{ ($own.journal).path | default "/var/log/journal" }}, type: Directory }
+          hostPath: { path: {{ ($values.journal).path | default "/var/log/journal" }}, type: Directory }
         {{- end }}
         - name: token
           projected:
@@ -144,6 +144,6 @@ spec:
               - serviceAccountToken: { path: token, expirationSeconds: 3607 }
               - configMap: { name: kube-root-ca.crt, items: [ { key: ca.crt, path: ca.crt } ] }
               - downwardAPI: { items: [ { path: namespace, fieldRef: { fieldPath: metadata.namespace } } ] }
-        {{- include "bulkhead.configVolumes" $part | nindent 8 }}
-        {{- with $own.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- include "bulkhead.configVolumes" $workload | nindent 8 }}
+        {{- with $values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- end }}

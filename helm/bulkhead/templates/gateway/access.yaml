@@ -1,7 +1,7 @@
 {{- if .Values.gateway.enabled }}
 {{- $name := include "bulkhead.fullname" . }}
-{{- $part := dict "root" . "component" "gateway" }}
-{{- $config := include "bulkhead.config" $part | fromYaml }}
+{{- $workload := dict "root" . "component" "gateway" }}
+{{- $config := include "bulkhead.config" $workload | fromYaml }}
 {{- $ours := and (hasKey $config "kubernetes") (ne (toString (dig "kubernetes" "api" "auto" $config)) "off") }}
 {{- $subject := printf "{ kind: ServiceAccount, name: %s, namespace: %s }" (include "bulkhead.gateway.serviceAccount" .) .Release.Namespace }}
 {{- if .Values.gateway.serviceAccount.create }}
@@ -9,8 +9,8 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "bulkhead.gateway.serviceAccount" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
-  {{- with include "bulkhead.accountAnnotations" $part }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
+  {{- with include "bulkhead.accountAnnotations" $workload }}
   annotations:  {{- nindent 4 . }}
   {{- end }}
 {{- end }}
@@ -24,7 +24,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -37,7 +37,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }} }
 subjects: [ {{ $subject }} ]
 {{- end }}
@@ -48,7 +48,7 @@ kind: Role
 metadata:
   name: {{ $name }}-credentials
   namespace: {{ $namespace }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 rules:
   - { apiGroups: [ "" ], resources: [ secrets, configmaps ], resourceNames: {{ toJson $names }}, verbs: [ get ] }
 ---
@@ -57,7 +57,7 @@ kind: RoleBinding
 metadata:
   name: {{ $name }}-credentials
   namespace: {{ $namespace }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-credentials }
 subjects: [ {{ $subject }} ]
 {{- end }}

@@ -1,5 +1,5 @@
 {{- if .Values.gateway.enabled }}
-{{- $part := dict "root" . "component" "gateway" }}
+{{- $workload := dict "root" . "component" "gateway" }}
 {{- $policy := .Values.gateway.networkPolicy }}
 {{- $from := dict "producers" (include "bulkhead.producers" . | fromYamlArray) "viewers" $policy.viewers }}
 {{- if and $policy.viewers .Values.collector.reportToGateway }}
@@ -11,14 +11,14 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "bulkhead.fullname" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   podSelector:
-    matchLabels:  {{- include "bulkhead.selector" $part | nindent 6 }}
+    matchLabels:  {{- include "bulkhead.selector" $workload | nindent 6 }}
   policyTypes: [ Ingress ]
   ingress:
     {{- $listeners := dict }}
-    {{- range include "bulkhead.ports" $part | fromYamlArray }}
+    {{- range include "bulkhead.ports" $workload | fromYamlArray }}
     {{- $_ := set $listeners .for (append (get $listeners .for | default list) (dict "port" .name "protocol" .protocol)) }}
     {{- end }}
     {{- range $for, $ports := $listeners }}
@@ -26,12 +26,12 @@ spec:
       {{- if eq $for "members" }}
       from:
         - podSelector:
-            matchLabels:  {{- include "bulkhead.selector" $part | nindent 14 }}
+            matchLabels:  {{- include "bulkhead.selector" $workload | nindent 14 }}
       {{- else }}
       {{- with get $from $for }}
       from:
         - podSelector:
-            matchLabels:  {{- include "bulkhead.selector" $part | nindent 14 }}
+            matchLabels:  {{- include "bulkhead.selector" $workload | nindent 14 }}
         {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- end }}
@@ -43,7 +43,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "bulkhead.fullname" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   {{- with .Values.gateway.ingress.annotations }}
   annotations:  {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -68,7 +68,7 @@ apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
   name: {{ include "bulkhead.fullname" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   parentRefs:  {{- toYaml .Values.gateway.httpRoute.parentRefs | nindent 4 }}
   hostnames: [ {{ .Values.gateway.httpRoute.host | quote }} ]

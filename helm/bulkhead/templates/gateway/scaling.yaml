@@ -1,11 +1,11 @@
 {{- define "bulkhead.scalingBehavior" -}}
-# One at a time: a replica that leaves hands over what it holds, and the next one should not be the one that took it.
+# Remove one replica at a time, so that a backlog is not handed over to a replica that is leaving too.
 scaleDown:
   stabilizationWindowSeconds: 300
   policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
 {{- end }}
 {{- if .Values.gateway.enabled }}
-{{- $part := dict "root" . "component" "gateway" }}
+{{- $workload := dict "root" . "component" "gateway" }}
 {{- $scaling := .Values.gateway.autoscaling }}
 {{- $source := ($scaling.backlog).source | default "none" }}
 {{- $seconds := ($scaling.backlog).seconds | default 10 | quote }}
@@ -14,9 +14,9 @@ apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
   name: {{ include "bulkhead.fullname" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   annotations:
-    # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would refuse.
+    # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would reject.
     validations.keda.sh/hpa-ownership: "false"
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: {{ .Values.gateway.kind }}, name: {{ include "bulkhead.fullname" . }} }
@@ -54,7 +54,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: {{ include "bulkhead.fullname" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: {{ .Values.gateway.kind }}, name: {{ include "bulkhead.fullname" . }} }
   minReplicas: {{ $scaling.min }}
@@ -78,7 +78,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "bulkhead.fullname" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   {{- $budget := pick .Values.gateway.podDisruptionBudget "minAvailable" "maxUnavailable" }}
   {{- include "bulkhead.removeNulls" $budget }}
@@ -86,6 +86,6 @@ spec:
   # A replica that is not ready must not block the upgrade of its node.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
-    matchLabels:  {{- include "bulkhead.selector" $part | nindent 6 }}
+    matchLabels:  {{- include "bulkhead.selector" $workload | nindent 6 }}
 {{- end }}
 {{- end }}

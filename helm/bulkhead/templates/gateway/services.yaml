@@ -1,11 +1,11 @@
 {{- if .Values.gateway.enabled }}
-{{- $part := dict "root" . "component" "gateway" }}
-{{- $ports := include "bulkhead.ports" $part | fromYamlArray }}
+{{- $workload := dict "root" . "component" "gateway" }}
+{{- $ports := include "bulkhead.ports" $workload | fromYamlArray }}
 {{- $service := .Values.gateway.service }}
 {{- $external := ne $service.type "ClusterIP" }}
 {{- $annotations := dict }}
 {{- if eq $service.type "LoadBalancer" }}
-{{- /* For `appProtocol: http` Azure's balancer would probe with `GET /`, get 404, and take the node out. */}}
+{{- /* For `appProtocol: http`, Azure's load balancer would probe with `GET /`, get 404, and stop using the node. */}}
 {{- range $ports }}
 {{- if eq (toString .app) "http" }}{{ $_ := set $annotations (printf "service.beta.kubernetes.io/port_%v_health-probe_protocol" .port) "Tcp" }}{{ end }}
 {{- end }}
@@ -15,7 +15,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "bulkhead.service" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   {{- with mergeOverwrite $annotations ($service.annotations | default dict) }}
   annotations:  {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -23,7 +23,7 @@ spec:
   type: {{ $service.type }}
   {{- range $ports }}
   {{- if eq .name "remote-write" }}
-  # Each replica has a queue of its own, so the samples of a series stay in order only if their sender stays with one.
+  # Each replica has its own WAL, so a series stays in order only if its sender stays with one replica.
   sessionAffinity: ClientIP
   {{- end }}
   {{- end }}
@@ -33,7 +33,7 @@ spec:
   {{- with $service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
-  selector:  {{- include "bulkhead.selector" $part | nindent 4 }}
+  selector:  {{- include "bulkhead.selector" $workload | nindent 4 }}
   ports:
     {{- range $ports }}
     {{- if or (eq .for "producers") (and (eq .for "viewers") (not $external)) }}
@@ -46,24 +46,24 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "bulkhead.uiService" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
-  selector:  {{- include "bulkhead.selector" $part | nindent 4 }}
+  selector:  {{- include "bulkhead.selector" $workload | nindent 4 }}
   ports:
     {{ include "bulkhead.servicePort" (first $ports) }}
 {{- end }}
 ---
-# How replicas find each other, before they are ready: each address separately.
+# A headless Service through which replicas discover each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "bulkhead.fullname" . }}-cluster
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector:  {{- include "bulkhead.selector" $part | nindent 4 }}
-  {{- /* An edge picks one of several addresses and stays with it, which a virtual address would hide. */ -}}
+  selector:  {{- include "bulkhead.selector" $workload | nindent 4 }}
+  {{- /* An edge needs the replicas' own addresses, because it selects one replica and stays with it. */ -}}
   {{- $direct := list }}
   {{- range $ports }}
   {{- if or (eq .for "members") (eq .name "edge") }}{{ $direct = append $direct . }}{{ end }}

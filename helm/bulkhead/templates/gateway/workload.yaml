@@ -1,30 +1,30 @@
 {{- if .Values.gateway.enabled }}
-{{- $own := .Values.gateway }}
-{{- $part := dict "root" . "component" "gateway" "map" (include "bulkhead.fullname" .) }}
-{{- $stateful := eq $own.kind "StatefulSet" }}
-{{- $kept := and $own.autoscaling.enabled (include "bulkhead.replicasUnderAutoscaling" .) }}
+{{- $values := .Values.gateway }}
+{{- $workload := dict "root" . "component" "gateway" "map" (include "bulkhead.fullname" .) }}
+{{- $stateful := eq $values.kind "StatefulSet" }}
+{{- $kept := and $values.autoscaling.enabled (include "bulkhead.replicasUnderAutoscaling" .) }}
 apiVersion: apps/v1
-kind: {{ $own.kind }}
+kind: {{ $values.kind }}
 metadata:
   name: {{ include "bulkhead.fullname" . }}
-  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  labels:  {{- include "bulkhead.labels" $workload | nindent 4 }}
   {{- if $kept }}
   annotations: { bulkhead/keeps-replicas: "true" }
   {{- end }}
 spec:
   {{- if $kept }}
   replicas: {{ $kept }}
-  {{- else if not $own.autoscaling.enabled }}
-  replicas: {{ $own.replicas }}
+  {{- else if not $values.autoscaling.enabled }}
+  replicas: {{ $values.replicas }}
   {{- end }}
   selector:
-    matchLabels:  {{- include "bulkhead.selector" $part | nindent 6 }}
+    matchLabels:  {{- include "bulkhead.selector" $workload | nindent 6 }}
   {{- if $stateful }}
   serviceName: {{ include "bulkhead.fullname" . }}-cluster
-  # Replicas do not wait for each other: each has its own volume, and they meet whenever they come.
+  # Replicas can start in any order, because each has its own volume and joins the cluster by itself.
   podManagementPolicy: Parallel
-  {{- if eq $own.storage.type "claim" }}
-  # What a replica had not sent waits on its volume until the same replica comes back.
+  {{- if eq $values.storage.type "claim" }}
+  # An undelivered backlog stays on the volume until the same replica starts again.
   persistentVolumeClaimRetentionPolicy: { whenScaled: Retain, whenDeleted: Retain }
   volumeClaimTemplates:
     - metadata: { name: storage }
@@ -36,33 +36,33 @@ spec:
   {{- end }}
   template:
     metadata:
-      labels:  {{- include "bulkhead.labels" $part | nindent 8 }}
-        {{- with include "bulkhead.podLabels" $part }}{{ nindent 8 . }}{{ end }}
+      labels:  {{- include "bulkhead.labels" $workload | nindent 8 }}
+        {{- with include "bulkhead.podLabels" $workload }}{{ nindent 8 . }}{{ end }}
       annotations:
-        checksum/config: {{ include "bulkhead.config" $part | sha256sum }}
-        {{- with $own.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        checksum/config: {{ include "bulkhead.config" $workload | sha256sum }}
+        {{- with $values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ include "bulkhead.gateway.serviceAccount" . }}
-      # Variables of a Service called bulkhead would look like settings.
+      # The environment variables of a Service named bulkhead would be mistaken for settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ add $own.terminationGracePeriodSeconds (include "bulkhead.shutdownDelaySeconds" $part) }}
+      terminationGracePeriodSeconds: {{ add $values.terminationGracePeriodSeconds (include "bulkhead.shutdownDelaySeconds" $workload) }}
       {{- $context := "{ runAsNonRoot: true, fsGroup: 473, fsGroupChangePolicy: OnRootMismatch, seccompProfile: { type: RuntimeDefault } }" }}
-      securityContext:  {{- include "bulkhead.override" (list $context $own.podSecurityContext) | nindent 8 }}
-      {{- with include "bulkhead.placement" $part | trim }}{{ . | nindent 6 }}{{ end }}
-      {{- if $own.topologySpreadConstraints }}
-      {{- $selector := dict "labelSelector" (dict "matchLabels" (include "bulkhead.selector" $part | fromYaml)) | toYaml }}
+      securityContext:  {{- include "bulkhead.override" (list $context $values.podSecurityContext) | nindent 8 }}
+      {{- with include "bulkhead.placement" $workload | trim }}{{ . | nindent 6 }}{{ end }}
+      {{- if $values.topologySpreadConstraints }}
+      {{- $selector := dict "labelSelector" (dict "matchLabels" (include "bulkhead.selector" $workload | fromYaml)) | toYaml }}
       topologySpreadConstraints:
-        {{- range $own.topologySpreadConstraints }}
+        {{- range $values.topologySpreadConstraints }}
         - {{ include "bulkhead.override" (list $selector .) | indent 10 | trim }}
         {{- end }}
-      {{- else if $own.topologySpread }}
+      {{- else if $values.topologySpread }}
       topologySpreadConstraints:
         {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
         - maxSkew: 1
           topologyKey: {{ . }}
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels:  {{- include "bulkhead.selector" $part | nindent 14 }}
+            matchLabels:  {{- include "bulkhead.selector" $workload | nindent 14 }}
           {{- if not $stateful }}
           matchLabelKeys: [ pod-template-hash ]
           {{- end }}
@@ -70,20 +70,20 @@ spec:
       {{- end }}
       containers:
         - name: gateway
-          {{- include "bulkhead.container" $part | nindent 10 }}
+          {{- include "bulkhead.container" $workload | nindent 10 }}
           volumeMounts:
             - { name: storage, mountPath: /var/lib/bulkhead }
-            {{- include "bulkhead.configMounts" $part | nindent 12 }}
+            {{- include "bulkhead.configMounts" $workload | nindent 12 }}
       volumes:
-        {{- include "bulkhead.configVolumes" $part | nindent 8 }}
-        {{- if eq $own.storage.type "ephemeral" }}
+        {{- include "bulkhead.configVolumes" $workload | nindent 8 }}
+        {{- if eq $values.storage.type "ephemeral" }}
         - name: storage
           ephemeral:
             volumeClaimTemplate:
               spec:  {{- include "bulkhead.claim" . | nindent 16 }}
-        {{- else if eq $own.storage.type "emptyDir" }}
+        {{- else if eq $values.storage.type "emptyDir" }}
         - name: storage
-          emptyDir: { sizeLimit: {{ $own.storage.size }} }
+          emptyDir: { sizeLimit: {{ $values.storage.size }} }
         {{- end }}
-        {{- with $own.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with $values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- end }}
