@@ -34,7 +34,7 @@ PHRASES = {
 }
 
 # These files are generated, or hold what other programs and earlier releases wrote.
-EXEMPT = re.compile(r"/(dist|golden|contract/[0-9a-f]{7})/|\.report\.md$")
+EXEMPT = re.compile(r"/(dist|golden|contract/[0-9.]+)/|\.report\.md$")
 
 STRING = r'"(?:\\.|[^"\\])*"'
 QUOTED = r"'(?:\\.|[^'\\\n])*'"

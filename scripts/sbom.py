@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""sbom.py PROGRAM...: what was compiled into the programs, as CycloneDX 1.5, from `cargo metadata` and Cargo.lock.
+"""Prints a CycloneDX 1.5 SBOM of the programs, from `cargo metadata` and Cargo.lock. Usage: sbom.py [PROGRAM...]
 
-What runs while building only (build scripts, macros) has the scope `excluded`. Limitation: features are those of the whole workspace, so a
-crate may be listed that one program alone would not have pulled in.
+Dependencies of build scripts and macros have the scope `excluded`. Features are resolved for the whole workspace, so a
+crate may be listed that one program alone would not use. cargo-cyclonedx cannot replace this script, because its
+references contain the absolute path of the sources, which makes `make dist-check` fail.
 """
 
 import json
@@ -17,11 +18,7 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 def main(programs):
-    host = next(
-        line.split()[1]
-        for line in subprocess.check_output(["rustc", "-vV"], text=True).splitlines()
-        if line.startswith("host:")
-    )
+    host = subprocess.check_output(["rustc", "-vV"], text=True).partition("host:")[2].split()[0]
     command = ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", host]
     metadata = json.loads(subprocess.check_output(command, cwd=ROOT))
     packages = {package["id"]: package for package in metadata["packages"]}
@@ -37,9 +34,9 @@ def main(programs):
         and any(t["name"] in programs and "bin" in t["kind"] for t in p["targets"])
     ]
     if len(roots) != len(programs):
-        raise SystemExit(f"error: not every one of {' '.join(programs)} is a program of this workspace")
+        raise SystemExit(f"error: at least one of {', '.join(programs)} is not a program of this workspace")
 
-    # Twice from the roots: first what stays in the program, then all that took part.
+    # The first pass finds the linked crates, and the second adds those that only run during the build.
     def reach(found, kinds):
         todo = list(found)
         while todo:
@@ -74,7 +71,7 @@ def main(programs):
         if checksum := locked.get((package["name"], package["version"])):
             entry["hashes"] = [{"alg": "SHA-256", "content": checksum}]
         if package["license"]:
-            # Older crates write `MIT/Apache-2.0`, which SPDX does not know.
+            # Older crates write `MIT/Apache-2.0`, which is not a valid SPDX expression.
             entry["licenses"] = [{"expression": " ".join(package["license"].replace("/", " OR ").split())}]
         return entry
 
@@ -87,7 +84,7 @@ def main(programs):
         "version": version,
         "licenses": [{"expression": "Apache-2.0"}],
     }
-    made = datetime.fromtimestamp(int(os.environ.get("SOURCE_DATE_EPOCH", "0")), UTC)
+    timestamp = datetime.fromtimestamp(int(os.environ.get("SOURCE_DATE_EPOCH", "0")), UTC)
     tree = [{"ref": "bulkhead", "dependsOn": sorted(map(reference, roots))}]
     tree += [
         {
@@ -100,7 +97,7 @@ def main(programs):
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
-        "metadata": {"timestamp": made.strftime("%Y-%m-%dT%H:%M:%SZ"), "component": product},
+        "metadata": {"timestamp": timestamp.strftime("%Y-%m-%dT%H:%M:%SZ"), "component": product},
         "components": [component(id) for id in order],
         "dependencies": tree,
     }

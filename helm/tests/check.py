@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
-"""The chart, rendered by Helm's own library and looked at from every side that needs no cluster.
+"""Renders the chart with Helm's library, and runs every check that needs no cluster.
 
-usage: check.py GATEWAY [--update]      GATEWAY: the program whose `check` checks every rendered configuration, or an empty word
-                                        --update: write the golden files again
+Usage: check.py GATEWAY [--update]
 
-For each file in ci/ and for the defaults: strict lint, schema, rendering, Kubernetes' own schemas (oldest and newest version), the rules of rules.py,
-the golden file, and `gateway check --offline`; the same, without a golden file, for values that `gateway convert` made of Alloy's, and for what
-`helm install` renders. Then what must be refused (refused.yaml), the rights that values lead to (rights.yaml),
-and the key that is made in a cluster (lookup.py).
+GATEWAY validates the rendered configurations, unless it is empty. `--update` rewrites the golden files.
+
+The defaults and each file in ci/ must pass strict lint, the schemas of the oldest and the newest Kubernetes version,
+rules.py and `gateway check --offline`, and must match their golden file. Values that were converted from Alloy and the
+output of `helm install` have no golden file. refused.yaml lists values that must be rejected, rights.yaml lists the
+expected permissions, and lookup.py checks the generated key.
 """
 
 import copy
@@ -20,10 +21,9 @@ import tempfile
 
 import helm_python as helm
 import kubernetes_validate
-import yaml
-
 import lookup
 import rules
+import yaml
 
 HERE = pathlib.Path(__file__).resolve().parent
 CHART = HERE.parent / "bulkhead"
@@ -32,7 +32,7 @@ RELEASE, NAMESPACE = "bulkhead", "telemetry"
 KUBERNETES = ("1.30", "1.36")
 # rules.py checks these; the scenario `examples` of `make cluster` can validate them against their definitions.
 CUSTOM = ("ServiceMonitor", "PodMonitor", "PrometheusRule", "ScaledObject", "HTTPRoute")
-# What the kubelet would put into the pod's environment.
+# The kubelet would set these variables in the pod.
 POD = {
     "POD_NAME": "bulkhead-0",
     "POD_NAMESPACE": NAMESPACE,
@@ -51,12 +51,12 @@ groups:
 
 
 class Strict(yaml.SafeLoader):
-    """A duplicate key is an error; Kubernetes would silently take the last one."""
+    """Rejects duplicate keys, of which Kubernetes would silently use the last."""
 
     def construct_mapping(self, node, deep=False):
         keys = [self.construct_object(key, deep=True) for key, _ in node.value]
-        if twice := {str(key) for key in keys if keys.count(key) > 1}:
-            raise yaml.YAMLError(f"{sorted(twice)} twice at {node.start_mark}")
+        if duplicates := {str(key) for key in keys if keys.count(key) > 1}:
+            raise yaml.YAMLError(f"duplicate keys {sorted(duplicates)} at {node.start_mark}")
         return super().construct_mapping(node, deep)
 
 
@@ -67,16 +67,16 @@ class Score:
     def total(self):
         return self.passed + len(self.failed)
 
-    def report(self, what, complaints):
-        complaints = [str(c) for c in complaints]
-        self.passed += not complaints
-        if complaints:
+    def report(self, what, problems):
+        problems = [str(c) for c in problems]
+        self.passed += not problems
+        if problems:
             self.failed.append(what)
-            print(f"FAIL {what}\n     " + "\n     ".join(complaints))
+            print(f"FAIL {what}\n     " + "\n     ".join(problems))
 
 
 def render(chart, values):
-    """Files by path, and the objects in them."""
+    """Returns the rendered files by path, and the objects in them."""
     chart.validate_schema(values)
     files = {
         path.split("/", 1)[1]: text
@@ -89,7 +89,7 @@ def render(chart, values):
     return files, objects
 
 
-def invalid(objects):
+def schema_errors(objects):
     for o in objects:
         if o["kind"] in CUSTOM:
             continue
@@ -112,30 +112,30 @@ def against_golden(case, files, update):
     )[:40]
 
 
-def verified(gateway, objects):
-    """The findings of `gateway check` for the configurations."""
-    for workload, files in rules.folders(objects):
-        with tempfile.TemporaryDirectory() as folder:
+def config_errors(gateway, objects):
+    """Yields the errors of `gateway check` for the rendered configurations."""
+    for workload, files in rules.config_files(objects):
+        with tempfile.TemporaryDirectory() as directory:
             for file, text in files.items():
-                (pathlib.Path(folder) / file).write_text(text)
-            answer = subprocess.run(
-                [gateway, "check", "--offline", "-c", folder], env=POD, capture_output=True, text=True
+                (pathlib.Path(directory) / file).write_text(text)
+            result = subprocess.run(
+                [gateway, "check", "--offline", "-c", directory], env=POD, capture_output=True, text=True
             )
-            if answer.returncode:
-                yield f"{rules.name(workload)}, exit {answer.returncode}:\n{answer.stdout}{answer.stderr}"
+            if result.returncode:
+                yield f"{rules.name(workload)}, exit {result.returncode}:\n{result.stdout}{result.stderr}"
 
 
-def refused(chart, wrong):
+def refused(chart, refusal):
     try:
-        render(chart, wrong["values"])
-        yield "it was rendered"
+        render(chart, refusal["values"])
+        yield "the values were accepted"
     except helm.HelmError as e:
-        if wrong["says"] not in str(e):
-            yield f"refused with other words: {e}"
+        if refusal["says"] not in str(e):
+            yield f"the error has an unexpected text: {e}"
 
 
 def wrong_rights(chart, case):
-    """Compares what each service account of a case in rights.yaml is granted with what the case lists."""
+    """Compares the permissions of each service account with those that a case of rights.yaml lists."""
     _, objects = render(chart, {"existingSecret": "keys", **case["values"]})
     for account in case.keys() - {"name", "values"}:
         granted = {}
@@ -149,10 +149,10 @@ def wrong_rights(chart, case):
             yield f"{account} is granted {granted}"
 
 
-def picked_up():
-    """Each file with rules or a dashboard becomes an object; two are put beside those that the chart has."""
-    with tempfile.TemporaryDirectory() as folder:
-        copy_of_chart = pathlib.Path(shutil.copytree(CHART, f"{folder}/bulkhead"))
+def missing_objects():
+    """Checks that each file with rules or a dashboard becomes an object, including two that are added here."""
+    with tempfile.TemporaryDirectory() as directory:
+        copy_of_chart = pathlib.Path(shutil.copytree(CHART, f"{directory}/bulkhead"))
         files = {"rules/sample.yaml": RULES, "dashboards/sample.json": '{"title": "{{ sample }}"}'}
         for path, text in files.items():
             (copy_of_chart / "files" / path).parent.mkdir(parents=True, exist_ok=True)
@@ -163,30 +163,30 @@ def picked_up():
         for kind, found in (("PrometheusRule", "rules/*.yaml"), ("ConfigMap", "dashboards/*.json")):
             wanted = {f"{kind}/{RELEASE}-{f.stem}" for f in (copy_of_chart / "files").glob(found)}
             yield from (f"there is no {missing}" for missing in sorted(wanted - names))
-        yield from invalid(objects)
+        yield from schema_errors(objects)
         for _, check, _ in rules.RULES:
             yield from check(objects)
         shown = next(o["data"]["sample.json"] for o in objects if "sample.json" in o.get("data", {}))
         if shown != files["dashboards/sample.json"]:
-            yield f"the dashboard was changed on its way: {shown}"
+            yield f"rendering changed the dashboard: {shown}"
 
 
-def awake(rendered):
-    """Every rule complains about the damage that it is for, in every rendering that has what it damages."""
-    for what, check, damage in rules.RULES:
+def undetected_mutations(rendered):
+    """Checks that every rule detects its mutation, in every rendering to which the mutation applies."""
+    for what, check, mutate in rules.RULES:
         seen = 0
         for objects in rendered:
-            damaged = copy.deepcopy(objects)
+            mutated = copy.deepcopy(objects)
             try:
-                damage(damaged)
+                mutate(mutated)
             except (IndexError, KeyError, StopIteration):
                 continue
-            if damaged != objects:
+            if mutated != objects:
                 seen += 1
-                if not list(check(damaged)):
-                    yield f"{what}: does not see its own damage"
+                if not list(check(mutated)):
+                    yield f"{what}: the rule does not detect its mutation"
         if not seen:
-            yield f"{what}: no case has what it looks at"
+            yield f"{what}: its mutation applies to no case"
 
 
 def main():
@@ -201,17 +201,16 @@ def main():
         for f in sorted(CONVERTED.glob("*-values.gateway.yaml"))
     }
     cases |= {case: helm.values_from_yaml(f.read_text()) for case, f in converted.items()}
-    print(
-        f"Helm {helm.helm_sdk_version()}, Kubernetes {' and '.join(KUBERNETES)}\n{'case':18}{'objects':>9}{'assertions':>12}"
-    )
+    print(f"Helm {helm.helm_sdk_version()}, Kubernetes {' and '.join(KUBERNETES)}")
+    print(f"{'case':18}{'objects':>9}{'assertions':>12}")
     rendered = {}
 
     def verify(case, objects, before):
-        """What must hold of any rendering, and its line of the matrix."""
+        """Runs the checks that apply to every rendering, and prints its row of the table."""
         rendered[case] = objects
-        score.report(f"{case}: valid", invalid(objects))
+        score.report(f"{case}: valid", schema_errors(objects))
         if gateway:
-            score.report(f"{case}: gateway check", verified(gateway, objects))
+            score.report(f"{case}: gateway check", config_errors(gateway, objects))
         for what, check, _ in rules.RULES:
             score.report(f"{case}: {what}", check(objects))
         print(f"{case:18}{len(objects):9}{score.total() - before:12}")
@@ -227,25 +226,20 @@ def main():
                 score.report(f"{case}: renders", [e])
                 continue
             if case not in converted:
-                score.report(
-                    f"{case}: golden file (after a wanted change: make chart)", against_golden(case, files, update)
-                )
+                score.report(f"{case}: golden file (`make chart` updates it)", against_golden(case, files, update))
             verify(case, objects, before)
         verify("helm install", lookup.install(chart, RELEASE, NAMESPACE), score.total())
-        wrongs = yaml.safe_load((HERE / "refused.yaml").read_text())
-        for wrong in wrongs:
-            score.report(f"refused: {wrong['says']}", refused(chart, wrong))
-        print(f"{'refused':18}{'':9}{len(wrongs):12}")
+        refusals = yaml.safe_load((HERE / "refused.yaml").read_text())
+        for refusal in refusals:
+            score.report(f"refused: {refusal['says']}", refused(chart, refusal))
+        print(f"{'refused':18}{'':9}{len(refusals):12}")
         rights = yaml.safe_load((HERE / "rights.yaml").read_text())
         for case in rights:
             score.report(f"rights: {case['name']}", wrong_rights(chart, case))
         print(f"{'rights':18}{'':9}{len(rights):12}")
-        score.report("every rule sees the damage it is for", awake(rendered.values()))
-        score.report("rules and dashboards are picked up", picked_up())
-        made = list(lookup.complaints(chart, RELEASE, NAMESPACE))
-        score.report(
-            "where Helm can look into a cluster, the key is made once and the minimum of replicas starts", made
-        )
+        score.report("every rule detects its mutation", undetected_mutations(rendered.values()))
+        score.report("rules and dashboards become objects", missing_objects())
+        score.report("lookups create the key once", lookup.problems(chart, RELEASE, NAMESPACE))
     print(f"{score.passed} passed, {len(score.failed)} failed")
     sys.exit(bool(score.failed))
 

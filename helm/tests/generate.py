@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
-"""values.schema.json and the README's table, made from values.yaml and the gateway's own schema.
+"""Generates values.schema.json and the README's table from values.yaml and the gateway's schema.
 
-usage: generate.py [--check]
+Usage: generate.py [--check]
 
-A comment `# -- text` documents the key below it,
-`# @schema {...}` narrows the type that follows from its default. Limitation: values.yaml is read line by line for its comments, so keys must be in
-block style above the documented ones.
+A comment `# -- text` documents the key below it, and `# @schema {...}` narrows the type that follows from its default.
+The comments are read line by line, so the parents of a documented key must be written in block style.
 """
 
 import difflib
@@ -19,13 +18,14 @@ import yaml
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CHART = ROOT / "helm/bulkhead"
 BEGIN, END = "<!-- values -->", "<!-- end -->"
-# What is written where the gateway's schema names a form. A `${NAME}` is filled in later and can be anything.
-FORMS = {
+# These patterns replace the formats of the gateway's schema.
+FORMATS = {
     "duration": r"([0-9]+(d|h|m|s|ms|us|ns))+",
     "size": r"[0-9]+(B|kB|MB|GB|KiB|MiB|GiB|TiB)",
     "address": r".*:[0-9]+",
     "address-or-off": r"off|.*:[0-9]+",
 }
+TYPES = {str: "string", bool: "boolean", int: "integer", list: "array", dict: "object", type(None): "null"}
 QUANTITIES = {"type": "object", "additionalProperties": {"type": ["string", "number"]}}
 RESOURCES = {
     "type": "object",
@@ -44,7 +44,7 @@ PORTS = {
 
 
 def comments(text):
-    """For each documented key its path, its text and its `@schema`."""
+    """Yields the path, the description and the `@schema` of each documented key."""
     stack, words, narrower = [], [], {}
     for line in text.splitlines():
         if found := re.match(r"\s*# @schema (.*)", line):
@@ -69,27 +69,24 @@ def value_at(values, path):
 
 
 def leaf(default, text, narrower):
-    kind = {str: "string", bool: "boolean", int: "integer", list: "array", dict: "object", type(None): "null"}[
-        type(default)
-    ]
     schema = {"description": text}
     if "$ref" in narrower:
-        # Draft 7 looks at nothing beside a reference.
+        # Draft 7 ignores the siblings of a reference.
         return {**schema, "allOf": [narrower]}
-    return {**schema, "type": kind, **narrower}
+    return {**schema, "type": TYPES[type(default)], **narrower}
 
 
-def of_gateway(node):
-    """The gateway's schema in draft 7, and as Helm hands values over: its YAML reads a bare `off` as false."""
+def to_draft_7(node):
+    """Converts the gateway's schema to draft 7, and allows for Helm reading an unquoted `off` as false."""
     if isinstance(node, list):
-        return [of_gateway(item) for item in node]
+        return [to_draft_7(item) for item in node]
     if not isinstance(node, dict):
         return node
     if "$ref" in node:
         return {"$ref": node["$ref"].replace("#/$defs/", "#/definitions/")}
-    out = {key: of_gateway(value) for key, value in node.items() if key not in ("default", "format")}
+    out = {key: to_draft_7(value) for key, value in node.items() if key not in ("default", "format")}
     if isinstance(node.get("type"), str):
-        pattern = FORMS.get(node.get("format"))
+        pattern = FORMATS.get(node.get("format"))
         if node["type"] == "string" and pattern:
             out["pattern"] = rf"^({pattern}|.*\$\{{.*)$"
         if node["type"] in ("integer", "boolean", "number"):
@@ -117,11 +114,11 @@ def schema(values, documented):
                 sys.exit(f"values.yaml: {at} has no `# --` comment")
         return out
 
-    config = of_gateway(json.loads((ROOT / "docs/config.schema.json").read_text()))
+    config = to_draft_7(json.loads((ROOT / "docs/config.schema.json").read_text()))
     definitions = {**config.pop("$defs"), "Resources": RESOURCES, "Ports": PORTS}
     config = {key: config[key] for key in ("type", "additionalProperties", "properties")}
     top = section(values, "")
-    # Helm puts `global` of a parent chart in here too, whatever it holds.
+    # Helm also passes the parent chart's `global`, which can have any keys.
     top["properties"]["global"]["additionalProperties"] = True
     definitions["Config"] = config
     return {
@@ -136,13 +133,9 @@ def table(values, documented):
     rows = ["| value | default | meaning |", "|---|---|---|"]
     for path, (text, narrower) in documented.items():
         default = value_at(values, path)
-        shown = (
-            "see values.yaml"
-            if "Config" in str(narrower)
-            else f"`{json.dumps(default)}`"
-            if default not in ("", None)
-            else ""
-        )
+        shown = "" if default in ("", None) else f"`{json.dumps(default)}`"
+        if "Config" in str(narrower):
+            shown = "see values.yaml"
         rows.append(f"| `{path}` | {shown} | {text} |".replace("|  |", "| |"))
     return "\n".join(rows)
 
@@ -154,28 +147,23 @@ def main():
     readme = CHART / "README.md"
     before, rest = readme.read_text().split(BEGIN)
     after = rest.split(END, 1)[1]
-    made = {
+    generated = {
         CHART / "values.schema.json": json.dumps(schema(values, documented), indent=1) + "\n",
         readme: f"{before}{BEGIN}\n{table(values, documented)}\n{END}{after}",
     }
     stale = []
-    for path, now in made.items():
+    for path, now in generated.items():
         old = path.read_text() if path.exists() else ""
         if old == now:
             continue
         if "--check" in sys.argv[1:]:
             stale.append(str(path.relative_to(ROOT)))
-            print(
-                "\n".join(
-                    list(difflib.unified_diff(old.splitlines(), now.splitlines(), "there", "made", lineterm="", n=1))[
-                        :20
-                    ]
-                )
-            )
+            diff = difflib.unified_diff(old.splitlines(), now.splitlines(), "current", "generated", lineterm="", n=1)
+            print(*list(diff)[:20], sep="\n")
         else:
             path.write_text(now)
     if stale:
-        sys.exit(f"{' and '.join(stale)} do not follow from values.yaml and docs/config.schema.json: run `make chart`")
+        sys.exit(f"out of date: {', '.join(stale)}; run `make chart`")
 
 
 if __name__ == "__main__":

@@ -1,23 +1,24 @@
-"""What Kubernetes checks only when it is too late, as rules over rendered objects.
+"""Consistency rules for rendered objects, which find errors that Kubernetes would show only at run time.
 
-The schemas check that every object is well formed, these check that they fit each other. A rule is a generator of complaints over all objects of one
-rendering. Each comes with a mutation that it must detect; `check.py` applies it to a copy and requires a complaint.
+The schemas check each object, and these rules check that the objects match each other. A rule yields the problems of
+one rendering. Each has a mutation that it must detect, which check.py applies to a copy of the objects.
 """
 
 import re
 
 import yaml
 
-GRAPHS = ("Deployment", "StatefulSet", "DaemonSet", "Job")
-# The probe's six, and the one of the container that prepares its folders (docs/adr/0005).
+WORKLOADS = ("Deployment", "StatefulSet", "DaemonSet", "Job")
+# `prepare` is the init container that creates the probe's directories (docs/adr/0005).
 CAPABILITIES = {"probe": {"BPF", "PERFMON", "SYS_PTRACE", "SETUID", "SETGID", "SETPCAP"}, "prepare": {"CHOWN"}}
 NODE_PATHS = re.compile(r"/var/log/(pods|journal|azure)|/var/lib/bulkhead/[^/]+|/proc/sys/kernel/perf_event_paranoid")
+RESTRICTED_VOLUMES = set("configMap secret projected emptyDir ephemeral persistentVolumeClaim downwardAPI csi".split())
 RULES = []
 
 
-def rule(damage):
+def rule(mutation):
     """Registers a rule with the mutation that it must detect."""
-    return lambda check: RULES.append((check.__name__.replace("_", " "), check, damage)) or check
+    return lambda check: RULES.append((check.__name__.replace("_", " "), check, mutation)) or check
 
 
 def of(objects, *kinds):
@@ -29,7 +30,7 @@ def name(o):
 
 
 def pods(objects):
-    return [(o, o["spec"]["template"]) for o in of(objects, *GRAPHS)]
+    return [(o, o["spec"]["template"]) for o in of(objects, *WORKLOADS)]
 
 
 def containers(template):
@@ -54,17 +55,17 @@ def every_name_is_short_and_used_once(objects):
     for o in objects:
         key = (o["kind"], o["metadata"].get("namespace"), o["metadata"]["name"])
         if key in seen:
-            yield f"{name(o)} is there twice"
+            yield f"{name(o)} is rendered twice"
         seen.add(key)
         if len(key[2]) > 63:
             yield f"{name(o)} has {len(key[2])} characters"
         if not re.fullmatch(r"[a-z0-9]([-.a-z0-9]*[a-z0-9])?", key[2]) and "Role" not in o["kind"]:
-            yield f"{name(o)} is no name that Kubernetes takes"
+            yield f"{name(o)} has an invalid name"
 
 
 @rule(lambda all: first(all, "Service")["spec"]["selector"].update(stray="x"))
 def every_selector_finds_pods(objects):
-    for o in of(objects, *GRAPHS):
+    for o in of(objects, *WORKLOADS):
         wanted = o["spec"].get("selector", {}).get("matchLabels", {})
         if not wanted.items() <= o["spec"]["template"]["metadata"]["labels"].items():
             yield f"{name(o)} does not select its own pods"
@@ -77,10 +78,10 @@ def every_selector_finds_pods(objects):
 
 
 @rule(lambda all: first(all, "Service")["spec"]["ports"][0].update(targetPort="nowhere"))
-def every_port_that_is_named_exists(objects):
+def every_named_port_exists(objects):
     for o in of(objects, "Service", "NetworkPolicy"):
         labels = o["spec"].get("selector") or o["spec"]["podSelector"]["matchLabels"]
-        there = {
+        present = {
             (p["name"], p["protocol"])
             for t in selected(objects, labels)
             for c in containers(t)
@@ -88,12 +89,14 @@ def every_port_that_is_named_exists(objects):
         }
         wanted = [(p["targetPort"], p["protocol"]) for p in o["spec"].get("ports", [])]
         wanted += [(p["port"], p["protocol"]) for i in o["spec"].get("ingress", []) for p in i["ports"]]
-        yield from (f"{name(o)} wants port {port}, which no container has" for port in wanted if port not in there)
+        yield from (
+            f"{name(o)} refers to port {port}, which no container has" for port in wanted if port not in present
+        )
         yield from (f"{name(o)}: port {port} has a name over 15 characters" for port, _ in wanted if len(port) > 15)
 
 
 def listeners(config):
-    """Where the gateway itself will listen, read from its configuration without the chart's help."""
+    """Yields the gateway's listen addresses, derived from its configuration independently of the chart."""
     otlp = config.get("receive", {}).get("otlp", {})
     cluster = config.get("cluster")
     yield config["http"]["listen"], "TCP"
@@ -108,8 +111,8 @@ def listeners(config):
         yield f":{cluster.get('hand_over_port', 7947)}", "UDP"
 
 
-def folders(objects):
-    """Workload, and the files that its gateway will find in its folder of configuration."""
+def config_files(objects):
+    """Yields each workload with the files of its gateway's configuration directory."""
     maps = {o["metadata"]["name"]: o.get("data", {}) for o in of(objects, "ConfigMap")}
     for o in of(objects, "Deployment", "StatefulSet", "DaemonSet"):
         config = next(v for v in o["spec"]["template"]["spec"]["volumes"] if v["name"] == "config")
@@ -120,8 +123,8 @@ def folders(objects):
 
 
 def configurations(objects):
-    """Workload, and what the chart itself wrote for it."""
-    yield from ((o, files["10-chart.yaml"]) for o, files in folders(objects))
+    """Yields each workload with the configuration file that the chart generates."""
+    yield from ((o, files["10-chart.yaml"]) for o, files in config_files(objects))
 
 
 def gateway(workload):
@@ -132,9 +135,11 @@ def gateway(workload):
 def the_pod_opens_what_the_gateway_listens_on(objects):
     for o, text in configurations(objects):
         wanted = {(int(address.rsplit(":", 1)[1]), protocol) for address, protocol in listeners(yaml.safe_load(text))}
-        there = {(p["containerPort"], p["protocol"]) for p in gateway(o)["ports"] if not p["name"].startswith("extra-")}
-        if wanted != there:
-            yield f"{name(o)} opens {sorted(there)}, its gateway listens on {sorted(wanted)}"
+        present = {
+            (p["containerPort"], p["protocol"]) for p in gateway(o)["ports"] if not p["name"].startswith("extra-")
+        }
+        if wanted != present:
+            yield f"{name(o)} opens {sorted(present)}, its gateway listens on {sorted(wanted)}"
 
 
 @rule(lambda all: first(all, "HorizontalPodAutoscaler")["spec"]["scaleTargetRef"].update(name="other"))
@@ -143,25 +148,25 @@ def autoscaling_finds_its_workload_and_something_to_measure(objects):
         spec, target = o["spec"], o["spec"]["scaleTargetRef"]
         found = [w for w in of(objects, target["kind"]) if w["metadata"]["name"] == target["name"]]
         if not found:
-            yield f"{name(o)} scales {target['kind']}/{target['name']}, which is not there"
+            yield f"{name(o)} scales {target['kind']}/{target['name']}, which does not exist"
             continue
         if "replicas" in found[0]["spec"] and "bulkhead/keeps-replicas" not in found[0]["metadata"].get(
             "annotations", {}
         ):
-            yield f"{name(found[0])} has a number of replicas, against which {name(o)} would work"
+            yield f"{name(found[0])} sets replicas, which conflicts with {name(o)}"
         if spec["minReplicas"] > spec["maxReplicas"]:
-            yield f"{name(o)}: {spec['minReplicas']} > {spec['maxReplicas']}"
+            yield f"{name(o)}: minReplicas exceeds maxReplicas"
         for metric in (m for m in spec["metrics"] if m["type"] == "Resource"):
             for c in containers(found[0]["spec"]["template"]):
                 if metric["resource"]["name"] not in c["resources"].get("requests", {}):
-                    yield f"{name(o)} measures {metric['resource']['name']}, of which {c['name']} requests nothing"
+                    yield f"{name(o)} measures {metric['resource']['name']}, which {c['name']} does not request"
 
 
 @rule(
     lambda all: template(all, "StatefulSet")["containers"][0]["securityContext"].update(allowPrivilegeEscalation=True)
 )
 def all_but_the_collector_meet_the_restricted_level(objects):
-    """Pod Security Standards, `restricted`, key by key."""
+    """Checks the level `restricted` of the Pod Security Standards."""
     for o, t in pods(objects):
         if o["kind"] == "DaemonSet":
             continue
@@ -169,16 +174,7 @@ def all_but_the_collector_meet_the_restricted_level(objects):
         if any(spec.get(key) for key in ("hostPID", "hostIPC", "hostNetwork")):
             yield f"{name(o)} shares a namespace with the node"
         kinds = {key for v in spec.get("volumes", []) for key in v if key != "name"}
-        if kinds - {
-            "configMap",
-            "secret",
-            "projected",
-            "emptyDir",
-            "ephemeral",
-            "persistentVolumeClaim",
-            "downwardAPI",
-            "csi",
-        }:
+        if kinds - RESTRICTED_VOLUMES:
             yield f"{name(o)} mounts {sorted(kinds)}"
         for c in containers(t):
             yield from (f"{name(o)}, {c['name']}: {what}" for what in unrestricted(spec.get("securityContext", {}), c))
@@ -196,9 +192,9 @@ def unrestricted(pod, container):
     if both.get("seccompProfile", {}).get("type") != "RuntimeDefault":
         yield "has no seccomp profile"
     if own.get("readOnlyRootFilesystem") is not True:
-        yield "may write its own programs"
+        yield "has a writable root file system"
     if any("hostPort" in p for p in container.get("ports", [])):
-        yield "takes a port of the node"
+        yield "uses a hostPort"
 
 
 @rule(
@@ -206,39 +202,39 @@ def unrestricted(pod, container):
         "SYS_ADMIN"
     )
 )
-def the_collector_has_exactly_what_it_needs(objects):
+def the_collector_has_only_the_privileges_that_it_needs(objects):
     for o in of(objects, "DaemonSet"):
         spec = o["spec"]["template"]["spec"]
         for c in containers(o["spec"]["template"]):
             own = c["securityContext"]
-            held = own["capabilities"]
-            if held["drop"] != ["ALL"] or set(held.get("add", [])) != CAPABILITIES.get(c["name"], set()):
-                yield f"{c['name']} has the capabilities {held}"
+            added, dropped = own["capabilities"].get("add", []), own["capabilities"]["drop"]
+            if dropped != ["ALL"] or set(added) != CAPABILITIES.get(c["name"], set()):
+                yield f"{c['name']} has the capabilities {own['capabilities']}"
             if own.get("privileged") or own["allowPrivilegeEscalation"] or not own["readOnlyRootFilesystem"]:
-                yield f"{c['name']} is privileged, may become so, or may write its own programs"
+                yield f"{c['name']} is privileged, may become so, or has a writable root file system"
         yield from (
             f"the gateway beside the probe {what}" for what in unrestricted(spec["securityContext"], gateway(o))
         )
         paths = [v["hostPath"]["path"] for v in spec["volumes"] if "hostPath" in v]
         yield from (f"{path} of the node is mounted" for path in paths if not NODE_PATHS.fullmatch(path))
         if spec.get("hostNetwork") or spec.get("automountServiceAccountToken") is not False:
-            yield "the collector has the node's network, or the probe a token of the API"
+            yield "the collector uses the host network, or mounts the API token into the probe"
         tokens = [
             c["name"] for c in containers(o["spec"]["template"]) if any(m["name"] == "token" for m in c["volumeMounts"])
         ]
         if tokens != ["gateway"]:
-            yield f"{tokens} have a token of the API"
+            yield f"{tokens} mount the API token, which only the gateway needs"
 
 
 @rule(lambda all: template(all, "StatefulSet", "DaemonSet")["containers"][0].update(image="bulkhead-gateway"))
-def every_image_names_a_version_and_every_container_its_needs(objects):
+def every_container_has_a_pinned_image_and_resources(objects):
     for o, t in pods(objects):
         for c in containers(t):
-            who = f"{name(o)}, {c['name']}"
+            label = f"{name(o)}, {c['name']}"
             if not re.search(r"(:[^/:@]+|@sha256:[0-9a-f]{64})$", c["image"]) or c["image"].endswith(":latest"):
-                yield f"{who} runs {c['image']}, whatever that is on the day"
+                yield f"{label} runs {c['image']}, which has no fixed version"
             if not {"cpu", "memory"} <= c["resources"]["requests"].keys() or "memory" not in c["resources"]["limits"]:
-                yield f"{who} requests or limits nothing"
+                yield f"{label} lacks resource requests or a memory limit"
 
 
 @rule(lambda all: template(all, "StatefulSet", "DaemonSet")["volumes"].pop())
@@ -246,36 +242,32 @@ def every_mount_has_a_volume_and_every_volume_a_mount(objects):
     maps = {o["metadata"]["name"] for o in of(objects, "ConfigMap")} | {"kube-root-ca.crt"}
     for o, t in pods(objects):
         claims = {c["metadata"]["name"] for c in o["spec"].get("volumeClaimTemplates", [])}
-        there = {v["name"] for v in t["spec"].get("volumes", [])} | claims
+        present = {v["name"] for v in t["spec"].get("volumes", [])} | claims
         mounted = {m["name"] for c in containers(t) for m in c.get("volumeMounts", [])}
-        if there != mounted:
-            yield f"{name(o)}: {sorted(there ^ mounted)} is mounted and not there, or there and not mounted"
+        if present != mounted:
+            yield f"{name(o)}: volumes and mounts differ in {sorted(present ^ mounted)}"
         sources = [s for v in t["spec"].get("volumes", []) for s in v.get("projected", {}).get("sources", [])]
         named = {s["configMap"]["name"] for s in sources if "configMap" in s}
-        yield from (f"{name(o)} reads ConfigMap {other}, which is not there" for other in named - maps)
+        yield from (f"{name(o)} reads ConfigMap {other}, which does not exist" for other in named - maps)
 
 
 @rule(lambda all: first(all, "ClusterRole")["rules"][0].update(resources=["*"]))
-def rights_are_few_and_bound_to_an_account(objects):
+def permissions_are_minimal_and_bound_to_an_account(objects):
     accounts = {o["metadata"]["name"] for o in of(objects, "ServiceAccount")}
     for o in of(objects, "ClusterRole", "Role"):
         for right in o["rules"]:
             right = {"apiGroups": [], "resources": [], **right}
-            if "*" in right["apiGroups"] + right["resources"] + right["verbs"] or set(right["verbs"]) - {
-                "get",
-                "list",
-                "watch",
-            }:
-                yield f"{name(o)} allows more than looking: {right}"
+            if "*" in right["apiGroups"] + right["resources"] or set(right["verbs"]) - {"get", "list", "watch"}:
+                yield f"{name(o)} grants more than read access: {right}"
             if {"secrets", "configmaps"} & set(right["resources"]) and (
                 right["verbs"] != ["get"] or not right.get("resourceNames")
             ):
-                yield f"{name(o)} opens more secrets than those it names"
+                yield f"{name(o)} grants access to Secrets or ConfigMaps beyond `get` by name"
     for o in of(objects, "ClusterRoleBinding", "RoleBinding"):
         if not of(objects, o["roleRef"]["kind"]) or any(s["name"] not in accounts for s in o["subjects"]):
-            yield f"{name(o)} binds what is not there"
+            yield f"{name(o)} binds a missing role or service account"
     yield from (
-        f"{name(o)} runs under an account that is not there"
+        f"{name(o)} uses a missing service account"
         for o, t in pods(objects)
         if t["spec"].get("serviceAccountName", "") not in accounts and o["kind"] != "Job"
     )
@@ -286,7 +278,7 @@ def rights_are_few_and_bound_to_an_account(objects):
         o["spec"] for o in of(all, "Service") if o["spec"].get("ports") and o["spec"].get("clusterIP")
     ).pop("publishNotReadyAddresses")
 )
-def members_find_each_other_and_see_when_they_are_one_too_many(objects):
+def members_can_discover_each_other_and_detect_a_scale_down(objects):
     services = {o["metadata"]["name"]: o for o in of(objects, "Service")}
     for o, text in configurations(objects):
         config = yaml.safe_load(text)
@@ -301,10 +293,10 @@ def members_find_each_other_and_see_when_they_are_one_too_many(objects):
             {"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]} in role["rules"]
             for role in of(objects, "Role")
         ):
-            yield "a replica may not list the others"
+            yield "a replica may not list the other replicas"
         spec = services.get(host, {"spec": {}})["spec"]
         if spec.get("clusterIP") != "None" or not spec.get("publishNotReadyAddresses"):
-            yield f"{host}, where members look for each other, is no Service that shows each of them immediately"
+            yield f"{host} is not a headless Service that publishes unready addresses"
         if config["node"]["name"] != "${POD_NAME}":
             yield "members share a name"
         own = {
@@ -314,13 +306,13 @@ def members_find_each_other_and_see_when_they_are_one_too_many(objects):
             "verbs": ["get"],
         }
         if o["kind"] == "StatefulSet" and not any(own in role["rules"] for role in of(objects, "Role")):
-            yield f"a replica may not look at {name(o)}"
+            yield f"a replica may not read {name(o)}"
         if o["kind"] == "StatefulSet" and o["spec"]["serviceName"] != host:
-            yield f"{name(o)} has another headless Service than its members"
+            yield f"{name(o)} has a serviceName that differs from the Service in `join`"
 
 
 @rule(lambda all: template(all, "StatefulSet", "DaemonSet").update(terminationGracePeriodSeconds=2))
-def what_was_answered_outlives_the_pod_or_is_known_not_to(objects):
+def acknowledged_records_survive_the_pod(objects):
     for o, text in configurations(objects):
         spec, config = o["spec"], yaml.safe_load(text)
         receivers = [section for key, section in config.get("receive", {}).items() if key != "edge"]
@@ -328,29 +320,31 @@ def what_was_answered_outlives_the_pod_or_is_known_not_to(objects):
         if receivers and o["kind"] != "DaemonSet" and not delay:
             yield f"{name(o)} closes its listeners before the Service has dropped it"
         if spec["template"]["spec"]["terminationGracePeriodSeconds"] < 30 + delay:
-            yield f"{name(o)} is killed before it has handed over"
+            yield f"{name(o)} has too short a grace period for the hand-over"
         kept = "volumeClaimTemplates" in spec or any(
             "hostPath" in v for v in spec["template"]["spec"]["volumes"] if v["name"] == "state"
         )
         if kept == config["storage"].get("ephemeral", False):
-            yield f"{name(o)}: the gateway believes the opposite of what its volume is"
+            yield f"{name(o)}: `storage.ephemeral` does not match the volume"
         if "volumeClaimTemplates" in spec and spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] != "Retain":
-            yield f"{name(o)} throws volumes away at a scale-down"
+            yield f"{name(o)} deletes volumes at a scale-down"
 
 
 @rule(lambda all: first(all, "ServiceMonitor", "PodMonitor", "PrometheusRule")["spec"].clear())
-def objects_of_the_prometheus_operator_hold_together(objects):
-    """No schema of them is at hand: the keys that are used, by hand."""
+def objects_of_the_prometheus_operator_are_consistent(objects):
+    """Their schemas are not available here, so the fields that the chart uses are checked directly."""
     for o in of(objects, "ServiceMonitor", "PodMonitor"):
-        ends = o["spec"].get("endpoints" if o["kind"] == "ServiceMonitor" else "podMetricsEndpoints", [])
+        endpoints = o["spec"].get("endpoints" if o["kind"] == "ServiceMonitor" else "podMetricsEndpoints", [])
         labels = o["spec"].get("selector", {}).get("matchLabels", {})
         found = (
             [s for s in of(objects, "Service") if labels.items() <= s["metadata"]["labels"].items()]
             if o["kind"] == "ServiceMonitor"
             else []
         )
-        requested = [p for s in found for p in s["spec"].get("ports", []) if ends and p["name"] == ends[0]["port"]]
-        if not ends or o["kind"] == "ServiceMonitor" and len(requested) != 1:
+        requested = [
+            p for s in found for p in s["spec"].get("ports", []) if endpoints and p["name"] == endpoints[0]["port"]
+        ]
+        if not endpoints or o["kind"] == "ServiceMonitor" and len(requested) != 1:
             yield f"{name(o)} scrapes {len(requested)} ports"
     for o in of(objects, "PrometheusRule"):
         rules = [r for g in o["spec"].get("groups", []) for r in g["rules"]]
@@ -377,10 +371,8 @@ def azure_probes_no_port_with_a_get_request(objects):
     for o in external(objects):
         for p in o["spec"]["ports"]:
             annotation = f"service.beta.kubernetes.io/port_{p['port']}_health-probe_protocol"
-            if o["metadata"].get("annotations", {}).get(annotation, p.get("appProtocol", "tcp")).lower() in (
-                "http",
-                "https",
-            ):
+            protocol = o["metadata"].get("annotations", {}).get(annotation, p.get("appProtocol", "tcp"))
+            if protocol.lower() in ("http", "https"):
                 yield f"{name(o)}: port {p['port']} would be probed with GET /"
 
 
@@ -403,7 +395,7 @@ def a_policy_by_address_sees_the_sender(objects):
 def the_check_runs_where_the_workload_does(objects):
     workload = (of(objects, "StatefulSet", "Deployment") or of(objects, "DaemonSet"))[0]["spec"]["template"]["spec"]
     yield from (
-        f"the check has another {key}"
+        f"the {key} of the check differs from that of the workload"
         for key in ("nodeSelector", "tolerations")
         if template(objects, "Job").get(key) != workload.get(key)
     )

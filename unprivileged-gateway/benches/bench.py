@@ -1,213 +1,136 @@
 #!/usr/bin/env python3
-"""`make bench`: what a million log records cost, durable and delivered, beside the least they can cost.
+"""`make bench`: measures the cost of storing and delivering records, and compares it with other collectors.
 
-Every system gets core 0, generator and sink share core 1; systems take turns, round by round, so that a busy hour hits all alike.
-CPU is counted from before the load until the backlog is drained and divided by records *unique at the sink*: a system that
-accepts faster than it delivers cannot hide work. A round that breaks a validity gate gives no number. Opponents come from
-BENCH_ALLOY, BENCH_OTELCOL and BENCH_ROTEL (paths of binaries); without them the row says `not measured`, never an old number.
-
-Limitation: loopback receive work partly runs on the sender's core, for everyone alike; two cores are the whole machine, so other
-work on it shows up as discarded rounds.
+The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
+until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
+faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_ROTEL, BENCH_PROMETHEUS and BENCH_VMAGENT name the other
+programs. On loopback, some of the receiver's work runs on the sender's core, which is the same for all systems.
 """
 
-import argparse
 import json
 import os
-import pathlib
 import statistics
 import sys
 import time
+from argparse import ArgumentParser, Namespace
+from collections.abc import Callable
+from itertools import product
+from pathlib import Path
 
+import lanes
 from far import far
-from hop import hop
-from lanes import LOADS, backlog, kill_gate, parse, small_disk, stall, throughput
-from pod_logs import Node, pod_logs
 from reading import calibrate
-from report import OUT, ROOT, machine, markdown
-from scraping import Testbed, scrapers, scraping
-from stage import SUT_CORE, VARIANTS, Invalid, Stage, systems
+from report import OUT, ROOT, identity, machine, markdown
+from scraping import scrapers, scraping
+from stage import SUT_CORE, VARIANTS, Row, Stage, System, collectors
+from testkit.checks import Failed, expect
+from testkit.process import output
 
-# A window is discarded above these limits.
+# A round is repeated if it exceeds one of these limits.
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
-LANES = [*LOADS, "kill", "backlog", "pod-logs", "stall", "small-disk", "parse", "scrape", "hop", "far"]
+LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "stall", "small-disk", "parse", "scrape", "hop", "far"]
 
 
 class Bench:
-    def __init__(self, settings, bin_dir):
-        self.settings, self.bin_dir = settings, bin_dir
-        self.loadgen = bin_dir / "loadgen"
-        if not self.loadgen.exists():
-            sys.exit(f"{self.loadgen} is missing: cargo build --release -p loadgen -p floor-twin -p gateway")
-        self.systems, self.scrapers = systems(bin_dir), scrapers(bin_dir)
+    def __init__(self, settings: Namespace) -> None:
+        self.settings, self.loadgen = settings, settings.bin_dir / "loadgen"
+        for name in ("gateway", "loadgen"):
+            expect((settings.bin_dir / name).exists(), f"{settings.bin_dir} has no {name}; `make bench` builds it")
+        self.collectors, self.scrapers = collectors(settings.bin_dir), scrapers(settings.bin_dir)
         self.calibrations = [calibrate(SUT_CORE) for _ in range(5)]
-        self.rows, self.invalid = [], []
+        self.rows: list[Row] = []
+        self.invalid: list[Row] = []
 
-    def once(self, lane, system, round_, kind=Stage, name=None, arguments=(), **stage):
-        """One round of one system; discarded and repeated when the machine was not quiet."""
-        name = name or lane.__name__
-        for attempt in range(self.settings.retries + 1):
-            # What the round before left to be written would be this round's noise.
+    def once(self, lane: str, system: System, measure: Callable[..., Row], *arguments: object, round: int = 1) -> None:
+        """Runs one round, and repeats it if the machine was busy with other work."""
+        key = {"lane": lane, "system": system.name, "durability": system.durability, "round": round}
+        retries = 0 if self.settings.short or lane in ("hop", "far") else self.settings.retries
+        for attempt in range(retries + 1):
+            # The previous round's writes, and the kernel's work after them, would disturb this round.
             os.sync()
             time.sleep(1)
             drift = calibrate(SUT_CORE) / statistics.median(self.calibrations) - 1
             try:
-                with kind(system, OUT / "stage" / f"{name}-{system.kind}", self.loadgen, **stage) as on:
-                    result = lane(on, self.settings, *arguments)
-            except (Invalid, OSError) as why:
-                self.invalid.append({"lane": name, "system": system.name, "round": round_, "why": str(why)})
-                print(f"  {system.name}: no number: {why}", flush=True)
-                return None
-            noise = []
-            if abs(drift) > DRIFT_MAX:
-                noise.append(f"calibrator drifted {drift:+.1%}")
-            if result.get("foreign_load", 0) > FOREIGN_LOAD_MAX:
-                noise.append(f"foreign load {result['foreign_load']:.2f}")
-            if noise and attempt < self.settings.retries and not self.settings.short:
-                print(f"  {system.name}: discarded ({', '.join(noise)})", flush=True)
-                continue
-            row = {"lane": name, "system": system.name, "round": round_, "noise": noise, **result}
-            self.rows.append(row)
-            return row
-        return None
+                with Stage(system, OUT / "stage" / f"{lane}-{system.kind}", self.loadgen) as stage:
+                    row = measure(stage, self.settings, *arguments)
+            except (Failed, OSError) as error:
+                self.invalid.append(key | {"why": " ".join(str(error).split())})
+                return print(f"  {lane}, {system.name}: invalid: {error}", flush=True)
+            noise = [f"the calibration drifted by {drift:+.1%}"] if abs(drift) > DRIFT_MAX else []
+            if row.get("foreign_load", 0) > FOREIGN_LOAD_MAX:
+                noise.append(f"other processes used {row['foreign_load']:.2f} cores")
+            cost = f"{row['cpu_s_per_m']:.3f} CPU-s/M" if "cpu_s_per_m" in row else "done"
+            print(f"  {lane}, round {round}, {system.name}: {'; '.join([cost, *noise])}", flush=True)
+            if not noise or attempt == retries:
+                return self.rows.append(row | key | {"noise": noise})
 
-    def present(self, *kinds):
-        return [s for s in self.systems if s.binary and (not kinds or s.kind in kinds and s.name not in VARIANTS)]
-
-    def run(self):
-        lanes = self.settings.lanes
-        for name in filter(LOADS.get, lanes):
-            self.compare(name)
-        if "kill" in lanes:
-            for system in self.present("ours", "alloy", "otelcol", "rotel"):
-                self.once(kill_gate, system, 0)
-        for system in self.present("ours"):
-            if "backlog" in lanes:
-                self.once(backlog, system, 0)
-            if "pod-logs" in lanes:
+    def run(self, lane: str) -> None:
+        settings, installed = self.settings, [system for system in self.collectors if system.binary]
+        products = [system for system in installed if system.kind != "twin" and system.name not in VARIANTS]
+        gateway = products[0]
+        match lane:
+            case "kill" | "stall":
+                for system in products:
+                    self.once(lane, system, lanes.kill if lane == "kill" else lanes.stall)
+            case "backlog" | "small-disk":
+                self.once(lane, gateway, lanes.backlog if lane == "backlog" else lanes.small_disk)
+            case "pod-logs":
                 for rotate_mib in (10, 50):
-                    self.once(pod_logs, system, 0, Node, arguments=[rotate_mib])
-        if "stall" in lanes:
-            for system in self.present("ours", "alloy", "otelcol", "rotel"):
-                self.once(stall, system, 0)
-        if "small-disk" in lanes:
-            for system in self.present("ours"):
-                self.once(small_disk, system, 0, storage_max=self.settings.small_max)
-        if "parse" in lanes:
-            self.rows.append({"lane": "parse", "system": "bulkhead", "round": 0, **parse(self.bin_dir, self.settings)})
-        if "hop" in lanes and self.present("ours"):
-            for batch in (1000, 100):
-                records = 20_000 if self.settings.short else 2_000_000
-                try:
-                    row = hop(self.bin_dir / "gateway", self.loadgen, OUT / "stage" / "hop", records, batch)
-                    self.rows.append({"lane": "hop", "system": "bulkhead", "round": 0, **row})
-                    print(f"  hop, {batch} a request: {row['cpu_s_per_m']:.3f} CPU-s/M", flush=True)
-                except (Invalid, OSError) as why:
-                    self.invalid.append({"lane": "hop", "system": "bulkhead", "round": 0, "why": str(why)})
-        if "far" in lanes and self.present("ours"):
-            self.slow_links()
-        if "scrape" in lanes:
-            for count, series in self.settings.target_sets:
-                for system in [s for s in self.scrapers if s.binary]:
-                    row = self.once(
-                        scraping, system, 0, Testbed, count=count, series=series, interval=self.settings.interval
-                    )
-                    if row:
-                        print(
-                            f"  {count:,} x {series} {system.name}: {row['cpu_s_per_m']:.2f} CPU-s/M samples, {row['rss_mib']:.0f} MiB,"
-                            f" late p99 {row['late_p99_ms']:.0f} ms",
-                            flush=True,
-                        )
-
-    def compare(self, name):
-        _, arguments, otlp_out = LOADS[name]
-        kinds = ["ours", "otelcol"] if "--compression" in arguments else []
-        for round_ in range(self.settings.rounds):
-            for system in self.present(*kinds):
-                if row := self.once(
-                    throughput,
-                    system,
-                    round_,
-                    name=name,
-                    arguments=[arguments.format(batch=self.settings.batch)],
-                    otlp_out=otlp_out,
-                ):
-                    print(
-                        f"  {name}, round {round_ + 1}, {system.name}: {row['cpu_s_per_m']:.3f} CPU-s/M, peak {row['VmHWM']} MiB"
-                        f" {'; '.join(row['noise'])}",
-                        flush=True,
-                    )
-
-    def slow_links(self):
-        if os.geteuid():
-            self.invalid.append(
-                {"lane": "far", "system": "all", "round": 0, "why": "not measured: network namespaces need root"}
-            )
-            return
-        for round_ in range(self.settings.far_rounds):
-            for controller in ("cubic", "bbr"):
-                for kind in ("hop", "otlp"):
-                    try:
-                        row = far(
-                            self.bin_dir / "gateway",
-                            self.loadgen,
-                            OUT / "stage" / "far",
-                            kind,
-                            controller,
-                            self.settings,
-                            round_ + 1,
-                        )
-                        self.rows.append({"lane": "far", "system": "bulkhead", "round": round_, **row})
-                        print(
-                            f"  far, {kind} with {controller}: {row['records_per_s']:,.0f} records/s, a span takes"
-                            f" {row['span_p50_ms']:.0f} / {row['span_p99_ms']:.0f} ms",
-                            flush=True,
-                        )
-                    except (Invalid, OSError) as why:
-                        self.invalid.append(
-                            {
-                                "lane": "far",
-                                "system": "bulkhead",
-                                "round": round_,
-                                "why": f"{kind}, {controller}: {why}",
-                            }
-                        )
+                    self.once(lane, gateway, lanes.pod_logs, rotate_mib)
+            case "hop":
+                for batch in (1000, 100):
+                    self.once(lane, gateway, lanes.hop, batch)
+            case "parse":
+                command = settings.bin_dir / "scrape-rate", 3 if settings.short else 101
+                self.rows.append({"lane": lane, **json.loads(output("taskset", "-c", SUT_CORE, *command))})
+            case "scrape":
+                for size, system in product(settings.target_sets, (one for one in self.scrapers if one.binary)):
+                    self.once(lane, system, scraping, *size)
+            case "far" if os.geteuid():
+                self.invalid.append({"lane": lane, "system": "all", "round": 1, "why": "network namespaces need root"})
+            case "far":
+                for round, controller in product(range(1, settings.far_rounds + 1), ("cubic", "bbr")):
+                    for kind in ("hop", "otlp"):
+                        self.once(lane, gateway, far, kind, controller, round, round=round)
+            case _:
+                if lane in ("gzip", "zstd"):
+                    installed = [system for system in products if system.kind in ("ours", "otelcol")]
+                for round, system in product(range(1, settings.rounds + 1), installed):
+                    self.once(lane, system, lanes.throughput, lane, round=round)
 
 
-def settings_of(arguments):
-    # `make bench ROUNDS=1 SECONDS_A_LANE=5` reaches this script through the environment.
+def parse_arguments() -> Namespace:
+    # `make bench ROUNDS=1 SECONDS_A_LANE=5` passes its settings through the environment.
     seconds = os.environ.get("SECONDS_A_LANE")
-    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument(
-        "--short", action="store_true", help="seconds instead of minutes; proves the benchmark runs, measures nothing"
-    )
-    parser.add_argument("--lanes", default=LANES, type=lambda t: t.split(","), help=",".join(LANES))
-    parser.add_argument("--rounds", type=int, default=int(os.environ.get("ROUNDS", 5)))
-    parser.add_argument("--window", type=float, default=float(seconds or 30))
-    parser.add_argument("--warmup", type=float, default=5)
-    parser.add_argument("--retries", type=int, default=2, help="of a round in which the machine was not quiet")
-    parser.add_argument("--batch", type=int, default=1000, help="records a request in the lane `saturation`")
-    parser.add_argument("--outage", type=int, default=3600, help="seconds of backlog; an hour takes 6 GB")
-    parser.add_argument("--line-rate", type=int, default=700_000, help="lines a second that the pods write")
-    parser.add_argument("--stall", type=float, default=float(seconds or 60), help="seconds the sink stalls")
-    parser.add_argument("--small", type=float, default=float(seconds or 20), help="seconds of the small-disk lane")
-    parser.add_argument("--small-max", default="16MiB", help="storage.max of the small-disk lane")
-    parser.add_argument("--interval", type=int, default=30, help="seconds between two scrapes of a target")
-    parser.add_argument("--intervals", type=int, default=3, help="scrapes of each target that are measured")
-    parser.add_argument("--far-rounds", type=int, default=3)
-    parser.add_argument("--rtt", type=float, default=50, help="milliseconds there and back on the far link")
-    parser.add_argument("--loss", type=float, default=0.01, help="share of packets lost there, each way")
-    parser.add_argument("--rate", type=float, default=100, help="Mbit/s it takes at most")
-    parser.add_argument("--fill", type=float, default=100_000, help="log records a second that want to travel it")
-    parser.add_argument(
-        "--beside", action="store_true", help="a TCP transfer with CUBIC goes the same way; how much does it get?"
-    )
-    parser.add_argument("--settle", type=float, default=5, help="seconds before counting begins there")
-    parser.add_argument("--bin-dir", type=pathlib.Path, default=ROOT / "target" / "release")
-    settings = parser.parse_args(arguments)
+    parser = ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("--short", action="store_true", help="run a smoke test of the benchmark, whose figures are meaningless")
+    add("--lanes", default=LANES, type=lambda text: text.split(","), help=f"scenarios to run: {','.join(LANES)}")
+    add("--rounds", type=int, default=int(os.environ.get("ROUNDS", 5)))
+    add("--window", type=float, default=float(seconds or 30), help="seconds of each measurement")
+    add("--warmup", type=float, default=5, help="seconds of load before each measurement")
+    add("--retries", type=int, default=2, help="maximum number of repetitions of a round on a busy machine")
+    add("--batch", type=int, default=1000, help="records per request in `saturation`")
+    add("--outage", type=int, default=3600, help="seconds of backlog in `backlog`; an hour takes 6 GB")
+    add("--line-rate", type=int, default=700_000, help="lines per second in `pod-logs`")
+    add("--stall", type=float, default=float(seconds or 60), help="seconds for which the sink stalls in `stall`")
+    add("--small", type=float, default=float(seconds or 20), help="seconds of load in `small-disk`")
+    add("--small-max", default="16MiB", help="storage.max in `small-disk`")
+    add("--interval", type=int, default=30, help="scrape interval in seconds")
+    add("--intervals", type=int, default=3, help="number of scrape intervals to measure")
+    add("--far-rounds", type=int, default=3)
+    add("--rtt", type=float, default=50, help="round-trip time in `far`, in milliseconds")
+    add("--loss", type=float, default=0.01, help="fraction of packets that `far` loses in each direction")
+    add("--rate", type=float, default=100, help="bandwidth in `far`, in Mbit/s")
+    add("--fill", type=float, default=100_000, help="log records per second that are sent in `far`")
+    add("--beside", action="store_true", help="run a competing TCP transfer with CUBIC in `far`")
+    add("--settle", type=float, default=5, help="seconds before the measurement begins in `far`")
+    add("--bin-dir", type=lambda path: Path(path).absolute(), default=ROOT / "target" / "release")
+    settings = parser.parse_args()
     if unknown := set(settings.lanes) - set(LANES):
-        parser.error(f"no lane {', '.join(unknown)}; there are {', '.join(LANES)}")
-    # (targets, series of each), as in the goals.
+        parser.error(f"unknown scenario {', '.join(unknown)}; choose from {', '.join(LANES)}")
+    # Each set has a number of targets and a number of series per target.
     settings.target_sets = [(2_000, 500), (10_000, 100)]
     if settings.short:
         settings.rounds, settings.window, settings.warmup, settings.stall, settings.small = 1, 3, 1, 5, 6
@@ -216,33 +139,26 @@ def settings_of(arguments):
     return settings
 
 
-def main():
-    settings = settings_of(sys.argv[1:])
-    if len(os.sched_getaffinity(0)) < 2:
-        sys.exit("the benchmark needs two cores: one for the system, one for generator and sink")
+def main() -> int:
+    settings = parse_arguments()
+    expect(len(os.sched_getaffinity(0)) >= 2, "two cores are needed: one for the system, and one for the load")
     OUT.mkdir(parents=True, exist_ok=True)
-    info = machine()
-    bench = Bench(settings, settings.bin_dir)
-    print(", ".join(f"{s.name}: {'yes' if s.binary else 'not measured'}" for s in bench.systems), flush=True)
-    bench.run()
-    name = f"bench-{info['date'].replace(':', '').replace('+0000', 'Z')}"
-    text = markdown(bench, info)
-    settings.bin_dir = str(settings.bin_dir)
-    data = {
-        "machine": info,
-        "settings": vars(settings),
-        "systems": {s.name: s.identity() for s in bench.systems + bench.scrapers},
-        "calibrations_s": bench.calibrations,
-        "rows": bench.rows,
-        "invalid": bench.invalid,
-    }
-    (OUT / f"{name}.json").write_text(json.dumps(data, indent=1))
+    info, bench = machine(), Bench(settings)
+    versions = {system.name: identity(system) for system in bench.collectors + bench.scrapers}
+    for lane in settings.lanes:
+        bench.run(lane)
+    name, text = f"bench-{info['date'].replace(':', '')}", markdown(info, settings, bench.rows, bench.invalid, versions)
+    data = {"machine": info, "settings": vars(settings), "systems": versions, "calibrations_s": bench.calibrations}
+    data |= {"rows": bench.rows, "invalid": bench.invalid}
+    (OUT / f"{name}.json").write_text(json.dumps(data, indent=1, default=str))
     (OUT / f"{name}.md").write_text(text)
     (OUT / "latest.md").write_text(text)
-    print(f"\n{text}\nwritten: target/bench/{name}.md and .json")
-    ours = [s for s in bench.systems if s.kind == "ours" and s.binary]
-    return 1 if any(i["system"] == "bulkhead" for i in bench.invalid) or not ours else 0
+    print(f"\n{text}\nThe results are in target/bench/{name}.md and .json.")
+    return any(row["system"] == "bulkhead" for row in bench.invalid)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except Failed as failure:
+        sys.exit(f"error: {failure}")

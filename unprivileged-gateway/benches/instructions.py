@@ -1,38 +1,28 @@
 #!/usr/bin/env python3
-"""Fails when a log record takes a fifth more instructions than recorded here.
+"""Fails if a log record takes a fifth more instructions than are recorded here.
 
-Callgrind counts them, which needs no hardware counter and does not depend on the machine's load. The counts are those of the `ci` profile on
-x86-64; another compiler moves them by some per cent.
+Callgrind counts them, which needs no hardware counter and does not depend on the machine's load. The counts are those
+of the `ci` profile on x86-64. Another compiler version changes them by a few per cent.
 """
 
 import platform
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
-# Functions of the example `transcode_bench`, and their instructions a record.
+from testkit.process import output
+
+# These are the instructions per record of two functions in the example `transcode_bench`.
 RECORDED = {"validate": 4221, "transcode": 6983}
 ALLOWED = 1.2
-# One round and two of warm-up, of 8 requests with 1,000 records.
+# The example runs two warm-up rounds and one more, each with 8 requests of 1,000 records.
 RECORDS = 3 * 8 * 1000
 
 
 def count(program: Path, function: str) -> float:
     with tempfile.NamedTemporaryFile("r") as profile:
-        subprocess.run(
-            [
-                "valgrind",
-                "-q",
-                "--tool=callgrind",
-                f"--callgrind-out-file={profile.name}",
-                f"--toggle-collect=transcode_bench::{function}",
-                program,
-                "1",
-            ],
-            check=True,
-            stdout=subprocess.DEVNULL,
-        )
+        flags = f"--callgrind-out-file={profile.name}", f"--toggle-collect=transcode_bench::{function}"
+        output("valgrind", "-q", "--tool=callgrind", *flags, program, 1)
         return next(int(line.split()[1]) for line in profile if line.startswith("summary:")) / RECORDS
 
 
@@ -43,11 +33,11 @@ def main() -> int:
     failed = 0
     for function, recorded in RECORDED.items():
         counted = count(Path(sys.argv[1]) / "examples/transcode_bench", function)
-        # Far fewer means that the work has moved out of the function, or that the record is too generous.
+        # A much lower count means that work has moved out of the function, or that RECORDED is out of date.
         is_ok = recorded / 2 <= counted <= recorded * ALLOWED
         failed += not is_ok
         advice = "ok" if is_ok else f"FAILED; if that is intended, change RECORDED in {__file__}"
-        print(f"{function}: {counted:.0f} instructions a record, recorded {recorded} ... {advice}")
+        print(f"{function}: {counted:.0f} instructions per record, recorded {recorded} ... {advice}")
     return failed
 
 

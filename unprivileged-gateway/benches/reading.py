@@ -1,78 +1,92 @@
-"""What /proc says about a process and the machine: CPU, memory, disk, and how busy other processes are."""
+"""Reads the CPU time, memory and disk writes of a process, and the load of the machine, from /proc."""
 
-import dataclasses
 import os
-import pathlib
+import re
 import time
 import zlib
+from contextlib import suppress
+from pathlib import Path
 
-TICK_S = 1 / os.sysconf("SC_CLK_TCK")
-
-
-@dataclasses.dataclass
-class Cpu:
-    """CPU seconds of one process so far. `ns` sums the scheduler's own clock over its threads; `user` and `system` are ticks."""
-
-    user: float
-    system: float
-    ns: float
+from stage import Row
+from testkit.checks import expect
+from testkit.process import Process, cpu_seconds
 
 
-def cpu(pid):
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    user, system = int(fields[11]) + int(fields[13]), int(fields[12]) + int(fields[14])
-    ns = 0
-    for task in pathlib.Path(f"/proc/{pid}/task").iterdir():
-        try:
-            ns += int((task / "schedstat").read_text().split()[0])
-        except OSError:
-            pass  # a thread that has just ended
-    return Cpu(user * TICK_S, system * TICK_S, ns / 1e9)
+def scheduled_seconds(process: Process) -> float:
+    """Returns the CPU time of the live threads by the scheduler's clock, which is more precise than ticks."""
+    nanoseconds = 0
+    for task in Path(f"/proc/{process.child.pid}/task").iterdir():
+        with suppress(OSError):
+            nanoseconds += int((task / "schedstat").read_text().split()[0])
+    return nanoseconds / 1e9
 
 
-def memory(pid):
-    """VmHWM, VmRSS, RssAnon, RssFile in MiB."""
-    wanted = {"VmHWM": 0.0, "VmRSS": 0.0, "RssAnon": 0.0, "RssFile": 0.0}
-    for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines():
-        name, _, value = line.partition(":")
-        if name in wanted:
-            wanted[name] = int(value.split()[0]) / 1024
-    return {name: round(v, 1) for name, v in wanted.items()}
+def memory(process: Process) -> dict[str, float]:
+    """Returns VmHWM, VmRSS, RssAnon and RssFile in MiB."""
+    status = Path(f"/proc/{process.expect_running().child.pid}/status").read_text()
+    sizes = re.findall(r"(VmHWM|VmRSS|RssAnon|RssFile):\s+(\d+)", status)
+    return {name: round(int(kib) / 1024, 1) for name, kib in sizes}
 
 
-def reset_peak(pid):
-    try:
-        pathlib.Path(f"/proc/{pid}/clear_refs").write_text("5")
-        return True
-    except OSError:
-        return False
+def reset_peak(process: Process) -> bool:
+    with suppress(OSError):
+        return bool(Path(f"/proc/{process.child.pid}/clear_refs").write_text("5"))
+    return False
 
 
-def written(pid):
-    try:
-        for line in pathlib.Path(f"/proc/{pid}/io").read_text().splitlines():
-            if line.startswith("write_bytes:"):
-                return int(line.split()[1])
-    except OSError:
-        pass
-    return None
+def written_bytes(process: Process) -> int:
+    """Returns 0 if the kernel does not account for I/O."""
+    with suppress(OSError):
+        return int(Path(f"/proc/{process.child.pid}/io").read_text().partition("\nwrite_bytes:")[2].split()[0])
+    return 0
 
 
-def machine_busy():
-    """CPU seconds all cores together were not idle since boot."""
-    fields = [int(f) for f in pathlib.Path("/proc/stat").read_text().splitlines()[0].split()[1:9]]
-    return (sum(fields) - fields[3] - fields[4]) * TICK_S
+def machine_busy() -> float:
+    """Returns the CPU seconds that all cores have used since boot."""
+    ticks = [int(field) for field in Path("/proc/stat").read_text().split()[1:9]]
+    return (sum(ticks) - ticks[3] - ticks[4]) / os.sysconf("SC_CLK_TCK")
 
 
-def calibrate(core):
-    """Seconds for a fixed amount of checksum and copy work on one core."""
-    own = os.sched_getaffinity(0)
+def calibrate(core: int) -> float:
+    """Returns the seconds that a fixed amount of checksum and copy work takes on one core."""
+    allowed = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {core})
-    block = bytes(range(256)) * 4096
-    begun = time.thread_time()
+    block, started = bytes(range(256)) * 4096, time.thread_time()
     for _ in range(150):
         zlib.crc32(block)
         bytearray(block)
-    took = time.thread_time() - begun
-    os.sched_setaffinity(0, own)
-    return took
+    seconds = time.thread_time() - started
+    os.sched_setaffinity(0, allowed)
+    return seconds
+
+
+class Meter:
+    """Measures a process from now until `read`. CPU time outside of it, this script and `helpers` is foreign load."""
+
+    def __init__(self, process: Process, *helpers: Process) -> None:
+        self.process, self.helpers, self.peak_reset = process, helpers, reset_peak(process)
+        self.before = self.counters()
+
+    def counters(self) -> list[float]:
+        process = self.process.expect_running()
+        helpers = sum(scheduled_seconds(helper) for helper in self.helpers if helper.child.poll() is None)
+        others = machine_busy() - helpers - sum(os.times()[:4])
+        own = [scheduled_seconds(process), *cpu_seconds(process.child.pid), written_bytes(process)]
+        return [time.monotonic(), others, *own]
+
+    def read(self) -> Row:
+        seconds, others, used, user, system, disk = (now - then for now, then in zip(self.counters(), self.before))
+        # The scheduler's clock lacks the time of threads that have exited.
+        if used < 0.9 * (user + system):
+            used = user + system
+        expect(used > 0, "the measured process used no CPU, so another process must have done the work")
+        return {
+            "cpu_s": used,
+            "user_s": user,
+            "system_s": system,
+            "seconds": seconds,
+            "foreign_load": round(max((others - used) / seconds, 0), 3),
+            "peak_reset": self.peak_reset,
+            "disk_bytes": disk,
+            **memory(self.process),
+        }

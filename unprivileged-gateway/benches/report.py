@@ -1,190 +1,179 @@
-"""Rows to Markdown: medians with their spread, and what has no number gives the reason."""
+"""Formats the results as Markdown tables that compare the systems.
 
-import datetime
+`loadgen report` has another job: it charts one collector at rising rates, and is shipped to users.
+"""
+
+import hashlib
 import os
-import pathlib
 import platform
-import statistics
-import subprocess
+from argparse import Namespace
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from statistics import median
 
-import far
-import hop
-import pod_logs
-import scraping
 from lanes import LOADS
-from stage import LOAD_CORE, SUT_CORE, VARIANTS
+from stage import LOAD_CORE, SUT_CORE, Row, System
+from testkit.process import run
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[2]
 OUT = ROOT / "target" / "bench"
+ACKED = {"acked": "{acked:,}", "lost": "{lost}", "duplicated": "{duplicated}"}
+PROBLEMS = {"scenario": "{lane}", "system": "{system}", "round": "{round}", "reason": "{why}"}
+THROUGHPUT = {
+    "system": "{system}",
+    "when acknowledged": "{durability}",
+    "CPU-s/M": "{cpu_s_per_m:.3f} ({min_cost:.3f}-{max_cost:.3f})",
+    "bulkhead / system": "{ratio}",
+    "records/s per core": "{per_core:,.0f}",
+    "idle, peak MiB (anon)": "{idle_mib:.0f}, {VmHWM:.0f} ({RssAnon:.0f})",
+    "acked/s": "{acked_per_s:,.0f}",
+    "delivered/s": "{delivered_per_s:,.0f}",
+    "ack p99 ms": "{ack_p99_ms:.1f}",
+    "bytes per line: disk / sent": "{disk_per_line:.0f} / {wire_bytes_per_line:.0f}",
+}
+SCRAPING = {
+    "system": "{system}",
+    "targets x series": "{targets:,} x {series}",
+    "CPU-s/M samples": "{cpu_s_per_m:.2f}",
+    "share of a core": "{core_share:.1%}",
+    "resident MiB (peak)": "{rss_mib:.0f} ({VmHWM:.0f})",
+    "CPU, memory relative to bulkhead": "{ratio}",
+    "scrape delay p50 / p99 / max ms": "{late_p50_ms:.0f} / {late_p99_ms:.0f} / {late_max_ms:.0f}",
+}
+FAR = {
+    "protocol": "{protocol}",
+    "controller": "{controller}",
+    "log records/s": "{bound}{records_per_s:,.0f}",
+    "span stored at the core, p50 / p99 ms": "{stored_p50_ms:.0f} / {stored_p99_ms:.0f}",
+    "span delivered, p50 / p99 ms": "{delivered_p50_ms:.0f} / {delivered_p99_ms:.0f}",
+    "rate and both p99 relative to TCP": "{ratio}",
+    "competing transfer Mbit/s": "{competing_mbit:.1f}",
+}
+# These scenarios print their rows as they are. Each has a title, and a format for each column.
+PLAIN_TABLES = {
+    "pod-logs": (
+        "Pod logs, with the probe and the gateway on one core",
+        {"rotation MiB": "{rotate_mib}", "lines": "{lines:,}", "written/s": "{written_per_s:,.0f}"}
+        | {"delivered/s": "{delivered_per_s:,.0f}", "CPU-s/M": "{cpu_s_per_m:.2f}", "peak MiB": "{peak_mib:.0f}"},
+    ),
+    "stall": (
+        "Sink stalled for {stall} s, 20,000 records/s, 100 per request",
+        {"system": "{system}", "peak MiB": "{VmHWM}", "refused requests": "{refused_calls}", **ACKED}
+        | {"ack p50 / p99 / max ms": "{ack_p50_ms:.1f} / {ack_p99_ms:.1f} / {ack_max_ms:.1f}"},
+    ),
+    "small-disk": (
+        "`storage.max` {small_max}, sink stalled, 20,000 records/s, 100 per request",
+        {"refused requests": "{refused_calls} {codes}", "with RetryInfo": "{refused_with_retry}"}
+        | {"slowest refusal ms": "{refused_max_ms:.1f}", **ACKED, "peak MiB": "{VmHWM}"},
+    ),
+    "kill": ("`kill -9` at saturation", {"system": "{system}", **ACKED, "ready again after s": "{ready_s}"}),
+    "backlog": (
+        "Draining a backlog while 10,000 records/s arrive",
+        {"records": "{records:,}", "seconds": "{seconds:.0f}", "multiple of the intake": "{multiple:.0f}"}
+        | {"peak MiB": "{VmHWM:.0f}", "ack p99 ms": "{ack_p99_ms:.0f}"},
+    ),
+    "parse": (
+        "Parsing a response of node_exporter",
+        {"bytes, series": "{body_bytes:,}, {series}", "MB/s, known series": "{known_mb_s}"}
+        | {"first scrape": "{first_mb_s}", "naive parser": "{twin_mb_s}", "known / naive": "{ratio:.1f}x"}
+        | {"bytes per series": "{bytes_a_series}", "MiB per million series": "{mib_a_million}"},
+    ),
+    "hop": (
+        "Edge to core over QUIC, from disk to disk",
+        {"records per request": "{batch:,}", "CPU-s/M": "{cpu_s_per_m:.3f}", "edge + core": "{edge:.3f} + {core:.3f}"}
+        | {"records/s": "{records_per_s:,.0f}", "WAL bytes per record": "{bytes_per_record:.0f}"},
+    ),
+}
 
 
-def spread(values, digits=3):
-    return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f}-{max(values):.{digits}f})"
-
-
-def machine():
-    model = next(
-        (
-            line.split(":", 1)[1].strip()
-            for line in pathlib.Path("/proc/cpuinfo").read_text().splitlines()
-            if line.startswith("model name")
-        ),
-        platform.machine(),
-    )
-    commit = subprocess.run(
-        ["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, capture_output=True, text=True
-    ).stdout.strip()
-    mounts = [line.split() for line in pathlib.Path("/proc/mounts").read_text().splitlines()]
-    holding = [m for m in mounts if str(OUT).startswith(m[1])]
-    disk = max(holding, key=lambda m: len(m[1])) if holding else ["?", "?", "?"]
+def machine() -> Row:
+    model = Path("/proc/cpuinfo").read_text().partition("model name")[2].partition("\n")[0].strip("\t: ")
     return {
-        "cpu": model,
+        "cpu": model or platform.machine(),
         "cores": os.cpu_count(),
         "kernel": platform.release(),
-        "disk": f"{disk[2]} on {disk[0]}",
-        "commit": commit,
+        "disk": " on ".join(run("df", "--output=fstype,source", OUT).stdout.split()[-2:]),
+        "commit": run("git", "rev-parse", "--short", "HEAD", cwd=ROOT).stdout.strip(),
         "python": platform.python_version(),
-        "date": datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="seconds"),
+        "date": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
     }
 
 
-def of(bench, lane, system):
-    return [r for r in bench.rows if r["lane"] == lane and r["system"] == system.name]
+def identity(system: System) -> str:
+    if not system.binary:
+        return "not measured"
+    version = "" if system.kind == "twin" else run(system.binary, "--version").stdout.strip().partition("\n")[0]
+    return f"{version or '-'} sha256 {hashlib.sha256(system.binary.read_bytes()).hexdigest()[:16]}"
 
 
-def throughput_table(bench, lane):
+def table(title: str, columns: dict[str, str], rows: Iterable[Row]) -> list[str]:
+    lines = [f"| {' | '.join(columns.values())} |".format(**row) for row in rows]
+    return ["", f"## {title}", "", f"| {' | '.join(columns)} |", "|---" * len(columns) + "|", *lines] if lines else []
+
+
+def medians(rows: list[Row], *keys: str) -> Iterator[tuple[Row, list[Row]]]:
+    """Groups the rows by `keys`, and yields the medians of each group together with its rows."""
+    groups: dict[tuple[object, ...], list[Row]] = {}
+    for row in rows:
+        groups.setdefault(tuple(row[key] for key in keys), []).append(row)
+    for group in groups.values():
+        numeric = [key for key, value in group[0].items() if isinstance(value, int | float)]
+        yield group[0] | {key: median(row[key] for row in group) for key in numeric}, group
+
+
+def ratios(row: Row, baselines: Iterable[Row], *keys: str) -> str:
+    return ", ".join(f"{row[key] / baseline[key]:.2f}x" for baseline in baselines for key in keys)
+
+
+def throughput_rows(rows: list[Row]) -> Iterator[Row]:
+    ours = {row["round"]: row["cpu_s_per_m"] for row in rows if row["system"] == "bulkhead"}
+    for row, rounds in medians(rows, "system"):
+        costs = [one["cpu_s_per_m"] for one in rounds]
+        relative = [ours[one["round"]] / one["cpu_s_per_m"] for one in rounds if one["round"] in ours]
+        row |= {"min_cost": min(costs), "max_cost": max(costs), "ratio": f"{median(relative):.2f}" if relative else ""}
+        yield row | {"per_core": 1e6 / row["cpu_s_per_m"], "disk_per_line": row["disk_bytes"] / row["records"]}
+
+
+def scraping_rows(rows: list[Row]) -> Iterator[Row]:
+    for row in rows:
+        ours = (one for one in rows if (one["system"], one["targets"]) == ("bulkhead", row["targets"]))
+        yield row | {"ratio": ratios(row, ours, "cpu_s_per_m", "rss_mib")}
+
+
+def far_rows(rows: list[Row]) -> Iterator[Row]:
+    groups = list(medians(rows, "controller", "kind"))
+    for row, rounds in groups:
+        tcp = (one for one, _ in groups if (one["kind"], one["controller"]) == ("otlp", row["controller"]))
+        yield row | {
+            "protocol": "edge protocol over QUIC" if row["kind"] == "hop" else "OTLP/gRPC over TCP",
+            "bound": "at least " if any(one["is_lower_bound"] for one in rounds) else "",
+            "ratio": ratios(row, tcp, "records_per_s", "stored_p99_ms", "delivered_p99_ms"),
+        }
+
+
+def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row], versions: dict[str, str]) -> str:
+    def rows_of(lane: str) -> list[Row]:
+        return [row for row in rows if row["lane"] == lane]
+
     lines = [
-        "",
-        f"## {LOADS[lane][0].format(batch=bench.settings.batch)}",
-        "",
-        "| system | at the answer | CPU-s/M | bulkhead to it | records/s a core | idle, peak MiB (anon) | acked/s | delivered/s | ack p99 ms |"
-        " bytes a line: disk / sent |",
-        "|---|---|---|---|---|---|---|---|---|---|",
+        f"# Benchmark of {info['date']}\n",
+        "{cpu}, {cores} cores, Linux {kernel}, {disk}; commit {commit}.".format(**info),
+        f"The system runs on core {SUT_CORE}, and the generator and the sink on core {LOAD_CORE}.",
+        f"Figures are the median (min-max) of {settings.rounds} interleaved rounds of {settings.window} s.",
     ]
-    ours = {r["round"]: r["cpu_s_per_m"] for r in bench.rows if r["lane"] == lane and r["system"] == "bulkhead"}
-    for system in bench.systems:
-        rows = of(bench, lane, system)
-        if not rows:
-            why = (
-                "no valid round"
-                if any((i["lane"], i["system"]) == (lane, system.name) for i in bench.invalid)
-                else "not measured"
-            )
-            lines.append(f"| {system.name} | {system.note} | {why} | | | | | | | |")
-            continue
-        cost = [r["cpu_s_per_m"] for r in rows]
-        ratios = [ours[r["round"]] / r["cpu_s_per_m"] for r in rows if r["round"] in ours]
-        mid = lambda key: statistics.median(r[key] for r in rows)  # noqa: E731
-        lines.append(
-            f"| {system.name} | {system.note} | {spread(cost)} | {f'{statistics.median(ratios):.2f}' if ratios else ''} |"
-            f" {1e6 / mid('cpu_s_per_m'):,.0f} | {mid('idle_mib'):.0f}, {mid('VmHWM'):.0f} ({mid('RssAnon'):.0f}) |"
-            f" {mid('acked_per_s'):,.0f} | {mid('delivered_per_s'):,.0f} | {mid('ack_p99_ms'):.1f} |"
-            f" {(rows[0]['disk_bytes'] or 0) / rows[0]['records']:.0f} / {mid('wire_bytes_a_line'):.0f} |"
-        )
-    return lines
-
-
-def fault_tables(bench):
-    s = bench.settings
-    lines = []
-    if "stall" in s.lanes:
-        lines += [
-            "",
-            f"## Sink stalled for {s.stall} s at 20,000 records/s, n = 100",
-            "",
-            "| system | peak MiB | refused calls | ack p50 / p99 / max ms | acked | lost | twice |",
-            "|---|---|---|---|---|---|---|",
-        ]
-        for system in bench.systems:
-            if system.kind == "twin" or system.name in VARIANTS:
-                continue
-            rows = of(bench, "stall", system)
-            for r in rows:
-                lines.append(
-                    f"| {system.name} | {r['VmHWM']} | {r['refused_calls']} | {r['ack_p50_ms']:.1f} / {r['ack_p99_ms']:.1f} /"
-                    f" {r['ack_max_ms']:.1f} | {r['acked']:,} | {r['lost']} | {r['duplicated']} |"
-                )
-            if not rows:
-                lines.append(
-                    f"| {system.name} | {'not measured' if not system.binary else 'no valid round'} | | | | | |"
-                )
-    if "small-disk" in s.lanes:
-        lines += [
-            "",
-            f"## `storage.max` {s.small_max}, sink stalled, 20,000 records/s, n = 100",
-            "",
-            "| system | refused calls | with RetryInfo | slowest refusal ms | stored though refused | acked | lost | peak MiB |",
-            "|---|---|---|---|---|---|---|---|",
-        ]
-        for r in [r for r in bench.rows if r["lane"] == "small_disk"]:
-            lines.append(
-                f"| {r['system']} | {r['refused_calls']} {r['codes']} | {r['refused_with_retry']} | {r['refused_max_ms']:.1f} |"
-                f" {r['stored_though_refused']} | {r['acked']:,} | {r['lost']} | {r['VmHWM']} |"
-            )
-    for r in [r for r in bench.rows if r["lane"] == "kill_gate"]:
-        lines += [
-            "",
-            f"`kill -9` of {r['system']} at saturation: {r['acked']:,} acknowledged, lost {r['lost']}, twice {r['duplicated']}, "
-            f"ready again after {r['ready_s']} s.",
-        ]
-    for r in [r for r in bench.rows if r["lane"] == "backlog"]:
-        lines += [
-            "",
-            f"A backlog of {r['records']:,} records drained in {r['seconds']:.0f} s, {r['multiple']:.0f} times the intake, in"
-            f" {r['VmHWM']:.0f} MiB; new records were acknowledged within {r['ack_p99_ms']:.0f} ms (p99).",
-        ]
-    return lines
-
-
-def parse_table(bench):
-    lines = []
-    for r in [r for r in bench.rows if r["lane"] == "parse"]:
-        lines += [
-            "",
-            f"## node-exporter's body ({r['body_bytes']:,} bytes, {r['series']} series) into a record",
-            "",
-            "| MB/s a core, series known | first scrape | naive twin | known / twin | bytes of memory a series | MiB for a million |",
-            "|---|---|---|---|---|---|",
-            f"| {r['known_mb_s']} | {r['first_mb_s']} | {r['twin_mb_s']} | {r['ratio']:.1f}x | {r['bytes_a_series']} | {r['mib_a_million']} |",
-        ]
-    return lines
-
-
-def markdown(bench, info):
-    s = bench.settings
-    lines = [
-        f"# Benchmark of {info['date']}",
-        "",
-        f"{info['cpu']}, {info['cores']} cores, Linux {info['kernel']}, {info['disk']}; commit {info['commit']}. System on core "
-        f"{SUT_CORE}, generator and sink on core {LOAD_CORE}. {s.rounds} interleaved rounds of {s.window} s, median (min-max).",
-    ]
-    if s.short:
-        lines += ["", "**Short mode: a smoke test of the benchmark. The numbers mean nothing.**"]
-    for lane in filter(LOADS.get, s.lanes):
-        lines += throughput_table(bench, lane)
-    lines += pod_logs.table([r for r in bench.rows if r["lane"] == "pod_logs"])
-    lines += fault_tables(bench)
-    lines += parse_table(bench)
-    lines += hop.table([r for r in bench.rows if r["lane"] == "hop"])
-    lines += far.table([r for r in bench.rows if r["lane"] == "far"], s)
-    lines += scraping.table([r for r in bench.rows if r["lane"] == "scraping"])
-    noisy = [r for r in bench.rows if r.get("noise")]
-    if noisy:
-        lines += [
-            "",
-            f"{len(noisy)} rounds kept although the machine was not quiet: "
-            + "; ".join(f"{r['system']} round {r['round'] + 1}: {', '.join(r['noise'])}" for r in noisy)
-            + ".",
-        ]
-    if bench.invalid:
-        lines += ["", "Rounds without a number:", *(f"- {i['lane']}, {i['system']}: {i['why']}" for i in bench.invalid)]
-    lines += [
-        "",
-        "Binaries:",
-        *(
-            f"- {system.name}: {system.identity()}"
-            for system in {s.name: s for s in bench.systems + bench.scrapers}.values()
-        ),
-        "",
-    ]
-    return "\n".join(lines)
+    if settings.short:
+        lines += ["", "**This was a smoke test of the benchmark. Its figures are meaningless.**"]
+    for lane, (title, *_) in LOADS.items():
+        lines += table(title.format(batch=settings.batch), THROUGHPUT, throughput_rows(rows_of(lane)))
+    for lane, (title, columns) in PLAIN_TABLES.items():
+        lines += table(title.format(**vars(settings)), columns, rows_of(lane))
+    lines += table(f"Scraping every {settings.interval} s", SCRAPING, scraping_rows(rows_of("scrape")))
+    link = f"{settings.rtt:g} ms round trip, {settings.loss:.1%} packet loss and {settings.rate:g} Mbit/s"
+    lines += table(f"Edge to core with {link}", FAR, far_rows(rows_of("far")))
+    if directions := [direction for row in rows_of("far") for direction in row["link"].values()]:
+        ceiling, late_us = min(one["ceiling"] for one in directions), max(one["late_p99_us"] for one in directions)
+        lines += ["", f"The link emulation could carry {ceiling:,} packets/s, and its p99 delay was {late_us} us."]
+    noisy = [row | {"why": ", ".join(row["noise"])} for row in rows if row.get("noise")]
+    lines += table("Rounds that were kept despite noise", PROBLEMS, noisy) + table("Invalid rounds", PROBLEMS, invalid)
+    return "\n".join([*lines, "", "## Binaries", "", *(f"- {name}: {text}" for name, text in versions.items()), ""])

@@ -1,4 +1,4 @@
-"""Plays scenarios with the chart on a Kubernetes cluster, and prints a table of missing and repeated records.
+"""Runs scenarios with the chart on a Kubernetes cluster, and prints a table of missing and repeated records.
 
 scripts/cluster.sh starts it, and helm/README.md describes the scenarios and variables.
 """
@@ -15,7 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import scenarios  # noqa: F401 - registers them
-from kube import Cluster, Failed, interrupted
+from kube import Cluster
+from testkit.checks import Failed, interrupted
 from trial import SCENARIOS, Scenario, Settings, Skipped, Trial
 
 
@@ -39,17 +40,17 @@ def settings_of(is_local: bool) -> Settings:
     )
 
 
-def play(scenario: Scenario, trial: Trial) -> str:
-    """Plays one scenario, prints its outcome, and returns `ok`, `FAILED` or `skipped`."""
+def run_scenario(scenario: Scenario, trial: Trial) -> str:
+    """Runs one scenario, prints its outcome, and returns `ok`, `FAILED` or `skipped`."""
     if interrupted.is_set():
         return "skipped"
-    began = time.monotonic()
+    started = time.monotonic()
     shutil.rmtree(trial.directory, ignore_errors=True)
     trial.directory.mkdir(parents=True)
     try:
         with trial.cleanup:
             try:
-                scenario.play(trial)
+                scenario.test(trial)
             except Skipped:
                 raise
             except Exception as error:
@@ -63,7 +64,7 @@ def play(scenario: Scenario, trial: Trial) -> str:
         trial.problems.append(f"the namespace {trial.namespace} could not be cleaned up: {error}")
     outcome = "FAILED" if trial.problems else "ok"
     details = trial.notes + trial.problems + ([f"the logs are in {trial.directory}"] if trial.problems else [])
-    print("\n       ".join([f"{outcome:6} {scenario.name} ({time.monotonic() - began:.0f} s)", *details]), flush=True)
+    print("\n       ".join([f"{outcome:6} {scenario.name} ({time.monotonic() - started:.0f} s)", *details]), flush=True)
     return outcome
 
 
@@ -84,8 +85,8 @@ def main() -> None:
     known = [scenario.name for scenario in SCENARIOS]
     parser = argparse.ArgumentParser(prog="scripts/cluster.sh", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help=f"default: all of {', '.join(known)}")
-    parser.add_argument("--short", action="store_true", help="play the scenarios of `make test`")
-    parser.add_argument("--jobs", type=int, default=4, help="how many scenarios run at a time")
+    parser.add_argument("--short", action="store_true", help="run the scenarios of `make test`")
+    parser.add_argument("--jobs", type=int, default=4, help="number of scenarios that run in parallel")
     parser.add_argument("--list", action="store_true", help="print the selected scenarios and exit")
     parser.add_argument("--kubeconfig", type=Path, help=argparse.SUPPRESS)
     parser.add_argument("--local", action="store_true", help=argparse.SUPPRESS)
@@ -95,9 +96,7 @@ def main() -> None:
         parser.error(f"there is no scenario {', '.join(unknown)}; choose from {', '.join(known)}")
     chosen = [s for s in SCENARIOS if s.name in (options.names or known) and (s.is_short or not options.short)]
     if not chosen or options.jobs < 1:
-        parser.error(
-            "nothing would run: --short plays only the scenarios of `make test`, and --jobs must be at least 1"
-        )
+        parser.error("nothing would run: --short runs only the scenarios of `make test`, and --jobs must be at least 1")
     if options.list:
         return print(*(scenario.name for scenario in chosen))
     settings = settings_of(options.local)
@@ -107,12 +106,12 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as private:
         cluster = Cluster(options.kubeconfig.absolute(), Path(private))
         trials = {s.name: Trial(s.name, cluster, settings, options.out.absolute() / s.name) for s in chosen}
-        print(f"playing {len(chosen)} scenarios in the context {cluster.context}", flush=True)
+        print(f"running {len(chosen)} scenarios in the context {cluster.context}", flush=True)
         with cluster.connected():
             with ThreadPoolExecutor(options.jobs) as pool:
-                running = {s.name: pool.submit(play, s, trials[s.name]) for s in chosen if not s.runs_alone}
+                running = {s.name: pool.submit(run_scenario, s, trials[s.name]) for s in chosen if not s.runs_alone}
             outcomes = {name: future.result() for name, future in running.items()}
-            outcomes |= {s.name: play(s, trials[s.name]) for s in chosen if s.runs_alone}
+            outcomes |= {s.name: run_scenario(s, trials[s.name]) for s in chosen if s.runs_alone}
     print_table(list(trials.values()), outcomes)
     results = list(outcomes.values())
     print(f"{results.count('ok')} passed, {results.count('FAILED')} failed, {results.count('skipped')} skipped")

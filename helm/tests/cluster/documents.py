@@ -9,7 +9,8 @@ import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
-from kube import ROOT, expect
+from kube import ROOT
+from testkit.checks import expect
 
 TOOL = re.compile(r"(?:^|[\s(])(?:kubectl|helm) ")
 FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
@@ -17,7 +18,7 @@ INDENTED = re.compile(r"(?:^ {4}.*\n)+", re.M)
 
 
 def manual() -> list[Path]:
-    """The pages that tell users what to run. The changelog and the design records describe the past."""
+    """Returns the pages with commands for users. The changelog and the design records describe the past."""
     pages = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("helm/**/*.md")]
     return sorted(page for page in pages if page.name != "CHANGELOG.md" and page.parent.name != "adr")
 

@@ -8,15 +8,16 @@ import os
 import re
 import socket
 import subprocess
-import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
-Json = Any
+from testkit import checks
+from testkit.checks import Failed, expect
+from testkit.net import Json
+
 T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -31,30 +32,10 @@ GROUPS = {
     "apis/networking.k8s.io/v1": ("Ingress",),
 }
 
-interrupted = threading.Event()
-
-
-class Failed(Exception):
-    """A scenario did not get what it expected."""
-
-
-def expect(condition: object, message: str) -> None:
-    if not condition:
-        raise Failed(message)
-
 
 def wait_for(what: str, poll: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
-    """Polls until the result is true. `Failed` and `OSError` mean "not yet", and a timeout reports the last."""
-    deadline = time.monotonic() + seconds
-    while True:
-        reason = ""
-        try:
-            if result := poll():
-                return result
-        except (Failed, OSError) as error:
-            reason = f": {error}"
-        expect(time.monotonic() < deadline, f"waited {seconds} s for {what}{reason}")
-        expect(not interrupted.wait(1), "the run was interrupted")
+    """Polls once per second. A failed request or assertion is retried, and a timeout reports the last one."""
+    return checks.wait_for(what, poll, seconds, interval=1, retry_on=(Failed, OSError))
 
 
 def wait_until_passes(what: str, check: Callable[[], None], seconds: float = TIMEOUT_SECONDS) -> None:
@@ -101,7 +82,7 @@ class Cluster:
     @contextmanager
     def background(self, *command: str) -> Iterator[str]:
         """Runs a command for the time of a block, and yields its first line of output."""
-        # In a session of its own it outlives Ctrl-C, so that the scenarios can still clean up.
+        # In its own session it outlives Ctrl-C, so that the scenarios can still clean up.
         with subprocess.Popen(
             command, env=self.env, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, start_new_session=True
         ) as child:

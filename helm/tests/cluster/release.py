@@ -4,10 +4,11 @@ import base64
 import json
 import re
 import secrets
-import urllib.request
 from pathlib import Path
 
-from kube import ROOT, TIMEOUT_SECONDS, Failed, Json, expect, wait_for
+from kube import ROOT, TIMEOUT_SECONDS, wait_for
+from testkit.checks import Failed, expect
+from testkit.net import Json, fetch, metric_sum
 from trial import Trial
 
 CHART = ROOT / "helm/bulkhead"
@@ -33,7 +34,7 @@ class Release:
         return self.trial.cluster.run("helm", command, "bulkhead", *arguments, "-n", self.trial.namespace)
 
     def install(self, case: str, *flags: str, values: Json = None, chart: Path = CHART) -> None:
-        """Installs ci/CASE-values.yaml, then what the test's surroundings require, then `values` and `flags`."""
+        """Installs ci/CASE-values.yaml, then the overrides for the test cluster, then `values` and `flags`."""
         trial = self.trial
         text = (chart / f"ci/{case}-values.yaml").read_text()
         # Every backend becomes the scenario's, so that nothing reaches a real one of that name in a user's cluster.
@@ -41,7 +42,7 @@ class Release:
         text = text.replace("credentials: { shop:", f"credentials: {{ {trial.namespace}:")
         text = text.replace("namespaces: [ shop ]", f"namespaces: [ {trial.namespace} ]")
         files = []
-        for number, content in enumerate([text, json.dumps(self.surroundings(text, chart)), json.dumps(values or {})]):
+        for number, content in enumerate([text, json.dumps(self.overrides(text, chart)), json.dumps(values or {})]):
             files.append(trial.directory / f"values-{number}.yaml")
             files[-1].write_text(content)
         keys = {"cluster-key": secrets.token_hex(32), "page-token": secrets.token_hex(32)}
@@ -49,7 +50,7 @@ class Release:
         self.uninstall_at_the_end()
         self.helm("install", chart, *(f"--values={file}" for file in files), "--wait", TIMEOUT, *flags)
 
-    def surroundings(self, text: str, chart: Path) -> Json:
+    def overrides(self, text: str, chart: Path) -> Json:
         settings = self.trial.settings
         image = {"tag": settings.tag}
         values: Json = {
@@ -121,10 +122,8 @@ class Release:
         self.trial.kubectl("delete", "pod", pod)
         wait_for(f"{pod} to be ready", lambda: is_ready(self.trial.get("Pod", pod)))
 
-    def metric(self, pod: str, series: str) -> float:
-        """The sum of a pod's own series that match a regular expression."""
-        lines = self.get(pod, "/metrics").splitlines()
-        return sum(float(line.split()[-1]) for line in lines if re.match(series, line))
+    def metric(self, pod: str, name: str, *labels: str) -> float:
+        return metric_sum(self.get(pod, "/metrics"), name, *labels)
 
     def api(self, pod: str, path: str) -> Json:
         return json.loads(self.get(pod, path))
@@ -132,10 +131,10 @@ class Release:
     def get(self, pod: str, path: str) -> str:
         token = base64.b64decode(self.trial.get("Secret", "bulkhead-keys")["data"]["page-token"]).decode()
         with self.trial.cluster.forwarded(self.trial.namespace, pod, 12345) as url:
-            return fetch(url + path, {"Authorization": f"Bearer {token}"}).decode()
+            return fetch(url + path, None, {"Authorization": f"Bearer {token}"}).text()
 
     def targets(self) -> list[Json]:
-        """The targets that the replicas scrape, together."""
+        """Returns the active targets of all replicas."""
         return [target for pod in self.pods() for target in self.api(pod, "/api/v1/targets")["data"]["activeTargets"]]
 
     def check_log(self, component: str = "gateway") -> None:
@@ -144,10 +143,3 @@ class Release:
             lines = self.trial.log(pod, "gateway").splitlines()
             warnings = [line for line in lines if "10-chart.yaml" in line or "is forbidden" in line]
             self.trial.check(not warnings, f"{pod} warns about the chart's configuration or rights: {warnings}")
-
-
-def fetch(url: str, headers: dict[str, str] | None = None) -> bytes:
-    """Requests a URL on loopback, whatever proxy the environment names."""
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
-    with opener.open(urllib.request.Request(url, headers=headers or {}), timeout=60) as response:
-        return bytes(response.read())

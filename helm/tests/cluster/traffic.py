@@ -1,18 +1,20 @@
-"""Numbered records: the pod that sends them, the pod that stands in for all backends, and the count of what arrived."""
+"""Sends numbered records from one pod, receives them in another, and counts those that are missing or repeated."""
 
 import json
 import time
 from collections import Counter
 from collections.abc import Collection, Mapping
 
-from kube import Json, expect, interrupted, wait_for
+from kube import wait_for
+from testkit.checks import expect, interrupted
+from testkit.net import Json
 from trial import Row, Trial
 
 DESTINATIONS = {"logs": ["loki"], "traces": ["tempo"], "metrics": ["prometheus", "mimir"]}
 # Records count as missing when none has arrived for this long, which is longer than any pause between retries.
 SILENCE_SECONDS = 120
 
-# Numbers by `DESTINATION/SOURCE`.
+# The expected record numbers are keyed by `DESTINATION/SOURCE`.
 Expected = Mapping[str, Collection[int]]
 
 
@@ -55,6 +57,7 @@ class Backend:
                 changed_at = time.monotonic()
             elif not any(map(missing, rows.values())) or time.monotonic() > changed_at + SILENCE_SECONDS:
                 break
+            # Duplicates have no upper bound to wait for, so the counts must be equal in two successive polls.
             expect(not interrupted.wait(2), "the run was interrupted")
         for name, expected in rows.items():
             repeated = sum(arrived[key].total() - len(arrived[key]) for key in expected)

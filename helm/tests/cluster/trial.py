@@ -10,7 +10,9 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kube import TIMEOUT_SECONDS, Cluster, Failed, Json, expect, group_of, path_of, wait_for
+from kube import TIMEOUT_SECONDS, Cluster, group_of, path_of, wait_for
+from testkit.checks import Failed, expect
+from testkit.net import Json
 
 PODS = Path(__file__).with_name("pods")
 
@@ -21,7 +23,7 @@ class Skipped(Exception):
 
 @dataclass(frozen=True)
 class Settings:
-    """What differs between the local cluster and a user's own."""
+    """The settings that differ between the local cluster and a user's own."""
 
     is_local: bool
     registry: str
@@ -45,7 +47,7 @@ class Row:
 @dataclass(frozen=True)
 class Scenario:
     name: str
-    play: Callable[["Trial"], None]
+    test: Callable[["Trial"], None]
     is_short: bool
     runs_alone: bool
 
@@ -54,8 +56,8 @@ SCENARIOS: list[Scenario] = []
 
 
 def scenario(*, short: bool = False, alone: bool = False) -> Callable[[Callable[["Trial"], None]], None]:
-    """Registers a scenario. `short` ones are part of `make test`; those that others could see run `alone`."""
-    return lambda play: SCENARIOS.append(Scenario(play.__name__.replace("_", "-"), play, short, alone))
+    """Registers a scenario. `short` ones are part of `make test`, and those that affect others run `alone`."""
+    return lambda test: SCENARIOS.append(Scenario(test.__name__.replace("_", "-"), test, short, alone))
 
 
 @dataclass
@@ -71,7 +73,7 @@ class Trial:
     cleanup: ExitStack = field(default_factory=ExitStack)
 
     def check(self, condition: object, message: str) -> None:
-        """Like `expect`, but the scenario continues, so that its records are still counted."""
+        """Records a problem but lets the scenario continue, so that its records are still counted."""
         if not condition:
             self.problems.append(message)
 
@@ -112,7 +114,7 @@ class Trial:
         return self.cluster.run(PODS.parents[1] / "local-cluster/cluster.sh", "on", node, "sh", "-ec", script)
 
     def container(self, name: str, *arguments: str, **more: Json) -> Json:
-        """A container that runs Python with these arguments in the directory of pods/."""
+        """Returns a container that runs Python with these arguments, in a copy of pods/."""
         return {
             "name": name,
             "image": self.settings.python_image,

@@ -1,112 +1,74 @@
-"""The built probe and gateway on this kernel, and the stacks that they report."""
+"""Runs the built probe and gateway on this kernel, and queries the stacks that they report."""
 
-import contextlib
-import json
-import os
 import re
-import subprocess
-import tempfile
-import time
-import urllib.error
-import urllib.request
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from itertools import count
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TypeVar
 
-# Emulated machines are slow.
-TIMEOUT_S = 240
+from testkit.checks import expect, wait_for
+from testkit.net import Json, request
+from testkit.process import Process, cpu_seconds
+from testkit.programs import Gateway, Probe
 
-
-def until(what, look):
-    deadline = time.monotonic() + TIMEOUT_S
-    while (began := time.monotonic()) < deadline:
-        if found := look():
-            return found
-        # Looking must leave the processors to the programs.
-        time.sleep(0.5 + 4 * (time.monotonic() - began))
-    raise AssertionError(f"not within {TIMEOUT_S} s: {what}")
+T = TypeVar("T")
+# Each folded stack is paired with its number of samples.
+Stacks = list[tuple[str, int]]
 
 
-@contextlib.contextmanager
-def running(command, **options):
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, **options) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+def until(what: str, poll: Callable[[], T | None]) -> T:
+    """Emulated machines are slow, so the timeout is long and polling leaves most of the CPU to the programs."""
+    return wait_for(what, poll, 240, interval=0.5, idle_factor=4, retry_on=())
 
 
-class Node(contextlib.ExitStack):
-    def __init__(self, binaries, *flags, before=()):
+class Node(ExitStack):
+    def __init__(self, binaries: Path, *flags: str, wrapper: Sequence[str] = ()) -> None:
         super().__init__()
-        folder = Path(self.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
-        folder.chmod(0o755)
-        own, socket = folder / "probe", folder / "probe/socket"
-        own.mkdir()
-        own.chmod(0o777)
-        probe = [
-            *before,
-            binaries / "probe",
-            "--socket",
-            socket,
-            "--state",
-            own,
-            "--peer-uid",
-            "0",
-            "--no-logs",
-            *flags,
-        ]
-        self.probe = self.enter_context(running(probe, stderr=self.enter_context(open(folder / "log", "w"))))
-        gateway = [
-            binaries / "gateway",
-            "--storage",
-            folder / "data",
-            "--log-level=error",
-            *(f"--{name}=127.0.0.1:0" for name in ("http", "otlp-grpc", "otlp-http")),
-        ]
-        output = self.enter_context(
-            running(
-                gateway, stdout=subprocess.PIPE, text=True, env={"BULKHEAD_PROBE_SOCKET": str(socket), "PATH": str(own)}
-            )
-        ).stdout
-        self.url, self.token = next(
-            filter(None, (re.search(r"(http://\S+)/\?token=(\w+)", line) for line in output))
-        ).groups()
-        self.log = (folder / "log").read_text
+        with ExitStack() as stack:
+            self.directory, self.numbers = Path(stack.enter_context(TemporaryDirectory(dir="/var/tmp"))), count()
+            probe = Probe(binaries / "probe", self.directory, "--no-logs", *flags)
+            sections = {"probe": {"socket": probe.socket}, "profiles": {"cpu": {}}, "local_view": {}}
+            self.probe = stack.enter_context(probe).start(*wrapper)
+            self.gateway = stack.enter_context(Gateway(binaries / "gateway", self.directory, **sections))
+            self.gateway.start().wait_ready()
+            self.push(stack.pop_all())
 
-    def get(self, path):
-        request = urllib.request.Request(f"{self.url}/api/v1/{path}", headers={"Authorization": f"Bearer {self.token}"})
-        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request).read().decode()
+    def run(self, program: Path | str, *arguments: object) -> Process:
+        return Process(program, self.directory, *arguments, name=f"{Path(program).name}-{next(self.numbers)}").start()
 
-    def report(self, part="status"):
-        assert self.probe.poll() is None, self.log()
-        return json.loads(self.get("probe"))[part]
+    def report(self, part: str = "status") -> Json:
+        self.probe.expect_running()
+        return self.gateway.get("/api/v1/probe").json()[part]
 
-    def counts(self, name):
-        return {count["name"]: count["value"] for count in self.report().get(name, []) if count["value"]}
+    def counts(self, name: str) -> dict[str, int]:
+        return {entry["name"]: entry["value"] for entry in self.report().get(name, []) if entry["value"]}
 
-    def stacks(self, pid, since=0, kind="cpu"):
-        """Folded stacks with their counts."""
-        try:
-            text = self.get(f"profile?format=folded&lines=1&pid={pid}&from_ms={int(since * 1000)}&kind={kind}")
-        except urllib.error.HTTPError as error:
-            assert error.code == 404, error.read()
-            return []
-        return [(stack, int(count)) for stack, _, count in (line.rpartition(" ") for line in text.splitlines())]
+    def process_groups(self) -> Json:
+        return self.gateway.get("/api/v1/processes").json()["groups"]
 
-    def usage(self):
-        """CPU seconds and MiB of the probe and its parsers, with all that the kernel holds for their maps."""
-        seconds, maps = 0, {}
-        for info in Path(f"/proc/{self.probe.pid}/fdinfo").iterdir():
-            with contextlib.suppress(OSError):
-                maps.update(
-                    (number, int(size))
-                    for size, number in re.findall(r"memlock:\s+(\d+)\nmap_id:\s+(\d+)", info.read_text())
-                )
+    def stacks(self, pid: int, since: float = 0, kind: str = "cpu") -> Stacks:
+        query = f"format=folded&lines=1&pid={pid}&from_ms={int(since * 1000)}&kind={kind}"
+        response = request(self.gateway.url(f"/api/v1/profile?{query}"))
+        expect(response.status in (200, 404), response.text())
+        lines = response.text().splitlines() if response.status == 200 else []
+        return [(stack, int(samples)) for stack, _, samples in (line.rpartition(" ") for line in lines)]
+
+    def usage(self) -> tuple[float, float]:
+        """Returns the CPU seconds and the MiB of the probe and its parsers, including the kernel's BPF maps."""
+        pid, seconds = self.probe.child.pid, 0.0
+        maps: dict[str, int] = {}
+        for info in Path(f"/proc/{pid}/fdinfo").iterdir():
+            with suppress(OSError):
+                sizes = re.findall(r"memlock:\s+(\d+)\nmap_id:\s+(\d+)", info.read_text())
+                maps |= {id: int(size) for size, id in sizes}
         mib = sum(maps.values()) / 2**20
-        for stat in Path("/proc").glob("[0-9]*/stat"):
-            with contextlib.suppress(OSError):
-                fields = stat.read_text().rpartition(")")[2].split()
-                if str(self.probe.pid) in (stat.parent.name, fields[1]):
-                    seconds += sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
-                    mappings = re.findall(r"(.*)\nSize:(?s:.*?)\nPss: +(\d+)", (stat.parent / "smaps").read_text())
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                parent = (process / "stat").read_text().rpartition(")")[2].split()[1]
+                if str(pid) in (process.name, parent):
+                    seconds += sum(cpu_seconds(int(process.name)))
+                    mappings = re.findall(r"(.*)\nSize:(?s:.*?)\nPss: +(\d+)", (process / "smaps").read_text())
                     mib += sum(int(kib) for name, kib in mappings if "bpf-map" not in name) / 1024
         return seconds, mib

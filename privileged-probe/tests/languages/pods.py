@@ -1,45 +1,47 @@
-"""Two cgroups that are named as the kubelet names them, each full of short processes with a name of its own."""
+"""Simulates two pods by cgroups with the names that the kubelet uses, in each of which short processes run."""
 
 import contextlib
-import json
 import re
 import shutil
 import uuid
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
-from node import running, until
+from node import Node, until
 
 
-def cgroup_root():
+def cgroup_root() -> Path | None:
     found = re.search(r"(\S+) cgroup2 rw", Path("/proc/mounts").read_text())
-    return found and Path(found[1])
+    return Path(found[1]) if found else None
 
 
-def remove(cgroup):
+def remove(cgroup: Path) -> None:
     until("an empty cgroup", lambda: "populated 0" in (cgroup / "cgroup.events").read_text())
     cgroup.rmdir()
     cgroup.parent.rmdir()
 
 
 @contextlib.contextmanager
-def two_pods(folder, period_us, work_us):
+def two_pods(node: Node, directory: Path, period_us: int, work_us: int) -> Iterator[None]:
+    root = cgroup_root()
+    assert root, "no writable cgroup2 is mounted"
     with contextlib.ExitStack() as stack:
         for digit in "ab":
-            cgroup = cgroup_root() / f"pod{uuid.uuid4()}" / (digit * 64)
+            cgroup = root / f"pod{uuid.uuid4()}" / (digit * 64)
             cgroup.mkdir(parents=True)
             stack.callback(remove, cgroup)
-            program = shutil.copy(folder / "spawn", folder / f"in-{digit}")
+            program = shutil.copy(directory / "spawn", directory / f"in-{digit}")
             stack.enter_context(
-                running(["sh", "-c", f"echo $$ >{cgroup}/cgroup.procs && exec {program} {period_us} {work_us}"])
+                node.run("sh", "-c", f"echo $$ >{cgroup}/cgroup.procs && exec {program} {period_us} {work_us}")
             )
         yield
 
 
-def attribution(node):
-    """Samples of the local view that are with the right pod, a wrong one or none."""
+def attribution(node: Node) -> dict[str, int]:
+    """Counts the samples that are attributed to the right pod, to the wrong pod and to no pod."""
     counts = Counter(right=0, wrong=0, none=0)
-    for group in json.loads(node.get("processes"))["groups"]:
+    for group in node.process_groups():
         pod = re.fullmatch(r"ebpf/container/([ab])\1+", group["service"])
         for process in group["processes"]:
             if pod:

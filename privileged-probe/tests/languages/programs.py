@@ -1,15 +1,18 @@
-"""The programs that are profiled, each with the calls that its stacks must show, outermost first."""
+"""The programs that are profiled. Each has a pattern of the calls that its stacks must show, outermost first."""
 
 import glob
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 HERE = Path(__file__).resolve().parent
 NATIVE = r"^_start;.*;main;middle\S*;leaf"
+PYTHON = r"<module> \S+:20\);.*top \S+:16\);.+;\S*<lambda> .*;mittlere_größe \S+/chain.py:12\);.*leaf \S+:2\);.*sum_up"
 JAVA = r"Chain.main;Chain.top;Chain\$\$Lambda.run;Chain.lambda\$top\$0;Chain.middle;Chain.leaf"
-# The output, the tool that it needs, and how it is made.
+# Each build has an output file, the tool that it requires, and a shell command.
 BUILDS = [
     ("c", "gcc", "gcc -O2 -fomit-frame-pointer -o c $SOURCE/chain.c"),
     ("c++", "g++", "g++ -O2 -fomit-frame-pointer -o c++ $SOURCE/chain.c"),
@@ -31,7 +34,8 @@ BUILDS = [
     (
         "root/stripped",
         "gcc",
-        "D=root/usr/lib/debug/.build-id/ab; mkdir -p $D && gcc -O2 -static -Wl,--build-id=0xabcdef01 -o $D/cdef01.debug $SOURCE/chain.c"
+        "D=root/usr/lib/debug/.build-id/ab; mkdir -p $D"
+        " && gcc -O2 -static -Wl,--build-id=0xabcdef01 -o $D/cdef01.debug $SOURCE/chain.c"
         " && objcopy -S $D/cdef01.debug root/stripped",
     ),
     ("go", "go", "go build -ldflags=-s -o go $SOURCE/chain.go"),
@@ -39,28 +43,31 @@ BUILDS = [
 ]
 
 
-def build(folder):
-    folder.chmod(0o755)
+def build(directory: Path) -> None:
+    directory.chmod(0o755)
     for output, tool, script in BUILDS:
-        if not (folder / output).exists() and shutil.which(tool):
-            subprocess.run(script, shell=True, cwd=folder, check=True, env={**os.environ, "SOURCE": str(HERE)})
+        if not (directory / output).exists() and shutil.which(tool):
+            subprocess.run(script, shell=True, cwd=directory, check=True, env={**os.environ, "SOURCE": str(HERE)})
 
 
-def runtimes(name):
-    """The system's, and those in the folders that BULKHEAD_RUNTIMES matches. The probe's user must be able to read them."""
-    folders = glob.glob(os.environ["BULKHEAD_RUNTIMES"]) if "BULKHEAD_RUNTIMES" in os.environ else []
-    found = [shutil.which(name, path=path) for path in ["/usr/bin:/usr/local/bin", *sorted(folders)]]
+def runtimes(name: str) -> list[str]:
+    """Returns the system's runtime and those in the directories that BULKHEAD_RUNTIMES matches.
+
+    The probe's user must be able to read them.
+    """
+    directories = glob.glob(os.environ["BULKHEAD_RUNTIMES"]) if "BULKHEAD_RUNTIMES" in os.environ else []
+    found = [shutil.which(name, path=path) for path in ["/usr/bin:/usr/local/bin", *sorted(directories)]]
     return list(filter(None, found)) or [name]
 
 
-def java_8_flags(java):
-    """Without them its compiler records too few addresses of inlined methods."""
+def java_8_flags(java: str) -> list[str]:
+    """Without these flags, the compiler of Java 8 records too few addresses of inlined methods."""
     is_8 = not (Path(java).resolve().parent.parent / "lib/modules").exists()
     return ["-XX:+UnlockDiagnosticVMOptions", "-XX:+DebugNonSafepoints"] if is_8 else []
 
 
-def programs(folder):
-    """Name, command, the file that it needs, and the pattern."""
+def programs(directory: Path) -> Iterator[tuple[str, list[Any], Path, str]]:
+    """Yields the name, the command, the required file and the pattern of each program."""
     for name, command, pattern in [
         ("C", ["c"], NATIVE),
         ("C in system calls", ["c", "1"], NATIVE),
@@ -69,15 +76,11 @@ def programs(folder):
         ("C with .gnu_debugdata", ["debugdata"], NATIVE),
         ("Go, stripped", ["go"], "runtime.main;main.main;main.middle;main.leaf"),
     ]:
-        yield name, [folder / command[0], *command[1:]], folder / command[0], pattern
-    yield "C with a debug file", ["/usr/sbin/chroot", folder / "root", "/stripped"], folder / "root/stripped", NATIVE
+        yield name, [directory / command[0], *command[1:]], directory / command[0], pattern
+    root = directory / "root"
+    yield "C with a debug file", ["/usr/sbin/chroot", root, "/stripped"], root / "stripped", NATIVE
     for runtime, flags, script, pattern in [
-        (
-            "python3",
-            [],
-            "chain.py",
-            r"<module> \S+:20\);.*top \S+:16\);.+;\S*<lambda> .*;mittlere_größe \S+/chain.py:12\);.*leaf \S+:2\);.*sum_up",
-        ),
+        ("python3", [], "chain.py", PYTHON),
         ("java", [], None, JAVA),
         ("java", ["-Xint"], None, JAVA),
         # Inlined functions count as their caller.
@@ -87,22 +90,10 @@ def programs(folder):
         ("ruby", ["--disable-gems"], "chain.rb", r"^<main>.*;top \S+/chain.rb:9\);.*block in top .*;middle .*;leaf"),
     ]:
         for path in runtimes(runtime):
-            arguments = [HERE / script] if script else [*java_8_flags(path), "-cp", folder, "Chain"]
-            yield (
-                " ".join([path, *flags]),
-                [path, *flags, *arguments],
-                Path(path) if script else folder / "Chain.class",
-                pattern,
-            )
-    yield (
-        ".NET with a map file",
-        ["env", "DOTNET_PerfMapEnabled=3", "dotnet", folder / "chain.dll"],
-        folder / "chain.dll",
-        "Chain::Main.*;.*Chain::Middle.*;.*Chain::Leaf",
-    )
-    yield (
-        "Erlang with a map file",
-        ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"],
-        Path("/usr/bin/escript"),
-        ":main/1;.*:middle/1;.*:leaf/2",
-    )
+            arguments = [HERE / script] if script else [*java_8_flags(path), "-cp", directory, "Chain"]
+            required = Path(path) if script else directory / "Chain.class"
+            yield " ".join([path, *flags]), [path, *flags, *arguments], required, pattern
+    dotnet = ["env", "DOTNET_PerfMapEnabled=3", "dotnet", directory / "chain.dll"]
+    yield ".NET with a map file", dotnet, directory / "chain.dll", "Chain::Main.*;.*Chain::Middle.*;.*Chain::Leaf"
+    erlang = ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"]
+    yield "Erlang with a map file", erlang, Path("/usr/bin/escript"), ":main/1;.*:middle/1;.*:leaf/2"

@@ -1,92 +1,93 @@
 #!/usr/bin/env python3
-"""Profiles a program of each language with the built probe and gateway. Guarantees whole stacks with the right names, in the order of the calls,
-and that a program which lies about its runtime or its map file harms no other."""
+"""Profiles a program in each language with the built probe and gateway.
+
+The stacks must be complete, with the right names in the order of the calls. A program with forged runtime structures or
+a hostile map file must not affect the others.
+"""
 
 import argparse
-import json
 import os
 import re
 import shutil
 import sys
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
+from typing import Any
 
-from node import Node, running, until
+from node import Node, Stacks, until
 from pods import attribution, cgroup_root, two_pods
 from programs import HERE, NATIVE, build, programs
+from testkit.checks import Failed, Test, run_tests
+from testkit.process import Process
 
 INCOMPLETE = r"\[(truncated|python|java|javascript|php|ruby|unknown)"
-# A few hundred samples cannot tell 99 % from 100 %; `make bench-probe` takes more.
+# A few hundred samples cannot distinguish 99 % from 100 %; `make bench-probe` takes more.
 SHARE_MIN = 0.9
 
 
-def count(stacks, pattern=""):
+def count(stacks: Stacks, pattern: str = "") -> int:
     return sum(samples for stack, samples in stacks if re.search(pattern, stack))
 
 
-def measure(node, process, pattern, samples, kind="cpu"):
-    """Stacks from the second window after the first right one."""
-    # On an emulated machine a parser needs a processor to itself to keep its time limit.
-    os.setpriority(os.PRIO_PROCESS, process.pid, 19)
+def measure(node: Node, process: Process, pattern: str, samples: int, kind: str = "cpu") -> Stacks:
+    """Returns stacks from the windows after the first one in which the pattern appears."""
+    # On an emulated machine, a parser needs a whole CPU to stay within its time limit.
+    os.setpriority(os.PRIO_PROCESS, process.child.pid, 19)
 
-    def has(least, since):
-        assert process.poll() is None, f"{process.args} has ended"
-        stacks = node.stacks(process.pid, since, kind)
-        assert kind != "cpu" or count(stacks, pattern) or count(stacks) < 2000, (
-            f"never {pattern}, but {max(stacks, key=lambda found: found[1])}"
-        )
-        return count(stacks, pattern) >= least and stacks
+    def has(minimum: int, since: float) -> Stacks:
+        stacks = node.stacks(process.expect_running().child.pid, since, kind)
+        if kind == "cpu" and not count(stacks, pattern) and count(stacks) >= 2000:
+            raise Failed(f"no stack matches {pattern}; the most frequent is {max(stacks, key=lambda one: one[1])}")
+        return stacks if count(stacks, pattern) >= minimum else []
 
     until(pattern, lambda: has(1, 0))
     since = time.time() + 1
     return until(f"{samples} samples of {pattern}", lambda: has(samples, since))
 
 
-def language(node, command, pattern, samples):
-    with running(command) as process:
+def language(node: Node, command: list[Any], pattern: str, samples: int) -> str:
+    with node.run(*command) as process:
         stacks = measure(node, process, pattern, samples)
-    for left in (f"/tmp/perf-{process.pid}.map", f"/tmp/jit-{process.pid}.dump"):
-        Path(left).unlink(missing_ok=True)
-    whole = 1 - count(stacks, INCOMPLETE) / count(stacks)
-    # Compilers and collectors have threads of their own.
+    for leftover in (f"/tmp/perf-{process.child.pid}.map", f"/tmp/jit-{process.child.pid}.dump"):
+        Path(leftover).unlink(missing_ok=True)
+    complete = 1 - count(stacks, INCOMPLETE) / count(stacks)
+    # Compilers and garbage collectors run in their own threads, which do not have the program's calls.
     own = [
-        (stack, samples)
-        for stack, samples in stacks
-        if not re.search(r"Thread::call_run|PlatformWorkerThread|runtime\.(mstart|mcall)", stack)
+        one for one in stacks if not re.search(r"Thread::call_run|PlatformWorkerThread|runtime\.m(start|call)", one[0])
     ]
     right = count(own, pattern) / count(own)
-    figures = f"{count(stacks)} samples, {whole:.2%} whole and named, {right:.2%} with the expected calls"
-    wrong = sorted(
-        (
-            (samples, stack)
-            for stack, samples in stacks
-            if re.search(INCOMPLETE, stack) or not re.search(pattern, stack)
-        ),
-        reverse=True,
-    )
-    assert min(whole, right) >= SHARE_MIN, f"{figures}: {wrong[:2]}"
+    figures = f"{count(stacks)} samples, {complete:.2%} complete and symbolised, {right:.2%} with the expected calls"
+    wrong = [(n, stack) for stack, n in stacks if re.search(INCOMPLETE, stack) or not re.search(pattern, stack)]
+    assert min(complete, right) >= SHARE_MIN, f"{figures}: {sorted(wrong)[-2:]}"
     return figures
 
 
-def liar(node, folder):
-    with running([folder / "liar"]) as process:
+def liar(node: Node, directory: Path) -> str:
+    with node.run(directory / "liar") as process:
         measure(node, process, r"^\[truncated: depth];\[python];", 10)
-    until("a count of each lie", lambda: {"too_deep", "bad_frame", "bad_name"} <= node.counts("runtime_faults").keys())
+    until(
+        "each fault to be counted",
+        lambda: {"too_deep", "bad_frame", "bad_name"} <= node.counts("runtime_faults").keys(),
+    )
     return str(node.counts("runtime_faults"))
 
 
-def map_files(node, folder):
-    huge, outside, good = (folder / name for name in ("huge", "outside", "good"))
+def map_files(node: Node, directory: Path) -> str:
+    huge, outside, good = (directory / name for name in ("huge", "outside", "good"))
     for path in (huge, outside):
         path.write_text("10000000 6 wrong\n")
     os.truncate(huge, 10 << 30)
     good.write_text("10000000 6 wrong\n10000000 6 void [App] Cart::Add()\n")
+
+    def refused() -> int:
+        return node.counts("files_refused").get("executable_perf_map", 0)
+
     for target in (None, huge, f"/proc/{os.getpid()}/root{outside}", good):
-        before = node.counts("files_refused").get("executable_perf_map", 0)
-        with running([folder / "jit"]) as process:
-            path = Path(f"/tmp/perf-{process.pid}.map")
+        before = refused()
+        with node.run(directory / "jit") as process:
+            path = Path(f"/tmp/perf-{process.child.pid}.map")
             path.unlink(missing_ok=True)
             try:
                 path.symlink_to(target) if target else os.mkfifo(path)
@@ -94,124 +95,93 @@ def map_files(node, folder):
             finally:
                 path.unlink()
         if target != good:
-            until(
-                f"a refusal of {target}",
-                lambda before=before: node.counts("files_refused").get("executable_perf_map", 0) > before,
-            )
+            until(f"the probe to refuse {target}", lambda: refused() > before)
     return "a pipe, 10 GiB and a link out of the root are refused"
 
 
-def off_cpu(node):
-    with running(["/usr/bin/python3", HERE / "sleep.py"]) as process:
+def off_cpu(node: Node) -> str:
+    with node.run("/usr/bin/python3", HERE / "sleep.py") as process:
         measure(node, process, "long_wait.*nanosleep", 10_000, "off_cpu")
-        until("the other function", lambda: count(node.stacks(process.pid, 0, "off_cpu"), "short_wait.*nanosleep"))
+        until(
+            "the other function", lambda: count(node.stacks(process.child.pid, 0, "off_cpu"), "short_wait.*nanosleep")
+        )
     return "both sleeping functions are named"
 
 
-def pods(node, folder):
-    with two_pods(folder, 40_000, 20_000):
+def pods(node: Node, directory: Path) -> str:
+    with two_pods(node, directory, 40_000, 20_000):
         until("samples in pods", lambda: attribution(node)["right"] >= 100)
     counts = attribution(node)
     assert counts["wrong"] == 0, counts
     return str(counts)
 
 
-def pid_namespace(binaries, folder):
-    """The probe is on a node that is itself a container. One program runs in a pod of that node, and one outside of it."""
-    inside, outside = (shutil.copy(folder / "c", folder / name) for name in ("inside", "outside"))
+def pid_namespace(binaries: Path, directory: Path) -> str:
+    """The probe runs on a node that is itself a container. It must sample only the program inside that node."""
+    inside, outside = (shutil.copy(directory / "c", directory / name) for name in ("inside", "outside"))
     # The shell stays process 1, because the probe changes its user and would then not be killed with `unshare`.
-    on_node = [
-        "unshare",
-        "--pid",
-        "--kill-child",
-        "--mount-proc",
-        "sh",
-        "-c",
-        f'nice unshare --pid --fork {inside} & "$@"; exit',
-        "sh",
-    ]
-    with Node(binaries, "--window=1s", before=on_node) as node, running(["nice", outside]):
+    script = f'nice unshare --pid --fork {inside} & "$@"; exit'
+    wrapper = ["unshare", "--pid", "--kill-child", "--mount-proc", "sh", "-c", script, "sh"]
+    with Node(binaries, "--window=1s", wrapper=wrapper) as node, node.run("nice", outside):
 
-        def pids():
-            return {
-                process["comm"]: process["pid"]
-                for group in json.loads(node.get("processes"))["groups"]
-                for process in group["processes"]
-            }
+        def pids() -> dict[str, int]:
+            return {one["comm"]: one["pid"] for group in node.process_groups() for one in group["processes"]}
 
         pid = until("the program in the pod", lambda: pids().get("inside"))
-        assert pid < 100, f"{pid} is not an id of the new namespace"
-        until("whole stacks", lambda: count(node.stacks(pid), NATIVE) >= 50)
+        assert pid < 100, f"{pid} is not a PID of the new namespace"
+        until("complete stacks", lambda: count(node.stacks(pid), NATIVE) >= 50)
         assert "outside" not in pids(), pids()
-    return f"the program in the pod has the id {pid}, and the one outside is not sampled"
+    return f"the program in the pod has the PID {pid}, and the one outside is not sampled"
 
 
-def check(name, run, *arguments):
-    try:
-        print(f"test {name} ... ok: {run(*arguments)}", flush=True)
-        return True
-    except AssertionError as error:
-        print(f"test {name} ... FAILED: {error}", flush=True)
-        return False
-
-
-def main():
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binaries", type=Path)
-    parser.add_argument("only", nargs="?", default="", help="a pattern of the tests' names")
+    parser.add_argument("only", nargs="?", default="", help="run only the tests that match this regular expression")
     parser.add_argument("--samples", type=int, default=150)
-    parser.add_argument("--built", type=Path, help="a folder with the compiled programs")
+    parser.add_argument("--built", type=Path, help="directory with the compiled programs")
     options = parser.parse_args()
     if os.geteuid() != 0:
-        return print("SKIP languages: the probe needs root")
+        print("SKIP languages: the probe needs root")
+        return 0
     with (
         tempfile.TemporaryDirectory(dir="/var/tmp") as scratch,
         Node(options.binaries, "--window=1s", "--off-cpu-ms=10") as node,
     ):
-        off = {
-            feature["name"]: feature["reason"]
-            for feature in until("the probe", lambda: node.report("hello"))["features"]
-            if not feature["on"]
-        }
+        features = until("the probe", lambda: node.report("hello"))["features"]
+        off = {feature["name"]: feature["reason"] for feature in features if not feature["on"]}
         assert "verifier" not in str(off), off
         if "cpu" in off:
-            return print(f"SKIP languages: {off['cpu']}")
+            print(f"SKIP languages: {off['cpu']}")
+            return 0
         assert "off_cpu" not in off, off
-        until("a status", node.report)
-        folder = options.built or Path(scratch)
-        build(folder)
-        tests = [
-            ("a program that lies", liar, node, folder),
-            ("map files", map_files, node, folder),
-            ("off-CPU", off_cpu, node),
-        ]
-        tests.append(("a node in a PID namespace", pid_namespace, options.binaries, folder))
+        until("the probe's first status", node.report)
+        directory = (options.built or Path(scratch)).absolute()
+        build(directory)
+        tests: dict[str, Test] = {
+            "forged runtime structures": partial(liar, node, directory),
+            "map files": partial(map_files, node, directory),
+            "off-CPU": partial(off_cpu, node),
+            "a node in a PID namespace": partial(pid_namespace, options.binaries, directory),
+        }
         if cgroup_root():
-            tests.append(("short processes in two pods", pods, node, folder))
+            tests["short processes in two pods"] = partial(pods, node, directory)
         else:
             print("SKIP languages, pods: no writable cgroup2 is mounted")
-        for name, command, needed, pattern in programs(folder):
-            if needed.is_absolute() and needed.exists() and command[0] != "java":
-                tests.append((name, language, node, command, pattern, options.samples))
+        for name, command, required, pattern in programs(directory):
+            if required.is_absolute() and required.exists() and command[0] != "java":
+                tests[name] = partial(language, node, command, pattern, options.samples)
             else:
                 print(f"SKIP languages, {name}: it is not installed")
-        with ThreadPoolExecutor(2) as pool:
-            results = list(
-                pool.map(lambda test: check(*test), (test for test in tests if re.search(options.only, test[0])))
-            )
+        code = run_tests({name: test for name, test in tests.items() if re.search(options.only, name)}, jobs=2)
         status = node.report()
-        held = re.search(r"CapEff:\s+0*(\w+)", Path(f"/proc/{node.probe.pid}/status").read_text())[1]
+        capabilities = re.findall(r"CapEff:\s+0*(\w+)", Path(f"/proc/{node.probe.child.pid}/status").read_text())[0]
         cost = status["bpf_ns"] / sum(cpu["samples"] for cpu in status["cpus"]) / 1000
-        print(
-            f"probe: lost {node.counts('lost')}, capabilities 0x{held}, off {sorted(off)}"
-            + (f", {cost:.0f} us of BPF a sample" if cost else "")
-        )
-        if not all(results):
-            print(node.counts("files_refused"), node.counts("runtime_faults"), node.log()[-2000:])
-        print(
-            f"test result: {'ok' if all(results) else 'FAILED'}. {sum(results)} passed; {results.count(False)} failed"
-        )
-        return not all(results)
+        summary = f"probe: lost {node.counts('lost')}, capabilities 0x{capabilities}, disabled {sorted(off)}"
+        print(summary + (f", {cost:.0f} us of BPF per sample" if cost else ""))
+        if code:
+            print(node.counts("files_refused"), node.counts("runtime_faults"), node.probe.log.read_text()[-2000:])
+        return code
 
 
 if __name__ == "__main__":

@@ -1,10 +1,11 @@
 """Follows the tutorial and the recipes, and checks the command reference and the index of the manual.
 
-Usage: python3 -B unprivileged-gateway/tests/manual BIN_DIR
+Usage: PYTHONPATH=scripts python3 -B unprivileged-gateway/tests/manual BIN_DIR
 
 BIN_DIR holds gateway, probe and loadgen. BULKHEAD_PROMETHEUS is the path of Debian's Prometheus, which the tutorial
 needs. BULKHEAD_REGENERATE=1 rewrites docs/commands.md. BULKHEAD_MANUAL_SECONDS is how long to wait for a command's
-documented output. page.py describes how a page marks its files and commands, and output.py what is compared.
+documented output. page.py describes how a page marks its files and commands, and output.py how output is
+compared.
 """
 
 import os
@@ -13,16 +14,14 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import commands
 from backends import DELIVERY_CHECKS
-from page import DOCS, Command, Failed, sections, steps
+from page import DOCS, Command, sections, steps
 from shell import Shell, has_namespaces
-
-Test = Callable[[], None]
+from testkit.checks import Failed, Test, run_tests
 
 
 def follow(text: str, programs: list[Path], then: Callable[[Shell], None] | None = None) -> None:
@@ -39,8 +38,8 @@ def follow(text: str, programs: list[Path], then: Callable[[Shell], None] | None
                     then(shell)
             except Failed as failure:
                 logs = [*Path(home).glob("*.log"), *Path(home).glob("*/*.log")]
-                ends = [f"\n-- the end of {log.name}:\n{log.read_text(errors='replace')[-1000:]}" for log in logs]
-                raise Failed(f"{failure}{''.join(ends)}") from None
+                tails = [f"\n-- the end of {log.name}:\n{log.read_text(errors='replace')[-1000:]}" for log in logs]
+                raise Failed(f"{failure}{''.join(tails)}") from None
 
 
 def check_commands(bin_dir: Path) -> None:
@@ -86,28 +85,15 @@ def page_tests(bin_dir: Path) -> dict[str, Test]:
     return tests
 
 
-def passes(name: str, test: Test) -> bool:
-    try:
-        test()
-    except Failed as failure:
-        print(f"FAILED {name}: {failure}\n", end="", flush=True)
-        return False
-    print(f"ok {name}\n", end="", flush=True)
-    return True
-
-
 def main() -> int:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
     bin_dir = Path(sys.argv[1]).absolute()
     if missing := [name for name in ("gateway", "probe", "loadgen") if not (bin_dir / name).exists()]:
         sys.exit(f"{bin_dir} lacks {', '.join(missing)}")
-    tests = page_tests(bin_dir) | {"command reference": partial(check_commands, bin_dir), "index": check_index}
-    with ThreadPoolExecutor(max_workers=3) as pool:
-        results = list(pool.map(passes, tests, tests.values()))
-    passed, failed = results.count(True), results.count(False)
-    print(f"test result: {'FAILED' if failed else 'ok'}. {passed} passed; {failed} failed")
-    return 1 if failed else 0
+    tests = page_tests(bin_dir)
+    tests |= {"command reference": partial(check_commands, bin_dir), "index": check_index}
+    return run_tests(tests, jobs=3)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Runs the recipes whose backends are other people's servers, with `loadgen sink` in their place.
+"""Runs the recipes that send to third-party backends, with `loadgen sink` in their place.
 
 A recipe's files stay as they are. Flags replace the backends' addresses, and turn off CPU profiles and the journal,
 which would read the machine that runs the test.
@@ -11,24 +11,23 @@ from uuid import uuid4
 
 from page import File
 from shell import Shell
+from testkit.net import metric_sum
 
 CONTROL = "127.0.0.1:9999"
 SINK = (
     "loadgen sink --loki 127.0.0.1:3100 --remote-write 127.0.0.1:9090 --otlp-grpc 127.0.0.1:14317"
-    f" --otlp-http 127.0.0.1:14318 --control {CONTROL} --keep 1000 &"
+    f" --otlp-http 127.0.0.1:14318 --control {CONTROL} --keep 1000 > sink.log 2>&1 &"
 )
 LOKI = "http://127.0.0.1:3100/loki/api/v1/push"
 PROMETHEUS = "http://127.0.0.1:9090/api/v1/write"
 
 
-def start_until(shell: Shell, command: str, text: str) -> None:
-    shell.wait_for(command, lambda output: text in output, text)
-
-
 def start_gateway(shell: Shell, *settings: str) -> None:
-    start_until(shell, SINK, "ready")
+    shell.run(SINK)
+    shell.wait_for(f"curl -sSf {CONTROL}/healthy", bool, "a response from the sink")
     flags = " ".join(f"--set {setting}" for setting in settings)
-    start_until(shell, f"gateway run -c /etc/bulkhead/gateway.yaml {flags} &", "running")
+    shell.run(f"gateway run -c /etc/bulkhead/gateway.yaml {flags} > gateway.log 2>&1 &")
+    shell.wait_for("curl -sSf 127.0.0.1:12345/-/ready", lambda _: True, "a ready gateway")
 
 
 def start_probe(shell: Shell, flags: str = "") -> None:
@@ -64,7 +63,7 @@ def one_machine(shell: Shell) -> None:
         "send.otlp.traces.endpoint=127.0.0.1:14317",
         "send.pyroscope.profiles.url=http://127.0.0.1:4040",
     )
-    start_until(shell, "gateway demo &", "sent")
+    shell.run("gateway demo > demo.log 2>&1 &")
     expect_line(shell, "GET /from-a-file", 'job="nginx"', 'site="berlin"')
     expect_records(shell, "remote_write", "otlp/grpc")
 
@@ -88,7 +87,7 @@ def grafana_cloud(shell: Shell) -> None:
         f"send.remote_write.cloud.url={PROMETHEUS}",
         "send.otlp.cloud.endpoint=http://127.0.0.1:14318",
     )
-    start_until(shell, "gateway demo &", "sent")
+    shell.run("gateway demo > demo.log 2>&1 &")
     expect_records(shell, "loki", "remote_write", "otlp/http")
 
 
@@ -98,8 +97,8 @@ def two_tenants(shell: Shell) -> None:
     shell.run(f"curl -sSf -o /dev/null 127.0.0.1:4318/v1/logs -H 'Content-Type: application/json' -d '{request}'")
     expect_line(shell, "login")
     # The sink does not record tenants, so the gateway has to report that both copies were delivered.
-    top = "gateway top --count 1 -c /etc/bulkhead/gateway.yaml"
-    shell.wait_for(top, lambda output: output.count("nothing waits") == 2, "two destinations that have finished")
+    sent = "bulkhead_sent_records_total", 'destination="loki/'
+    shell.wait_for("curl -sSf 127.0.0.1:12345/metrics", lambda text: metric_sum(text, *sent) == 2, "two sent records")
 
 
 # The keys are headings of docs/recipes.md.

@@ -2,7 +2,7 @@
 
 Usage: python3 -B unprivileged-gateway/tests/manual/commands.py BIN_DIR [--check]
 
-With --check it writes nothing, prints what differs, and exits with 1 if the page is out of date.
+With --check it writes nothing, prints the differences, and exits with 1 if the file is out of date.
 """
 
 import difflib
@@ -88,7 +88,7 @@ def render(bin_dir: Path) -> str:
 
 
 def difference(bin_dir: Path) -> str:
-    """Returns a diff from the page to the current help, which is empty if the page is up to date."""
+    """Returns a diff from docs/commands.md to the current help, which is empty if the file is up to date."""
     old, new = PAGE.read_text().splitlines(True), render(bin_dir).splitlines(True)
     return "".join(difflib.unified_diff(old, new, "docs/commands.md", "the programs' help", n=1))
 

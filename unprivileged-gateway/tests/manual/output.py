@@ -1,6 +1,6 @@
-"""Compares the output in the manual with the real one, apart from what differs between two runs.
+"""Compares the output in the manual with the real one, ignoring the parts that differ between runs.
 
-Times, tokens, ids of nodes, versions, host names and the alignment of columns are ignored. A measured number only has
+Times, tokens, node IDs, versions, host names and the alignment of columns are ignored. A measured number only has
 to agree in whether it is zero. A line `...` in the manual stands for any number of lines. All else must be equal.
 """
 

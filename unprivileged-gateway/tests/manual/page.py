@@ -13,14 +13,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from testkit.checks import Failed
+
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
 COMMAND = re.compile(r"^\$ ((?:[^'\\\n]|\\[\s\S]|'[^']*')+)\n((?:(?!\$ ).*\n)*)", re.M)
 FILE_NAME = re.compile(r"# (Append to )?(\S+\.yaml)\n")
-
-
-class Failed(Exception):
-    """The manual says something that is not so."""
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,6 @@
-"""A reader's terminal: one bash, run by an ordinary user in network and PID namespaces of its own.
+"""A reader's terminal: one bash, run by an ordinary user in private network and PID namespaces.
 
-The manual's ports are free there, no other host can be reached, and every process ends with the shell. The system
+The manual's ports are free there, no other host can be reached, and every process exits with the shell. The system
 directories that the manual names are replaced by directories in the shell's home, in commands, files and output alike.
 """
 
@@ -9,13 +9,13 @@ import re
 import select
 import shlex
 import subprocess
-import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Self
 
 from output import matches
-from page import Command, Failed, File, Step
+from page import Command, File, Step
+from testkit.checks import Failed, wait_for
 
 # Only a failing test waits this long.
 TIMEOUT_SECONDS = float(os.environ.get("BULKHEAD_MANUAL_SECONDS", "120"))
@@ -47,7 +47,7 @@ class Shell:
         return self
 
     def __exit__(self, *_: object) -> None:
-        # At the end of its input bash exits, and process 1 is reaped only after all others have ended.
+        # At the end of its input bash exits, and process 1 is reaped only after all others have exited.
         try:
             self.bash.communicate(timeout=10)
         except subprocess.TimeoutExpired:
@@ -62,7 +62,7 @@ class Shell:
         relocated = SYSTEM_DIRECTORY.sub(str(self.home), command)
         self.bash.stdin.write(f"{{ {relocated}\n}} </dev/null >{shlex.quote(str(output))} 2>&1; echo $?\n".encode())
         if not select.select([self.bash.stdout], [], [], TIMEOUT_SECONDS)[0]:
-            raise Failed(f"`{command}` did not end within {TIMEOUT_SECONDS:.0f} s")
+            raise Failed(f"`{command}` did not exit within {TIMEOUT_SECONDS:.0f} s")
         if not (code := self.bash.stdout.readline()):
             raise Failed(f"the shell exited at `{command}`")
         return int(code), lambda: output.read_text(errors="replace").replace(str(self.home), "")
@@ -73,19 +73,17 @@ class Shell:
         if code != 0 or read():
             raise Failed(f"`{command}` should succeed without output, but exited with {code}:\n{read()}")
 
-    def wait_for(self, command: str, is_expected: Callable[[str], bool], expectation: str) -> str:
+    def wait_for(self, command: str, is_expected: Callable[[str], bool], expectation: str) -> None:
         """Repeats a command until it succeeds with the expected output. A background job is started only once."""
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        code, read = self.start(command)
-        while True:
-            output = read()
-            if code == 0 and is_expected(output):
-                return output
-            if time.monotonic() > deadline:
-                raise Failed(f"`{command}` exited with {code}\n-- expected:\n{expectation}\n-- found:\n{output}")
-            time.sleep(0.2)  # This is the polling interval.
-            if not command.endswith("&"):
-                code, read = self.start(command)
+        job = self.start(command) if command.endswith("&") else None
+
+        def succeeds() -> bool:
+            code, read = job or self.start(command)
+            if code != 0 or not is_expected(read()):
+                raise ValueError(f"it exited with {code}\n-- expected:\n{expectation}\n-- found:\n{read()}")
+            return True
+
+        wait_for(f"the output of `{command}`", succeeds, TIMEOUT_SECONDS, interval=0.2)
 
     def write(self, file: File) -> None:
         directory, redirection = Path(file.path).parent, ">>" if file.is_appended else ">"
@@ -96,7 +94,7 @@ class Shell:
             case File():
                 self.write(step)
             case Command(text, "") if jobs := re.fullmatch(r"kill (?:-\w+ )?(.*)", text):
-                # A reader types the next command after the job has ended.
+                # A reader types the next command after the job has exited.
                 self.run(f"{text} && {{ wait {jobs[1]} || true; }} 2>/dev/null")
             case Command(text, ""):
                 self.run(text)

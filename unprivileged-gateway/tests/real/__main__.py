@@ -1,7 +1,7 @@
-"""Runs scenarios with real backends and prints what came of them. `make real` starts it; see docs/backends.md.
+"""Runs scenarios with real backends and prints the results. `make real` starts it; see docs/backends.md.
 
-The environment names the programs, for example BULKHEAD_LOKI_BIN or BULKHEAD_NGINX_BIN, and an older Prometheus as
-BULKHEAD_PROMETHEUS. scripts/real.sh sets the variables of those that it installs. What is not named is skipped.
+Environment variables such as BULKHEAD_LOKI_BIN name the programs, and BULKHEAD_PROMETHEUS names an older Prometheus.
+scripts/real.sh sets them for the programs that it installs. The scenarios of other programs are skipped.
 """
 
 import argparse
@@ -22,8 +22,8 @@ import pyroscope  # noqa: F401
 import standstill
 import tempo  # noqa: F401
 import work
-from harness import Failed
-from stage import SCENARIOS, Trial, Program, Result, Scenario, Stage
+from stage import SCENARIOS, Program, Result, Scenario, Stage, Trial
+from testkit.checks import Failed
 
 VARIABLES = {
     "loki": ["BULKHEAD_LOKI_BIN"],
@@ -39,7 +39,7 @@ VARIABLES = {
 
 
 def programs() -> dict[str, list[Program]]:
-    """The executables that the environment names, by server."""
+    """Returns the executables that the environment names, by server."""
     found: dict[str, list[Program]] = {}
     for server, variables in VARIABLES.items():
         paths = dict.fromkeys(Path(os.environ[name]).absolute() for name in variables if os.environ.get(name))
@@ -50,18 +50,18 @@ def programs() -> dict[str, list[Program]]:
     return found
 
 
-def perform(stage: Stage, scenario: Scenario, program: Program, all_programs: dict[str, Program]) -> Result:
+def run_scenario(stage: Stage, scenario: Scenario, program: Program, all_programs: dict[str, Program]) -> Result:
     result = Result(scenario, "-" if scenario.server == "all" else program.version)
-    begun = time.monotonic()
+    started = time.monotonic()
     trial = Trial(stage, program, all_programs, scenario.name)
     try:
         with trial.cleanup:
             scenario.run(trial)
     except Failed as failure:
         result.error = str(failure)
-    except Exception:  # noqa: BLE001 - a scenario that breaks must not end the others
+    except Exception:  # A broken scenario must not stop the others.
         result.error = traceback.format_exc(limit=-3)
-    result.seconds = time.monotonic() - begun
+    result.seconds = time.monotonic() - started
     result.figures, result.missing = trial.figures, trial.missing
     print(f"{'FAILED' if result.error else 'ok':6} {scenario.server} {result.version} {scenario.name}", flush=True)
     return result
@@ -70,19 +70,19 @@ def perform(stage: Stage, scenario: Scenario, program: Program, all_programs: di
 def run_all(stage: Stage, scenarios: list[Scenario], found: dict[str, list[Program]], jobs: int) -> list[Result]:
     first = {server: known[0] for server, known in found.items() if known}
     results: list[Result] = []
-    is_selected: list[tuple[Scenario, Program]] = []
+    selected: list[tuple[Scenario, Program]] = []
     for scenario in scenarios:
         needed = scenario.needs or (scenario.server,)
         missing = [VARIABLES[server][0] for server in needed if not found[server]]
         if missing:
             results.append(Result(scenario, "-", skipped=f"{', '.join(missing)} is not set"))
             continue
-        fitting = [program for program in found[needed[0]] if scenario.fits(program.version)]
-        if not fitting:
-            results.append(Result(scenario, "-", skipped="for another version"))
-        is_selected += [(scenario, program) for program in fitting]
+        applicable = [program for program in found[needed[0]] if scenario.applies_to(program.version)]
+        if not applicable:
+            results.append(Result(scenario, "-", skipped="the scenario is for another version"))
+        selected += [(scenario, program) for program in applicable]
     with ThreadPoolExecutor(jobs) as pool:
-        return results + list(pool.map(lambda trial: perform(stage, trial[0], trial[1], first), is_selected))
+        return results + list(pool.map(lambda trial: run_scenario(stage, trial[0], trial[1], first), selected))
 
 
 def show(results: list[Result]) -> None:
@@ -104,45 +104,41 @@ def show(results: list[Result]) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make real", description=__doc__)
-    parser.add_argument("--gateway", type=Path, required=True, help="executable of the gateway")
-    parser.add_argument("--short", action="store_true", help="the main scenarios only, with short faults")
-    parser.add_argument("--jobs", type=int, default=4, help="scenarios at a time")
-    parser.add_argument("--keep", action="store_true", help="leave the folder with all logs")
+    parser.add_argument("--gateway", type=Path, required=True, help="path of the gateway")
+    parser.add_argument("--short", action="store_true", help="run only the main scenarios, with short faults")
+    parser.add_argument("--jobs", type=int, default=4, help="number of scenarios that run in parallel")
+    parser.add_argument("--keep", action="store_true", help="keep the directory with all logs")
     parser.add_argument(
         "scenarios",
         nargs=argparse.REMAINDER,
-        help="parts of their names or servers; or a measurement with Loki and its options: `work`, `standstill`",
+        help="parts of scenario or server names, or `work` or `standstill` and their options, which measure with Loki",
     )
     options = parser.parse_args()
     gateway: Path = options.gateway.absolute()
     if not os.access(gateway, os.X_OK):
-        sys.exit(f"{gateway} is not an executable file: build it, or name its folder in BULKHEAD_BIN_DIR")
-    folder = Path(tempfile.mkdtemp(prefix="bulkhead-real-"))
+        sys.exit(f"{gateway} is not an executable file: build it, or name its directory in BULKHEAD_BIN_DIR")
+    directory = Path(tempfile.mkdtemp(prefix="bulkhead-real-"))
     found = programs()
     try:
         if options.scenarios[:1] in (["work"], ["standstill"]):
             if not found["loki"]:
                 sys.exit("BULKHEAD_LOKI_BIN is not set")
             measure = work.main if options.scenarios[0] == "work" else standstill.main
-            measure(found["loki"][0].path, gateway, folder, options.scenarios[1:])
+            measure(found["loki"][0].path, gateway, directory, options.scenarios[1:])
             return 0
-        wanted = [scenario for scenario in SCENARIOS if scenario.short or not options.short]
-        if options.scenarios:
-            wanted = [
-                scenario
-                for scenario in wanted
-                if any(part in f"{scenario.server} {scenario.name}" for part in options.scenarios)
-            ]
-        stage = Stage(gateway, folder, options.short)
+        patterns = options.scenarios or [""]
+        selected = [one for one in SCENARIOS if any(part in f"{one.server} {one.name}" for part in patterns)]
+        selected = [one for one in selected if one.short or not options.short]
+        stage = Stage(gateway, directory, options.short)
         with stage.cleanup:
-            results = run_all(stage, wanted, found, options.jobs)
+            results = run_all(stage, selected, found, options.jobs)
         show(results)
         return 1 if any(result.error for result in results) else 0
     finally:
         if options.keep:
-            print(f"logs: {folder}")
+            print(f"logs: {directory}")
         else:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""An application with OpenTelemetry's own SDK. Reads a number a line, serves that many orders, and answers when all of them are sent.
+"""An application that is instrumented with the OpenTelemetry SDK.
 
-Each order is a log record within two spans, an increment of a counter, and a value of the gauge `last_order`. The gauge
-has one series for each of 20 tills, so in rounds of up to 20 orders every order has a sample of its own.
+For each number on standard input, it serves that many orders and prints a line once their records are exported. Each
+order produces a log record within two spans, an increment of a counter, and a value of the gauge `last_order`. The
+gauge has one series for each of 20 tills, so in rounds of up to 20 orders every order has its own sample.
 
 Usage: application.py ENDPOINT METRIC_INTERVAL_MS
 """
@@ -40,11 +41,8 @@ def main(endpoint: str, metric_interval_ms: float) -> None:
     meters = MeterProvider([reader], resource=resource)
     metrics.set_meter_provider(meters)
 
-    tracer, orders = (
-        trace.get_tracer("checkout"),
-        metrics.get_meter("checkout").create_counter("orders", "{order}", "Orders served."),
-    )
-    last_order = metrics.get_meter("checkout").create_gauge("last_order")
+    tracer, meter = trace.get_tracer("checkout"), metrics.get_meter("checkout")
+    orders, last_order = meter.create_counter("orders", "{order}", "Orders served."), meter.create_gauge("last_order")
     served = 0
     for line in sys.stdin:
         for _ in range(int(line)):
@@ -54,11 +52,7 @@ def main(endpoint: str, metric_interval_ms: float) -> None:
                 last_order.set(served, {"till": str(served % TILLS)})
                 orders.add(1)
                 served += 1
-        flushed = [
-            tracers.force_flush(TIMEOUT_S * 1000),
-            loggers.force_flush(TIMEOUT_S * 1000),
-            meters.force_flush(TIMEOUT_S * 1000),
-        ]
+        flushed = [provider.force_flush(TIMEOUT_S * 1000) for provider in (tracers, loggers, meters)]
         print(served, all(done is not False for done in flushed), flush=True)
 
 

@@ -1,6 +1,6 @@
-"""The destinations that `make real` can set up by itself: how the gateway reaches each, and how its records are found.
+"""The destinations that `make real` can install: how the gateway reaches each, and how its records are queried.
 
-Every destination has a server process of its own, so a record that is found there came by that destination.
+Every destination has its own server process, so a stored record can only have come through that destination.
 """
 
 from collections import Counter
@@ -8,18 +8,21 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import Application, Failed, Gateway, Json, Server, wait_equal
 from nginx import Nginx, Route
-from servers import Jaeger, Prometheus, VictoriaLogs, VictoriaMetrics
-from stage import Trial
+from servers import Jaeger, VictoriaLogs, VictoriaMetrics
+from stage import Application, Trial
+from testkit.checks import Failed, wait_equal
+from testkit.net import Json
+from testkit.process import Server
+from testkit.programs import Gateway, Prometheus
 
-# With no more orders in a round, each order has a sample of its own; see application.py.
+# This is the maximum round size at which each order has its own sample; see application.py.
 ROUND = 20
 
 
 @dataclass
 class Destination:
-    """`name` is KIND/NAME. `query` returns one text for each stored record, and `expected` those of so many orders."""
+    """`name` is KIND/NAME. `query` lists the stored records, and `expected` lists those of a number of orders."""
 
     name: str
     server: Server
@@ -28,9 +31,10 @@ class Destination:
     options: Json
     query: Callable[[], list[str]]
     expected: Callable[[int], set[str]]
+    version: str = ""
 
     def direct(self) -> str:
-        """The URL that bypasses nginx."""
+        """Returns the URL that bypasses nginx."""
         return f"http://127.0.0.1:{self.route.upstream}{self.path}"
 
     def proxied(self) -> str:
@@ -42,7 +46,7 @@ class Destination:
 
 
 def send_section(settings: dict[str, Json]) -> Json:
-    """The section `send` for settings by KIND/NAME."""
+    """Builds the section `send` from settings that are keyed by KIND/NAME."""
     section: dict[str, Json] = {}
     for destination, own in settings.items():
         kind, name = destination.split("/")
@@ -89,8 +93,8 @@ def traces(server: Jaeger, protocol: str, tls: bool) -> Destination:
     return Destination(f"otlp/{server.name}-{protocol}", server, route, "", options, query, expected)
 
 
-# For each server, its destinations, made from the program and a directory. Each signal has one route with TLS and one
-# without, because some faults concern only one of the two.
+# These functions create each server's destinations from the program and a directory. Each signal has one route with TLS
+# and one without, because some faults affect only one of the two.
 SERVERS: dict[str, list[Callable[[Path, Path], Destination]]] = {
     "prometheus": [lambda *paths: remote_write(Prometheus(*paths), tls=True)],
     "victoriametrics": [lambda *paths: remote_write(VictoriaMetrics(*paths), tls=False)],
@@ -111,13 +115,13 @@ def start_destinations(trial: Trial, every_server: bool = False) -> list[Destina
     if every_server:
         programs = [trial.programs[server] for server in SERVERS if server in trial.programs]
         trial.missing |= SERVERS.keys() - trial.programs.keys()
-    destinations = [
-        make(program.path, trial.folder / f"{program.server}{number}")
-        for program in programs
-        for number, make in enumerate(SERVERS[program.server])
-    ]
-    for destination in destinations:
-        trial.keep(destination.server).start()
+    destinations = []
+    for program in programs:
+        for number, create in enumerate(SERVERS[program.server]):
+            destination = create(program.path, trial.directory / f"{program.server}{number}")
+            destination.version = program.version
+            trial.keep(destination.server).start()
+            destinations.append(destination)
     for destination in destinations:
         destination.server.wait_ready()
     return destinations
@@ -125,7 +129,7 @@ def start_destinations(trial: Trial, every_server: bool = False) -> list[Destina
 
 def start_nginx(trial: Trial, destinations: list[Destination]) -> Nginx:
     routes = [destination.route for destination in destinations]
-    return trial.keep(Nginx(trial.programs["nginx"].path, trial.folder / "nginx", routes)).start().wait_ready()
+    return trial.keep(Nginx(trial.programs["nginx"].path, trial.directory / "nginx", routes)).start().wait_ready()
 
 
 class Shop:
@@ -135,8 +139,8 @@ class Shop:
         self.destinations = destinations
         # Without the local view, the gateway would refuse a signal that no destination accepts.
         self.gateway: Gateway = trial.gateway(send_section(settings), local_view={})
-        endpoint, python = f"http://127.0.0.1:{self.gateway.otlp}", trial.programs["sdk"].path
-        application = Application(endpoint, python, trial.folder / "application.log", periodic=False)
+        endpoint, python = self.gateway.otlp_url, trial.programs["sdk"].path
+        application = Application(endpoint, python, trial.directory / "application.log", periodic=False)
         self.application = trial.cleanup.enter_context(application)
         self.orders = 0
 
@@ -146,12 +150,14 @@ class Shop:
         self.orders = self.application.finish()
 
     def status(self) -> dict[str, Json]:
-        """The status of each destination. Fails as soon as one has given up a record."""
+        """Returns the status of each destination. Fails if one has quarantined or lost a record."""
         rows = {destination.name: self.gateway.destination(destination.name) for destination in self.destinations}
         for name, row in rows.items():
             if row["quarantined"] or row["dropped"] or row["damaged"]:
                 counts = ", ".join(f"{row[outcome]} {outcome}" for outcome in ("quarantined", "dropped", "damaged"))
-                raise Failed(f"{name} has given up records ({counts}) in the state {row['state']}: {row['summary']}")
+                raise Failed(
+                    f"{name} has quarantined or lost records ({counts}) in the state {row['state']}: {row['summary']}"
+                )
         return rows
 
     def backlogs(self) -> dict[str, int]:
@@ -168,5 +174,5 @@ class Shop:
             found = Counter(destination.query())
             return len(expected - found.keys())
 
-        wait_equal(f"records missing from {destination.name}, of {len(expected)}", missing, 0, 120)
+        wait_equal(f"none of {len(expected)} records to be missing from {destination.name}", missing, 0, 120)
         return found

@@ -1,100 +1,96 @@
-"""One application's logs, traces, metrics and profiles, found in all four backends while everything is killed and started again.
+"""One application's logs, traces, metrics and profiles reach four backends while each process is killed in turn.
 
-The application uses OpenTelemetry's SDK; its counter is scraped too, and it pushes a profile after each round of orders. Found by the
-requests that Grafana makes. Tempo is killed when it has written what it took: it confirms spans that are in its memory only.
-What the gateway sent just before its own kill is sent again; Tempo and Pyroscope keep such repeats.
+The application uses the OpenTelemetry SDK, is also scraped, and pushes a profile after each round of orders. Records
+are queried as Grafana queries them. Tempo is killed only after it has flushed its spans, because it acknowledges spans
+that are only in memory. A killed gateway resends its last requests, and Tempo and Pyroscope keep these duplicates.
 """
 
 from collections import Counter
 from functools import partial
 
-from harness import Application, Failed, Gateway, Process, Target, expect, wait_equal
 from loki import query as loki_streams
 from pyroscope import ticks
-from records import SECOND, form, now, pprof
-from servers import Loki, Prometheus, Pyroscope, Tempo
-from stage import Trial, scenario
+from records import SECOND, ingest, now, pprof
+from servers import Loki, Pyroscope, Tempo
+from stage import Application, Trial, scenario
 from tempo import spans_of
+from testkit.checks import Failed, expect_equal, wait_equal
+from testkit.net import HttpServer, Request, Response
+from testkit.process import Process
+from testkit.programs import Gateway, Prometheus
 
 ORDERS = 200
 TENANT = "journey"
 
 
-class World:
+class Deployment:
     """Four backends, the gateway in front of them, and the application."""
 
     def __init__(self, trial: Trial) -> None:
-        programs, folder = trial.programs, trial.folder
-        self.loki = trial.keep(Loki(programs["loki"].path, folder / "loki"))
-        self.tempo = trial.keep(Tempo(programs["tempo"].path, folder / "tempo"))
-        self.pyroscope = trial.keep(Pyroscope(programs["pyroscope"].path, folder / "pyroscope"))
-        self.prometheus = trial.keep(Prometheus(programs["prometheus"].path, folder / "prometheus"))
+        programs, directory = trial.programs, trial.directory
+        self.loki = trial.keep(Loki(programs["loki"].path, directory / "loki"))
+        self.tempo = trial.keep(Tempo(programs["tempo"].path, directory / "tempo"))
+        self.pyroscope = trial.keep(Pyroscope(programs["pyroscope"].path, directory / "pyroscope"))
+        self.prometheus = trial.keep(Prometheus(programs["prometheus"].path, directory / "prometheus"))
         for server in self.backends():
             server.start()
         for server in self.backends():
             server.wait_ready()
         self.served = self.profiles = self.before_kill = 0
-        self.target = trial.cleanup.enter_context(Target(self.page))
-        header = {"X-Scope-OrgID": TENANT}
+        self.target = trial.cleanup.enter_context(HttpServer(self.metrics))
+        tempo = {"endpoint": f"127.0.0.1:{self.tempo.otlp_grpc}", "tls": "off", "signals": ["traces"]}
         send = {
             "loki": {"l": {"url": self.loki.push_url(), "tenant": TENANT}},
-            "otlp": {
-                "t": {
-                    "endpoint": f"127.0.0.1:{self.tempo.otlp_grpc}",
-                    "tls": "off",
-                    "signals": ["traces"],
-                    "headers": header,
-                }
-            },
+            "otlp": {"t": {**tempo, "headers": {"X-Scope-OrgID": TENANT}}},
             "remote_write": {"p": {"url": self.prometheus.push_url()}},
-            "pyroscope": {"p": {"url": f"http://127.0.0.1:{self.pyroscope.port}", "tenant": TENANT}},
+            "pyroscope": {"p": {"url": self.pyroscope.url(), "tenant": TENANT}},
         }
         scrape = {"static": {"checkout": {"targets": [self.target.address], "interval": "1s"}}}
         self.gateway: Gateway = trial.gateway(send, scrape=scrape)
         self.application = trial.cleanup.enter_context(
-            Application(f"http://127.0.0.1:{self.gateway.otlp}", programs["sdk"].path, folder / "application.log")
+            Application(self.gateway.otlp_url, programs["sdk"].path, directory / "application.log")
         )
 
     def backends(self) -> list[Process]:
         return [self.loki, self.tempo, self.pyroscope, self.prometheus]
 
-    def page(self, _: str) -> tuple[bytes, str]:
+    def metrics(self, _: Request) -> Response:
         text = f"# HELP served_total Orders served.\n# TYPE served_total counter\nserved_total {self.served}\n"
-        return text.encode(), "text/plain; version=0.0.4"
+        return Response(200, text.encode())
 
     def work(self) -> None:
-        """Some orders and a profile, accepted by the gateway when this returns."""
+        """Serves a round of orders and pushes a profile. Returns when the gateway has accepted them."""
         self.application.begin(ORDERS)
         self.finish()
 
     def finish(self) -> None:
         self.served = self.application.finish()
-        self.gateway.ingest("checkout", form(pprof(1 << self.profiles)))
+        ingest(self.gateway, "checkout", pprof(1 << self.profiles))
         self.profiles += 1
 
-    def delivered(self) -> None:
+    def wait_delivered(self) -> None:
         for name in ("loki/l", "otlp/t", "pyroscope/p"):
-            wait_equal(f"waiting for {name}", partial(self.waiting, name), 0, 120)
+            wait_equal(f"the backlog of {name} to drain", partial(self.waiting, name), 0, 120)
 
     def waiting(self, name: str) -> int:
-        """Records that wait. None of this application may go to quarantine."""
+        """Returns a destination's backlog, and fails if a record was quarantined."""
         _, quarantined, waiting = self.gateway.counts(name)
         if quarantined:
-            raise Failed(f"{name} refused {quarantined} records: {self.gateway.quarantine()[0]['text']}")
+            raise Failed(f"{name} rejected {quarantined} records: {self.gateway.quarantine()[0]['text']}")
         return waiting
 
     def check(self) -> None:
-        """Every record of the application is in its backend, once."""
-        self.delivered()
-        wanted = Counter(f"order {n}" for n in range(self.served))
-        wait_equal("lines in Loki", lambda: self.lines() == wanted, True)
+        """Checks that every record of the application is stored exactly once."""
+        self.wait_delivered()
+        expected = Counter(f"order {n}" for n in range(self.served))
+        wait_equal("lines in Loki", lambda: self.lines() == expected, True)
         wait_equal("profiles in Pyroscope", self.found_profiles, set(range(self.profiles)))
         wait_equal("orders in Prometheus", lambda: self.last("orders_total"), self.served)
-        wait_equal("orders in Prometheus, scraped", lambda: self.last("served_total"), self.served)
+        wait_equal("scraped orders in Prometheus", lambda: self.last("served_total"), self.served)
         self.check_traces()
 
     def found_profiles(self) -> set[int]:
-        """Each has a bit of the sum. One that the gateway had sent in the last second before it was killed may count twice."""
+        """Each profile is one bit of the sum. The last two before the gateway was killed may count twice."""
         total = ticks(self.pyroscope, TENANT, "checkout")
         last = range(self.before_kill - 2, self.before_kill)
         twice = [0, *(1 << number for number in last), sum(1 << number for number in last)]
@@ -106,18 +102,14 @@ class World:
         return Counter(value[1] for stream in streams for value in stream["values"])
 
     def last(self, name: str) -> float:
-        """The newest value by the request of a graph."""
-        query = {
-            "query": f'max({name}{{job="checkout"}})',
-            "start": now() / SECOND - 600,
-            "end": now() / SECOND,
-            "step": 1,
-        }
-        series = self.prometheus.fetch("/api/v1/query_range", query)["data"]["result"]
+        """Returns the newest value of a range query."""
+        end = now() / SECOND
+        query = {"query": f'max({name}{{job="checkout"}})', "start": end - 600, "end": end, "step": 1}
+        series = self.prometheus.get("/api/v1/query_range", query).json()["data"]["result"]
         return float(series[0]["values"][-1][1]) if series else -1
 
     def spans(self, trace: str, order: int) -> Counter[str]:
-        """Without one repeat of those that were in flight when the gateway was killed."""
+        """Returns a trace's spans, ignoring one duplicate if they were in flight when the gateway was killed."""
         found = spans_of(self.tempo, TENANT, trace)
         was_in_flight = order >= (self.before_kill - 2) * ORDERS
         return found - Counter(name for name, count in found.items() if was_in_flight and count == 2)
@@ -127,33 +119,31 @@ class World:
         traces = {
             stream["stream"]["trace_id"]: int(value[1].split()[1]) for stream in streams for value in stream["values"]
         }
-        expect("trace ids of the lines", len(traces), self.served)
-        wanted = Counter({"POST /order": 1, "insert": 1})
+        expect_equal("the number of trace IDs in the lines", len(traces), self.served)
+        expected = Counter({"POST /order": 1, "insert": 1})
         for trace, order in traces.items():
-            wait_equal(f"spans of order {order}", partial(self.spans, trace, order), wanted)
+            wait_equal(f"spans of order {order}", partial(self.spans, trace, order), expected)
         found = self.tempo.fetch("/api/search", {"q": '{ resource.service.name = "checkout" }', "limit": 5}, TENANT)
-        expect("traces by search", len(found["traces"]), 5)
+        expect_equal("the number of traces that a search finds", len(found["traces"]), 5)
 
 
 @scenario("all", needs=("loki", "tempo", "pyroscope", "prometheus", "sdk"))
 def every_record_arrives_once_while_everything_is_killed(trial: Trial) -> None:
-    world = World(trial)
-    world.work()
-    for server in world.backends():
-        world.delivered()
-        if server is world.tempo:
-            wait_equal(
-                "spans that only Tempo's memory holds", lambda: world.tempo.metric("tempo_ingester_live_traces"), 0.0
-            )
-        server.end()
-        world.work()  # the gateway accepts while a backend is away
+    deployment = Deployment(trial)
+    deployment.work()
+    for server in deployment.backends():
+        deployment.wait_delivered()
+        if server is deployment.tempo:
+            wait_equal("Tempo to flush its spans", lambda: deployment.tempo.metric("tempo_ingester_live_traces"), 0.0)
+        server.stop()
+        deployment.work()  # The gateway must accept records while a backend is down.
         server.start()
-        world.work()
-    world.application.begin(ORDERS)
-    world.before_kill = world.profiles
-    world.gateway.end()
-    world.gateway.start().wait_ready()
-    world.finish()
-    for server in world.backends():
+        deployment.work()
+    deployment.application.begin(ORDERS)
+    deployment.before_kill = deployment.profiles
+    deployment.gateway.stop()
+    deployment.gateway.start().wait_ready()
+    deployment.finish()
+    for server in deployment.backends():
         server.wait_ready()
-    world.check()
+    deployment.check()

@@ -1,17 +1,18 @@
-"""Mistakes between the gateway and real backends cost time and no record, and the gateway reports them."""
+"""A misconfiguration between the gateway and a real backend delays records but loses none, and is reported."""
 
 import time
 from functools import partial
 
 from destinations import SERVERS, Destination, Shop, send_section, start_destinations, start_nginx
-from harness import Failed, Gateway, Json, expect, wait_equal
-from nginx import Fault, Nginx, openssl_certificate
+from nginx import Fault, Nginx
 from servers import Victoria
 from stage import Trial, scenario
+from testkit.checks import Failed, expect_equal, wait_equal
+from testkit.net import Json
+from testkit.process import certificate
+from testkit.programs import Gateway
 
 FAULT_SECONDS = 60
-# The application pauses for so long between two rounds of orders.
-PAUSE_SECONDS = 0.5
 # The maximum time for the gateway to report a fault, and to deliver its backlog after the repair.
 REACTION_SECONDS = 90
 # The exit code of `gateway check` for a backend that cannot be used.
@@ -19,7 +20,7 @@ BACKEND_FAILED = 69
 
 
 def evidence(fault: Fault, destination: Destination) -> str:
-    """The status or the words by which an operator recognises the fault."""
+    """Returns the text by which an operator recognises the fault."""
     plain_to_tls = "plain HTTP request was sent to HTTPS port"
     unknown_path = "unsupported path" if isinstance(destination.server, Victoria) else "HTTP 404"
     return {
@@ -33,7 +34,7 @@ def evidence(fault: Fault, destination: Destination) -> str:
 
 
 def unreported(shop: Shop, fault: Fault) -> dict[str, str]:
-    """The destinations whose status shows no refusal with the URL and the evidence, and what it shows instead."""
+    """Returns the state of each destination that does not report a refusal with its URL and the evidence."""
     rows, silent = shop.status(), {}
     for destination in shop.destinations:
         row = rows[destination.name]
@@ -43,32 +44,33 @@ def unreported(shop: Shop, fault: Fault) -> dict[str, str]:
     return silent
 
 
-def suffer(shop: Shop, nginx: Nginx, fault: Fault, seconds: float) -> str:
+def run_fault(shop: Shop, nginx: Nginx, fault: Fault, seconds: float) -> str:
     """Serves orders during a fault of at least `seconds`, repairs it, and returns the figures."""
 
     def after_a_round() -> dict[str, str]:
         shop.serve()
-        time.sleep(PAUSE_SECONDS)
+        # The pause sets the rate of orders during a fault.
+        time.sleep(0.5)
         return unreported(shop, fault)
 
     nginx.reload(fault)
-    begun = time.monotonic()
+    started = time.monotonic()
     sent = {name: row["sent"] for name, row in shop.status().items()}
-    wait_equal("destinations that do not report the fault", after_a_round, {}, REACTION_SECONDS)
-    reported = time.monotonic() - begun
-    while time.monotonic() < begun + seconds:
-        expect("destinations that no longer report the fault", after_a_round(), {})
+    wait_equal("all destinations to report the fault", after_a_round, {}, REACTION_SECONDS)
+    reported = time.monotonic() - started
+    while time.monotonic() < started + seconds:
+        expect_equal("destinations that no longer report the fault", after_a_round(), {})
     rows = shop.status()
-    expect("records counted as sent", {name: row["sent"] for name, row in rows.items()}, sent)
+    expect_equal("records counted as sent", {name: row["sent"] for name, row in rows.items()}, sent)
 
     nginx.reload(None)
     repaired = time.monotonic()
     shop.serve()
-    wait_equal("backlogs after the repair", shop.backlogs, {}, REACTION_SECONDS)
-    expect("refusals after the repair", [name for name, row in shop.status().items() if row["refusal"]], [])
+    wait_equal("the backlogs to drain after the repair", shop.backlogs, {}, REACTION_SECONDS)
+    expect_equal("refusals after the repair", [name for name, row in shop.status().items() if row["refusal"]], [])
     backlog = sum(row["waiting"]["records"] for row in rows.values())
     return (
-        f"{fault.name.lower()}: lasted {repaired - begun:.0f} s, reported within {reported:.1f} s; "
+        f"{fault.name.lower()}: lasted {repaired - started:.0f} s, reported within {reported:.1f} s; "
         f"the backlog of {backlog} records was delivered {time.monotonic() - repaired:.1f} s after the repair"
     )
 
@@ -80,33 +82,33 @@ def every_record_arrives_while_nginx_is_misconfigured(trial: Trial) -> None:
     nginx = start_nginx(trial, destinations)
     shop = Shop(trial, destinations, {one.name: one.settings(one.proxied(), nginx.ca_file) for one in destinations})
     shop.serve()
-    wait_equal("backlogs before the first fault", shop.backlogs, {})
+    wait_equal("the backlogs to drain before the first fault", shop.backlogs, {})
     for fault in Fault:
         try:
-            trial.figures.append(suffer(shop, nginx, fault, 0 if trial.stage.short else FAULT_SECONDS))
+            trial.figures.append(run_fault(shop, nginx, fault, 0 if trial.stage.short else FAULT_SECONDS))
         except Failed as failure:
             raise Failed(f"when {fault.value}: {failure}") from failure
     for destination in destinations:
         found = shop.find_all(destination)
-        version = trial.programs[destination.server.name].version
         repeated = found.total() - len(found)
-        trial.figures.append(f"{destination.name} ({version}): all {len(found)} records found, {repeated} repeated")
-    expect("quarantine", shop.gateway.quarantine(), [])
+        label = f"{destination.name} ({destination.version})"
+        trial.figures.append(f"{label}: all {len(found)} records found, {repeated} repeated")
+    expect_equal("quarantine", shop.gateway.quarantine(), [])
 
 
 def a_wrong_path_is_repaired_by_a_reload(trial: Trial) -> None:
-    """VictoriaMetrics and VictoriaLogs answer 400 to an unknown path, as other backends do to a bad record."""
+    """VictoriaMetrics and VictoriaLogs return 400 for an unknown path, as other backends do for an invalid record."""
     destinations = start_destinations(trial)
     shop = Shop(trial, destinations, {one.name: one.settings(wrong_path(one.direct())) for one in destinations})
     for _ in range(5):
         shop.serve()
-    wait_equal("destinations that do not report it", partial(unreported, shop, Fault.WRONG_PATH), {})
+    wait_equal("all destinations to report the fault", partial(unreported, shop, Fault.WRONG_PATH), {})
     shop.gateway.config["send"] = send_section({one.name: one.settings(one.direct()) for one in destinations})
     shop.gateway.reload()
     for destination in destinations:
         shop.find_all(destination)
-    wait_equal("backlogs", shop.backlogs, {})
-    expect("quarantine", shop.gateway.quarantine(), [])
+    wait_equal("the backlogs to drain", shop.backlogs, {})
+    expect_equal("quarantine", shop.gateway.quarantine(), [])
 
 
 def wrong_path(url: str) -> str:
@@ -117,15 +119,17 @@ def check_accepts_the_right_settings_and_finds_wrong_ones(trial: Trial) -> None:
     """`gateway check` exits with 0 only if the backend would accept a push, and it stores nothing there."""
     destinations = start_destinations(trial)
     nginx = start_nginx(trial, destinations)
-    other_ca = openssl_certificate(trial.folder, "other-ca")
-    mistakes: list[str] = []
+    other_ca = certificate(trial.directory, "other-ca")
+    errors: list[str] = []
 
     def check(case: str, destination: Destination, settings: Json, is_right: bool) -> None:
-        gateway = Gateway(trial.stage.gateway, trial.folder / "gateway", send_section({destination.name: settings}))
+        gateway = Gateway(
+            trial.stage.gateway, trial.directory / "gateway", send=send_section({destination.name: settings})
+        )
         result = gateway.command("check")
         # An invalid configuration fails too, but with another exit code.
         if result.returncode != (0 if is_right else BACKEND_FAILED):
-            mistakes.append(f"{destination.name}, {case}: exit code {result.returncode}: {result.stderr[:300]}")
+            errors.append(f"{destination.name}, {case}: exit code {result.returncode}: {result.stderr[:300]}")
 
     for one in destinations:
         check("without nginx", one, one.settings(one.direct()), True)
@@ -141,10 +145,10 @@ def check_accepts_the_right_settings_and_finds_wrong_ones(trial: Trial) -> None:
         nginx.reload(fault)
         for one in destinations:
             check(fault.value, one, one.settings(one.proxied(), nginx.ca_file), False)
-    if mistakes:
-        raise Failed("\n  ".join(["`gateway check` is wrong in these cases:", *mistakes]))
+    if errors:
+        raise Failed("\n  ".join(["`gateway check` is wrong in these cases:", *errors]))
     for one in destinations:
-        expect(f"records in {one.name}", one.query(), [])
+        expect_equal(f"records in {one.name}", one.query(), [])
 
 
 for server in SERVERS:

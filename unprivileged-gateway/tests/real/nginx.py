@@ -1,17 +1,18 @@
-"""nginx as a reverse proxy in front of the backends, and the mistakes that an operator makes with it.
+"""nginx as a reverse proxy in front of the backends, with common misconfigurations.
 
-Each route has a port of its own. A fault applies to all routes and takes effect by a reload, so requests in flight
-have 2 s to finish. Certificates are made by the `openssl` program.
+Each route has its own port. A fault applies to all routes and takes effect with a reload, after which requests in
+flight have 2 s to finish.
 """
 
 import os
 import signal
-import subprocess
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
-from harness import Server, call, free_port, wait_for
+from testkit.checks import wait_for
+from testkit.net import free_port
+from testkit.process import Server, certificate
 
 
 class Fault(Enum):
@@ -22,7 +23,7 @@ class Fault(Enum):
     WRONG_PATH = "requests are passed to a path that the backend does not have"
     SIGN_IN_PAGE = "every request gets a sign-in page with status 200"
     REDIRECT = "every request is redirected to the sign-in page"
-    BODY_LIMIT = "a request body may have one byte"
+    BODY_LIMIT = "request bodies are limited to one byte"
 
 
 SIGN_IN = 'default_type text/html; return 200 "<!DOCTYPE html><html><body><h1>Sign in</h1></body></html>";'
@@ -59,26 +60,18 @@ class Route:
             }}"""
 
 
-def openssl_certificate(folder: Path, name: str, *options: str) -> Path:
-    """Writes NAME.key and NAME.crt. Without options the certificate is that of a new CA."""
-    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{name}.key"]
-    command = ["openssl", "req", "-x509", "-days", "2", "-subj", f"/CN={name}", *key, "-out", f"{name}.crt", *options]
-    subprocess.run(command, cwd=folder, capture_output=True, check=True)
-    return folder / f"{name}.crt"
-
-
 class Nginx(Server):
-    """Its own `port` serves the number of the configuration that is in force."""
+    """An nginx whose own `port` serves the generation number of the active configuration."""
 
-    name = "nginx"
+    # The workers would outlive a master that is killed.
+    stop_signal = signal.SIGTERM
 
-    def __init__(self, program: Path, folder: Path, routes: list[Route]) -> None:
-        super().__init__(program, folder)
+    def __init__(self, program: Path, directory: Path, routes: list[Route]) -> None:
+        super().__init__(program, directory)
         self.routes = routes
         self.generation = 0
-        self.ca_file = openssl_certificate(folder, "ca")
-        extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
-        openssl_certificate(folder, "server", "-CA", "ca.crt", "-CAkey", "ca.key", *extensions)
+        self.ca_file = certificate(directory, "ca")
+        certificate(directory, "server", "ca")
 
     def write_config(self, fault: Fault | None) -> None:
         self.generation += 1
@@ -86,34 +79,29 @@ class Nginx(Server):
         temporary = (f"{use}_temp_path {use};" for use in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         # Started by root, the workers would run as `nobody`, who cannot enter the scenario's directory.
         user = "user root;" if os.geteuid() == 0 else ""
-        (self.folder / "nginx.conf").write_text(f"""
+        (self.directory / "nginx.conf").write_text(f"""
             daemon off; pid nginx.pid; error_log stderr; worker_shutdown_timeout 2s; {user}
             events {{}}
             http {{
                 access_log access.log; {" ".join(temporary)}
                 proxy_http_version 1.1;
-                ssl_certificate server.crt; ssl_certificate_key server.key; ssl_client_certificate ca.crt;
+                ssl_certificate server.pem; ssl_certificate_key server.key; ssl_client_certificate ca.pem;
                 server {{ listen 127.0.0.1:{self.port}; return 200 "{self.generation}"; }}
                 {"".join(route.server_block(fault) for route in self.routes)}
             }}""")
 
     def arguments(self) -> list[str]:
         self.write_config(None)
-        return ["-p", str(self.folder), "-c", str(self.folder / "nginx.conf"), "-e", "stderr"]
+        return ["-p", str(self.directory), "-c", str(self.directory / "nginx.conf"), "-e", "stderr"]
 
     def is_ready(self) -> bool:
-        return call(self.port, "/").text() == str(self.generation)
+        return self.get("/").text() == str(self.generation)
 
     def reload(self, fault: Fault | None) -> None:
         """Returns when the worker of the previous configuration has exited, so that it accepts no further request."""
-        assert self.child is not None
         children = Path(f"/proc/{self.child.pid}/task/{self.child.pid}/children")
         previous = set(children.read_text().split())
         self.write_config(fault)
         self.child.send_signal(signal.SIGHUP)
         self.wait_ready()
-        wait_for("nginx's previous worker exits", lambda: previous.isdisjoint(children.read_text().split()))
-
-    def end(self, how: signal.Signals = signal.SIGTERM) -> None:
-        """The default is SIGTERM because the workers would outlive a master that is killed."""
-        super().end(how)
+        wait_for("nginx's previous worker to exit", lambda: previous.isdisjoint(children.read_text().split()))

@@ -1,6 +1,7 @@
-"""Requests as applications send them: OTLP in protobuf, and profiles in pprof.
+"""Builds and sends OTLP requests in protobuf, and profiles in pprof.
 
-Built by hand, because the SDKs refuse to send most of what the scenarios are about: ids of a wrong length, old times, invalid names.
+The messages are encoded here, because the SDKs refuse to send what the scenarios test: IDs of an invalid length, old
+timestamps and invalid names.
 """
 
 import gzip
@@ -8,15 +9,19 @@ import os
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from urllib.parse import urlencode
 
-from wire import blob, double, fixed64, packed, text, uint
+from testkit.net import fetch, request
+from testkit.programs import Gateway
+from testkit.wire import blob, double, fixed64, packed, text, uint
 
 SECOND = 1_000_000_000
 HOUR = 3600 * SECOND
+PROTOBUF_TYPE = {"Content-Type": "application/x-protobuf"}
 
 
 def now() -> int:
-    """Unix nanoseconds."""
+    """Returns the Unix time in nanoseconds."""
     return time.time_ns()
 
 
@@ -39,18 +44,9 @@ class Line:
     span_id: bytes = b""
 
     def encode(self) -> bytes:
-        known = (
-            fixed64(1, self.at)
-            + uint(2, 9)
-            + text(3, "INFO")
-            + blob(5, text(1, self.body))
-            + attributes(6, self.attributes)
-        )
-        return (
-            known
-            + (blob(9, self.trace_id) if self.trace_id else b"")
-            + (blob(10, self.span_id) if self.span_id else b"")
-        )
+        header = fixed64(1, self.at) + uint(2, 9) + text(3, "INFO")
+        ids = b"".join(blob(number, id) for number, id in ((9, self.trace_id), (10, self.span_id)) if id)
+        return header + blob(5, text(1, self.body)) + attributes(6, self.attributes) + ids
 
 
 @dataclass
@@ -76,26 +72,39 @@ def traces(service: str, spans: Iterable[Span]) -> bytes:
 
 
 def gauges(service: str, values: Iterable[tuple[str, float, int]]) -> bytes:
-    """One gauge for each name, value and time."""
+    """Returns a request with one gauge for each name, value and time."""
     metrics = (text(1, name) + blob(5, blob(1, fixed64(3, at) + double(4, value))) for name, value, at in values)
     return blob(1, resource(service) + blob(2, b"".join(blob(2, metric) for metric in metrics)))
 
 
 def pprof(samples: int, at: int | None = None, kind: str = "cpu", unit: str = "nanoseconds", padding: int = 0) -> bytes:
-    """A profile with one stack, `main` calling `work`, that was seen `samples` times; gzip. `padding`: bytes of further names."""
-    words = ["", kind, unit, "main", "work", "shop.go", *(f"{n:0>1000}" for n in range(padding // 1000))]
+    """Returns a gzipped profile in which `main` calls `work`. `padding` adds that many bytes of unused strings."""
+    strings = ["", kind, unit, "main", "work", "shop.go", *(f"{n:0>1000}" for n in range(padding // 1000))]
     functions = b"".join(
         blob(5, uint(1, id) + uint(2, name) + uint(3, name) + uint(4, 5)) for id, name in ((1, 3), (2, 4))
     )
     locations = b"".join(blob(4, uint(1, id) + blob(4, uint(1, id) + uint(2, 10))) for id in (1, 2))
     sample_type = uint(1, 1) + uint(2, 2)
     profile = blob(1, sample_type) + blob(2, packed(1, [2, 1]) + packed(2, [samples])) + locations + functions
-    profile += b"".join(text(6, word) for word in words)
+    profile += b"".join(text(6, string) for string in strings)
     profile += uint(9, now() if at is None else at) + uint(10, 10 * SECOND) + blob(11, sample_type) + uint(12, 1)
     return gzip.compress(profile, 1)
 
 
-def form(profile: bytes) -> tuple[bytes, str]:
-    """Body and content type of a push to `/ingest`, as Pyroscope's SDKs send it."""
+def export(gateway: Gateway, signal: str, body: bytes) -> None:
+    """Sends an OTLP request that the gateway may refuse."""
+    request(f"{gateway.otlp_url}/v1/{signal}", body, PROTOBUF_TYPE)
+
+
+def accept(gateway: Gateway, signal: str, body: bytes) -> None:
+    """Sends an OTLP request that the gateway must accept."""
+    fetch(f"{gateway.otlp_url}/v1/{signal}", body, PROTOBUF_TYPE)
+
+
+def ingest(gateway: Gateway, service: str, profile: bytes) -> None:
+    """Pushes a profile in the way of Pyroscope's SDKs."""
+    seconds = int(time.time())
+    query = urlencode({"name": service, "from": seconds - 10, "until": seconds, "spyName": "gospy", "sampleRate": 100})
     head = b'--x\r\nContent-Disposition: form-data; name="profile"; filename="profile.pprof"\r\n\r\n'
-    return head + profile + b"\r\n--x--\r\n", "multipart/form-data; boundary=x"
+    headers = {"Content-Type": "multipart/form-data; boundary=x"}
+    fetch(f"{gateway.otlp_url}/ingest?{query}", head + profile + b"\r\n--x--\r\n", headers)

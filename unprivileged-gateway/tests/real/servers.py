@@ -1,34 +1,39 @@
-"""The backends, with settings that suit a test: small, quick to be ready, no usage reports.
+"""The real backends, configured to be small, to start quickly and to send no usage reports.
 
-Limits are set for each tenant in a file that Loki, Tempo and Pyroscope read again every second, so that scenarios share one process.
+The limits of each tenant are in a file that is reloaded every second, so that scenarios can share one process.
 """
 
 import json
 import threading
-import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from harness import Json, Server, call, free_port, wait_for
+from testkit.checks import wait_for
+from testkit.net import Json, free_port, request
+from testkit.process import Server
+from testkit.programs import write_json
+
+MEASURED = "measured"
 
 
 class Tenants(Server):
-    """A server that reads limits of tenants from a file while it runs."""
+    """A server that reloads the limits of its tenants from a file."""
 
-    def __init__(self, program: Path, folder: Path) -> None:
-        super().__init__(program, folder)
+    ready_path = "/ready"
+
+    def __init__(self, program: Path, directory: Path) -> None:
+        super().__init__(program, directory)
         self.grpc = free_port()
         self.limits: dict[str, Json] = {}
-        self.overrides = folder / "overrides.yaml"
+        self.overrides = directory / "overrides.yaml"
         self.lock = threading.Lock()
 
     def config(self) -> Json:
         raise NotImplementedError
 
     def arguments(self) -> list[str]:
-        file = self.folder / "config.yaml"
-        file.write_text(json.dumps(self.config(), indent=1))
-        self.overrides.write_text(json.dumps({"overrides": self.limits}))
+        file = write_json(self.directory / "config.yaml", self.config())
+        write_json(self.overrides, {"overrides": self.limits})
         return [f"-config.file={file}"]
 
     def limit(self, tenant: str, **limits: Json) -> None:
@@ -36,15 +41,18 @@ class Tenants(Server):
         with self.lock:
             if self.limits.get(tenant) == limits:
                 return
-            before = self.limits_in_force()
+            before = self.loaded_limits()
             self.limits[tenant] = limits
-            self.overrides.write_text(json.dumps({"overrides": self.limits}))
-            wait_for("the server has read its limits", lambda: self.limits_in_force() != before)
+            write_json(self.overrides, {"overrides": self.limits})
+            wait_for("the server to reload its limits", lambda: self.loaded_limits() != before)
 
-    def limits_in_force(self) -> str:
-        """The line with the hash of the limits in their own form, which is not the text of the file."""
-        lines = call(self.port, "/metrics").text().splitlines()
+    def loaded_limits(self) -> str:
+        """Returns the line of /metrics that has the hash of the loaded limits."""
+        lines = self.get("/metrics").text().splitlines()
         return next(line for line in lines if "runtime_config_hash{" in line)
+
+    def fetch(self, path: str, query: Mapping[str, object] | None = None, tenant: str = "") -> Json:
+        return self.get(path, query, {"X-Scope-OrgID": tenant}).json()
 
     def listen(self) -> Json:
         return {
@@ -57,17 +65,15 @@ class Tenants(Server):
 
 
 class Loki(Tenants):
-    name = "loki"
-
     def config(self) -> Json:
         schema = {"from": "2024-01-01", "store": "tsdb", "object_store": "filesystem", "schema": "v13"}
-        files = {"chunks_directory": str(self.folder / "chunks"), "rules_directory": str(self.folder / "rules")}
+        files = {"chunks_directory": str(self.directory / "chunks"), "rules_directory": str(self.directory / "rules")}
         return {
             "auth_enabled": True,
             "server": self.listen(),
             "common": {
                 "instance_addr": "127.0.0.1",
-                "path_prefix": str(self.folder),
+                "path_prefix": str(self.directory),
                 "replication_factor": 1,
                 "ring": {"kvstore": {"store": "inmemory"}},
                 "storage": {"filesystem": files},
@@ -80,14 +86,21 @@ class Loki(Tenants):
         }
 
     def push_url(self) -> str:
-        return f"http://127.0.0.1:{self.port}/loki/api/v1/push"
+        return self.url("/loki/api/v1/push")
+
+
+class UnlimitedLoki(Loki):
+    """A Loki whose rate limits do not affect the measurements of the tenant `MEASURED`."""
+
+    def arguments(self) -> list[str]:
+        rates = {"ingestion_rate_mb": 100, "ingestion_burst_size_mb": 200, "per_stream_rate_limit": "100MB"}
+        self.limits[MEASURED] = rates
+        return super().arguments()
 
 
 class Tempo(Tenants):
-    name = "tempo"
-
-    def __init__(self, program: Path, folder: Path) -> None:
-        super().__init__(program, folder)
+    def __init__(self, program: Path, directory: Path) -> None:
+        super().__init__(program, directory)
         self.otlp_grpc, self.otlp_http = free_port(), free_port()
 
     def config(self) -> Json:
@@ -97,8 +110,8 @@ class Tempo(Tenants):
         }
         local = {
             "backend": "local",
-            "local": {"path": str(self.folder / "blocks")},
-            "wal": {"path": str(self.folder / "wal")},
+            "local": {"path": str(self.directory / "blocks")},
+            "wal": {"path": str(self.directory / "wal")},
         }
         return {
             "multitenancy_enabled": True,
@@ -116,14 +129,12 @@ class Tempo(Tenants):
 
 
 class Pyroscope(Tenants):
-    name = "pyroscope"
-
-    def __init__(self, program: Path, folder: Path) -> None:
-        super().__init__(program, folder)
+    def __init__(self, program: Path, directory: Path) -> None:
+        super().__init__(program, directory)
         self.raft = free_port()
 
     def arguments(self) -> list[str]:
-        # Its parts find each other by these; otherwise by port 9095 and by the addresses of the machine's network interfaces.
+        # Without these flags, its components would use port 9095 and the addresses of the machine's network interfaces.
         rings = ["segment-writer.lifecycler.addr", "ingester.lifecycler.addr", "query-frontend.instance-addr"]
         rings += [
             f"{ring}.ring.instance-addr"
@@ -137,7 +148,7 @@ class Pyroscope(Tenants):
         flags |= {
             "architecture.storage": "v2",
             "self-profiling.disable-push": "true",
-            "compaction-worker.temp-dir": str(self.folder),
+            "compaction-worker.temp-dir": str(self.directory),
         }
         return [*super().arguments(), *(f"-{name}={value}" for name, value in flags.items())]
 
@@ -145,63 +156,33 @@ class Pyroscope(Tenants):
         return {
             "multitenancy_enabled": True,
             "server": self.listen(),
-            "storage": {"backend": "filesystem", "filesystem": {"dir": str(self.folder / "blocks")}},
+            "storage": {"backend": "filesystem", "filesystem": {"dir": str(self.directory / "blocks")}},
             "memberlist": {"bind_addr": ["127.0.0.1"], "bind_port": free_port()},
             "runtime_config": {"file": str(self.overrides), "period": "1s"},
             "analytics": {"reporting_enabled": False},
         }
 
 
-class Prometheus(Server):
-    name = "prometheus"
-    ready = "/-/ready"
-
-    def __init__(self, program: Path, folder: Path, flags: tuple[str, ...] = (), storage: Json = None) -> None:
-        super().__init__(program, folder)
-        self.flags, self.storage = flags, storage or {}
-
-    def arguments(self) -> list[str]:
-        file = self.folder / "prometheus.yaml"
-        file.write_text(json.dumps({"storage": self.storage}))
-        data = self.folder / "data"
-        listen = f"--web.listen-address=127.0.0.1:{self.port}"
-        own = [f"--config.file={file}", f"--storage.tsdb.path={data}", listen, "--web.enable-remote-write-receiver"]
-        return [*own, *self.flags]
-
-    def push_url(self) -> str:
-        return f"http://127.0.0.1:{self.port}/api/v1/write"
-
-    def samples(self, selector: str) -> list[float]:
-        """The values of the last hours, series by series in the order of their time, as Grafana's table reads them."""
-        query = {"query": f"{selector}[5h]", "time": time.time() + 3 * 3600}
-        series = self.fetch("/api/v1/query", query)["data"]["result"]
-        return [float(value) for one in series for _, value in one["values"]]
-
-
 class Victoria(Server):
     """VictoriaMetrics and VictoriaLogs share their flags, and return results as one JSON object per line."""
 
-    ready = "/health"
+    ready_path = "/health"
 
     def arguments(self) -> list[str]:
-        return [f"-httpListenAddr=127.0.0.1:{self.port}", f"-storageDataPath={self.folder / 'data'}"]
+        return [f"-httpListenAddr=127.0.0.1:{self.port}", f"-storageDataPath={self.directory / 'data'}"]
 
     def rows(self, path: str, query: Mapping[str, str]) -> list[Json]:
         return [json.loads(line) for line in self.get(path, query).body.splitlines()]
 
 
 class VictoriaMetrics(Victoria):
-    name = "victoriametrics"
-
     def samples(self, selector: str) -> list[float]:
-        """The values of all matching series. Without the flush, new series would be found some seconds later."""
+        """Returns the values of all matching series. Without the flush, new series appear only after some seconds."""
         self.get("/internal/force_flush")
         return [float(value) for row in self.rows("/api/v1/export", {"match[]": selector}) for value in row["values"]]
 
 
 class VictoriaLogs(Victoria):
-    name = "victorialogs"
-
     def lines(self) -> list[str]:
         return [row["_msg"] for row in self.rows("/select/logsql/query", {"query": "* | fields _msg"})]
 
@@ -209,12 +190,11 @@ class VictoriaLogs(Victoria):
 class Jaeger(Server):
     """Jaeger 2, which keeps traces in memory. Its own `port` is that of the query API."""
 
-    name = "jaeger"
-    ready = "/api/services"
+    ready_path = "/api/services"
     TRACES_MAX = 1_000_000
 
-    def __init__(self, program: Path, folder: Path) -> None:
-        super().__init__(program, folder)
+    def __init__(self, program: Path, directory: Path) -> None:
+        super().__init__(program, directory)
         self.otlp_grpc, self.otlp_http = free_port(), free_port()
 
     def arguments(self) -> list[str]:
@@ -235,15 +215,13 @@ class Jaeger(Server):
                 "telemetry": {"metrics": {"level": "none"}},
             },
         }
-        file = self.folder / "jaeger.yaml"
-        file.write_text(json.dumps(config, indent=1))
-        return [f"--config={file}"]
+        return ["--config", str(write_json(self.directory / "jaeger.yaml", config))]
 
     def is_ready(self) -> bool:
-        """The receivers start after the query API. They answer 404 to this path."""
-        return super().is_ready() and call(self.otlp_http, "/").status == 404
+        """The receivers start after the query API. They return 404 for this path."""
+        return super().is_ready() and request(f"http://127.0.0.1:{self.otlp_http}/").status == 404
 
     def traces(self, service: str) -> list[Json]:
-        """The traces as Jaeger's web UI requests them, except that repeated spans are not merged."""
+        """Returns the traces as Jaeger's web UI requests them, except that repeated spans are not merged."""
         query = {"service": service, "limit": self.TRACES_MAX, "raw": "true"}
-        return self.fetch("/api/traces", query)["data"] or []
+        return self.get("/api/traces", query).json()["data"] or []

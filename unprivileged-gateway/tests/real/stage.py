@@ -1,4 +1,4 @@
-"""Scenarios, and what they run on: the programs under test and the servers that several scenarios share."""
+"""The registry of scenarios, and the programs and servers that they use."""
 
 import gzip
 import re
@@ -9,10 +9,13 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import TypeVar
+from typing import Self, TypeVar
 
-from harness import Gateway, Json, Process
 from servers import Tenants
+from testkit.checks import Failed
+from testkit.net import Json
+from testkit.process import ENVIRONMENT, Process, run
+from testkit.programs import Gateway
 
 S = TypeVar("S", bound=Tenants)
 P = TypeVar("P", bound=Process)
@@ -28,7 +31,7 @@ class Program:
     @cached_property
     def version(self) -> str:
         argument = {"nginx": "-v", "jaeger": "version"}.get(self.server, "--version")
-        output = subprocess.run([self.path, argument], capture_output=True, text=True, timeout=60, check=False)
+        output = run(self.path, argument)
         printed = output.stdout + output.stderr
         # Debian's VictoriaMetrics prints no version, but the changelog of its package begins with it.
         changelog = self.path.parent.parent / "share/doc" / self.path.name / "changelog.Debian.gz"
@@ -39,20 +42,20 @@ class Program:
 
 
 class Stage:
-    """Everything that outlives one scenario. With `short`, scenarios wait no longer than they need to."""
+    """The state that all scenarios share. With `short`, faults last only until the gateway has reported them."""
 
-    def __init__(self, gateway: Path, folder: Path, short: bool) -> None:
-        self.gateway, self.folder, self.short = gateway, folder, short
+    def __init__(self, gateway: Path, directory: Path, short: bool) -> None:
+        self.gateway, self.directory, self.short = gateway, directory, short
         self.cleanup = ExitStack()
         self.shared: dict[Path, Tenants] = {}
         self.lock = threading.Lock()
 
     def server(self, kind: type[S], program: Program) -> S:
-        """One process for all scenarios with this program."""
+        """Returns the process that all scenarios share for this program."""
         with self.lock:
             known = self.shared.get(program.path)
             if known is None:
-                known = self.cleanup.enter_context(kind(program.path, self.folder / kind.name)).start()
+                known = self.cleanup.enter_context(kind(program.path, self.directory / program.server)).start()
                 self.shared[program.path] = known
         assert isinstance(known, kind)
         known.wait_ready()
@@ -60,31 +63,32 @@ class Stage:
 
 
 class Trial:
-    """One run of a scenario. `name` is also the tenant that it has for itself."""
+    """One run of a scenario. `name` is also its tenant."""
 
     def __init__(self, stage: Stage, program: Program, programs: Mapping[str, Program], name: str) -> None:
         self.stage, self.program, self.programs, self.name = stage, program, programs, name
-        self.folder = stage.folder / f"{name}-{program.server}-{program.version}"
+        self.directory = stage.directory / f"{name}-{program.server}-{program.version}"
         self.cleanup = ExitStack()
-        # What was measured, to be printed with the result.
+        # These measurements are printed with the result.
         self.figures: list[str] = []
-        # Servers that the scenario ran without. They are reported as skipped.
+        # The scenario ran without these servers, which are reported as skipped.
         self.missing: set[str] = set()
 
     def keep(self, process: P) -> P:
-        """Ends the process with the scenario."""
+        """Stops the process when the scenario finishes."""
         self.cleanup.enter_context(process)
         return process
 
     def gateway(self, send: Mapping[str, Json], **more: Json) -> Gateway:
-        """A gateway of this scenario's own; `more` is further sections of its configuration."""
-        number = sum(1 for _ in self.folder.glob("gateway*"))
-        return self.keep(Gateway(self.stage.gateway, self.folder / f"gateway{number}", send, more)).start().wait_ready()
+        """Starts a gateway for this scenario. `more` holds further sections of its configuration."""
+        number = sum(1 for _ in self.directory.glob("gateway*"))
+        gateway = Gateway(self.stage.gateway, self.directory / f"gateway{number}", send=send, **more)
+        return self.keep(gateway).start().wait_ready()
 
 
 @dataclass(frozen=True)
 class Scenario:
-    """What is run with a server. `since` and `before` limit it to some versions."""
+    """A test of one server. `since` and `before` limit it to a range of versions."""
 
     server: str
     run: Callable[[Trial], None]
@@ -97,7 +101,7 @@ class Scenario:
     def name(self) -> str:
         return self.run.__name__
 
-    def fits(self, version: str) -> bool:
+    def applies_to(self, version: str) -> bool:
         number = tuple(int(part) for part in re.findall(r"\d+", version)[:2])
         return not number or self.since <= number < self.before
 
@@ -114,9 +118,9 @@ def scenario(
 ) -> Callable[[Callable[[Trial], None]], Callable[[Trial], None]]:
     """Registers a function as a scenario. `needs` lists the programs that it requires; the default is `server`."""
 
-    def register(run: Callable[[Trial], None]) -> Callable[[Trial], None]:
-        SCENARIOS.append(Scenario(server, run, since, before, short, needs))
-        return run
+    def register(test: Callable[[Trial], None]) -> Callable[[Trial], None]:
+        SCENARIOS.append(Scenario(server, test, since, before, short, needs))
+        return test
 
     return register
 
@@ -130,3 +134,35 @@ class Result:
     skipped: str = ""
     figures: list[str] = field(default_factory=list)
     missing: set[str] = field(default_factory=set)
+
+
+class Application:
+    """Runs `application.py`. Without `periodic`, it exports metrics only at the end of each round."""
+
+    def __init__(self, endpoint: str, python: Path, log: Path, periodic: bool = True) -> None:
+        script = Path(__file__).with_name("application.py")
+        command = [str(python), str(script), endpoint, "1000" if periodic else "inf"]
+        with log.open("wb") as errors:
+            self.child = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True, env=ENVIRONMENT
+            )
+
+    def begin(self, orders: int) -> None:
+        assert self.child.stdin is not None
+        self.child.stdin.write(f"{orders}\n")
+        self.child.stdin.flush()
+
+    def finish(self) -> int:
+        """Waits until the gateway has accepted all records, and returns the total number of orders."""
+        assert self.child.stdout is not None
+        output = self.child.stdout.readline().split()
+        if len(output) != 2 or output[1] != "True":
+            raise Failed(f"the SDK failed to export its records: {output}")
+        return int(output[0])
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.child.kill()
+        self.child.wait()

@@ -1,58 +1,57 @@
-"""Tempo: traces by both protocols, and a span with a broken id beside good ones."""
+"""Scenarios for Tempo: both protocols, and a span with an invalid ID among valid spans."""
 
 from collections import Counter
 from functools import partial
 
-from harness import Gateway, Json, expect, wait_equal, wait_for
-from records import Span, traces
+from records import Span, accept, export, traces
 from servers import Tempo
 from stage import Trial, scenario
+from testkit.checks import expect_equal, wait_equal, wait_for
+from testkit.net import Json
+from testkit.programs import Gateway
 
 DESTINATION = "otlp/t"
 
 
 def to_tempo(trial: Trial, tempo: Tempo, **more: Json) -> Gateway:
-    """A gateway with Tempo as its destination, by gRPC unless specified otherwise."""
+    """Starts a gateway that sends to Tempo, by default over gRPC."""
     port = tempo.otlp_http if more.get("protocol") == "http" else tempo.otlp_grpc
-    own = {
-        "endpoint": f"127.0.0.1:{port}",
-        "tls": "off",
-        "signals": ["traces"],
-        "headers": {"X-Scope-OrgID": trial.name},
-    }
-    return trial.gateway({"otlp": {"t": {**own, **more}}})
+    settings = {"endpoint": f"127.0.0.1:{port}", "tls": "off", "signals": ["traces"], **more}
+    return trial.gateway({"otlp": {"t": {**settings, "headers": {"X-Scope-OrgID": trial.name}}}})
 
 
 def spans_of(tempo: Tempo, tenant: str, trace: str) -> Counter[str]:
-    """The names of a trace's spans, as Grafana reads them."""
+    """Counts the names of a trace's spans."""
     found = tempo.fetch(f"/api/traces/{trace}", tenant=tenant)
     scopes = (scope for batch in found["batches"] for scope in batch["scopeSpans"])
     return Counter(span["name"] for scope in scopes for span in scope["spans"])
 
 
 def wait_spans(tempo: Tempo, tenant: str, spans: list[Span]) -> None:
-    """Each once."""
+    """Waits until each span is stored exactly once."""
     for trace in {span.trace_id for span in spans}:
-        wanted = Counter(span.name for span in spans if span.trace_id == trace)
-        wait_equal("spans of the trace", partial(spans_of, tempo, tenant, trace.hex()), wanted)
+        expected = Counter(span.name for span in spans if span.trace_id == trace)
+        wait_equal("spans of the trace", partial(spans_of, tempo, tenant, trace.hex()), expected)
 
 
 def pairs(count: int) -> list[Span]:
-    """Traces of two spans."""
+    """Returns `count` traces of two spans each."""
     first = [Span(f"GET {n}") for n in range(count)]
     return first + [Span(f"query {n}", trace_id=span.trace_id) for n, span in enumerate(first)]
 
 
 @scenario("tempo", short=True)
 def traces_arrive_with_every_compression(trial: Trial) -> None:
-    """Tempo answers with the compression of the request."""
+    """Tempo compresses its response in the same way as the request."""
     tempo = trial.stage.server(Tempo, trial.program)
     for more in ({}, {"compression": "zstd"}, {"compression": "none"}, {"protocol": "http"}):
         gateway = to_tempo(trial, tempo, **more)
         spans = pairs(50)
         for n in range(50):
-            gateway.accept("traces", traces("web", [spans[n], spans[n + 50]]))
-        wait_equal(f"sent, quarantined, waiting with {more}", partial(gateway.counts, DESTINATION), (100, 0, 0))
+            accept(gateway, "traces", traces("web", [spans[n], spans[n + 50]]))
+        wait_equal(
+            f"the sent, quarantined and waiting records with {more}", partial(gateway.counts, DESTINATION), (100, 0, 0)
+        )
         wait_spans(tempo, trial.name, spans)
 
 
@@ -60,13 +59,13 @@ def traces_arrive_with_every_compression(trial: Trial) -> None:
 def a_trace_is_found_by_search(trial: Trial) -> None:
     tempo = trial.stage.server(Tempo, trial.program)
     spans = pairs(3)
-    to_tempo(trial, tempo).accept("traces", traces("search", spans))
+    accept(to_tempo(trial, tempo), "traces", traces("search", spans))
     query = {"q": '{ resource.service.name = "search" && name = "query 1" }', "limit": 20}
-    found = wait_for("the trace by search", lambda: tempo.fetch("/api/search", query, trial.name).get("traces"))
-    expect("its id", [trace["traceID"].rjust(32, "0") for trace in found], [spans[1].trace_id.hex()])
+    found = wait_for("a search to find the trace", lambda: tempo.fetch("/api/search", query, trial.name).get("traces"))
+    expect_equal("the trace ID", [trace["traceID"].rjust(32, "0") for trace in found], [spans[1].trace_id.hex()])
 
 
-def broken_ids(trial: Trial, protocol: str) -> None:
+def invalid_ids(trial: Trial, protocol: str) -> None:
     tempo = trial.stage.server(Tempo, trial.program)
     gateway = to_tempo(trial, tempo, protocol=protocol)
     all_good: list[Span] = []
@@ -76,19 +75,19 @@ def broken_ids(trial: Trial, protocol: str) -> None:
     ]
     for span in broken:
         good = [Span(f"good {n}") for n in range(3)]
-        gateway.offer("traces", traces("web", [*good, span]))
+        export(gateway, "traces", traces("web", [*good, span]))
         all_good += good
     last = [Span("last")]
-    gateway.accept("traces", traces("web", last))
+    accept(gateway, "traces", traces("web", last))
     wait_spans(tempo, trial.name, last + all_good)
-    wait_equal("waiting", lambda: gateway.counts(DESTINATION)[2], 0)
+    wait_equal("the backlog to drain", lambda: gateway.counts(DESTINATION)[2], 0)
 
 
 @scenario("tempo")
-def spans_beside_one_with_a_broken_id_arrive_by_grpc(trial: Trial) -> None:
-    broken_ids(trial, "grpc")
+def spans_beside_one_with_an_invalid_id_arrive_by_grpc(trial: Trial) -> None:
+    invalid_ids(trial, "grpc")
 
 
 @scenario("tempo")
-def spans_beside_one_with_a_broken_id_arrive_by_http(trial: Trial) -> None:
-    broken_ids(trial, "http")
+def spans_beside_one_with_an_invalid_id_arrive_by_http(trial: Trial) -> None:
+    invalid_ids(trial, "http")

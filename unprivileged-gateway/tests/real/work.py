@@ -1,11 +1,12 @@
-"""How much processor time Loki needs for a million lines: from the gateway, and from Grafana Alloy.
+"""Measures Loki's CPU time per million lines, when they come from the gateway and from Grafana Alloy.
 
-The lines are the same, of 20 programs with two attributes each, at the same pace. Alloy is a small client here that pushes what its
-`otelcol.exporter.loki` and `loki.write` do: each record as JSON, few labels, 1 MiB or one second of all streams in a push. What Loki
-uses while nothing arrives is measured first and subtracted. Figures hold for one machine and one run.
+Both send the same lines of 20 services at the same rate. Alloy is simulated by a client that pushes in the way of
+`otelcol.exporter.loki` and `loki.write`: each record as JSON, with few labels, in batches of 1 MiB or one second.
+Loki's idle CPU time is measured first and subtracted.
 """
 
 import argparse
+import ctypes
 import json
 import os
 import threading
@@ -14,57 +15,59 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from harness import ENVIRONMENT, Gateway, call, expect, wait_for
-from records import SECOND, Line, logs
-from servers import Loki
-from wire import Snappy, blob, text, uint
+from records import SECOND, Line, accept, logs
+from servers import MEASURED, Loki, UnlimitedLoki
+from testkit.checks import expect_equal, wait_equal
+from testkit.net import request
+from testkit.process import cpu_seconds
+from testkit.programs import Gateway
+from testkit.wire import blob, text, uint
 
-STREAMS, A_REQUEST, TENANT = 20, 500, "work"
-# The gateway with attributes as structured metadata, the gateway with them in the line, and the client below.
+STREAMS, BATCH_LINES = 20, 500
+# `gateway` sends attributes as structured metadata, `alloy_json` sends them in the line, and `alloy` is simulated.
 SENDERS = ["gateway", "alloy_json", "alloy"]
-Sink = Callable[[int, list[Line]], None]
 
 
-def cpu_seconds(pid: int) -> float:
-    """User and system time of a process so far."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+def snappy(raw: bytes) -> bytes:
+    library = ctypes.CDLL(os.environ.get("BULKHEAD_LIBSNAPPY", "libsnappy.so.1"))
+    size = ctypes.c_size_t(2 * len(raw) + 32)
+    out = ctypes.create_string_buffer(size.value)
+    status = library.snappy_compress(raw, ctypes.c_size_t(len(raw)), out, ctypes.byref(size))
+    expect_equal("the status of snappy_compress", status, 0)
+    return out.raw[: size.value]
 
 
 def line(number: int) -> Line:
     took = number * 7919 % 900
-    body = f"GET /cart/{number * 104729 % 10**9:09d} from 10.0.{number % 256}.{took % 256} answered 200 with {took * 37} bytes in {took} ms"
+    request_line = f"GET /cart/{number * 104729 % 10**9:09d} from 10.0.{number % 256}.{took % 256}"
+    body = f"{request_line} returned 200 with {took * 37} bytes in {took} ms"
     return Line(body, attributes={"http.route": "/cart/{id}", "thread": f"worker-{number % 16}"})
 
 
-def produce(lines: int, rate: int, send: Sink) -> None:
-    """Requests of 500 lines of one program, the programs in turn, at a constant pace."""
-    begun = time.monotonic()
-    for n in range(0, lines, A_REQUEST):
-        time.sleep(max(0.0, begun + n / rate - time.monotonic()))
-        send(n // A_REQUEST % STREAMS, [line(n + i) for i in range(A_REQUEST)])
+def produce(lines: int, rate: int, send: Callable[[int, list[Line]], None]) -> None:
+    """Sends requests of 500 lines, for each service in turn."""
+    started = time.monotonic()
+    for n in range(0, lines, BATCH_LINES):
+        # The sleep keeps the rate constant.
+        time.sleep(max(0.0, started + n / rate - time.monotonic()))
+        send(n // BATCH_LINES % STREAMS, [line(n + i) for i in range(BATCH_LINES)])
 
 
 class Alloy:
-    """Collects lines as `loki.write` does and pushes them."""
+    """Batches and pushes lines as `loki.write` does."""
 
-    def __init__(self, loki: Loki, snappy: Snappy) -> None:
-        self.loki, self.snappy = loki, snappy
-        self.held: dict[int, list[bytes]] = {}
+    def __init__(self, loki: Loki) -> None:
+        self.loki = loki
+        self.batch: dict[int, list[bytes]] = {}
         self.bytes, self.since = 0, time.monotonic()
 
-    def take(self, program: int, lines: list[Line]) -> None:
+    def add(self, program: int, lines: list[Line]) -> None:
         for record in lines:
             resources = {"service.name": f"shop-{program}"}
-            fields = {
-                "body": record.body,
-                "severity": "INFO",
-                "attributes": dict(record.attributes),
-                "resources": resources,
-            }
+            fields = {"body": record.body, "severity": "INFO", "attributes": record.attributes, "resources": resources}
             wrapped = json.dumps(fields, separators=(",", ":"))
             time_of = uint(1, record.at // SECOND) + uint(2, record.at % SECOND)
-            self.held.setdefault(program, []).append(blob(2, blob(1, time_of) + text(2, wrapped)))
+            self.batch.setdefault(program, []).append(blob(2, blob(1, time_of) + text(2, wrapped)))
             self.bytes += len(wrapped)
             if self.bytes >= 1 << 20:
                 self.push()
@@ -72,23 +75,23 @@ class Alloy:
             self.push()
 
     def push(self) -> None:
-        if not self.held:
+        if not self.batch:
             return
         streams = (
             blob(1, text(1, f'{{exporter="OTLP", job="shop-{program}", level="INFO"}}') + b"".join(entries))
-            for program, entries in self.held.items()
+            for program, entries in self.batch.items()
         )
-        headers = {"Content-Type": "application/x-protobuf", "X-Scope-OrgID": TENANT}
-        answer = call(self.loki.port, "/loki/api/v1/push", self.snappy.compress(b"".join(streams)), headers)
-        expect(f"Loki's answer ({answer.text()[:200]})", answer.status, 204)
-        self.held, self.bytes, self.since = {}, 0, time.monotonic()
+        headers = {"Content-Type": "application/x-protobuf", "X-Scope-OrgID": MEASURED}
+        response = request(self.loki.push_url(), snappy(b"".join(streams)), headers)
+        expect_equal(f"the status of the push ({response.text()[:200]})", response.status, 204)
+        self.batch, self.bytes, self.since = {}, 0, time.monotonic()
 
 
 def save_profile(loki: Loki, file: Path, seconds: int) -> threading.Thread:
-    """Loki's processor profile of the next seconds, as pprof."""
+    """Saves a CPU profile of Loki in the background."""
 
     def fetch() -> None:
-        file.write_bytes(call(loki.port, f"/debug/pprof/profile?seconds={seconds}", seconds=seconds + 30).body)
+        file.write_bytes(request(loki.url(f"/debug/pprof/profile?seconds={seconds}"), seconds=seconds + 30).body)
 
     thread = threading.Thread(target=fetch)
     thread.start()
@@ -96,25 +99,25 @@ def save_profile(loki: Loki, file: Path, seconds: int) -> threading.Thread:
 
 
 def measure(loki: Loki, options: argparse.Namespace, profile: Path, run: Callable[[], None]) -> dict[str, float]:
-    assert loki.child is not None
     pid = loki.child.pid
+    # The first sleep excludes Loki's startup work, and the second is the window in which idle time is measured.
     time.sleep(5)
-    before, begun = cpu_seconds(pid), time.monotonic()
+    before, started = sum(cpu_seconds(pid)), time.monotonic()
     time.sleep(options.idle)
-    idle = (cpu_seconds(pid) - before) / (time.monotonic() - begun)
-    before, begun = cpu_seconds(pid), time.monotonic()
+    idle = (sum(cpu_seconds(pid)) - before) / (time.monotonic() - started)
+    before, started = sum(cpu_seconds(pid)), time.monotonic()
     thread = save_profile(loki, profile, options.profile) if options.profile else None
     run()
-    took = time.monotonic() - begun
-    used = cpu_seconds(pid) - before
+    took = time.monotonic() - started
+    used = sum(cpu_seconds(pid)) - before
     if thread:
         thread.join()
-    lines = loki.metric("loki_distributor_lines_received_total", TENANT)
-    expect("lines that Loki received", lines, float(options.lines))
+    lines = loki.metric("loki_distributor_lines_received_total", MEASURED)
+    expect_equal("lines that Loki received", lines, float(options.lines))
     millions = options.lines / 1e6
     return {
         "pushes": loki.metric("loki_request_duration_seconds_count", "loki_api_v1_push"),
-        "MB received": loki.metric("loki_distributor_bytes_received_total", TENANT) / 1e6,
+        "MB received": loki.metric("loki_distributor_bytes_received_total", MEASURED) / 1e6,
         "seconds": took,
         "idle CPU s/s": idle,
         "CPU s per million lines": (used - idle * took) / millions,
@@ -122,51 +125,35 @@ def measure(loki: Loki, options: argparse.Namespace, profile: Path, run: Callabl
 
 
 def by_gateway(gateway: Gateway, options: argparse.Namespace) -> None:
-    produce(options.lines, options.rate, lambda program, lines: gateway.accept("logs", logs(f"shop-{program}", lines)))
-    wait_for("everything is delivered", lambda: gateway.counts("loki/l") == (options.lines, 0, 0), 300)
+    produce(options.lines, options.rate, lambda program, lines: accept(gateway, "logs", logs(f"shop-{program}", lines)))
+    wait_equal("all lines to be delivered", lambda: gateway.counts("loki/l"), (options.lines, 0, 0), 300)
 
 
 def by_alloy(loki: Loki, options: argparse.Namespace) -> None:
-    alloy = Alloy(loki, Snappy(ENVIRONMENT.get("BULKHEAD_LIBSNAPPY", "")))
-    produce(options.lines, options.rate, alloy.take)
+    alloy = Alloy(loki)
+    produce(options.lines, options.rate, alloy.add)
     alloy.push()
 
 
-def main(program: Path, gateway: Path, folder: Path, arguments: list[str]) -> None:
+def main(program: Path, gateway: Path, directory: Path, arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="work", description=__doc__)
     parser.add_argument("--lines", type=int, default=1_000_000)
-    parser.add_argument("--rate", type=int, default=10_000, help="lines a second")
-    parser.add_argument("--idle", type=int, default=20, help="seconds without load that are measured first")
-    parser.add_argument(
-        "--profile", type=int, default=0, help="seconds of a processor profile of Loki; it costs a little itself"
-    )
-    parser.add_argument("--out", type=Path, default=folder, help="folder of the profiles")
+    parser.add_argument("--rate", type=int, default=10_000, help="lines per second")
+    parser.add_argument("--idle", type=int, default=20, help="seconds for which Loki's idle CPU time is measured")
+    parser.add_argument("--profile", type=int, default=0, help="seconds to profile Loki, which adds some CPU time")
+    parser.add_argument("--out", type=Path, default=directory, help="directory of the profiles")
     parser.add_argument("--only", choices=SENDERS)
     options = parser.parse_args(arguments)
     rows: dict[str, dict[str, float]] = {}
     for sender in [options.only] if options.only else SENDERS:
-        with Loki(program, folder / f"loki-{sender}") as loki:
-            loki.limits[TENANT] = {
-                "ingestion_rate_mb": 100,
-                "ingestion_burst_size_mb": 200,
-                "per_stream_rate_limit": "100MB",
-            }
-            loki.start().wait_ready()
+        with UnlimitedLoki(program, directory / f"loki-{sender}").start() as loki:
+            loki.wait_ready()
             file = options.out / f"loki-{sender}.pprof"
-            if sender != "alloy":
-                send = {
-                    "loki": {
-                        "l": {
-                            "url": loki.push_url(),
-                            "tenant": TENANT,
-                            "line": "body" if sender == "gateway" else sender,
-                        }
-                    }
-                }
-                with Gateway(gateway, folder / sender, send) as process:
-                    process.start().wait_ready()
-                    rows[sender] = measure(loki, options, file, partial(by_gateway, process, options))
-            else:
+            if sender == "alloy":
                 rows[sender] = measure(loki, options, file, partial(by_alloy, loki, options))
+                continue
+            settings = {"url": loki.push_url(), "tenant": MEASURED, "line": "body" if sender == "gateway" else sender}
+            with Gateway(gateway, directory / sender, send={"loki": {"l": settings}}).start() as process:
+                rows[sender] = measure(loki, options, file, partial(by_gateway, process.wait_ready(), options))
     for name in next(iter(rows.values()), {}):
         print(f"{name:26}" + "".join(f"{sender:>12} {row[name]:10.2f}" for sender, row in rows.items()))

@@ -12,7 +12,7 @@ import threading
 from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from wire import fields, text, unsnappy
+from wire import fields, read_text, unsnappy
 
 RECORD = re.compile(rb"record ([\w-]+) (\d+);")
 # Of all other series only these are decoded, because a kubelet and an API server have tens of thousands.
@@ -33,17 +33,17 @@ def keep_labels(key: str, labels: dict[str, str]) -> None:
 
 
 def pairs(message: bytes) -> dict[str, str]:
-    return {text(pair, 1): text(pair, 2) for pair in fields(message, 1)}
+    return {read_text(pair, 1): read_text(pair, 2) for pair in fields(message, 1)}
 
 
 def loki(name: str, body: bytes) -> None:
     for stream in fields(unsnappy(body), 1):
-        labels = dict(re.findall(r'(\w+)="([^"]*)"', text(stream, 1)))
+        labels = dict(re.findall(r'(\w+)="([^"]*)"', read_text(stream, 1)))
         for entry in fields(stream, 2):
             if found := RECORD.search(next(fields(entry, 2), b"")):
                 key = f"{name}/{found[1].decode()}"
                 numbers[key].append(int(found[2]))
-                keep_labels(key, labels | {text(pair, 1): text(pair, 2) for pair in fields(entry, 3)})
+                keep_labels(key, labels | {read_text(pair, 1): read_text(pair, 2) for pair in fields(entry, 3)})
 
 
 def remote_write(name: str, body: bytes) -> None:

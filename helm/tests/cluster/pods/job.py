@@ -1,4 +1,4 @@
-"""Sends COUNT log records over OTLP and exits. The first one is sent before the kubelet has reported the pod's address.
+"""Sends COUNT log records over OTLP and exits. The first is sent before the kubelet has reported the pod's address.
 
 usage: job.py HOST SOURCE COUNT
 """
@@ -11,5 +11,6 @@ from otlp import send
 
 host, source, count = sys.argv[1:]
 for number in range(int(count)):
+    # The pause spreads the records over the time in which the gateway learns about the pod.
     time.sleep(0.5 if number else 0)
     send(HTTPConnection(host, 4318, timeout=30), "logs", source, number)

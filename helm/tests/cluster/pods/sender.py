@@ -31,7 +31,7 @@ def resolve() -> str:
             socket.create_connection((address, 4318), timeout=5).close()
             return address
         except OSError:
-            time.sleep(0.5)
+            time.sleep(0.5)  # This is the polling interval.
 
 
 def run(source: str) -> None:

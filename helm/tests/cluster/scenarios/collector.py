@@ -5,8 +5,10 @@ import os
 import subprocess
 import time
 
-from kube import Json, expect, wait_for
+from kube import wait_for
 from release import METADATA, METADATA_LABELS, TIMEOUT, Release
+from testkit.checks import expect
+from testkit.net import Json
 from traffic import Backend
 from trial import Skipped, Trial, scenario
 
@@ -47,7 +49,7 @@ def pod_logs(trial: Trial) -> None:
 
 
 def probe_status(trial: Trial, pod: Json) -> list[str]:
-    """The user and the permitted capabilities of a collector's probe, as its node sees them."""
+    """Returns the user and the permitted capabilities of a collector's probe, as its node sees them."""
     container = next(status for status in pod["status"]["containerStatuses"] if status["name"] == "probe")
     task = container["containerID"].removeprefix("containerd://")
     script = f"cat /proc/$(ctr -n k8s.io tasks list | awk '/{task}/ {{ print $2 }}')/status"
@@ -81,7 +83,7 @@ def profiles(trial: Trial) -> None:
 
 
 def write_journal(trial: Trial, node: str) -> bool:
-    """Writes a journal that only the group `adm` may read into a node's file system, if the tools are there."""
+    """Writes a journal that only the group `adm` may read into a node's file system, if the tools exist."""
     writer = os.environ.get("BULKHEAD_JOURNAL_REMOTE")
     if not writer or not os.path.exists("/usr/bin/journalctl"):
         return False

@@ -1,7 +1,7 @@
 """The first install, and restarts of a running release."""
 
-from kube import expect
 from release import CHART, Release, is_ready
+from testkit.checks import expect
 from traffic import Backend, Sender
 from trial import Trial, scenario
 
@@ -44,7 +44,7 @@ def roll_out(trial: Trial) -> None:
 
 @scenario()
 def examples(trial: Trial) -> None:
-    """The API server accepts what each file of ci/ renders to."""
+    """The API server accepts the objects that are rendered from each file of ci/."""
     trial.require_local("it needs the definitions of KEDA and the Gateway API")
     trial.create_namespace("shop", level="privileged")
     for values in sorted(CHART.glob("ci/*.yaml")):

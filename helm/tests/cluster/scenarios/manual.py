@@ -8,8 +8,10 @@ import re
 import tarfile
 
 import documents
-from kube import ROOT, Failed, expect, wait_for
-from release import CHART, TIMEOUT, Release, fetch
+from kube import ROOT, wait_for
+from release import CHART, TIMEOUT, Release
+from testkit.checks import Failed, expect
+from testkit.net import fetch
 from trial import Trial, scenario
 
 
@@ -23,7 +25,7 @@ def shell(trial: Trial, command: str) -> str:
 
 
 def prepare(trial: Trial) -> None:
-    """Creates what the manual assumes: a clone, the README's values, and a Service of Alloy."""
+    """Creates the clone and the values file that the manual assumes."""
     (trial.directory / "helm").symlink_to(ROOT / "helm")
     values = [
         body for _, body in documents.FENCED.findall((CHART / "README.md").read_text()) if "my-values.yaml" in body
@@ -49,7 +51,7 @@ def check_refusal(trial: Trial, commands: list[str]) -> None:
 def check_effect(trial: Trial, command: str, output: str) -> None:
     """Some commands can exit with 0 without doing what the manual says."""
     if "?token=" in command:
-        expect(b"<html" in fetch(output.strip()).lower(), "the printed URL does not open the web UI")
+        expect(b"<html" in fetch(output.strip()).body.lower(), "the printed URL does not open the web UI")
     elif "logs job/" in command:
         expect("memory.budget" in output, f"the check's log does not name the wrong key: {output}")
     elif "patch service alloy" in command:

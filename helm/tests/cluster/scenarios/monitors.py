@@ -2,8 +2,11 @@
 
 from urllib.parse import urlsplit
 
-from kube import Json, expect, wait_until_passes
+from kube import wait_until_passes
 from release import Release
+from testkit.checks import expect
+from testkit.net import Json
+from testkit.process import certificate
 from traffic import Backend
 from trial import Skipped, Trial, scenario
 
@@ -42,7 +45,7 @@ class Stack:
             self.expected[f"serviceMonitor/{self.trial.namespace}/{STACK}-{name}/{number}"] = targets
 
     def component(self, name: str, addresses: list[Json], port: int, *endpoints: Json) -> None:
-        """A real component, behind a Service without a selector, as the operator creates it for the kubelets."""
+        """Monitors a real component behind a Service without a selector, like the operator's for the kubelets."""
         metadata, ports = {"labels": {"jobLabel": name}}, [{"name": "metrics", "port": port}]
         self.trial.create("Service", name, metadata, spec={"clusterIP": "None", "ports": ports})
         self.trial.create("Endpoints", name, metadata, subsets=[{"addresses": addresses, "ports": ports}])
@@ -58,22 +61,9 @@ class Stack:
     def operator(self) -> None:
         """The operator serves HTTPS with a certificate whose CA is in the Secret of its admission webhook."""
         trial, name, secret = self.trial, f"{STACK}-operator", f"{STACK}-admission"
-        new = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1"]
-        trial.cluster.run(*new, "-subj", "/CN=ca", "-keyout", "ca.key", "-out", "ca", cwd=trial.directory)
-        leaf = [
-            "-addext",
-            "basicConstraints=CA:FALSE",
-            "-addext",
-            f"subjectAltName=DNS:{name}",
-            "-subj",
-            "/CN=operator",
-        ]
-        trial.cluster.run(
-            *new, *leaf, "-CA", "ca", "-CAkey", "ca.key", "-keyout", "key", "-out", "cert", cwd=trial.directory
-        )
-        trial.create(
-            "Secret", secret, stringData={key: (trial.directory / key).read_text() for key in ("ca", "cert", "key")}
-        )
+        ca, leaf = certificate(trial.directory, "ca"), certificate(trial.directory, name, "ca")
+        files = {"ca": ca, "cert": leaf, "key": leaf.with_suffix(".key")}
+        trial.create("Secret", secret, stringData={key: path.read_text() for key, path in files.items()})
         container = trial.container("exporter", "exporter.py")
         container["volumeMounts"].append({"name": "tls", "mountPath": "/tls"})
         trial.create_pod("exporter", container, volumes=[{"name": "tls", "secret": {"secretName": secret}}])
@@ -97,12 +87,14 @@ class Stack:
             namespaceSelector={"matchNames": ["default"]},
             selector={"matchLabels": {"component": "apiserver", "provider": "kubernetes"}},
         )
-        hub = [{"ip": trial.cluster.get("EndpointSlice", "default", "kubernetes")["endpoints"][0]["addresses"][0]}]
+        control_plane = [
+            {"ip": trial.cluster.get("EndpointSlice", "default", "kubernetes")["endpoints"][0]["addresses"][0]}
+        ]
         for name, addresses, port, endpoint in (
-            ("kube-controller-manager", hub, 10257, UNVERIFIED),
-            ("kube-scheduler", hub, 10259, UNVERIFIED),
-            ("kube-etcd", hub, 2381, TOKEN),
-            ("coredns", hub, 9153, TOKEN),
+            ("kube-controller-manager", control_plane, 10257, UNVERIFIED),
+            ("kube-scheduler", control_plane, 10259, UNVERIFIED),
+            ("kube-etcd", control_plane, 2381, TOKEN),
+            ("coredns", control_plane, 9153, TOKEN),
             ("kube-proxy", nodes, 10249, TOKEN),
         ):
             # Where another cluster runs these, and whether pods can reach them, is not known.

@@ -1,13 +1,14 @@
 """Discovery by role, compared with a real Prometheus 3 that watches the same objects."""
 
-import json
 import os
-import socket
-import subprocess
 from collections import Counter
+from pathlib import Path
 
-from kube import Json, expect, wait_for, wait_until_passes
-from release import Release, fetch
+from kube import wait_for, wait_until_passes
+from release import Release
+from testkit.checks import expect
+from testkit.net import Json
+from testkit.programs import Prometheus
 from traffic import Backend
 from trial import Skipped, Trial, scenario
 
@@ -22,7 +23,7 @@ RULES = [
 # of them apart. The jobs named `ROLE-merged` lack it, and only their final labels are compared.
 KEEP_APART = {"regex": "__meta_kubernetes_(.+)", "action": "labelmap"}
 # Prometheus also lists these settings of a job among the discovered labels. The gateway does not have them per target.
-SCRAPE_OPTIONS = {
+OPTIONS = {
     "__scrape_native_histograms__",
     "__always_scrape_classic_histograms__",
     "__convert_classic_histograms_to_nhcb__",
@@ -108,7 +109,7 @@ def create_ingresses(trial: Trial) -> None:
 
 
 def jobs(namespace: str) -> dict[str, Json]:
-    """The discovery settings of each job: every role as it is, with merged targets, and with metadata and selectors."""
+    """Returns three jobs for each role: a plain one, one with merged targets, and one with metadata and selectors."""
     found: dict[str, Json] = {}
     for role in ROLES:
         found[role] = {"role": role} | ({} if role == "node" else {"namespaces": [namespace]})
@@ -126,38 +127,27 @@ def rules(job: str) -> list[Json]:
     return RULES if job.endswith("-merged") else [*RULES, KEEP_APART]
 
 
-def start_prometheus(trial: Trial, program: str) -> str:
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        address = f"127.0.0.1:{unused.getsockname()[1]}"
+def start_prometheus(trial: Trial, program: str) -> Prometheus:
+    prometheus = Prometheus(Path(program), trial.directory / "prometheus")
     configs = []
     for name, job in jobs(trial.namespace).items():
         discovery = job | {"kubeconfig_file": str(trial.cluster.kubeconfig)}
         if "namespaces" in job:
             discovery["namespaces"] = {"names": job["namespaces"]}
         # It is its own proxy, so that it never sends a scrape to a pod's address outside of the cluster.
-        config = {"job_name": name, "kubernetes_sd_configs": [discovery], "proxy_url": f"http://{address}"}
+        config = {"job_name": name, "kubernetes_sd_configs": [discovery], "proxy_url": prometheus.url()}
         configs.append(config | {"relabel_configs": rules(name), "scrape_interval": "1h"})
-    (trial.directory / "prometheus.yml").write_text(json.dumps({"scrape_configs": configs}))
-    with (trial.directory / "prometheus.log").open("w") as log:
-        child = subprocess.Popen([program, f"--web.listen-address={address}"], cwd=trial.directory, stderr=log)
-    trial.cleanup.callback(child.wait)
-    trial.cleanup.callback(child.kill)
-    wait_for("Prometheus", lambda: child.poll() is not None or fetch(f"http://{address}/-/ready"))
-    expect(child.poll() is None, "Prometheus has exited; see prometheus.log")
-    return f"http://{address}"
+    prometheus.config = {"scrape_configs": configs}
+    return trial.cleanup.enter_context(prometheus).start().wait_ready()
 
 
 def targets_by_job(response: Json) -> dict[str, Counter[Target]]:
     found: dict[str, Counter[Target]] = {}
     for state in ("active", "dropped"):
         for target in response["data"][f"{state}Targets"]:
-            job, final = (
-                target["scrapePool"].removeprefix("kubernetes/"),
-                tuple(sorted(target.get("labels", {}).items())),
-            )
-            discovered = tuple(
-                sorted(pair for pair in target["discoveredLabels"].items() if pair[0] not in SCRAPE_OPTIONS)
-            )
+            job = target["scrapePool"].removeprefix("kubernetes/")
+            final = tuple(sorted(target.get("labels", {}).items()))
+            discovered = tuple(pair for pair in sorted(target["discoveredLabels"].items()) if pair[0] not in OPTIONS)
             found.setdefault(job, Counter())[state, () if job.endswith("-merged") else discovered, final] += 1
     return found
 
@@ -195,7 +185,7 @@ def roles(trial: Trial) -> None:
     counts: dict[str, int] = {}
 
     def compare() -> None:
-        theirs = targets_by_job(json.loads(fetch(f"{prometheus}/api/v1/targets")))
+        theirs = targets_by_job(prometheus.get("/api/v1/targets").json())
         ours = targets_by_job(release.api("bulkhead-0", "/api/v1/targets"))
         expect(set(theirs) == set(configured), f"Prometheus has targets only for {sorted(theirs)}")
         found = [
@@ -212,7 +202,7 @@ def roles(trial: Trial) -> None:
         trial.patch(kind, name, {"metadata": {"labels": {"version": "2"}}})
     trial.cluster.request("DELETE", trial.path("Pod", "unready"))
     trial.cluster.request("DELETE", trial.path("Service", "external"))
-    wait_for("Prometheus to see the change", lambda: b'"unready"' not in fetch(f"{prometheus}/api/v1/targets"))
+    wait_for("Prometheus to see the change", lambda: b'"unready"' not in prometheus.get("/api/v1/targets").body)
     before = dict(counts)
     wait_until_passes("equal targets after a change", compare, 90)
     release.check_log()

@@ -1,16 +1,17 @@
-"""Replicas come and go while the backends are down, so every acknowledged record is on some replica's volume."""
+"""Replicas are added and removed while the backends are down, so every acknowledged record is on some volume."""
 
-from kube import expect, wait_for
+from kube import wait_for
 from release import Release
+from testkit.checks import expect
 from traffic import Backend, Sender
 from trial import Trial, scenario
 
-WAITING_LOGS = r'bulkhead_waiting_records\{.*destination="loki/logs"'
+WAITING_LOGS = ("bulkhead_waiting_records", 'destination="loki/logs"')
 
 
 def fill_every_replica(release: Release, sender: Sender) -> None:
     sender.send_more()
-    wait_for("a backlog on every replica", lambda: all(release.metric(pod, WAITING_LOGS) for pod in release.pods()))
+    wait_for("a backlog on every replica", lambda: all(release.metric(pod, *WAITING_LOGS) for pod in release.pods()))
 
 
 @scenario(short=True)
@@ -31,7 +32,7 @@ def scaling(trial: Trial) -> None:
 
 @scenario()
 def quick_restarts(trial: Trial) -> None:
-    """Replicas without a lasting volume are deleted faster than the cluster's DNS cache learns their new addresses."""
+    """Replicas without a persistent volume are replaced faster than the DNS cache learns their addresses."""
     trial.create_namespace()
     backend, release = Backend(trial, is_up=False), Release(trial)
     release.install("alloy-gateway", "--set=gateway.storage.type=emptyDir,gateway.storage.acceptLoss=true")
@@ -54,17 +55,14 @@ def pending_replica(trial: Trial) -> None:
     fill_every_replica(release, sender)
 
     def orphaned() -> float:
-        return max(release.metric(f"bulkhead-{n}", r'bulkhead_orphaned_wal_records\{.*"bulkhead-2"') for n in (0, 1))
+        return max(release.metric(f"bulkhead-{n}", "bulkhead_orphaned_wal_records", '"bulkhead-2"') for n in (0, 1))
 
     def change(replicas: int, pool: str | None) -> None:
         # A node selector that matches nothing does what cordoning would, without touching a node.
         template = {"spec": {"nodeSelector": {"agentpool": pool}}}
         strategy = {"type": "OnDelete", "rollingUpdate": None}
-        trial.patch(
-            "StatefulSet",
-            "bulkhead",
-            {"spec": {"replicas": replicas, "updateStrategy": strategy, "template": template}},
-        )
+        spec = {"replicas": replicas, "updateStrategy": strategy, "template": template}
+        trial.patch("StatefulSet", "bulkhead", {"spec": spec})
 
     change(3, "none")
     trial.kubectl("delete", "pod", "bulkhead-2")

@@ -2,8 +2,9 @@
 
 import ipaddress
 
-from kube import Failed, Json
 from release import METADATA, METADATA_LABELS, Release
+from testkit.checks import Failed
+from testkit.net import Json
 from traffic import Backend, Sender
 from trial import Trial, scenario
 
@@ -13,7 +14,7 @@ def start_job(trial: Trial, name: str, count: int, **spec: Json) -> None:
 
 
 def reuse_address(trial: Trial, ended: str, counts: dict[str, int]) -> None:
-    """Makes the node's address plugin give a new pod the address of one that has ended."""
+    """Makes the node's address plugin give a new pod the address of one that has exited."""
     for attempt in range(10):
         pod, name = trial.get("Pod", ended), f"successor-{attempt}"
         node, address = pod["spec"]["nodeName"], pod["status"]["podIP"]
@@ -31,7 +32,7 @@ def reuse_address(trial: Trial, ended: str, counts: dict[str, int]) -> None:
 
 @scenario(short=True)
 def otlp_from_pods(trial: Trial) -> None:
-    """Pods send at their very start, and some end at once. Even the first record has its own pod's names."""
+    """Pods send immediately after their start, and some exit at once. Every record has its pod's names."""
     trial.create_namespace()
     backend, release = Backend(trial), Release(trial)
     release.install("alloy-gateway", values={"metadata": METADATA})

@@ -4,11 +4,13 @@ import re
 from pathlib import Path
 
 import documents
-from kube import ROOT, Failed, expect
+from kube import ROOT
 from release import CHART, TIMEOUT, Release
+from testkit.checks import Failed, expect
 from traffic import Backend, Sender
 from trial import Skipped, Trial, scenario
 
+# This commit is the release 0.2.0.
 EARLIER = "30eee2b"
 
 
@@ -54,7 +56,7 @@ def upgrade(trial: Trial) -> None:
 
 @scenario()
 def rollback(trial: Trial) -> None:
-    """The earlier release delivers what this one has acknowledged."""
+    """The earlier release delivers the records that this one has acknowledged."""
     release, backend = upgrade_from_earlier(trial)
     upgrade_image(release, 3)
     sender, pods = Sender(trial, backend), release.uids()

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from harness import Json
+from testkit.net import Json
 
 PAGE = b"x 1\n"
 TYPE = b"Content-Type: text/plain\r\n"
@@ -21,7 +21,7 @@ class Case:
     otlp: Json = None
     # `gateway convert` copies no secret, so the test names the file itself.
     proxy_password: str = ""
-    # What Prometheus reports as `up`. It is checked, so that a broken server cannot make both sides agree.
+    # This is the expected `up` in Prometheus. It is checked so that a broken server cannot make both sides agree.
     is_up: bool = True
 
 

@@ -1,4 +1,4 @@
-"""Host names of targets. These cases replace the resolver's files, so they need namespaces of their own."""
+"""Host names of targets. These cases replace the resolver's files, so they need their own namespaces."""
 
 import socket
 import struct
@@ -18,7 +18,7 @@ def name_server(address: str, names: Mapping[str, list[str]], delay_s: float = 0
     server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     server.bind((address, 53))
 
-    def answer(query: bytes, client: tuple[str, int]) -> None:
+    def respond(query: bytes, client: tuple[str, int]) -> None:
         labels, at = [], 12
         while query[at]:
             labels.append(query[at + 1 : at + 1 + query[at]].decode().lower())
@@ -29,25 +29,25 @@ def name_server(address: str, names: Mapping[str, list[str]], delay_s: float = 0
         found = [socket.inet_pton(family, one) for one in known or [] if family and (":" in one) == (kind == AAAA)]
         head = query[:2] + struct.pack("!HHHHH", 0x8180 | (0 if known else NXDOMAIN), 1, len(found), 0, 0)
         records = b"".join(b"\xc0\x0c" + struct.pack("!HHIH", kind, 1, 60, len(one)) + one for one in found)
-        # The delay is the input: a resolver that asks both servers at once would take the faster one's answer.
+        # The delay is part of the case: a resolver that queries both servers at once would use the faster response.
         time.sleep(delay_s)
         server.sendto(head + query[12 : at + 5] + records, client)
 
     def listen() -> None:
         while True:
-            threading.Thread(target=answer, args=server.recvfrom(1500), daemon=True).start()
+            threading.Thread(target=respond, args=server.recvfrom(1500), daemon=True).start()
 
     threading.Thread(target=listen, daemon=True).start()
 
 
-def cases(folder: Path) -> list[Case]:
+def cases(directory: Path) -> list[Case]:
     files = {
         "resolv.conf": "search prod.example stage.example\nnameserver 127.0.0.2\nnameserver 127.0.0.3\n",
         "hosts": "127.0.0.1 localhost\n127.0.0.11 listed_host\n",
     }
     for name, text in files.items():
-        (folder / name).write_text(text)
-        subprocess.run(["mount", "--bind", folder / name, f"/etc/{name}"], check=True)
+        (directory / name).write_text(text)
+        subprocess.run(["mount", "--bind", directory / name, f"/etc/{name}"], check=True)
     socket.sethostname("web1.corp.example")
 
     # Each host serves its own number, so that a wrong address gives a wrong value.

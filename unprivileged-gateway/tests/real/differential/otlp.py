@@ -1,39 +1,18 @@
-"""OTLP requests, in JSON. The service of each has the name of its case, and so has the job of its series."""
+"""OTLP requests in JSON. The name of a case is also its service name, and therefore the job of its series."""
 
 import time
 from collections.abc import Mapping
 
-from harness import Json
+from testkit.net import Json
 
 from .case import Case
 
 NOW_NS = time.time_ns() // 1_000_000 * 1_000_000
-# A start this old gets no sample of zero on either side.
+# With a start time this old, neither side adds an initial sample of zero.
 START_NS = NOW_NS - 7200 * 10**9
 CUMULATIVE = 2
-USUAL_RESOURCE = {"service.instance.id": "a", "host.name": "web-1"}
-UNITS = [
-    "s",
-    "ms",
-    "By",
-    "KiBy",
-    "MBy",
-    "B",
-    "KB",
-    "MB",
-    "GB",
-    "TB",
-    "1",
-    "%",
-    "Cel",
-    "Hz",
-    "By/s",
-    "m/h",
-    "1/s",
-    "{request}",
-    "{packet}/s",
-    "furlong",
-]
+DEFAULT_RESOURCE = {"service.instance.id": "a", "host.name": "web-1"}
+UNITS = "s ms By KiBy MBy B KB MB GB TB 1 % Cel Hz By/s m/h 1/s {request} {packet}/s furlong".split()
 UNITS += ["[degF]", "m/s²", "°C", "1/{x}", "/s", "By/[in_i]", "total", "square foot"]
 
 
@@ -52,11 +31,8 @@ def gauge(name: str, *points: Json, unit: str = "") -> Json:
 
 
 def counter(name: str, unit: str = "", is_monotonic: bool = True) -> Json:
-    return {
-        "name": name,
-        "unit": unit,
-        "sum": {"aggregationTemporality": CUMULATIVE, "isMonotonic": is_monotonic, "dataPoints": [point()]},
-    }
+    data = {"aggregationTemporality": CUMULATIVE, "isMonotonic": is_monotonic, "dataPoints": [point()]}
+    return {"name": name, "unit": unit, "sum": data}
 
 
 def case(name: str, metrics: list[Json], *resources: Mapping[str, Json]) -> Case:
@@ -67,7 +43,7 @@ def case(name: str, metrics: list[Json], *resources: Mapping[str, Json]) -> Case
         }
 
     return Case(
-        f"otlp-{name}", otlp={"resourceMetrics": [entry(resource) for resource in resources or [USUAL_RESOURCE]]}
+        f"otlp-{name}", otlp={"resourceMetrics": [entry(resource) for resource in resources or [DEFAULT_RESOURCE]]}
     )
 
 
@@ -85,36 +61,19 @@ def cases() -> list[Case]:
         {"name": "pause", "summary": {"dataPoints": [summary]}},
         counter("queue.length", is_monotonic=False),
     ]
-    names = [
-        counter("http.requests"),
-        counter("sent_total", "By"),
-        gauge("wait.seconds", unit="s"),
-        gauge("9lives"),
-        gauge("a..b:c"),
-    ]
+    names = [counter("http.requests"), counter("sent_total", "By"), gauge("wait.seconds", unit="s")]
+    units = [make(f"{make.__name__}{n}", unit=unit) for n, unit in enumerate(UNITS) for make in (gauge, counter)]
+    values = {"text": "ä", "flag": True, "number": 7, "ratio": 0.25, "empty": "", "1st": "a"}
+    colliding = [point({"peer.name": name, "peer_name": "b"}) for name in "ac"]
     return [
-        case(
-            "units",
-            [make(f"{make.__name__}{n}", unit=unit) for n, unit in enumerate(UNITS) for make in (gauge, counter)],
-        ),
-        case("names", names),
+        case("units", units),
+        case("names", [*names, gauge("9lives"), gauge("a..b:c")]),
         case("kinds", kinds),
-        case(
-            "values",
-            [gauge("x", point({"text": "ä", "flag": True, "number": 7, "ratio": 0.25, "empty": "", "1st": "a"}))],
-        ),
-        case(
-            "colliding-attributes",
-            [gauge("x", point({"peer.name": "a", "peer_name": "b"}), point({"peer.name": "c", "peer_name": "b"}))],
-        ),
+        case("values", [gauge("x", point(values))]),
+        case("colliding-attributes", [gauge("x", *colliding)]),
         case("no-latin-letters", [gauge("x", point({"город": "a", "улица": "b"}))]),
         case("point-has-instance", [gauge("x", point({"instance": "own"}))]),
         case("bare-resource", [gauge("x")], {"service.instance.id": "a"}),
-        case("long-resource-value", [gauge("x")], {**USUAL_RESOURCE, "process.command_line": "c" * 18_000}),
-        case(
-            "processes",
-            [gauge("x")],
-            {"host.name": "web-1", "process.pid": 1},
-            {"host.name": "web-1", "process.pid": 2},
-        ),
+        case("long-resource-value", [gauge("x")], {**DEFAULT_RESOURCE, "process.command_line": "c" * 18_000}),
+        case("processes", [gauge("x")], *({"host.name": "web-1", "process.pid": pid} for pid in (1, 2))),
     ]

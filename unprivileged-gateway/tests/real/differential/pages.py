@@ -1,9 +1,9 @@
-"""Pages and lists of targets that are unusual in size or form. The parsers have their own comparison in e2e/compare."""
+"""Metrics pages and target lists of unusual size or form. The parsers have their own comparison in e2e/compare."""
 
 from dataclasses import replace
 from pathlib import Path
 
-from harness import Json
+from testkit.net import Json
 
 from .case import Case, response, scraping, serve
 
@@ -18,12 +18,12 @@ def wide(labels: int) -> str:
     return "x 1\nkube_node_labels{" + ",".join(f'label_{n}="true"' for n in range(labels)) + "} 1\n"
 
 
-def listed(folder: Path, name: str, text: str) -> Case:
-    (folder / name).write_text(text.replace("TARGET", serve(response())))
-    return Case(f"file-{name}", {"file_sd_configs": [{"files": [str(folder / name)]}]})
+def listed(directory: Path, name: str, text: str) -> Case:
+    (directory / name).write_text(text.replace("TARGET", serve(response())))
+    return Case(f"file-{name}", {"file_sd_configs": [{"files": [str(directory / name)]}]})
 
 
-def cases(folder: Path) -> list[Case]:
+def cases(directory: Path) -> list[Case]:
     proxy = serve(lambda request: response() if b"dTpwQHNz" in request else response(status=b"HTTP/1.1 407 No"))
     return [
         page("130-labels", wide(130)),
@@ -35,9 +35,11 @@ def cases(folder: Path) -> list[Case]:
         page("utf-8-names", UTF8_PAGE, metric_name_validation_scheme="utf8"),
         page("every-100-ms", "x 1\n", scrape_interval="100ms", scrape_timeout="100ms"),
         listed(
-            folder, "nulls.json", '[{"targets": ["TARGET"], "labels": {"site": null, "rack": ""}}, {"targets": null}]'
+            directory,
+            "nulls.json",
+            '[{"targets": ["TARGET"], "labels": {"site": null, "rack": ""}}, {"targets": null}]',
         ),
-        listed(folder, "empty.yaml", "- targets: [ TARGET ]\n  labels:\n- targets:\n- labels: { site: a }\n"),
+        listed(directory, "empty.yaml", "- targets: [ TARGET ]\n  labels:\n- targets:\n- labels: { site: a }\n"),
         replace(
             scraping("proxy-with-password", "meter.invalid:9100", proxy_url=f"http://u:p%40ss@{proxy}"),
             proxy_password="p@ss",

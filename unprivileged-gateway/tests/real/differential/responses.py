@@ -1,10 +1,10 @@
-"""Odd HTTP responses of embedded devices. Each carries the sample `x 1`."""
+"""Unusual HTTP responses of embedded devices. Each carries the sample `x 1`."""
 
 import gzip
 
 from .case import PAGE, TYPE, Case, response, scraping, serve
 
-PACKED = gzip.compress(PAGE, mtime=0)
+GZIPPED = gzip.compress(PAGE, mtime=0)
 CHUNKED = b"HTTP/1.1 200 OK\r\n" + TYPE + b"Transfer-Encoding: chunked\r\n\r\n"
 
 
@@ -51,7 +51,7 @@ ACCEPTED: dict[str, bytes] = {
     "encoding-identity": response(b"Content-Encoding: identity\r\n"),
     "encoding-deflate-but-plain": response(b"Content-Encoding: deflate\r\n"),
     "encoding-upper-gzip-but-plain": response(b"Content-Encoding: GZIP\r\n"),
-    "two-encodings": response(b"Content-Encoding: gzip\r\nContent-Encoding: UTF-8\r\n", body=PACKED),
+    "two-encodings": response(b"Content-Encoding: gzip\r\nContent-Encoding: UTF-8\r\n", body=GZIPPED),
     "no-type": response(kind=b""),
     "type-html": response(kind=b"Content-Type: text/html\r\n"),
     "type-with-odd-parameters": response(kind=b"Content-Type: text/plain;; charset\r\n"),
@@ -82,13 +82,13 @@ ACCEPTED: dict[str, bytes] = {
     "response-twice": PLAIN * 2,
     "keep-alive-but-closes": response(b"Connection: keep-alive\r\nKeep-Alive: timeout=60\r\n"),
     "upgrade-offered": response(b"Connection: Upgrade\r\nUpgrade: h2c\r\n"),
-    "gzip": response(b"Content-Encoding: gzip\r\n", body=PACKED),
+    "gzip": response(b"Content-Encoding: gzip\r\n", body=GZIPPED),
     "gzip-members": response(
         b"Content-Encoding: gzip\r\n", body=b"".join(gzip.compress(part, mtime=0) for part in (b"x ", b"", b"1\n"))
     ),
-    "gzip-until-close": b"HTTP/1.0 200 OK\r\n" + TYPE + b"Content-Encoding: gzip\r\n\r\n" + PACKED,
+    "gzip-until-close": b"HTTP/1.0 200 OK\r\n" + TYPE + b"Content-Encoding: gzip\r\n\r\n" + GZIPPED,
     "gzip-with-name": response(
-        b"Content-Encoding: gzip\r\n", body=PACKED[:3] + b"\x08" + PACKED[4:10] + b"metrics\0" + PACKED[10:]
+        b"Content-Encoding: gzip\r\n", body=GZIPPED[:3] + b"\x08" + GZIPPED[4:10] + b"metrics\0" + GZIPPED[10:]
     ),
     "redirect-relative": moved(b"moved"),
     "redirect-with-dots": moved(b"../a/../moved?a=1#b", b"307 Temporary Redirect"),
@@ -97,7 +97,7 @@ ACCEPTED: dict[str, bytes] = {
     "redirect-long": moved(b"/" + b"a" * 3000 + b"/../moved", b"308 Permanent Redirect"),
 }
 
-# Prometheus refuses these, and the gateway scrapes them: nothing of the page can be missing.
+# Prometheus rejects these. The gateway scrapes them, because no part of the body can be missing.
 ONLY_THE_GATEWAY: dict[str, bytes] = {
     "empty-line-first": b"\r\n" + PLAIN,
     "control-character-in-value": response(b"Server: a\x01b\r\n"),
@@ -105,10 +105,10 @@ ONLY_THE_GATEWAY: dict[str, bytes] = {
     "length-as-list": b"HTTP/1.1 200 OK\r\n" + TYPE + b"Content-Length: 4, 4\r\n\r\n" + PAGE,
     "transfer-encoding-identity": response(b"Transfer-Encoding: identity\r\n"),
     "chunks-with-bare-lf": CHUNKED + b"4\nx 1\n\n0\n\n",
-    "x-gzip": response(b"Content-Encoding: x-gzip\r\n", body=PACKED),
+    "x-gzip": response(b"Content-Encoding: x-gzip\r\n", body=GZIPPED),
 }
 
-# Both refuse these.
+# Both reject these.
 REFUSED: dict[str, bytes] = {
     "no-head": PAGE,
     "line-without-colon": response(b"meter\r\n"),
@@ -118,8 +118,8 @@ REFUSED: dict[str, bytes] = {
     "no-last-chunk": CHUNKED + b"4\r\nx 1\n\r\n",
     "chunk-longer-than-size": CHUNKED + b"3\r\nx 12\r\n0\r\n\r\n",
     "gzip-but-plain": response(b"Content-Encoding: gzip\r\n"),
-    "gzip-with-trailing-bytes": response(b"Content-Encoding: gzip\r\n", body=PACKED + b"\r\n"),
-    "gzip-unannounced": response(body=PACKED),
+    "gzip-with-trailing-bytes": response(b"Content-Encoding: gzip\r\n", body=GZIPPED + b"\r\n"),
+    "gzip-unannounced": response(body=GZIPPED),
     "status-206": response(status=b"HTTP/1.1 206 Partial Content"),
 }
 

@@ -1,6 +1,6 @@
-// A scrape target made with client_golang, the library behind most exporters: native histograms over protobuf, exemplars, and every
-// classic type. Each scraper (identified by its user agent) has a registry of its own that moves one step a scrape, so that two scrapers see the
-// same sequence of numbers whenever they come. Prints its port.
+// A scrape target that uses client_golang, with native histograms over protobuf, exemplars and every classic type.
+// Each scraper, identified by its user agent, has its own registry that advances one step per scrape, so that all
+// scrapers see the same sequence of values. It prints its port.
 package main
 
 import (
@@ -52,7 +52,7 @@ func newApp() *app {
 	return a
 }
 
-// What the library cannot make: histograms with counts that are no integers, and one that is a gauge.
+// byHand builds the types that the library cannot produce: float histograms and a gauge histogram.
 func byHand(step int) []*dto.MetricFamily {
 	n := float64(step)
 	histogram := func(name string, kind dto.MetricType) *dto.MetricFamily {

@@ -1,5 +1,5 @@
-// OpenTelemetry's own JavaScript SDK as the sender. It sends gzip with chunked encoding.
-// Prints what it sent as one JSON object, so that a test can compare it with what a backend received.
+// Sends records with the OpenTelemetry JavaScript SDK, which uses gzip with chunked encoding.
+// Prints the records as one JSON object, so that a test can compare them with those that a backend received.
 // Usage: node send.mjs json|proto ENDPOINT COUNT
 
 import { context, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';

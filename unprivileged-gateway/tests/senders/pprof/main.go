@@ -1,4 +1,4 @@
-// A program with something to see in each of Go's profiles: it computes, allocates, waits for a lock and for a channel.
+// This program computes, allocates, and waits for a lock and a channel, so that each of Go's profiles has samples.
 package main
 
 import (

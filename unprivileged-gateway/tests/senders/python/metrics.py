@@ -1,6 +1,6 @@
-"""OpenTelemetry's own Python SDK as a source of metrics: every kind of instrument, collected and delivered step by step.
+"""Sends metrics of every instrument type with the OpenTelemetry Python SDK, with one export per step.
 
-Prints what Prometheus must answer in the end, as one JSON object from query to value.
+Prints the results that Prometheus must return at the end, as one JSON object from query to value.
 Usage: metrics.py delta|cumulative ENDPOINT STEPS
 """
 
@@ -17,9 +17,9 @@ from opentelemetry.sdk.resources import Resource
 
 def main():
     form, endpoint, steps = sys.argv[1], sys.argv[2], int(sys.argv[3])
-    wanted = AggregationTemporality.DELTA if form == "delta" else AggregationTemporality.CUMULATIVE
+    temporality = AggregationTemporality.DELTA if form == "delta" else AggregationTemporality.CUMULATIVE
     exporter = OTLPMetricExporter(
-        endpoint=endpoint + "/v1/metrics", preferred_temporality={Counter: wanted, Histogram: wanted}
+        endpoint=endpoint + "/v1/metrics", preferred_temporality={Counter: temporality, Histogram: temporality}
     )
     reader = PeriodicExportingMetricReader(exporter, export_interval_millis=math.inf)
     resource = {"service.name": form, "service.namespace": "sdk", "service.instance.id": "i-1", "cloud.region": "north"}
@@ -36,21 +36,21 @@ def main():
         wait.record(step)
         queue.add(3 if step % 2 else -1)
         if not provider.force_flush(20_000):
-            sys.exit("the SDK could not deliver within 20 s")
+            sys.exit("the SDK failed to export within 20 s")
     provider.shutdown()
-    who = f'job="sdk/{form}",instance="i-1"'
+    labels = f'job="sdk/{form}",instance="i-1"'
     json.dump(
         {
-            f'orders_total{{{who},shop_name="north"}}': sum(range(steps + 1)),
-            f'orders_total{{{who},shop_name="süd"}}': steps,
-            f"wait_time_seconds_count{{{who}}}": steps,
-            f"wait_time_seconds_sum{{{who}}}": sum(range(steps + 1)),
-            f'wait_time_seconds_bucket{{{who},le="1"}}': 1,
-            f'wait_time_seconds_bucket{{{who},le="2.5"}}': 2,
-            f'wait_time_seconds_bucket{{{who},le="+Inf"}}': steps,
-            f"queue_length{{{who}}}": 3 * ((steps + 1) // 2) - steps // 2,
-            f"oven_temperature_celsius{{{who}}}": 100.5 + steps,
-            f'target_info{{{who},cloud_region="north"}}': 1,
+            f'orders_total{{{labels},shop_name="north"}}': sum(range(steps + 1)),
+            f'orders_total{{{labels},shop_name="süd"}}': steps,
+            f"wait_time_seconds_count{{{labels}}}": steps,
+            f"wait_time_seconds_sum{{{labels}}}": sum(range(steps + 1)),
+            f'wait_time_seconds_bucket{{{labels},le="1"}}': 1,
+            f'wait_time_seconds_bucket{{{labels},le="2.5"}}': 2,
+            f'wait_time_seconds_bucket{{{labels},le="+Inf"}}': steps,
+            f"queue_length{{{labels}}}": 3 * ((steps + 1) // 2) - steps // 2,
+            f"oven_temperature_celsius{{{labels}}}": 100.5 + steps,
+            f'target_info{{{labels},cloud_region="north"}}': 1,
         },
         sys.stdout,
     )

@@ -1,4 +1,7 @@
-"""Sends one profile of 7 samples of 10 ms over gRPC and one over HTTP, with OpenTelemetry's own messages. Argument: HOST:PORT."""
+"""Sends a profile with 7 samples of 10 ms over gRPC and again over HTTP, using OpenTelemetry's generated messages.
+
+Usage: profile_once.py HOST:PORT
+"""
 
 import http.client
 import sys
@@ -8,6 +11,15 @@ import grpc
 from opentelemetry.proto.collector.profiles.v1development import profiles_service_pb2, profiles_service_pb2_grpc
 
 now = time.time_ns()
+resource = {"attributes": [{"key": "service.name", "value": {"string_value": "shop"}}]}
+profile = {
+    "sample_type": {"type_strindex": 1, "unit_strindex": 2},
+    "period_type": {"type_strindex": 3, "unit_strindex": 4},
+    "period": 10_000_000,
+    "time_unix_nano": now,
+    "duration_nano": 10**9,
+    "samples": [{"stack_index": 1, "values": [5]}, {"stack_index": 1, "timestamps_unix_nano": [now, now + 1]}],
+}
 request = profiles_service_pb2.ExportProfilesServiceRequest(
     dictionary={
         "string_table": ["", "samples", "count", "cpu", "nanoseconds", "main", "work"],
@@ -16,28 +28,7 @@ request = profiles_service_pb2.ExportProfilesServiceRequest(
         "location_table": [{}, {"lines": [{"function_index": 1}]}, {"lines": [{"function_index": 2, "line": 3}]}],
         "stack_table": [{}, {"location_indices": [2, 1]}],
     },
-    resource_profiles=[
-        {
-            "resource": {"attributes": [{"key": "service.name", "value": {"string_value": "shop"}}]},
-            "scope_profiles": [
-                {
-                    "profiles": [
-                        {
-                            "sample_type": {"type_strindex": 1, "unit_strindex": 2},
-                            "period_type": {"type_strindex": 3, "unit_strindex": 4},
-                            "period": 10_000_000,
-                            "time_unix_nano": now,
-                            "duration_nano": 10**9,
-                            "samples": [
-                                {"stack_index": 1, "values": [5]},
-                                {"stack_index": 1, "timestamps_unix_nano": [now, now + 1]},
-                            ],
-                        }
-                    ]
-                }
-            ],
-        }
-    ],
+    resource_profiles=[{"resource": resource, "scope_profiles": [{"profiles": [profile]}]}],
 )
 profiles_service_pb2_grpc.ProfilesServiceStub(
     grpc.insecure_channel(sys.argv[1], [("grpc.enable_http_proxy", 0)])
@@ -47,5 +38,5 @@ connection = http.client.HTTPConnection(sys.argv[1])
 connection.request(
     "POST", "/v1development/profiles", request.SerializeToString(), {"Content-Type": "application/x-protobuf"}
 )
-answer = connection.getresponse()
-assert answer.status == 200, answer.read()
+response = connection.getresponse()
+assert response.status == 200, response.read()

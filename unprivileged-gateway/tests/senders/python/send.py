@@ -1,6 +1,6 @@
-"""OpenTelemetry's own Python SDK as the sender: logs and spans of every value type.
+"""Sends logs and spans with every value type, using the OpenTelemetry Python SDK.
 
-Prints what it sent as one JSON object, so that a test can compare it with what a backend received.
+Prints the records as one JSON object, so that a test can compare them with those that a backend received.
 Usage: send.py grpc|http ENDPOINT COUNT
 """
 
@@ -16,15 +16,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
-SEVERITIES = [
-    SeverityNumber.TRACE,
-    SeverityNumber.DEBUG,
-    SeverityNumber.INFO,
-    SeverityNumber.INFO2,
-    SeverityNumber.WARN,
-    SeverityNumber.ERROR,
-    SeverityNumber.FATAL,
-]
+SEVERITIES = [SeverityNumber[name] for name in ("TRACE", "DEBUG", "INFO", "INFO2", "WARN", "ERROR", "FATAL")]
 BODIES = [
     "plain line",
     "",
@@ -124,13 +116,13 @@ def main():
     tracer = tracers.get_tracer("e2e", "1.2.3")
     sent = {"resource": resource, "logs": [], "spans": []}
     send_spans(tracer, count, sent["spans"])
-    # Logs want a current span; theirs is not exported, so that spans can be counted.
+    # Log records need a current span. That span is not exported, so that the other spans can be counted.
     send_logs(loggers.get_logger("e2e", "1.2.3"), TracerProvider().get_tracer("quiet"), count, sent["logs"])
     flushed = tracers.force_flush(20_000) and loggers.force_flush(20_000)
     tracers.shutdown()
     loggers.shutdown()
     if not flushed:
-        sys.exit("the SDK could not deliver within 20 s")
+        sys.exit("the SDK failed to export within 20 s")
     json.dump(sent, sys.stdout)
 
 

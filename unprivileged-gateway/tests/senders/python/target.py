@@ -1,6 +1,6 @@
-"""A scrape target made with Prometheus' own Python client: OpenMetrics with exemplars, created times, info and state sets.
+"""A scrape target that uses Prometheus' Python client, with exemplars, created timestamps, info and state sets.
 
-The numbers are constant, so that every scraper sees the same. Prints its port.
+The values are constant, so that every scraper sees the same ones. It prints its port.
 """
 
 import http.server

@@ -1,0 +1,81 @@
+"""Assertions, waits for conditions, and a test runner."""
+
+import threading
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+T = TypeVar("T")
+# A test may return a line of measurements.
+Test = Callable[[], str | None]
+
+# Setting this event makes every wait fail, so that the tests of all threads clean up and return.
+interrupted = threading.Event()
+
+
+class Failed(AssertionError):
+    """A test did not get the result that it expected."""
+
+
+def expect(condition: object, message: str) -> None:
+    if not condition:
+        raise Failed(message)
+
+
+def expect_equal(what: str, found: object, expected: object) -> None:
+    expect(found == expected, f"{what}: expected {expected!r}, found {found!r}")
+
+
+def wait_for(
+    what: str,
+    poll: Callable[[], T | None],
+    seconds: float = 60,
+    *,
+    interval: float = 0.1,
+    idle_factor: float = 0,
+    retry_on: tuple[type[Exception], ...] = (OSError, ValueError),
+) -> T:
+    """Returns the first true result of `poll`. A timeout reports the last exception of `retry_on`.
+
+    The pause between two polls is `interval` seconds, plus `idle_factor` times the duration of the poll.
+    """
+    deadline = time.monotonic() + seconds
+    while True:
+        started, reason = time.monotonic(), ""
+        try:
+            if result := poll():
+                return result
+        except retry_on as error:
+            reason = f": {error}"
+        now = time.monotonic()
+        expect(now < deadline, f"timed out after {seconds:.0f} s waiting for {what}{reason}")
+        expect(not interrupted.wait(interval + idle_factor * (now - started)), "the run was interrupted")
+
+
+def wait_equal(what: str, poll: Callable[[], object], expected: object, seconds: float = 60) -> None:
+    def is_equal() -> bool:
+        if (found := poll()) != expected:
+            raise ValueError(f"expected {expected!s:.300}, found {found!s:.300}")
+        return True
+
+    wait_for(what, is_equal, seconds)
+
+
+def run_tests(tests: Mapping[str, Test], jobs: int) -> int:
+    """Runs tests in parallel, prints their results in the format of `cargo test`, and returns an exit code."""
+
+    def passes(name: str) -> bool:
+        try:
+            is_ok, detail = True, tests[name]()
+        except (AssertionError, OSError) as error:
+            is_ok, detail = False, str(error)
+        # A single write keeps the lines of different threads apart.
+        print(f"test {name} ... {'ok' if is_ok else 'FAILED'}{f': {detail}' if detail else ''}\n", end="", flush=True)
+        return is_ok
+
+    expect(tests, "no test was selected")
+    with ThreadPoolExecutor(jobs) as pool:
+        failed = list(pool.map(passes, tests)).count(False)
+    print(f"test result: {'FAILED' if failed else 'ok'}. {len(tests) - failed} passed; {failed} failed")
+    return 1 if failed else 0
