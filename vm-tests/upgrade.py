@@ -3,10 +3,11 @@ state = "/var/lib/private/bulkhead"
 machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
 
 for version in machine.succeed("ls /etc/golden").split():
-    with subtest(f"all that {version} had acknowledged is delivered"):
+    with subtest(f"the records that {version} acknowledged are delivered"):
         machine.succeed(
             "systemctl stop bulkhead-gateway",
-            f"rm -rf /root/golden {state}/*; mkdir /root/golden; base64 -d /etc/golden/{version} | tar -xz -C /root/golden",
+            f"rm -rf /root/golden {state}/*; mkdir /root/golden",
+            f"base64 -d /etc/golden/{version} | tar -xz -C /root/golden",
             f"cp -r /root/golden/state/. {state}; chown -R --reference={state} {state}/*",
             "systemctl restart backends",
         )
@@ -16,7 +17,6 @@ for version in machine.succeed("ls /etc/golden").split():
         )
         machine.succeed("systemctl start bulkhead-gateway")
         for signal in ("logs", "traces"):
-            output = machine.succeed(
-                f"loadgen verify --ledger /root/golden/{signal}.ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'"
-            )
+            verify = f"loadgen verify --ledger /root/golden/{signal}.ledger --report http://127.0.0.1:9999 --wait 60"
+            output = machine.succeed(f"{verify} | jq -c '[.acked > 0, .lost]'")
             assert output.strip() == "[true,0]", output
