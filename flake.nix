@@ -2,13 +2,13 @@
   description = "Bulkhead: a telemetry appliance";
   inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
 
-  # Wiring only: packages and checks are in ./nix, the services in ./nixos-modules, the scenarios in ./vm-tests.
+  # Packages and checks are defined in ./nix, services in ./nixos-modules, and VM tests in ./vm-tests.
   outputs =
     { self, nixpkgs }:
     let
       inherit (nixpkgs) lib;
       overlay = import ./nix/overlay.nix;
-      each =
+      forEachSystem =
         make:
         lib.genAttrs [ "x86_64-linux" "aarch64-linux" ] (
           system:
@@ -17,7 +17,7 @@
             overlays = [ overlay ];
           })
         );
-      # Importing a module is enough: it brings the packages.
+      # Each module adds the overlay, so users only need to import it.
       withPackages = module: {
         imports = [ module ];
         nixpkgs.overlays = [ overlay ];
@@ -26,7 +26,7 @@
     {
       overlays.default = overlay;
 
-      packages = each (
+      packages = forEachSystem (
         pkgs:
         {
           default = pkgs.bulkhead-gateway;
@@ -44,9 +44,9 @@
         probe = withPackages ./nixos-modules/probe.nix;
       };
 
-      checks = each (pkgs: import ./nix/checks.nix { inherit lib pkgs; });
+      checks = forEachSystem (pkgs: import ./nix/checks.nix { inherit lib pkgs; });
 
-      devShells = each (pkgs: {
+      devShells = forEachSystem (pkgs: {
         default = pkgs.mkShell {
           inputsFrom = [ pkgs.bulkhead-probe ];
           inherit (pkgs.bulkhead-probe) CLANG LLVM_STRIP C_INCLUDE_PATH;
@@ -61,6 +61,6 @@
         };
       });
 
-      formatter = each (pkgs: pkgs.nixfmt-tree);
+      formatter = forEachSystem (pkgs: pkgs.nixfmt-tree);
     };
 }

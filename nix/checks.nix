@@ -1,4 +1,4 @@
-# What `nix flake check` proves. Whatever cargo does runs on the one source and the one lock file that the packages are built from.
+# The checks of `nix flake check`. The cargo checks use the same source and lock file as the packages.
 {
   lib,
   pkgs,
@@ -14,7 +14,7 @@ let
       dontFixup = true;
     });
 
-  # Every file NAME.nix beside the README is a scenario.
+  # Each .nix file in vm-tests is a scenario.
   scenarios = lib.mapAttrs' (file: _: {
     name = "vm-${lib.removeSuffix ".nix" file}";
     value = pkgs.testers.runNixOSTest (import (../vm-tests + "/${file}"));
@@ -26,9 +26,11 @@ in
   inherit (pkgs) bulkhead-gateway bulkhead-probe bulkhead-loadgen;
   format = cargo "format" [ pkgs.rustfmt ] "cargo fmt --all --check";
   lint = cargo "lint" [ pkgs.clippy ] "cargo clippy --offline --workspace --all-targets --profile ci -- -D warnings";
-  # Unit tests: scenarios with real processes want a network and third-party senders, and are `make test`'s.
+  # Only unit tests run here. The end-to-end tests need a network and third-party senders, so `make test` runs them.
   tests = cargo "tests" [ ] "cargo test --offline --workspace --lib --profile ci";
-  docs = cargo "docs" [ ] "RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --no-deps --document-private-items";
+  docs =
+    cargo "docs" [ ]
+      "RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --no-deps --document-private-items";
 }
 // scenarios
 // {

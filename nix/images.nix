@@ -1,4 +1,5 @@
-# One image a program: the one that runs with privileges holds as little as possible. Streamed, so no archive is in the store.
+# One image per program, so that the privileged one contains as little as possible. The images are streamed, which keeps
+# their archives out of the store.
 {
   lib,
   dockerTools,
@@ -33,9 +34,10 @@ in
       }
       {
         contents = [ dockerTools.caCertificates dockerTools.fakeNss ];
-        # A named volume that is mounted here takes over the owner.
+        # A named volume that is mounted here inherits this owner.
         fakeRootCommands = "mkdir -p var/lib/bulkhead && chown 473:473 var/lib/bulkhead";
       };
-  # Kubernetes has no ambient capabilities: the probe starts as user 0 and becomes an unprivileged user before it does anything.
+  # Kubernetes has no ambient capabilities, so the probe starts as root and immediately switches to an unprivileged
+  # user.
   probe-image = image bulkhead-probe { User = "0:0"; } { };
 }

@@ -1,4 +1,4 @@
-# The page of options, from the modules themselves.
+# Generates the option reference from the modules.
 {
   lib,
   pkgs,
@@ -7,7 +7,7 @@ let
   evaluated = lib.evalModules {
     modules = [
       ../nixos-modules
-      # Only what they declare is requested, so nothing of NixOS is needed around them.
+      # Only the declarations are read, so the rest of NixOS is not needed.
       { _module = { args = { inherit pkgs; }; check = false; }; }
     ];
   };

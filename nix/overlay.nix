@@ -1,17 +1,17 @@
-# The one place that names the packages.
+# The overlay that defines all packages.
 final: _: {
   bulkhead-gateway = final.callPackage ./program.nix {
     package = "gateway";
-    description = "Telemetry gateway that has everything on the disk before it answers";
+    description = "Telemetry gateway that syncs data to disk before acknowledging it";
   };
   bulkhead-probe = final.callPackage ./program.nix {
     package = "privileged-probe";
     program = "probe";
-    description = "Samples the stacks of every process and reads log files, for the Bulkhead gateway";
+    description = "Stack sampler and log file reader for the Bulkhead gateway";
     pages = ../privileged-probe/pages;
   };
   bulkhead-loadgen = final.callPackage ./program.nix {
     package = "loadgen";
-    description = "Telemetry load, and backends that count what arrives";
+    description = "Telemetry load generator, with mock backends that count received records";
   };
 }

@@ -1,4 +1,4 @@
-# One program of the workspace. The three differ in their package, their name and their description.
+# Builds one program of the workspace.
 {
   lib,
   rustPlatform,
@@ -9,18 +9,19 @@
   libbpf,
   openssl,
   pkg-config,
-  # The cargo package, and the binary that it makes.
+  # The cargo package, and the name of its binary.
   package,
   program ? package,
   description,
-  # Folder with its manual and completions; without one the program writes them itself.
+  # The directory with the man pages and shell completions. If it is null, the program generates them.
   pages ? null,
 }:
 let
   workspace = (lib.importTOML ../Cargo.toml).workspace.package;
 in
 assert lib.assertMsg (lib.versionAtLeast (rustc.version or workspace.rust-version) workspace.rust-version)
-  "Bulkhead needs Rust ${workspace.rust-version}, this nixpkgs has ${rustc.version}: take a newer one (nix flake update, or inputs.nixpkgs.follows)";
+  ("Bulkhead needs Rust ${workspace.rust-version}, but this nixpkgs has ${rustc.version}: "
+    + "use a newer nixpkgs (nix flake update, or inputs.nixpkgs.follows)");
 rustPlatform.buildRustPackage {
   pname = "bulkhead-${program}";
   inherit (workspace) version;
@@ -30,7 +31,7 @@ rustPlatform.buildRustPackage {
   cargoBuildFlags = [ "-p" package "--bin" program ];
   nativeBuildInputs = [ installShellFiles pkg-config ];
   buildInputs = [ openssl ];
-  # What cannot run here cannot write its pages either.
+  # A cross-compiled gateway cannot be run to generate its man pages.
   postInstall =
     if pages != null then
       ''
@@ -44,10 +45,11 @@ rustPlatform.buildRustPackage {
         installShellCompletion --cmd gateway --bash <($out/bin/gateway completions bash) \
           --fish <($out/bin/gateway completions fish) --zsh <($out/bin/gateway completions zsh)
       '';
-  # `checks.tests` runs them, for the whole workspace in one run.
+  # `checks.tests` runs the tests of the whole workspace at once.
   doCheck = false;
   env = {
-    # The wrapped clang adds flags that the bpf target refuses. The bare one knows no headers but its own; ours include libbpf's alone.
+    # The wrapped clang adds flags that the bpf target rejects. The unwrapped one finds only its own headers, so
+    # libbpf's are added.
     CLANG = lib.getExe' llvmPackages.clang-unwrapped "clang";
     LLVM_STRIP = lib.getExe' llvmPackages.llvm "llvm-strip";
     C_INCLUDE_PATH = "${lib.getDev libbpf}/include";

@@ -1,5 +1,5 @@
-# Exactly what cargo reads: editing a chart, a module or a picture builds nothing again. A file that is missing here is missing in the build, so
-# `nix/tests` lets cargo build from this set alone.
+# Exactly the files that cargo reads, so that editing a chart, a module or an image causes no rebuild. `nix/tests`
+# checks that cargo can build from this set alone.
 { lib }:
 lib.fileset.toSource {
   root = ../.;
@@ -34,7 +34,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/tests
     ../unprivileged-gateway/view
     ../unprivileged-gateway/wal
-    # The page as it is committed: Nix needs no Node.
+    # The web UI's build is committed, so Nix does not need Node.
     ../unprivileged-gateway/ui/dist
     # Unit tests compare these with the program.
     ../docs/config.schema.json

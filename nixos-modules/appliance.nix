@@ -1,6 +1,6 @@
-# A whole node with one switch: the probe beside a gateway that collects all telemetry of this machine.
+# One option that enables the probe and a gateway, which together collect all telemetry of this machine.
 #
-# Every value is a default. A section is taken out by setting it to null: `settings.logs.journal = null`.
+# Every value is a default. To remove a section, set it to null: `settings.logs.journal = null`.
 { config, lib, ... }:
 let
   cfg = config.services.bulkhead;
@@ -8,9 +8,9 @@ let
 in
 {
   options.services.bulkhead.enable = lib.mkEnableOption ''
-    Bulkhead on this machine: the probe and the gateway, with CPU profiles, the journal, log files and the metrics of the host.
-    Without a destination in `services.bulkhead.gateway.settings.send` the last minutes are shown on the page and nothing leaves
-    the machine'';
+    the Bulkhead probe and gateway, which collect CPU profiles, the journal, log files and host metrics. Without a
+    destination in `services.bulkhead.gateway.settings.send`, the last minutes are shown in the web UI and no data
+    leaves the machine'';
 
   config = lib.mkIf cfg.enable {
     services.bulkhead = {

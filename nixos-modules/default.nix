@@ -1,4 +1,4 @@
-# Both services, and one switch for the pair.
+# Imports both services and the option that enables them together.
 {
   imports = [
     ./gateway.nix

@@ -1,4 +1,4 @@
-# The unprivileged gateway: receives, keeps, shows and forwards.
+# The unprivileged gateway, which receives, stores, displays and forwards telemetry.
 {
   config,
   lib,
@@ -11,9 +11,9 @@ let
   format = pkgs.formats.yaml { };
   inherit (lib) mkOption types;
 
-  # What is null is not written: so a default can be taken back.
+  # Null values are omitted, so that users can remove a default.
   generated = format.generate "gateway.yaml" (lib.filterAttrsRecursive (_: value: value != null) cfg.settings);
-  # A configuration that the gateway would refuse fails the build, not the start.
+  # An invalid configuration fails the build instead of the service's start.
   checked =
     pkgs.runCommand "gateway-checked.yaml"
       {
@@ -27,14 +27,14 @@ let
       '';
   canRun = pkgs.stdenv.buildPlatform.canExecute pkgs.stdenv.hostPlatform;
 
-  # "0.0.0.0:4317" -> 4317, and nothing for what only this machine reaches.
+  # Returns [ 4317 ] for "0.0.0.0:4317", and an empty list for a loopback address.
   port =
     address:
     let
       parts = lib.splitString ":" address;
-      inside = lib.any (start: lib.hasPrefix start address) [ "127." "[::1]" "localhost" ];
+      isLoopback = lib.any (start: lib.hasPrefix start address) [ "127." "[::1]" "localhost" ];
     in
-    lib.optional (lib.length parts > 1 && !inside) (lib.toInt (lib.last parts));
+    lib.optional (lib.length parts > 1 && !isLoopback) (lib.toInt (lib.last parts));
   edge = cfg.settings.receive.edge or null;
   remoteWritePorts = port (lib.defaultTo "127.0.0.1:9201" (cfg.settings.receive.remote_write.listen or null));
   cluster = cfg.settings.cluster;
@@ -43,7 +43,7 @@ let
   handOverPort = lib.defaultTo 7947 (cluster.hand_over_port or null);
   storagePath = lib.defaultTo "/var/lib/bulkhead" (cfg.settings.storage.path or null);
 
-  # What a running gateway keeps until it is started again (docs/reloading.md); everything else it takes over while it runs.
+  # Changes to these keys need a restart (docs/reloading.md). The gateway applies all others on a reload.
   restartOnly = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
     "node"
     "storage"
@@ -63,8 +63,8 @@ in
 
     settings = mkOption {
       description = ''
-        The configuration, as in docs/configuration.md. Keys that are not listed here are free and checked by the gateway itself
-        when the system is built. `null` takes a key out.
+        The gateway's configuration, as described in docs/configuration.md. Keys that are not listed here are allowed,
+        and the gateway checks them when the system is built. `null` removes a key.
       '';
       default = { };
       example = lib.literalExpression ''{ send.loki.logs.url = "http://loki.example:3100/loki/api/v1/push"; }'';
@@ -75,25 +75,25 @@ in
             type = types.str;
             default = "8GiB";
             example = "32GiB";
-            description = "Most bytes on the disk, all signals together.";
+            description = "The maximum disk space for all signals together.";
           };
           http.listen = mkOption {
             type = types.str;
             default = "127.0.0.1:12345";
             example = "0.0.0.0:12345";
-            description = "Where the web UI, the API, health and metrics are served.";
+            description = "The listen address for the web UI, the API, health checks and metrics.";
           };
           receive.otlp.grpc = mkOption {
             type = types.str;
             default = "127.0.0.1:4317";
             example = "0.0.0.0:4317";
-            description = "Address for OTLP over gRPC, or `off`.";
+            description = "The listen address for OTLP over gRPC, or `off`.";
           };
           receive.otlp.http = mkOption {
             type = types.str;
             default = "127.0.0.1:4318";
             example = "off";
-            description = "Address for OTLP over HTTP, or `off`.";
+            description = "The listen address for OTLP over HTTP, or `off`.";
           };
           cluster = mkOption {
             type = types.nullOr (types.submodule {
@@ -102,25 +102,31 @@ in
                 type = types.str;
                 default = "0.0.0.0:7946";
                 example = "10.0.0.5:7946";
-                description = "Address for the other members, UDP and TCP.";
+                description = "The listen address for gossip with other members, over UDP and TCP.";
               };
             });
             default = null;
-            example = lib.literalExpression ''{ enabled = true; join = [ "node2:7946" ]; key_file = "/run/credentials/bulkhead-gateway.service/cluster"; }'';
-            description = "Gateways that share their targets out.";
+            example = lib.literalExpression ''
+              {
+                enabled = true;
+                join = [ "node2:7946" ];
+                key_file = "/run/credentials/bulkhead-gateway.service/cluster";
+              }
+            '';
+            description = "Settings for a cluster of gateways that share their scrape targets.";
           };
           send = mkOption {
             type = types.nullOr format.type;
             default = null;
             example = { pyroscope.profiles.url = "http://pyroscope.example:4040"; };
-            description = "Where records go: kind, name, and what that kind wants.";
+            description = "The destinations, by kind and name.";
           };
           local_view = mkOption {
             type = types.nullOr format.type;
             default = if cfg.settings.send == null then { } else null;
-            defaultText = lib.literalMD "`{ }` where nothing is sent, otherwise off";
+            defaultText = lib.literalMD "`{ }` if `send` is null, otherwise `null`";
             example = { window = "30m"; };
-            description = "The last minutes, kept in memory for the page.";
+            description = "Settings of the local view, which keeps recent data in memory for the web UI.";
           };
         };
       };
@@ -131,7 +137,7 @@ in
       default = if cfg.checkConfig && canRun then checked else generated;
       defaultText = lib.literalMD "generated from `settings`";
       example = lib.literalExpression "./gateway.yaml";
-      description = "The configuration file, for those who bring their own.";
+      description = "The configuration file. Set this to use your own file instead of `settings`.";
     };
 
     checkConfig = mkOption {
@@ -139,8 +145,8 @@ in
       default = true;
       example = false;
       description = ''
-        Let `gateway check --offline` validate the settings when the system is built. Turn it off where they contain variables that
-        only `environmentFile` knows.
+        Whether to validate the settings with `gateway check --offline` when the system is built. Disable this if they
+        use variables that are defined only in `environmentFile`.
       '';
     };
 
@@ -149,8 +155,8 @@ in
       default = { };
       example = { loki = "/run/secrets/loki-password"; };
       description = ''
-        Secrets, by name and file. systemd reads them as root and shows them to the gateway alone, as
-        `/run/credentials/bulkhead-gateway.service/NAME`: give that path to a key that ends in `_file`.
+        The files of secrets, by name. systemd reads them as root and makes them available only to the gateway, as
+        `/run/credentials/bulkhead-gateway.service/NAME`. Use that path for a key that ends in `_file`.
       '';
     };
 
@@ -158,21 +164,27 @@ in
       type = types.nullOr types.str;
       default = null;
       example = "/run/secrets/bulkhead.env";
-      description = "A file of `BULKHEAD_` and other variables, read when the gateway starts.";
+      description = "A file of environment variables, such as `BULKHEAD_*`, that is read when the gateway starts.";
     };
 
     openFirewall = mkOption {
       type = types.bool;
       default = false;
       example = true;
-      description = "Open the firewall for OTLP, remote write, the web UI and other gateways, unless they listen on loopback.";
+      description = ''
+        Whether to open the firewall for OTLP, remote write, the web UI and edge gateways. Ports that listen on loopback
+        are not opened.
+      '';
     };
 
     openClusterFirewall = mkOption {
       type = types.bool;
       default = false;
       example = true;
-      description = "Open the ports of `settings.cluster`: gossip (with `transport = \"http\"` that of `http.listen`) and hand-over.";
+      description = ''
+        Whether to open the gossip and hand-over ports of `settings.cluster`. With `transport = "http"`, gossip uses the
+        port of `http.listen`.
+      '';
     };
   };
 
@@ -180,20 +192,29 @@ in
     assertions =
       lib.mapAttrsToList (name: path: {
         assertion = !lib.hasPrefix builtins.storeDir path;
-        message = "services.bulkhead.gateway.credentials.${name} is ${path}: every user can read the Nix store; name a file outside of it, as a string";
+        message =
+          "services.bulkhead.gateway.credentials.${name} is ${path}, but every user can read the Nix store: "
+          + "use a file outside the store, and write its path as a string";
       }) cfg.credentials
       ++ [
         {
-          assertion = lib.hasPrefix "/var/lib/bulkhead/" "${storagePath}/" && !lib.elem ".." (lib.splitString "/" storagePath);
-          message = "services.bulkhead.gateway.settings.storage.path is ${storagePath}: the service may write to /var/lib/bulkhead only; mount the disk at /var/lib/private/bulkhead";
+          assertion =
+            lib.hasPrefix "/var/lib/bulkhead/" "${storagePath}/" && !lib.elem ".." (lib.splitString "/" storagePath);
+          message =
+            "services.bulkhead.gateway.settings.storage.path is ${storagePath}, but the service can write only to "
+            + "/var/lib/bulkhead: mount the disk at /var/lib/private/bulkhead";
         }
         {
           assertion = cfg.openClusterFirewall -> cfg.settings.cluster != null;
-          message = "services.bulkhead.gateway.openClusterFirewall opens the port of settings.cluster, and there is none: describe the cluster, or leave the firewall closed";
+          message =
+            "services.bulkhead.gateway.openClusterFirewall is set, but settings.cluster is not: "
+            + "configure the cluster, or disable openClusterFirewall";
         }
         {
           assertion = cfg.openClusterFirewall -> handOverPort != 0;
-          message = "services.bulkhead.gateway.settings.cluster.hand_over_port is 0, any free port, which openClusterFirewall cannot open: name a port";
+          message =
+            "services.bulkhead.gateway.settings.cluster.hand_over_port is 0 (any free port), "
+            + "which openClusterFirewall cannot open: set a fixed port";
         }
       ];
 
@@ -216,19 +237,20 @@ in
 
     users.groups.bulkhead = { };
 
-    # A stable path, so that a changed configuration reloads the gateway and does not restart it.
+    # The path is stable, so that a changed configuration reloads the gateway instead of restarting it.
     environment.etc."bulkhead/gateway.yaml".source = cfg.configFile;
 
     systemd.services.bulkhead-gateway = {
       description = "Bulkhead gateway";
       wantedBy = [ "multi-user.target" ];
-      # What keeps it from starting (a network that is late, a port that is taken) may pass.
+      # Keep restarting, because causes such as a late network or a port in use may be temporary.
       unitConfig.StartLimitIntervalSec = 0;
       after = [ "network.target" ] ++ lib.optional probe "bulkhead-probe.socket";
       reloadTriggers = [ cfg.configFile ];
       restartTriggers = [ (builtins.toJSON restartOnly) ];
       serviceConfig = import ./hardening.nix // {
-        # It notifies systemd of readiness, and feeds the watchdog while its store responds (docs/systemd.md).
+        # The gateway notifies systemd when it is ready, and pings the watchdog while its store responds
+        # (docs/systemd.md).
         Type = "notify";
         WatchdogSec = 30;
         ExecStart = "${lib.getExe cfg.package} run -c /etc/bulkhead/gateway.yaml";
@@ -239,14 +261,14 @@ in
         StateDirectoryMode = "0700";
         AmbientCapabilities = [ "" ];
         CapabilityBoundingSet = [ "" ];
-        # The probe socket, and the journal.
+        # These groups give access to the probe socket and the journal.
         SupplementaryGroups = [
           "bulkhead"
           "systemd-journal"
         ];
         PrivateUsers = true;
         ProtectHome = true;
-        # Not "pid": the host's metrics are read from /proc/stat, /proc/meminfo and their like.
+        # "pid" would hide /proc/stat, /proc/meminfo and the other sources of host metrics.
         ProcSubset = "all";
         ProtectProc = "invisible";
         RestrictAddressFamilies = [
@@ -259,7 +281,7 @@ in
           "~@privileged @resources"
         ];
         LimitNOFILE = 65536;
-        # A restart is over within 5 s.
+        # The gateway stops within 5 s on a restart.
         TimeoutStopSec = 10;
       };
     };

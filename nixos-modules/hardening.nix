@@ -1,8 +1,8 @@
-# What both services give up. A module adds what it needs, and gives the reason beside it.
+# The restrictions that both services share. Each module adds the permissions that it needs, with the reason.
 {
   DynamicUser = true;
   NoNewPrivileges = true;
-  # Not "always": a gateway that ended by `gateway leave` must stay stopped.
+  # "always" would restart a gateway that has exited because of `gateway leave`.
   Restart = "on-failure";
   RestartSec = 1;
   UMask = "0077";

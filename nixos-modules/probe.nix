@@ -1,4 +1,4 @@
-# The privileged probe: samples stacks, reads log files, hands both through the probe socket.
+# The privileged probe, which samples stacks, reads log files, and sends both to the gateway over the probe socket.
 {
   config,
   lib,
@@ -10,7 +10,8 @@ let
   format = pkgs.formats.yaml { };
   inherit (lib) mkOption types;
   configFile = format.generate "probe.yaml" cfg.settings;
-  # BPF and PERFMON go once the programs are attached; SYS_PTRACE stays, to open executables of other users (ADR 5).
+  # BPF and PERFMON are dropped once the programs are attached. SYS_PTRACE is kept to open other users' executables (ADR
+  # 5).
   capabilities = lib.optionals cfg.settings.cpu.enabled [
     "CAP_BPF"
     "CAP_PERFMON"
@@ -24,7 +25,7 @@ in
 
     settings = mkOption {
       example = { cpu.hz = 49; };
-      description = "The probe's configuration, as in docs/probe.md.";
+      description = "The probe's configuration, as described in docs/probe.md.";
       default = { };
       type = types.submodule {
         freeformType = format.type;
@@ -33,25 +34,28 @@ in
             type = types.bool;
             default = true;
             example = false;
-            description = "Sample the stacks of every process. Off: the probe starts without any capability.";
+            description = "Whether to sample the stacks of all processes. If false, the probe has no capabilities.";
           };
           cpu.hz = mkOption {
             type = types.ints.between 1 1000;
             default = 97;
             example = 49;
-            description = "Samples a second and CPU.";
+            description = "Stack samples per second per CPU.";
           };
           cpu.tables = mkOption {
             type = types.bool;
             default = true;
             example = false;
-            description = "Unwind by .eh_frame tables (see docs/probe.md for a patent); otherwise by frame pointers only.";
+            description = ''
+              Whether to unwind stacks with .eh_frame tables (see docs/probe.md about a patent). If false, only frame
+              pointers are used.
+            '';
           };
           logs.files = mkOption {
             type = types.attrsOf (types.listOf types.str);
             default = { };
             example = { syslog = [ "/var/log/syslog*" ]; };
-            description = "Plain log files: a name, and the absolute patterns that belong to it.";
+            description = "Plain log files, as a list of absolute path patterns for each name.";
           };
         };
       };
@@ -65,7 +69,7 @@ in
       isSystemUser = true;
       group = "bulkhead-probe";
     };
-    # 3 and 4, the defaults of some kernels, refuse PERFMON.
+    # Some kernels default to 3 or 4, at which CAP_PERFMON is not sufficient.
     boot.kernel.sysctl."kernel.perf_event_paranoid" = lib.mkDefault 2;
 
     systemd.sockets.bulkhead-probe = {
@@ -85,12 +89,13 @@ in
       requires = [ "bulkhead-probe.socket" ];
       after = [ "bulkhead-probe.socket" ];
       wantedBy = [ "multi-user.target" ];
-      # What keeps it from starting (a network that is late, a port that is taken) may pass.
+      # Keep restarting, because the cause of a failed start may be temporary.
       unitConfig.StartLimitIntervalSec = 0;
       serviceConfig = import ./hardening.nix // {
         Type = "notify";
-        # Log files are opened beneath their folder with openat2, which RestrictSUIDSGID refuses altogether, and DynamicUser brings that
-        # with it. The probe runs nothing, and chmod is not among the calls that its own filter allows.
+        # The probe opens log files with openat2, which RestrictSUIDSGID blocks, and DynamicUser implies
+        # RestrictSUIDSGID. Disabling both is safe, because the probe executes no programs and its own filter does not
+        # allow chmod.
         DynamicUser = false;
         RestrictSUIDSGID = false;
         User = "bulkhead-probe";
@@ -99,16 +104,16 @@ in
         StateDirectoryMode = "0700";
         AmbientCapabilities = if capabilities == [ ] then [ "" ] else capabilities;
         CapabilityBoundingSet = if capabilities == [ ] then [ "" ] else capabilities;
-        # Log files of mode 0640 belong to these.
+        # Log files with mode 0640 belong to these groups.
         SupplementaryGroups = [
           "root"
           "adm"
         ];
-        # No network of its own; the probe socket is a path.
+        # The probe needs no network, because its socket is in the file system.
         PrivateNetwork = true;
         IPAddressDeny = "any";
         RestrictAddressFamilies = [ "AF_UNIX" ];
-        # It looks at every process of the node.
+        # The probe inspects every process on the machine.
         PrivateUsers = false;
         ProcSubset = "all";
         ProtectProc = "default";
@@ -118,7 +123,7 @@ in
           "~@privileged @resources"
           "bpf"
           "perf_event_open"
-          # Its own, tighter filter comes after the start.
+          # The probe uses these calls to install its own, stricter restrictions after startup.
           "seccomp"
           "capset"
           "prlimit64"

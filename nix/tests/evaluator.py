@@ -1,8 +1,7 @@
-"""Evaluates the flake and its modules without a network, against the real `lib` of nixpkgs and a stub of everything else.
+"""Evaluates the flake and its modules offline, against the real `lib` of nixpkgs and a stub of everything else.
 
-Evaluation is real; packages are stubs. Store and state are in a
-folder of their own, so that no root and no daemon are needed and /nix stays as it is. Limitation: what only nixpkgs' own packages can
-show (that they build) is not seen here.
+The store and the state are in a separate directory, so neither root nor a daemon is needed and /nix is not changed.
+Because the packages are stubs, this does not show that they build with the real nixpkgs.
 """
 
 import json
@@ -14,12 +13,15 @@ import subprocess
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-# Nix 2.8, Debian's, lacks one builtin that today's lib requests; the folder above a file knows the same, if it may be read.
-READ_FILE_TYPE = '(path: if toString (dirOf path) == builtins.storeDir then "directory" else (builtins.readDir (dirOf path)).${baseNameOf path})'
+# Debian's Nix 2.8 lacks `readFileType`, which the current lib uses. This replacement reads the parent directory.
+READ_FILE_TYPE = (
+    '(path: if toString (dirOf path) == builtins.storeDir then "directory" '
+    "else (builtins.readDir (dirOf path)).${baseNameOf path})"
+)
 
 
-class Refused(Exception):
-    """Nix failed; the text is its own."""
+class NixError(Exception):
+    """A Nix command failed. The message is its standard error."""
 
 
 class Evaluator:
@@ -35,16 +37,16 @@ class Evaluator:
             "warn-dirty = false",
             "allow-import-from-derivation = false",
         ]
-        folders = {
+        directories = {
             "NIX_STORE_DIR": "store",
             "NIX_STATE_DIR": "state",
             "NIX_LOG_DIR": "log",
             "NIX_CONF_DIR": "config",
             "HOME": "home",
         }
-        self.env = os.environ | {key: str(self.work / name) for key, name in folders.items()}
+        self.env = os.environ | {key: str(self.work / name) for key, name in directories.items()}
         self.env |= {"NIX_CONFIG": "\n".join(config) + "\n", "NIX_REMOTE": "", "BULKHEAD_BIN_DIR": str(binaries or "")}
-        # What was checked by an older program is checked again.
+        # The binary's modification time is an input, so that a new binary checks the configurations again.
         self.env["BULKHEAD_BIN_AGE"] = str(
             max((p.stat().st_mtime_ns for p in pathlib.Path(binaries or "/none").glob("gateway")), default=0)
         )
@@ -52,11 +54,12 @@ class Evaluator:
         self.nixpkgs = self._nixpkgs(pathlib.Path(lib)) if lib else None
 
     def _nixpkgs(self, source):
-        """The stub with the real lib in it. `source` is nixpkgs, its lib, or a folder that holds lib."""
+        """Copies the real lib into the stub. `source` is nixpkgs, its lib, or a directory that contains lib."""
         source = source / "lib" if (source / "lib" / "default.nix").exists() else source
         if not (source / "trivial.nix").exists():
             raise SystemExit(
-                f"error: NIXPKGS_LIB={source} holds no lib of nixpkgs (lib/trivial.nix); name a copy of nixpkgs or of its lib"
+                f"error: NIXPKGS_LIB={source} does not contain lib/trivial.nix; "
+                "set it to a copy of nixpkgs or of its lib"
             )
         stub = self.work / "nixpkgs"
         shutil.rmtree(stub, ignore_errors=True)
@@ -70,38 +73,38 @@ class Evaluator:
         return stub
 
     def run(self, *command):
-        done = subprocess.run(command, env=self.env, text=True, capture_output=True)
-        if done.returncode:
-            raise Refused(done.stderr.strip())
-        return done.stdout
+        result = subprocess.run(command, env=self.env, text=True, capture_output=True)
+        if result.returncode:
+            raise NixError(result.stderr.strip())
+        return result.stdout
 
     def value(self, expression):
-        """The JSON value of an expression; `pkgs` and `lib` are at hand."""
+        """Returns the JSON value of an expression, in which `pkgs` and `lib` are in scope."""
         packages = (
             f'import {self.nixpkgs} {{ system = "x86_64-linux"; overlays = [ (import {ROOT}/nix/overlay.nix) ]; }}'
         )
-        whole = f"let pkgs = {packages}; inherit (pkgs) lib; in {expression}"
-        return json.loads(self.run("nix", "eval", "--impure", "--json", "--expr", whole))
+        scoped = f"let pkgs = {packages}; inherit (pkgs) lib; in {expression}"
+        return json.loads(self.run("nix", "eval", "--impure", "--json", "--expr", scoped))
 
     def flake(self, *verb):
-        """`nix flake VERB` on this repository, with the stub in place of nixpkgs."""
-        instead = ["--override-input", "nixpkgs", f"path:{self.nixpkgs}", "--no-write-lock-file", "--offline"]
-        return self.run("nix", "flake", *verb, f"git+file://{ROOT}", *instead)
+        """Runs `nix flake VERB` on this repository, with the stub in place of nixpkgs."""
+        overrides = ["--override-input", "nixpkgs", f"path:{self.nixpkgs}", "--no-write-lock-file", "--offline"]
+        return self.run("nix", "flake", *verb, f"git+file://{ROOT}", *overrides)
 
     def module(self, settings):
-        """What a system with the modules and these settings would hold (see stub/nixos/export.nix)."""
+        """Returns the description of a system with the modules and these settings (see stub/nixos/export.nix)."""
         return self.value(
             f"(import {self.nixpkgs}/nixos/export.nix {{ inherit lib; }} (import {self.nixpkgs}/nixos/eval-config.nix "
-            f"{{ inherit lib pkgs; modules = [ {ROOT}/nixos-modules ({settings}) ]; }})).said"
+            f"{{ inherit lib pkgs; modules = [ {ROOT}/nixos-modules ({settings}) ]; }})).description"
         )
 
     def build(self, derivations):
-        """Builds them with this machine's tools and returns every store path that they need."""
+        """Builds the derivations with this machine's tools, and returns their closure."""
         if not derivations:
             return []
         outputs = self.run("nix-store", "--realise", *derivations).split()
         return self.run("nix-store", "--query", "--requisites", *outputs).split()
 
     def plain(self, text):
-        """Store paths without their hashes: the same text on every machine."""
+        """Removes the hashes from store paths, so that the text is the same on every machine."""
         return re.sub(re.escape(str(self.store)) + r"/[0-9a-z]{32}-", "/nix/store/", text)

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Everything about the Nix files that can be known without a Nix cache: `make test` runs it, `make nodes` lets it write what it generates.
+"""Tests the Nix files as far as possible without a Nix cache. With `--write` (`make nodes`), updates generated files.
 
-With NIXPKGS_LIB (a copy of nixpkgs, or of its lib) the flake, the modules and the scenarios are evaluated; without it the files are parsed, the
-committed units are checked, and the rest is reported to be skipped.
+If NIXPKGS_LIB is a copy of nixpkgs or of its lib, the flake, the modules and the scenarios are evaluated. Otherwise the
+files are parsed, the committed units are checked, and the other tests are reported as skipped.
 """
 
 import os
@@ -16,12 +16,12 @@ import unittest
 
 import options
 import scenarios
-from evaluator import ROOT, Evaluator, Refused
+from evaluator import ROOT, Evaluator, NixError
 
 LIB = os.environ.get("NIXPKGS_LIB", "")
 BINARIES = os.environ.get("BULKHEAD_BIN_DIR", "")
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-# Of `systemd-analyze security`: what is left is what the service is for.
+# The maximum scores of `systemd-analyze security`. The remaining exposure is what each service needs to work.
 EXPOSURE_MAX = {"bulkhead-gateway.service": 1.3, "bulkhead-probe.service": 1.6}
 NIX = Evaluator(TARGET / "nix", LIB, BINARIES) if shutil.which("nix") else None
 
@@ -29,7 +29,7 @@ with_nix = unittest.skipUnless(NIX, "nix is missing (Debian package nix-bin)")
 with_lib = unittest.skipUnless(
     NIX and LIB and BINARIES,
     "flake, modules and scenarios are not evaluated: "
-    + ("BULKHEAD_BIN_DIR names no built programs" if LIB else "NIXPKGS_LIB names no copy of nixpkgs or of its lib"),
+    + ("BULKHEAD_BIN_DIR is not set" if LIB else "NIXPKGS_LIB is not set to a copy of nixpkgs or of its lib"),
 )
 
 
@@ -43,25 +43,25 @@ class Files(unittest.TestCase):
         for file in files:
             NIX.run("nix-instantiate", "--parse", str(ROOT / file))
 
-    def test_the_lock_is_that_of_the_flake(self):
-        """Fails when the input in flake.nix is another than the one that was locked."""
+    def test_the_lock_file_matches_the_flake(self):
+        """Fails if the input in flake.nix differs from the locked one."""
         NIX.run("nix", "flake", "metadata", f"git+file://{ROOT}", "--offline", "--no-update-lock-file", "--json")
 
 
 class Units(unittest.TestCase):
-    """The committed units, which a test below compares with the modules."""
+    """Checks the committed units, which a test below compares with the modules."""
 
     def setUp(self):
         if not shutil.which("systemd-analyze"):
             self.skipTest("units are not checked: systemd-analyze is missing")
-        folder = tempfile.TemporaryDirectory()
-        self.addCleanup(folder.cleanup)
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
         self.units = {}
         for scenario, nodes in scenarios.committed().items():
             for node, described in nodes.items():
                 for path, lines in described["files"].items():
                     if path.startswith("/etc/systemd/system/"):
-                        unit = pathlib.Path(folder.name, scenario, node, pathlib.Path(path).name)
+                        unit = pathlib.Path(directory.name, scenario, node, pathlib.Path(path).name)
                         unit.parent.mkdir(parents=True, exist_ok=True)
                         unit.write_text("\n".join(lines) + "\n")
                         self.units[unit] = lines
@@ -71,11 +71,11 @@ class Units(unittest.TestCase):
             output = subprocess.run(
                 ["systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit], text=True, capture_output=True
             ).stderr
-            # The programs are in the store of a machine that runs them.
-            wrong = [line for line in output.splitlines() if unit.name in line and "is not executable" not in line]
-            self.assertEqual(wrong, [], unit)
+            # The programs exist only in the store of the target machine.
+            errors = [line for line in output.splitlines() if unit.name in line and "is not executable" not in line]
+            self.assertEqual(errors, [], unit)
 
-    def test_the_sandboxes_are_as_tight_as_promised(self):
+    def test_exposure_scores_are_within_their_limits(self):
         verified = {}
         for unit in self.units:
             if unit.name in EXPOSURE_MAX:
@@ -94,7 +94,7 @@ class Units(unittest.TestCase):
 
 @with_lib
 class Flake(unittest.TestCase):
-    def test_every_output_evaluates_for_both_processors(self):
+    def test_every_output_evaluates_for_both_architectures(self):
         NIX.flake("check", "--no-build", "--impure")
         shown = NIX.flake("show", "--json")
         for system in ("x86_64-linux", "aarch64-linux"):
@@ -112,13 +112,13 @@ class Flake(unittest.TestCase):
                 self.assertIn(f'"{name}"', shown.split(f'"{system}"', 2)[1] + shown, system)
 
     def test_the_source_is_all_that_cargo_needs(self):
-        """The set of files that Nix builds from, alone in a folder."""
+        """Runs cargo in a directory that has only the files from which Nix builds."""
         source = pathlib.Path(NIX.value(f"toString (import {ROOT}/nix/source.nix {{ inherit lib; }})"))
-        alone = TARGET / "nix" / "source"
-        shutil.rmtree(alone, ignore_errors=True)
-        # With times of today: in the store all files are from 1970, and cargo would take changed ones for old.
-        shutil.copytree(source, alone, copy_function=shutil.copy)
-        subprocess.run(["chmod", "-R", "u+w", alone], check=True)
+        isolated = TARGET / "nix" / "source"
+        shutil.rmtree(isolated, ignore_errors=True)
+        # Reset the modification times. Files in the store date from 1970, so cargo would not notice changes.
+        shutil.copytree(source, isolated, copy_function=shutil.copy)
+        subprocess.run(["chmod", "-R", "u+w", isolated], check=True)
         check = [
             "cargo",
             "check",
@@ -132,13 +132,13 @@ class Flake(unittest.TestCase):
             str(TARGET),
         ]
         for command in (["cargo", "fmt", "--all", "--check"], check):
-            done = subprocess.run(command, cwd=alone, text=True, capture_output=True)
-            self.assertEqual(done.returncode, 0, (done.stdout + done.stderr)[-3000:])
+            result = subprocess.run(command, cwd=isolated, text=True, capture_output=True)
+            self.assertEqual(result.returncode, 0, (result.stdout + result.stderr)[-3000:])
 
 
 @with_lib
 class Generated(unittest.TestCase):
-    def test_the_nodes_of_the_scenarios_are_what_the_modules_say(self):
+    def test_the_generated_nodes_match_the_modules(self):
         evaluated = scenarios.evaluated(NIX)
         for scenario, nodes in evaluated.items():
             for name, node in nodes.items():
@@ -147,12 +147,12 @@ class Generated(unittest.TestCase):
             self.assertEqual(
                 file.read_text() if file.exists() else "",
                 scenarios.text(nodes),
-                f"{file}: `make nodes` writes it again",
+                f"{file}: run `make nodes` to update it",
             )
-        self.assertEqual(set(scenarios.committed()), set(evaluated), "a scenario without a .nix file")
+        self.assertEqual(set(scenarios.committed()), set(evaluated), "a generated scenario has no .nix file")
 
-    def test_the_page_of_options_is_that_of_the_modules(self):
-        self.assertEqual(options.PAGE.read_text(), options.page(NIX), f"{options.PAGE}: `make nodes` writes it again")
+    def test_the_option_reference_matches_the_modules(self):
+        self.assertEqual(options.PAGE.read_text(), options.page(NIX), f"{options.PAGE}: run `make nodes` to update it")
 
 
 @with_lib
@@ -160,7 +160,7 @@ class Modules(unittest.TestCase):
     def refused(self, settings, *words):
         try:
             output = "\n".join(NIX.module(settings)["refused"])
-        except Refused as e:
+        except NixError as e:
             output = str(e)
         for word in words:
             self.assertIn(word, output, settings)
@@ -168,39 +168,41 @@ class Modules(unittest.TestCase):
     def unit(self, settings, name):
         return NIX.module(settings)["units"][name].splitlines()
 
-    def test_mistakes_are_refused_with_what_to_do(self):
+    def test_invalid_options_are_rejected_with_a_hint(self):
         gateway = "services.bulkhead.gateway"
         self.refused(
             f'{{ {gateway} = {{ enable = true; credentials.x = "${{builtins.toFile "x" "secret"}}"; }}; }}',
             "every user can read",
-            "outside of it",
+            "outside the store",
         )
         for path in ("/srv/log", "/var/lib/bulkhead2", "/var/lib/bulkhead/../other"):
             self.refused(
                 f'{{ {gateway} = {{ enable = true; settings.storage.path = "{path}"; }}; }}',
                 "/var/lib/private/bulkhead",
             )
-        self.refused(f"{{ {gateway} = {{ enable = true; openClusterFirewall = true; }}; }}", "describe the cluster")
+        self.refused(f"{{ {gateway} = {{ enable = true; openClusterFirewall = true; }}; }}", "configure the cluster")
         self.refused(f"{{ {gateway} = {{ enable = true; setings = {{ }}; }}; }}", "does not exist")
         self.refused(f"{{ {gateway} = {{ enable = true; settings.http.listen = 12345; }}; }}", "is not of type")
         self.refused("{ services.bulkhead.probe = { enable = true; settings.cpu.hz = 5000; }; }", "is not of type")
 
-    def test_what_the_gateway_would_refuse_fails_the_build(self):
+    def test_invalid_settings_fail_the_build(self):
         unit = self.unit(
             '{ services.bulkhead.gateway = { enable = true; settings.send.loki.x.ulr = "http://a"; }; }',
             "bulkhead-gateway.service",
         )
         path = re.search(r"-c (\S+)", "\n".join(unit))[1]
         derivation = NIX.value(
-            f"(import {NIX.nixpkgs}/nixos/eval-config.nix {{ inherit lib pkgs; modules = [ {ROOT}/nixos-modules {{ services.bulkhead.gateway = "
-            '{ enable = true; settings.send.loki.x.ulr = "http://a"; }; } ]; }).config.services.bulkhead.gateway.configFile.drvPath'
+            f"(import {NIX.nixpkgs}/nixos/eval-config.nix {{ inherit lib pkgs; "
+            f"modules = [ {ROOT}/nixos-modules {{ services.bulkhead.gateway = "
+            '{ enable = true; settings.send.loki.x.ulr = "http://a"; }; } ]; })'
+            ".config.services.bulkhead.gateway.configFile.drvPath"
         )
-        with self.assertRaises(Refused) as refusal:
+        with self.assertRaises(NixError) as refusal:
             NIX.build([derivation])
         self.assertIn("did you mean `url`", str(refusal.exception))
         self.assertFalse(pathlib.Path(path).exists())
 
-    def test_the_firewall_opens_what_others_can_reach_and_no_more(self):
+    def test_the_firewall_opens_only_non_loopback_ports(self):
         output = NIX.module(
             """{ services.bulkhead.gateway = {
                 enable = true; openFirewall = true; openClusterFirewall = true;
@@ -219,14 +221,14 @@ class Modules(unittest.TestCase):
         self.assertEqual(over_http["firewall"], {"allowedTCPPorts": [8080], "allowedUDPPorts": [9000]})
         self.assertEqual(NIX.module("{ services.bulkhead.enable = true; }")["firewall"]["allowedTCPPorts"], [])
 
-    def test_secrets_come_by_systemd(self):
+    def test_secrets_are_loaded_as_systemd_credentials(self):
         unit = self.unit(
             '{ services.bulkhead.gateway = { enable = true; credentials.loki = "/run/secrets/loki"; }; }',
             "bulkhead-gateway.service",
         )
         self.assertIn("LoadCredential=loki:/run/secrets/loki", unit)
 
-    def test_a_probe_that_samples_nothing_holds_nothing(self):
+    def test_a_probe_without_sampling_has_no_capabilities(self):
         unit = self.unit(
             "{ services.bulkhead.probe = { enable = true; settings.cpu.enabled = false; }; }", "bulkhead-probe.service"
         )
@@ -243,7 +245,7 @@ if __name__ == "__main__":
     if sys.argv[1:] == ["--write"]:
         if not (NIX and LIB and BINARIES):
             raise SystemExit(
-                "error: this needs nix, NIXPKGS_LIB (nixpkgs, or its lib) and BULKHEAD_BIN_DIR (built programs)"
+                "error: --write needs nix, NIXPKGS_LIB (nixpkgs, or its lib) and BULKHEAD_BIN_DIR (built programs)"
             )
         sys.exit(write())
     result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2).run(

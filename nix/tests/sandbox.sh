@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# `make sandbox`: the unit tests that `nix flake check` runs, within the limits of Nix's build sandbox: loopback only, an unprivileged user, no
-# /usr/bin, /sys or home, a minimal /etc, and the files of nix/source.nix alone. Needs root. Limitation: /usr/lib stays, for the C library.
+# `make sandbox` runs the unit tests of `nix flake check` with the restrictions of Nix's build sandbox: loopback only,
+# an unprivileged user, no /usr/bin, /sys or home directory, a minimal /etc, and only the files in nix/source.nix. It
+# needs root. Unlike in Nix, /usr/lib is available, for the C library.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/../.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -28,9 +29,10 @@ cargo test --locked --workspace --lib --profile ci --no-run --message-format jso
 failed=0
 while IFS=$'\t' read -r program manifest; do
     say "${manifest%/*}"
-    bwrap --unshare-net --unshare-pid --unshare-uts --hostname localhost --bind "$work/root" / --proc /proc --dev /dev --perms 1777 --tmpfs /dev/shm \
-        --ro-bind /usr/lib /usr/lib --ro-bind-try /usr/lib64 /usr/lib64 --ro-bind "$program" /test --chdir "${manifest%/*}" --cap-add ALL \
-        --clearenv --setenv PATH /tools/bin --setenv HOME /homeless-shelter --setenv TMPDIR /build --setenv PROPTEST_RNG_SEED 1 \
+    bwrap --unshare-net --unshare-pid --unshare-uts --hostname localhost --bind "$work/root" / --proc /proc --dev /dev \
+        --perms 1777 --tmpfs /dev/shm --ro-bind /usr/lib /usr/lib --ro-bind-try /usr/lib64 /usr/lib64 \
+        --ro-bind "$program" /test --chdir "${manifest%/*}" --cap-add ALL --clearenv --setenv PATH /tools/bin \
+        --setenv HOME /homeless-shelter --setenv TMPDIR /build --setenv PROPTEST_RNG_SEED 1 \
         setpriv --reuid=1000 --regid=100 --clear-groups --inh-caps=-all /test --quiet </dev/null || failed=1
 done <"$work/tests"
 exit "$failed"

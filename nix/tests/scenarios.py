@@ -1,8 +1,7 @@
-"""The nodes of the scenarios, as the modules describe them, in a form that a Debian guest can be given.
+"""Converts the scenarios' NixOS nodes into lists of files, links and programs for a Debian guest.
 
-Lists, for each node, every file, link and program and where it is. The lists are kept in
-vm-tests/runner/nodes, so that `make vm` needs no Nix; a test compares them with the modules. Limitation: what NixOS does beyond units
-and files (its firewall, its activation) is not in them.
+The lists are committed in vm-tests/runner/nodes, so that `make vm` does not need Nix, and a test compares them with the
+modules. They cover only units and files, not the NixOS firewall or activation scripts.
 """
 
 import json
@@ -16,7 +15,7 @@ NODES = ROOT / "vm-tests" / "runner" / "nodes"
 
 
 def evaluated(nix):
-    """Scenario -> node -> description."""
+    """Returns the description of each node, by scenario and node name."""
     checks = f"import {ROOT}/nix/checks.nix {{ inherit lib pkgs; }}"
     scenarios = nix.value(
         f'lib.mapAttrs (_: c: c.nodes) (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) ({checks}))'
@@ -24,7 +23,7 @@ def evaluated(nix):
     needed = {d for nodes in scenarios.values() for node in nodes.values() for d in node["derivations"]}
     nix.build(sorted(needed))
     return {
-        scenario.removeprefix("vm-"): {name: described(nix, node["said"]) for name, node in nodes.items()}
+        scenario.removeprefix("vm-"): {name: described(nix, node["description"]) for name, node in nodes.items()}
         for scenario, nodes in scenarios.items()
     }
 
@@ -42,14 +41,14 @@ def described(nix, output):
     )
     files["/etc/sysctl.d/60-nixos.conf"] = "".join(f"{key} = {value}\n" for key, value in output["sysctl"].items())
     programs = {}
-    # What is on the path of a login on NixOS.
+    # On NixOS, the system packages are on a login shell's PATH.
     for package in output["packages"]:
         for program in (pathlib.Path(package) / "bin").glob("*") if not os.path.islink(package) else []:
             programs[f"/usr/local/bin/{program.name}"] = program.name
-    waiting = [json.dumps([files, links])]
+    unscanned = [json.dumps([files, links])]
     seen = set()
-    while waiting:
-        for path in set(re.findall(re.escape(str(nix.store)) + r"/[0-9a-z]{32}-[\w.+-]+", waiting.pop())) - seen:
+    while unscanned:
+        for path in set(re.findall(re.escape(str(nix.store)) + r"/[0-9a-z]{32}-[\w.+-]+", unscanned.pop())) - seen:
             seen.add(path)
             if os.path.islink(path):
                 links[path] = os.readlink(path)
@@ -57,7 +56,7 @@ def described(nix, output):
                 programs |= {f"{path}/bin/{name}": name for name in os.listdir(f"{path}/bin")}
             else:
                 files[path] = pathlib.Path(path).read_text()
-                waiting.append(files[path])
+                unscanned.append(files[path])
     plain = {nix.plain(path): nix.plain(text).splitlines() for path, text in files.items() if text}
     assert len(plain) == len([f for f in files.values() if f]), "two files of one node have the same name"
     return {

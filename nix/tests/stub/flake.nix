@@ -1,6 +1,6 @@
-# A stand-in for github:NixOS/nixpkgs: its real `lib` (copied in beside this file), few packages, few NixOS options.
+# A stub of github:NixOS/nixpkgs with the real `lib` (copied next to this file), a few packages and a few NixOS options.
 {
-  description = "What this flake uses of nixpkgs, for evaluation without a network";
+  description = "The parts of nixpkgs that Bulkhead uses, for offline evaluation";
   outputs =
     { self }:
     let

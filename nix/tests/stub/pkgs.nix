@@ -1,8 +1,8 @@
-# The packages that the flake names, as derivations that can be instantiated, and, where a unit or a file refers to them, built with
-# this machine's own tools.
+# Stubs of the packages that the flake uses. All can be instantiated, and those that a unit or a file refers to are
+# built with this machine's tools.
 #
-# `stubKind` names what is behind each: a text, a command, one of our programs (copied from BULKHEAD_BIN_DIR), a tool of this machine, or nothing.
-# Limitation: a name that is listed here need not exist in nixpkgs; look it up there before you add it.
+# `stubKind` is the kind of stub: a text, a command, a program from BULKHEAD_BIN_DIR, a tool of this machine, or
+# nothing. Nothing checks that a name in this file exists in nixpkgs, so look it up before you add it.
 { lib, system, overlays }:
 self:
 let
@@ -27,7 +27,8 @@ let
               set -euo pipefail
               export PATH=/usr/local/bin:/usr/bin:/bin HOME=$TMPDIR
               ${script}
-              exit 0  # bash stays to the end: Nix 2.8 takes a program that closes the log before it ends for a killed one
+              # Keep bash running: Nix 2.8 treats a builder that closes its output before it exits as killed.
+              exit 0
             ''
           ];
           stubKind = kind;
@@ -37,7 +38,7 @@ let
     in
     made // { inherit name system; pname = name; version = "0"; type = "derivation"; meta = { }; } // more;
 
-  # What may occur in a derivation's environment.
+  # Keeps the values that are allowed in a derivation's environment.
   plain = lib.filterAttrs (
     _: value: lib.any (is: is value) [ lib.isString lib.isInt lib.isBool lib.isPath lib.isDerivation ]
   );
@@ -45,7 +46,7 @@ let
     lib.concatMap (key: arguments.${key} or [ ]) [ "nativeBuildInputs" "buildInputs" "packages" "inputsFrom" ]
   );
 
-  # A tool of this machine: its outputs are all of /usr.
+  # A stub for a tool of this machine. Its output is a link to /usr.
   tool =
     name:
     make {
@@ -89,16 +90,17 @@ let
         '';
         more = {
           inherit (arguments) version meta src;
-          # As in nixpkgs: a function of the old arguments, or what replaces some of them.
+          # As in nixpkgs, the argument is a function of the old attributes, or a set of replacements.
           overrideAttrs = change: build (arguments // (if lib.isFunction change then change arguments else change));
         };
       };
     in
-    assert lib.assertMsg (foreign == [ ]) "a git dependency needs a hash that cannot be computed offline: ${toString (map (p: p.name) foreign)}";
+    assert lib.assertMsg (foreign == [ ])
+      "a git dependency needs a hash that cannot be computed offline: ${toString (map (p: p.name) foreign)}";
     build ({ nativeBuildInputs = [ ]; } // arguments);
 
   yaml = rec {
-    # As nixpkgs' own: anything that YAML can express.
+    # As in nixpkgs, the type allows any YAML value.
     type =
       let
         value = lib.types.nullOr (
@@ -106,7 +108,7 @@ let
         ) // { description = "YAML value"; };
       in
       value;
-    # JSON is YAML. Only quoting differs, and our programs read both.
+    # JSON is valid YAML, so it can replace the YAML that nixpkgs would generate.
     generate = name: value: text name (builtins.toJSON value);
   };
 
@@ -116,8 +118,8 @@ let
   };
 in
 lib.genAttrs [
-  "bpftools" "cargo" "clippy" "curl" "installShellFiles" "iproute2" "jq" "kubeconform" "kubernetes-helm" "libbpf" "nixfmt-tree" "nodejs" "openssl"
-  "pkg-config" "rust-analyzer" "rustfmt" "systemd" "util-linux"
+  "bpftools" "cargo" "clippy" "curl" "installShellFiles" "iproute2" "jq" "kubeconform" "kubernetes-helm" "libbpf"
+  "nixfmt-tree" "nodejs" "openssl" "pkg-config" "rust-analyzer" "rustfmt" "systemd" "util-linux"
 ] tool
 // {
   inherit lib system runCommand;
@@ -128,11 +130,15 @@ lib.genAttrs [
     hostPlatform = lib.systems.elaborate system;
     buildPlatform = hostPlatform;
   };
-  # A version, because the packages require one.
+  # The packages assert a minimum Rust version.
   rustc = tool "rustc" // { version = "99"; };
   rustPlatform = { inherit buildRustPackage; };
   llvmPackages = { clang-unwrapped = tool "clang"; llvm = tool "llvm"; };
-  dockerTools = { streamLayeredImage = image; caCertificates = tool "ca-certificates"; fakeNss = tool "fake-nss"; };
+  dockerTools = {
+    streamLayeredImage = image;
+    caCertificates = tool "ca-certificates";
+    fakeNss = tool "fake-nss";
+  };
   formats.yaml = { }: yaml;
   mkShell = arguments: make { name = "shell"; env = plain arguments // { inputs = inputs arguments; }; };
   writeText = text;

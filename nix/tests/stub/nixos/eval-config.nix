@@ -1,4 +1,4 @@
-# lib.nixosSystem over the few options of ./options.nix.
+# A version of lib.nixosSystem that has only the options in ./options.nix.
 {
   lib,
   modules,

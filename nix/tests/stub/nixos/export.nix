@@ -1,4 +1,5 @@
-# What a system would hold: unit texts as NixOS writes them, files, groups, sysctls, open ports, and its failed assertions.
+# Describes a system by its unit files as NixOS writes them, other files, groups, sysctls, open ports and failed
+# assertions.
 { lib }:
 system:
 let
@@ -18,15 +19,18 @@ let
     // unit.unitConfig
   );
   # NixOS puts systemd's own tools on every service's path.
-  environment = service: { PATH = lib.makeBinPath (service.path ++ [ config.systemd.package ]); } // service.environment;
+  environment = service:
+    { PATH = lib.makeBinPath (service.path ++ [ config.systemd.package ]); } // service.environment;
   service = unit: described unit + "\n[Service]\n"
-    + lib.concatStrings (lib.mapAttrsToList (key: value: "Environment=${builtins.toJSON "${key}=${value}"}\n") (environment unit))
+    + lib.concatStrings (
+      lib.mapAttrsToList (key: value: "Environment=${builtins.toJSON "${key}=${value}"}\n") (environment unit)
+    )
     + lines unit.serviceConfig;
   socket = unit: described unit + "\n[Socket]\n" + lines ({ ListenStream = unit.listenStreams; } // unit.socketConfig);
   named = suffix: lib.mapAttrs' (name: lib.nameValuePair "${name}.${suffix}");
   units = named "service" config.systemd.services // named "socket" config.systemd.sockets;
 
-  said = {
+  description = {
     units = named "service" (lib.mapAttrs (_: service) config.systemd.services)
       // named "socket" (lib.mapAttrs (_: socket) config.systemd.sockets);
     wantedBy = lib.mapAttrs (_: unit: unit.wantedBy) units;
@@ -42,7 +46,7 @@ let
   };
 in
 {
-  inherit said;
-  # Every derivation that the texts refer to, to be built.
-  derivations = lib.attrNames (builtins.getContext (builtins.toJSON said));
+  inherit description;
+  # The derivations that the description refers to, which must be built.
+  derivations = lib.attrNames (builtins.getContext (builtins.toJSON description));
 }

@@ -1,4 +1,4 @@
-# The options of NixOS that our modules and scenarios set, with its types and merge rules. What is not here cannot be set by mistake.
+# The NixOS options that the modules and scenarios set, with their types and merge rules. Setting any other is an error.
 {
   lib,
   config,
@@ -9,7 +9,7 @@ let
   option = type: default: mkOption { inherit type default; };
   units = option (types.listOf (types.strMatching "[a-zA-Z0-9@%:_.-]+[.](service|socket|target|mount|slice)")) [ ];
 
-  # Lists are repeated directives and add up; anything else must agree; the two do not mix.
+  # Lists are repeated directives and are concatenated. Other values must be equal. The two kinds cannot be mixed.
   directive = lib.mkOptionType {
     name = "systemd option";
     merge =
@@ -23,7 +23,7 @@ let
       else if lib.length lists == lib.length left then
         lib.concatMap (definition: definition.value) left
       else
-        throw "${lib.showOption place}: lists and single values do not mix";
+        throw "${lib.showOption place}: lists and single values cannot be mixed";
   };
   section = option (types.attrsOf directive) { };
 
@@ -84,8 +84,9 @@ in
     ))) { };
     boot.kernel.sysctl = option (types.attrsOf types.anything) { };
     system.stateVersion = option types.str "";
-    # Read by the runner: megabytes of a virtual machine.
+    # The memory of a virtual machine in MiB, which the runner reads.
     virtualisation.memorySize = option types.ints.positive 1024;
   };
-  config._module.args.pkgs = lib.foldl' (pkgs: overlay: pkgs.extend overlay) config.nixpkgs.pkgs config.nixpkgs.overlays;
+  config._module.args.pkgs =
+    lib.foldl' (pkgs: overlay: pkgs.extend overlay) config.nixpkgs.pkgs config.nixpkgs.overlays;
 }

@@ -1,4 +1,4 @@
-# testers.runNixOSTest: every node is evaluated for real, nothing boots.
+# A stub of testers.runNixOSTest that evaluates every node but does not boot it.
 { lib, pkgs }:
 test:
 let
@@ -12,7 +12,7 @@ let
           { config, ... }:
           {
             networking.hostName = lib.mkDefault name;
-            # The nodes of a NixOS test share its packages; a module that brings an overlay is refused there, and here.
+            # The nodes of a NixOS test share its packages, so NixOS rejects a module that adds an overlay.
             assertions = [
               {
                 assertion = config.nixpkgs.overlays == [ ];
@@ -27,6 +27,6 @@ let
 in
 pkgs.runCommand "vm-test-run-${test.name}" {
   inherit (test) testScript;
-  nodes = builtins.toJSON (lib.mapAttrs (_: n: n.said) nodes);
-} "echo nothing boots here >$out"
+  nodes = builtins.toJSON (lib.mapAttrs (_: n: n.description) nodes);
+} "echo this stub does not boot the nodes >$out"
 // { inherit nodes; inherit (test) testScript; }
