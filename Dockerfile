@@ -1,8 +1,8 @@
 # syntax=docker/dockerfile:1
-# Two images of one program each, for those who do not build with Nix:
+# Builds the gateway and probe images without Nix:
 #     docker build --target gateway -t bulkhead-gateway .
 #     docker build --target probe -t bulkhead-probe .
-# `.dockerignore` lets in what cargo reads and nothing else. Nothing runs in the last stages: they have no shell.
+# `.dockerignore` admits only the files that cargo reads. The final stages have no shell, so they cannot use RUN.
 FROM rust:1.95-bookworm AS sources
 RUN apt-get update && apt-get install --yes --no-install-recommends clang llvm libbpf-dev libssl-dev pkg-config
 WORKDIR /bulkhead
@@ -17,12 +17,13 @@ RUN cargo build --locked --release -p privileged-probe --bin probe
 # `logs.journal` runs journalctl. Its libraries are copied too, except those of the base image.
 FROM sources AS journalctl
 RUN apt-get install --yes --no-install-recommends systemd && mkdir /out && cp --parents /usr/bin/journalctl /out && \
-    ldd /usr/bin/journalctl | sed -n 's#.*=> \(/usr\)\?\(/[^ ]*\) .*#/usr\2#p' | grep -v '/lib[cm]\.so' | xargs cp -L --parents -t /out
+    ldd /usr/bin/journalctl | sed -n 's#.*=> \(/usr\)\?\(/[^ ]*\) .*#/usr\2#p' | \
+    grep -v '/lib[cm]\.so' | xargs cp -L --parents -t /out
 
-# libc, libgcc and certificates of Debian 12, and no shell.
+# The base image has Debian 12's libc, libgcc and CA certificates, and no shell.
 FROM gcr.io/distroless/cc-debian12 AS probe
 COPY --from=build-probe /bulkhead/target/release/probe /usr/bin/probe
-# Containers have no ambient capabilities: the probe starts as user 0 and becomes an unprivileged user before it does anything.
+# Containers have no ambient capabilities, so the probe starts as root and immediately switches to an unprivileged user.
 USER 0:0
 ENTRYPOINT [ "/usr/bin/probe" ]
 

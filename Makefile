@@ -1,5 +1,6 @@
-# Two commands: `make run` shows your own machine's telemetry, `make test` proves the product. Both install what they lack.
-.PHONY: run test real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm nodes kernels bench load-test bench-probe ui chart fmt lint
+# `make run` shows this machine's telemetry, and `make test` runs the tests. Both install missing tools.
+.PHONY: run test real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
+.PHONY: nodes kernels bench load-test bench-probe ui chart fmt lint
 
 run:
 	@scripts/run.sh
@@ -7,28 +8,29 @@ run:
 test:
 	@scripts/test.sh
 
-# Scenarios with real servers, most of which it installs: docs/backends.md. `make real SCENARIO=nginx` runs some.
+# Tests against real servers, most of which it installs (docs/backends.md). SCENARIO=nginx selects scenarios.
 real:
 	@scripts/real.sh $(SCENARIO) $(SCENE)
 
-# The scenarios of vm-tests in virtual machines; `make vm TEST=smoke` runs one, `make vm LIGHT=1` runs them in containers.
+# Runs the scenarios of vm-tests in virtual machines. TEST=smoke selects one, and LIGHT=1 uses containers instead.
 vm:
 	@scripts/vm.sh $(if $(LIGHT),--light) $(TEST)
 
-# The chart on a real Kubernetes cluster: helm/README.md. `make cluster SCENARIO=scaling` plays some of the scenarios.
+# Tests the chart on a real Kubernetes cluster (helm/README.md). SCENARIO=scaling selects scenarios.
 cluster:
 	@scripts/cluster.sh $(SCENARIO)
 
 kube: cluster
 
-# The unit tests within the limits of Nix's build sandbox.
+# Runs the unit tests with the restrictions of Nix's build sandbox.
 sandbox:
 	@nix/tests/sandbox.sh
 
 arm64:
 	@scripts/arm64.sh
 
-# For others: the .deb; with `dist` also the programs, an SBOM and checksums (target/dist); `dist-check` builds it all twice and compares.
+# `deb` builds the Debian package in target/dist. `dist` adds the binaries, an SBOM and checksums. `dist-check` builds
+# everything twice and compares the results.
 deb:
 	@scripts/dist.sh deb
 
@@ -45,37 +47,38 @@ chart-archive:
 dist-check:
 	@scripts/dist.sh check
 
-# The Dockerfile's steps, run by buildah with stand-ins for its base images: proof, not for use.
+# Tests the Dockerfile with buildah and stand-ins for its base images. The resulting images are not for production.
 images:
 	@packaging/images.sh
 
-# Writes docs/nixos.md, vm-tests/runner/nodes and the units of the .deb from the NixOS modules. Needs NIXPKGS_LIB: a copy of nixpkgs, or of its lib.
+# Generates docs/nixos.md, vm-tests/runner/nodes and the units of the .deb from the NixOS modules. NIXPKGS_LIB must be
+# a copy of nixpkgs or of its lib.
 nodes:
 	@cargo build --locked --profile ci --bin gateway
 	@BULKHEAD_BIN_DIR="$${CARGO_TARGET_DIR:-$(CURDIR)/target}/ci" python3 nix/tests/run.py --write
 	@python3 packaging/units.py --write
 
-# Figures of this machine only, as ratios within one run. `make bench ROUNDS=1 SECONDS_A_LANE=5` is a smoke run.
+# Runs the benchmarks. Compare results only within one run. `make bench ROUNDS=1 SECONDS_A_LANE=5` is a smoke test.
 bench:
 	@scripts/bench.sh
 
-# One gateway at 5,000 to 1,000,000 logs/s, with a page of charts; `make load-test ARGS=--help` lists the options.
+# Loads one gateway with 5,000 to 1,000,000 logs/s, and writes an HTML report. ARGS=--help lists the options.
 load-test:
 	@cargo build --locked --release -p gateway -p loadgen
 	@"$${CARGO_TARGET_DIR:-target}/release/loadgen" report --out target/load-test $(ARGS)
 
-# Whole stacks, cost and memory of the probe; as root.
+# Measures the probe's share of complete stacks, CPU usage and memory. Needs root.
 bench-probe:
 	@scripts/probe.sh bench
 
-# Profiles of all languages on four kernels under qemu; `make kernels SUITES=bullseye ONLY=python` runs less.
+# Tests the profiles of all languages on four kernels under qemu. SUITES=bullseye ONLY=python selects a subset.
 kernels:
 	@scripts/probe.sh kernels $(SUITES)
 
 ui:
 	@cd unprivileged-gateway/ui && npm ci --no-audit --no-fund && npm run build
 
-# What follows from the chart's values.yaml and the gateway's schema: values.schema.json, the chart's table, the golden files.
+# Regenerates the chart's values.schema.json, README table and golden files.
 chart:
 	@helm/tests/run.sh --update
 

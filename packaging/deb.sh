@@ -1,15 +1,17 @@
 #!/usr/bin/env bash
-# deb.sh BIN_DIR OUT_DIR [OPTIONS OF dpkg-deb]: the Debian package of the gateway and the probe that are in BIN_DIR, as they are.
+# Builds the Debian package from the gateway and the probe in BIN_DIR. Usage: deb.sh BIN_DIR OUT_DIR
+# [DPKG_DEB_OPTION...]
 #
-# By dpkg-deb, which every Debian has, so that `make test` can make and open the package in seconds; cargo-deb would have to be compiled first. With
-# SOURCE_DATE_EPOCH set, the same programs give the same package. The publisher sets DEBFULLNAME and DEBEMAIL.
+# It uses dpkg-deb, which every Debian has, so `make test` can build the package in seconds without compiling cargo-deb.
+# The package is reproducible if SOURCE_DATE_EPOCH is set. The publisher sets DEBFULLNAME and DEBEMAIL.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 programs=$(realpath "$1")
 out=$(realpath "$2")
 shift 2
-need dpkg-shlibdeps dpkg-dev "finding out which libraries the package needs" || fail "dpkg-shlibdeps is missing: the .deb is made on Debian or a relative"
+need dpkg-shlibdeps dpkg-dev "listing the package's library dependencies" ||
+    fail "dpkg-shlibdeps is missing: build the .deb on Debian or a derivative"
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 umask 022
@@ -34,7 +36,8 @@ cp "$pages"/*.8 "$work/man"
 gzip -9n "$work"/man/*
 put 644 usr/share/man/man1 "$work"/man/*.1.gz
 put 644 usr/share/man/man8 "$work"/man/*.8.gz
-for shell in bash:bash-completion/completions/gateway fish:fish/vendor_completions.d/gateway.fish zsh:zsh/vendor-completions/_gateway; do
+for shell in bash:bash-completion/completions/gateway fish:fish/vendor_completions.d/gateway.fish \
+    zsh:zsh/vendor-completions/_gateway; do
     install -D -m 644 <("$programs/gateway" completions "${shell%%:*}") "$stage/usr/share/${shell#*:}"
 done
 install -D -m 644 "$pages/probe.bash" "$stage/usr/share/bash-completion/completions/probe"
@@ -42,10 +45,11 @@ put 644 usr/share/fish/vendor_completions.d "$pages/probe.fish"
 put 644 usr/share/zsh/vendor-completions "$pages/_probe"
 gzip -9n <"$ROOT/CHANGELOG.md" >"$stage/usr/share/doc/bulkhead/changelog.gz"
 
-# The tool must run in a source package.
+# dpkg-shlibdeps must run in a source package.
 touch "$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O "$stage/usr/bin/gateway" "$stage/usr/bin/probe" | sed -n 's/^shlibs:Depends=//p')
-[ -n "$libraries" ] || fail "dpkg-shlibdeps does not say which libraries $programs/gateway needs"
+libraries=$(cd "$work" && dpkg-shlibdeps -O "$stage/usr/bin/gateway" "$stage/usr/bin/probe" |
+    sed -n 's/^shlibs:Depends=//p')
+[ -n "$libraries" ] || fail "dpkg-shlibdeps found no library dependencies of $programs/gateway"
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")
 
 put 755 DEBIAN postinst prerm postrm

@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""The units of the .deb, which are those of the NixOS modules.
+"""Derives the units of the .deb from the NixOS modules. Checks them by default, and writes them with `--write`.
 
-`vm-tests/runner/nodes/smoke.json` holds what the modules come to, and here only the
-addresses change, from the Nix store to where Debian keeps things. Without arguments it compares, with `--write` it writes.
-Limitation: what a module does beyond units, groups and kernel settings (the firewall, say) has no counterpart here.
+It reads the evaluated modules from `vm-tests/runner/nodes/smoke.json`, and replaces Nix store paths with Debian's.
+Only units, groups and kernel settings are converted; the firewall, for example, is not.
 """
 
 import json
@@ -15,7 +14,7 @@ ROOT = Path(__file__).resolve().parent.parent
 NODE = ROOT / "vm-tests/runner/nodes/smoke.json"
 HERE = ROOT / "packaging/deb"
 UNITS = "/etc/systemd/system/"
-PLACES = {
+DEBIAN_PATHS = {
     "/nix/store/bulkhead-gateway/bin/": "/usr/bin/",
     "/nix/store/bulkhead-probe/bin/": "/usr/bin/",
     "/nix/store/probe.yaml": "/etc/bulkhead/probe.yaml",
@@ -24,25 +23,25 @@ PLACES = {
 }
 
 
-def here(line):
-    for store, debian in PLACES.items():
+def with_debian_paths(line):
+    for store, debian in DEBIAN_PATHS.items():
         line = line.replace(store, debian)
     if "/nix/store" in line:
         raise SystemExit(
-            f"error: packaging/units.py does not know where Debian keeps what `{line}` names: add it to PLACES"
+            f"error: `{line}` has a store path with no Debian equivalent: add it to DEBIAN_PATHS in packaging/units.py"
         )
     return line
 
 
 def wanted(node):
-    """File name -> text."""
+    """Returns the text of each generated file, by name."""
     files = {}
     for path, lines in node["files"].items():
         unit = path.removeprefix(UNITS)
         if unit == path or not unit.startswith("bulkhead-"):
             continue
-        lines = [here(line) for line in lines]
-        # NixOS links a unit to the target that wants it; Debian's tools make the link from these lines.
+        lines = [with_debian_paths(line) for line in lines]
+        # NixOS links a unit to the target that wants it; Debian's tools create the link from these lines.
         targets = re.findall(rf"{UNITS}(\S+)\.wants/{re.escape(unit)}$", "\n".join(node["links"]), re.M)
         lines += ["", "[Install]"] + [f"WantedBy={target}" for target in targets]
         files[unit] = lines
@@ -58,7 +57,8 @@ def main():
     files = wanted(node)
     if len(files) != 5:
         raise SystemExit(
-            f"error: {NODE.relative_to(ROOT)} has {sorted(files)}, not two services, a socket, groups and kernel settings"
+            f"error: {NODE.relative_to(ROOT)} has {sorted(files)}; "
+            "expected two services, a socket, groups and kernel settings"
         )
     stale = [name for name, text in files.items() if not (HERE / name).is_file() or (HERE / name).read_text() != text]
     if sys.argv[1:] == ["--write"]:
@@ -67,7 +67,8 @@ def main():
             print(f"wrote packaging/deb/{name}")
     elif stale:
         raise SystemExit(
-            f"error: packaging/deb/{{{','.join(stale)}}} differ from the NixOS modules: python3 packaging/units.py --write"
+            f"error: packaging/deb/{{{','.join(stale)}}} differ from the NixOS modules: "
+            "run python3 packaging/units.py --write"
         )
 
 

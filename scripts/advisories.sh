@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Fails if a dependency has a known vulnerability. Offline it uses the copy of RustSec's database from an earlier run, or ADVISORY_DB.
+# Fails if a dependency has a known vulnerability. It uses the RustSec database in ADVISORY_DB if that is set, and the
+# copy from an earlier run if it is offline.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -14,8 +15,9 @@ if [ -z "${ADVISORY_DB:-}" ]; then
     elif [ -d "$database" ]; then
         echo "SKIP advisories after $(git -C "$database" log -1 --format=%cs): RustSec's database cannot be updated"
     else
-        skip "RustSec's database cannot be fetched, and ADVISORY_DB names no copy"
+        skip "RustSec's database cannot be fetched, and ADVISORY_DB is not set"
     fi
 fi
-need_conda cargo-audit cargo-audit || cargo install --locked --quiet cargo-audit || skip "cargo-audit cannot be installed"
+need_conda cargo-audit cargo-audit || cargo install --locked --quiet cargo-audit ||
+    skip "cargo-audit cannot be installed"
 cargo audit --db "$database" --no-fetch --stale

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make bench`: fetches the programs to compare with, makes a release build and runs the lanes. Arguments go to bench.py.
+# `make bench` fetches the programs to compare with, builds a release and runs the benchmarks. Arguments go to bench.py.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -26,7 +26,8 @@ rotel() {
 
 # A program that is missing gets the row "not measured".
 : "${BENCH_OTELCOL=$(otelcol)}" "${BENCH_ROTEL=$(rotel)}"
-: "${BENCH_PROMETHEUS=$(unpacked prometheus usr/bin/prometheus)}" "${BENCH_VMAGENT=$(unpacked victoria-metrics usr/bin/vmagent)}"
+: "${BENCH_PROMETHEUS=$(unpacked prometheus usr/bin/prometheus)}"
+: "${BENCH_VMAGENT=$(unpacked victoria-metrics usr/bin/vmagent)}"
 export BENCH_OTELCOL BENCH_ROTEL BENCH_PROMETHEUS BENCH_VMAGENT
 [ -n "${BENCH_BIN_DIR:-}" ] || cargo build --locked --release -p gateway -p privileged-probe -p loadgen -p floor-twin
 exec python3 -B unprivileged-gateway/benches/bench.py --bin-dir "${BENCH_BIN_DIR:-$CARGO_TARGET_DIR/release}" "$@"

@@ -1,35 +1,35 @@
 #!/usr/bin/env bash
-# `make cluster`: the chart's scenarios on a real Kubernetes cluster. helm/README.md describes them and the variables.
+# `make cluster` runs the chart's scenarios on a real Kubernetes cluster. See helm/README.md for details and variables.
 # Arguments go to helm/tests/cluster: names of scenarios, `--short`, `--jobs N` or `--list`.
-# Exit code 69 means that no cluster can be had on this machine.
+# Exit code 69 means that this machine cannot run a cluster.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
-own_cluster=${BULKHEAD_CLUSTER_KUBECONFIG:+$(realpath -m "$BULKHEAD_CLUSTER_KUBECONFIG")}
+kubeconfig_path=${BULKHEAD_CLUSTER_KUBECONFIG:+$(realpath -m "$BULKHEAD_CLUSTER_KUBECONFIG")}
 cd "$ROOT"
-need python3 python3 "playing the scenarios" || fail "python3 is missing: apt-get install python3"
+need python3 python3 "running the scenarios" || fail "python3 is missing: apt-get install python3"
 CLUSTER_DIR=$(realpath -m "${CLUSTER_DIR:-$(target_dir)/cluster}")
 export CLUSTER_DIR
-play=(python3 -B helm/tests/cluster --out "$CLUSTER_DIR/results" "$@")
+runner=(python3 -B helm/tests/cluster --out "$CLUSTER_DIR/results" "$@")
 local_cluster=helm/tests/local-cluster/cluster.sh
 
-case " $* " in *" --list "* | *" --help "* | *" -h "*) exec "${play[@]}" ;; esac
-selected=$("${play[@]}" --list)
+case " $* " in *" --list "* | *" --help "* | *" -h "*) exec "${runner[@]}" ;; esac
+selected=$("${runner[@]}" --list)
 if [[ " $selected " == *" roles "* ]] && [ -z "${BULKHEAD_PROMETHEUS_BIN+set}" ]; then
     BULKHEAD_PROMETHEUS_BIN=$(prometheus_3) || true
     export BULKHEAD_PROMETHEUS_BIN
 fi
 
-if [ -n "$own_cluster" ]; then
-    [ -f "$own_cluster" ] || fail "BULKHEAD_CLUSTER_KUBECONFIG names $own_cluster, which is not a file"
+if [ -n "$kubeconfig_path" ]; then
+    [ -f "$kubeconfig_path" ] || fail "BULKHEAD_CLUSTER_KUBECONFIG is $kubeconfig_path, which is not a file"
     need_conda kubectl kubernetes-client || fail "kubectl is missing: put it or micromamba on the PATH"
     need_conda helm kubernetes-helm || fail "helm is missing: put Helm 4 or micromamba on the PATH"
-    exec "${play[@]}" --kubeconfig "$own_cluster"
+    exec "${runner[@]}" --kubeconfig "$kubeconfig_path"
 fi
 
 mkdir -p "$CLUSTER_DIR"
 exec 9>"$CLUSTER_DIR/lock"
-flock -n 9 || fail "another run uses the cluster in $CLUSTER_DIR"
+flock -n 9 || fail "another run is using the cluster in $CLUSTER_DIR"
 # The cluster's processes must not inherit the lock, since they outlive a run that is killed.
 cluster() { "$local_cluster" "$@" 9>&-; }
 if [ -z "${KEEP:-}" ] || ! cluster run true 2>/dev/null; then
@@ -40,4 +40,4 @@ fi
 need_programs
 need_journal_remote || true
 cluster images "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_BIN_DIR/probe"
-cluster run "${play[@]}" --local --kubeconfig "$CLUSTER_DIR/live/admin.kubeconfig"
+cluster run "${runner[@]}" --local --kubeconfig "$CLUSTER_DIR/live/admin.kubeconfig"

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# `make dist`: what others install, in target/dist: the programs, the .deb, a list of what is in them (SBOM) and checksums.
-# `make deb`: the .deb alone, for Debian 12 or later.
-# `make static`: gateway and probe linked statically, as one archive beside those.
-# `make dist-check`: the same twice, in two folders, and the checksums must agree.
+# `make dist` builds the release files in target/dist: the binaries, the .deb, an SBOM and checksums.
+# `make deb` builds only the .deb, for Debian 12 or later.
+# `make static` builds an archive with a statically linked gateway and probe.
+# `make dist-check` builds the release files in two directories and compares their checksums.
 #
-# The same sources, compiler and C library give the same bytes: no folder's name gets into them, the date is that of the last commit,
-# and of the caller's environment only what `clean` names gets through. PROGRAMS="probe loadgen" and PROFILE=ci make less of it, and quicker.
+# The build is reproducible for the same sources, compiler and C library. Paths are remapped, the date is that of the
+# last commit, and `clean` passes on only a few environment variables. For a quicker, partial build, set PROGRAMS="probe
+# loadgen" and PROFILE=ci.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -24,24 +25,25 @@ dist=$ROOT/target/dist
 host=$(rustc -vV | sed -n 's/^host: //p')
 
 clean() {
-    env -i PATH="$PATH" HOME="$HOME" LC_ALL=C TZ=UTC SOURCE_DATE_EPOCH="$SOURCE_DATE_EPOCH" CARGO_TARGET_DIR="$CARGO_TARGET_DIR" \
-        CARGO_HOME="$cargo_home" RUSTUP_HOME="${RUSTUP_HOME:-$HOME/.rustup}" ${RUSTUP_TOOLCHAIN:+RUSTUP_TOOLCHAIN="$RUSTUP_TOOLCHAIN"} \
-        ${link_statically:+OPENSSL_STATIC=1} "$@"
+    env -i PATH="$PATH" HOME="$HOME" LC_ALL=C TZ=UTC SOURCE_DATE_EPOCH="$SOURCE_DATE_EPOCH" \
+        CARGO_TARGET_DIR="$CARGO_TARGET_DIR" CARGO_HOME="$cargo_home" RUSTUP_HOME="${RUSTUP_HOME:-$HOME/.rustup}" \
+        ${RUSTUP_TOOLCHAIN:+RUSTUP_TOOLCHAIN="$RUSTUP_TOOLCHAIN"} ${link_statically:+OPENSSL_STATIC=1} "$@"
 }
 
-# The last rule that fits a path wins, so the target folder comes after the one it may be in.
-build() { # build FOLDER [RUSTC_FLAG]
+# The last matching rule applies, so the target directory comes after the directory that may contain it.
+build() { # build DIRECTORY [RUSTC_FLAG]
     local sysroot flags program package
     sysroot=$(rustc --print sysroot)
-    flags=("--remap-path-prefix=$sysroot=/rust" "--remap-path-prefix=$cargo_home=/cargo" "--remap-path-prefix=$ROOT=/bulkhead"
-        "--remap-path-prefix=$CARGO_TARGET_DIR=/bulkhead/target")
+    flags=("--remap-path-prefix=$sysroot=/rust" "--remap-path-prefix=$cargo_home=/cargo"
+        "--remap-path-prefix=$ROOT=/bulkhead" "--remap-path-prefix=$CARGO_TARGET_DIR=/bulkhead/target")
     flags+=("${@:2}")
     cargo fetch --locked --target "$host"
     for program in $PROGRAMS; do
         package=$program
         [ "$program" != probe ] || package=privileged-probe
-        # One at a time: built together, a program would get features that another one wants of a shared library.
-        clean CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf '%s' "${flags[*]}")" "CARGO_PROFILE_${PROFILE^^}_STRIP=debuginfo" \
+        # Build each program separately, because cargo would otherwise unify the features of shared dependencies.
+        clean CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf '%s' "${flags[*]}")" \
+            "CARGO_PROFILE_${PROFILE^^}_STRIP=debuginfo" \
             CFLAGS="-ffile-prefix-map=$cargo_home=/cargo -ffile-prefix-map=$ROOT=/bulkhead" \
             cargo build --frozen --target "$host" --profile "$PROFILE" -p "$package" --bin "$program"
         install -D -m 0755 "$CARGO_TARGET_DIR/$host/$PROFILE/$program" "$1/$program"
@@ -57,31 +59,37 @@ has_deb() { [[ " $PROGRAMS " == *" gateway "* && " $PROGRAMS " == *" probe "* ]]
 make_all() {
     rm -rf "$dist"
     build "$dist"
-    if has_deb; then package; else printf 'no .deb: it holds gateway and probe, and PROGRAMS is %s\n' "$PROGRAMS"; fi
-    # shellcheck disable=SC2086 # one argument each
+    if has_deb; then
+        package
+    else
+        printf 'skipping the .deb: it needs gateway and probe, but PROGRAMS is %s\n' "$PROGRAMS"
+    fi
+    # shellcheck disable=SC2086 # each program is a separate argument
     python3 scripts/sbom.py $PROGRAMS >"$dist/bulkhead.cdx.json"
     (cd "$dist" && sha256sum -- * >SHA256SUMS)
     cat "$dist/SHA256SUMS"
 }
 
-# Files as they are here, with new times; folders of different length; another home for cargo, with the same content.
+# The two builds use the same files, but with new timestamps, paths of different lengths, and different cargo homes.
 check() {
     local work place
     work=$(mktemp -d "${TMPDIR:-/tmp}/dist-check.XXXXXX")
-    # shellcheck disable=SC2064 # the folder of now
+    # shellcheck disable=SC2064 # `work` is local, so it must be expanded now
     trap "rm -rf '$work'" EXIT
     for place in one another/and/deeper; do
         mkdir -p "$work/$place/sources" "$work/$place/cargo"
-        git ls-files -z --cached --others --exclude-standard | tar --null -T - -cf - | tar -xmf - -C "$work/$place/sources"
+        git ls-files -z --cached --others --exclude-standard | tar --null -T - -cf - |
+            tar -xmf - -C "$work/$place/sources"
         ln -s "$cargo_home"/* "$work/$place/cargo/"
     done
     for place in one another/and/deeper; do
-        say "in $place"
-        env -u CARGO_TARGET_DIR CI= CARGO_HOME="$work/$place/cargo" PROFILE="$PROFILE" PROGRAMS="$PROGRAMS" "$work/$place/sources/scripts/dist.sh"
+        say "building in $place"
+        env -u CARGO_TARGET_DIR CI= CARGO_HOME="$work/$place/cargo" PROFILE="$PROFILE" PROGRAMS="$PROGRAMS" \
+            "$work/$place/sources/scripts/dist.sh"
     done
-    say "compared"
+    say "comparing the builds"
     if diff "$work/one/sources/target/dist/SHA256SUMS" "$work/another/and/deeper/sources/target/dist/SHA256SUMS"; then
-        printf 'two builds, the same %s files\n' "$(wc -l <"$work/one/sources/target/dist/SHA256SUMS")"
+        printf 'both builds produced the same %s files\n' "$(wc -l <"$work/one/sources/target/dist/SHA256SUMS")"
     else
         trap - EXIT
         fail "two builds of the same sources differ; they are in $work"
@@ -99,9 +107,10 @@ static)
     PROGRAMS=${PROGRAMS% loadgen}
     link_statically=yes build "$CARGO_TARGET_DIR/static" -Ctarget-feature=+crt-static
     mkdir -p "$dist"
-    # shellcheck disable=SC2086 # one argument each
-    tar -C "$CARGO_TARGET_DIR/static" --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 -czf "$dist/bulkhead-static-$(uname -m).tar.gz" $PROGRAMS
+    # shellcheck disable=SC2086 # each program is a separate argument
+    tar -C "$CARGO_TARGET_DIR/static" --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 \
+        -czf "$dist/bulkhead-static-$(uname -m).tar.gz" $PROGRAMS
     ;;
 check) check ;;
-*) fail "scripts/dist.sh knows deb, static and check, not $1" ;;
+*) fail "unknown command $1; use deb, static or check" ;;
 esac

@@ -1,25 +1,25 @@
 #!/usr/bin/env bash
-# `make real`: scenarios with real servers; docs/backends.md describes them. It installs nginx, Prometheus,
+# `make real` runs the scenarios with real servers that docs/backends.md describes. It installs nginx, Prometheus,
 # VictoriaMetrics, VictoriaLogs and Jaeger under target/tools, and uses Loki, Tempo and Pyroscope if the environment
-# names them. Arguments go to unprivileged-gateway/tests/real: parts of scenarios' names, `--short`, or a measurement
+# names them. Arguments go to unprivileged-gateway/tests/real: parts of scenario names, `--short`, or a measurement
 # (`work`, `standstill`).
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
-need python3 python3 "playing the scenarios" || fail "python3 is missing: apt-get install python3"
+need python3 python3 "running the scenarios" || fail "python3 is missing: apt-get install python3"
 
 need_programs
 
 # provide VARIABLE COMMAND...: sets VARIABLE to the path that COMMAND prints, unless the user has set it.
-# The scenarios of an empty variable are reported as skipped.
+# Scenarios that need an empty variable are reported as skipped.
 provide() {
     local variable=$1 path
     shift
     if [ -z "${!variable+set}" ] && path=$("$@"); then export "$variable=$path"; fi
 }
 
-# The scenarios make nginx's certificates with openssl.
+# The scenarios create nginx's certificates with openssl.
 find_nginx() {
     need openssl openssl "nginx's certificates" >&2 || return 1
     unpacked nginx usr/sbin/nginx || { need_conda nginx nginx && command -v nginx; }
@@ -27,7 +27,7 @@ find_nginx() {
 
 provide BULKHEAD_NGINX_BIN find_nginx
 provide BULKHEAD_VICTORIAMETRICS_BIN unpacked victoria-metrics usr/bin/victoria-metrics
-# An older Prometheus, which answers differently.
+# Debian's Prometheus is older, and its responses differ from those of Prometheus 3.
 provide BULKHEAD_PROMETHEUS unpacked prometheus usr/bin/prometheus
 
 # Neither Debian 12 nor conda-forge has Prometheus 3, VictoriaLogs, or a Jaeger that accepts OTLP. `--short` is part of
@@ -42,15 +42,17 @@ provide BULKHEAD_JAEGER_BIN go_program jaeger github.com/jaegertracing/jaeger/cm
     -ldflags='-s -X github.com/jaegertracing/jaeger/internal/version.latestVersion=v2.12.0'
 [ -n "${BULKHEAD_PROMETHEUS_BIN:-}" ] || echo "SKIP real backends, Prometheus 3: BULKHEAD_PROMETHEUS_BIN is not set"
 
-# The measurements write Loki's own format, which is packed with snappy.
-if snappy=$(unpacked libsnappy1v5 "usr/lib/$(uname -m)-linux-gnu/libsnappy.so.1"); then export BULKHEAD_LIBSNAPPY=$snappy; fi
+# The measurements write Loki's own format, which is compressed with snappy.
+if snappy=$(unpacked libsnappy1v5 "usr/lib/$(uname -m)-linux-gnu/libsnappy.so.1"); then
+    export BULKHEAD_LIBSNAPPY=$snappy
+fi
 
-# OpenTelemetry's SDK in an environment that the scenarios of `make test` use too.
+# The end-to-end tests of `make test` share this environment with OpenTelemetry's SDK.
 venv=$ROOT/target/tools/venv
 if python_tools "$venv" unprivileged-gateway/tests/senders/python/requirements.txt; then
     export BULKHEAD_SDK_PYTHON=$venv/bin/python
 else
-    echo "OpenTelemetry's SDK cannot be installed; scenarios with it are skipped"
+    echo "OpenTelemetry's SDK cannot be installed; scenarios that need it are skipped"
 fi
 
 exec python3 -B unprivileged-gateway/tests/real --gateway "$BULKHEAD_BIN_DIR/gateway" "$@"

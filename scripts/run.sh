@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make run`: build, then show this machine. As root: the probe and the gateway, two identities, neither of them root.
-# Otherwise: the gateway alone, and one line on what that leaves out.
+# `make run` builds and starts Bulkhead on this machine. As root, it starts the probe and the gateway as two
+# unprivileged users. Otherwise it starts only the gateway.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -11,13 +11,15 @@ export CARGO_TARGET_DIR
 profile=${PROFILE:-quick}
 
 build() { # build PROGRAM...
-    say "building $* (the first time takes some minutes)"
+    say "building $* (the first build takes a few minutes)"
     # shellcheck disable=SC2046 # one --bin each
     cargo build --locked --profile "$profile" $(printf -- '--bin %s ' "$@")
-    [ "$profile" != quick ] || echo "this build is only partly optimised; for load and measurements: make run PROFILE=release"
+    if [ "$profile" = quick ]; then
+        echo "this build is only partly optimised; for high load or measurements, use: make run PROFILE=release"
+    fi
 }
 
-# link PROGRAM FOLDER: so that `gateway top` can be typed; an installed gateway is left alone.
+# link PROGRAM DIRECTORY: puts the gateway on the PATH for commands such as `gateway top`, unless one is installed.
 link() {
     ! command -v gateway >/dev/null && ln -sf "$1" "$2/gateway" && echo "$2/gateway is a link to this build"
 }
@@ -25,21 +27,22 @@ link() {
 if [ "$(id -u)" -ne 0 ]; then
     build gateway
     link "$CARGO_TARGET_DIR/$profile/gateway" "${CARGO_HOME:-$HOME/.cargo}/bin" || true
-    printf 'not root: the gateway runs alone, as you. Profiles and the log files of others need the probe: sudo make run\n'
+    echo "not running as root, so only the gateway is started; for profiles and log files, use: sudo make run"
     exec "$CARGO_TARGET_DIR/$profile/gateway" "$@"
 fi
 
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
-need setpriv util-linux "giving each process its own identity" || fail "setpriv is missing: apt-get install util-linux"
+need setpriv util-linux "running each process as its own user" || fail "setpriv is missing: apt-get install util-linux"
 build gateway probe
 
-# A clone below /root is closed to others and /run is often mounted noexec, hence a copy that all users can read and run.
+# Other users cannot read a clone under /root, and /run is often mounted noexec, so the binaries are copied here.
 bin=/var/cache/bulkhead/bin
 install -d -m 0755 /var/cache/bulkhead "$bin"
 install -m 0755 "$CARGO_TARGET_DIR/$profile/gateway" "$CARGO_TARGET_DIR/$profile/probe" "$bin/"
 if link "$bin/gateway" /usr/local/bin; then trap 'rm -f /usr/local/bin/gateway' EXIT; fi
 
-# The gateway: the user who called sudo, else an identity of its own; no capability. It reads the journal as that group.
+# The gateway runs without capabilities, as the user who called sudo or else under a dedicated ID. It reads the journal
+# through the group systemd-journal.
 uid=${SUDO_UID:-62473}
 gid=${SUDO_GID:-$uid}
 state=/var/lib/bulkhead
@@ -47,7 +50,8 @@ install -d -m 0700 -o "$uid" -g "$gid" "$state"
 chown -R "$uid:$gid" "$state"
 journal=$(getent group systemd-journal | cut -d: -f3 || true)
 
-# The probe: its own identity; group 0 and adm for log files; the socket's folder is open to the gateway's group only.
+# The probe runs under a dedicated ID, with the groups root and adm for log files. Only the gateway's group can access
+# the socket's directory.
 probe_uid=62474
 probe_state=/var/lib/bulkhead-probe
 socket_dir=/run/bulkhead
@@ -56,11 +60,11 @@ install -d -m 0700 -o "$probe_uid" -g "$probe_uid" "$probe_state"
 chown -R "$probe_uid:$probe_uid" "$probe_state"
 install -d -m 0750 -o "$probe_uid" -g "$gid" "$socket_dir"
 
-# Kernels of Debian and Ubuntu refuse perf events without SYS_ADMIN above 2; the old value comes back at the end.
+# Above 2, Debian's and Ubuntu's kernels deny perf events without SYS_ADMIN. The old value is restored on exit.
 paranoid=/proc/sys/kernel/perf_event_paranoid
 paranoid_was=$(cat "$paranoid" 2>/dev/null || echo 2)
 if [ "$paranoid_was" -gt 2 ] && echo 2 >"$paranoid" 2>/dev/null; then
-    printf 'kernel.perf_event_paranoid is 2 while this runs (it was %s)\n' "$paranoid_was"
+    printf 'kernel.perf_event_paranoid is set to 2 until this command exits (it was %s)\n' "$paranoid_was"
 fi
 
 files=()
@@ -77,11 +81,11 @@ start_probe() {
     probe=$!
 }
 
-ending=
+stopping=
 gateway=
-# Children are ended by pid, and only they. Ctrl-C reaches the whole process group anyway.
+# Only this script's children are signalled, by PID. Ctrl-C reaches the whole process group anyway.
 finish() {
-    ending=yes
+    stopping=yes
     for child in "$gateway" "$probe"; do
         [ -z "$child" ] || kill -TERM "$child" 2>/dev/null || true
     done
@@ -91,23 +95,26 @@ trap finish TERM INT
 start_probe
 export STATE_DIRECTORY=$state HOME=$state BULKHEAD_PROBE_SOCKET=$socket_dir/probe.sock
 if [ -n "$journal" ]; then groups=(--groups="$journal"); else groups=(--clear-groups); fi
-setpriv --reuid="$uid" --regid="$gid" "${groups[@]}" --bounding-set=-all --inh-caps=-all --no-new-privs "$bin/gateway" "$@" &
+setpriv --reuid="$uid" --regid="$gid" "${groups[@]}" --bounding-set=-all --inh-caps=-all \
+    --no-new-privs "$bin/gateway" "$@" &
 gateway=$!
 
-# Until the gateway has ended. The probe exits with 75 to be started again (a processor came, its parser sandbox went).
+# Wait until the gateway exits. The probe exits with 75 to request a restart, for example after a CPU came online or its
+# parser sandbox exited.
 code=0
 while kill -0 "$gateway" 2>/dev/null; do
-    ended=
-    wait -n -p ended "$gateway" ${probe:+"$probe"} && status=0 || status=$?
-    case ${ended:-} in
+    exited=
+    wait -n -p exited "$gateway" ${probe:+"$probe"} && status=0 || status=$?
+    case ${exited:-} in
     "$gateway") code=$status && gateway= && break ;;
     "$probe")
         probe=
-        [ -n "$ending" ] && continue
+        [ -n "$stopping" ] && continue
         if [ "$status" -eq 75 ]; then
             start_probe
         else
-            printf 'the probe ended with %s (%s doctor says why); the gateway continues without it\n' "$status" "$bin/probe" >&2
+            echo "the probe exited with code $status, and the gateway continues without it;" \
+                "run \`$bin/probe doctor\` to find the cause" >&2
         fi
         ;;
     esac

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Removes one rule at a time and requires that the test which guards it fails.
+# Mutation testing: each patch removes one rule from the code, and the test for that rule must then fail.
 #
 #   scripts/sabotage.sh [PATCH...]        by default all patches in CRATE/tests/sabotage
 #
-# Works on a copy of the workspace under target/sabotage; the tree itself is never touched. Each patch names its test in
-# its first line: "test: TARGET NAME". A patch that does not apply or does not compile is a failure, not a red test.
+# The patches are applied to a copy of the workspace under target/sabotage. Each names its test in its first line, as
+# "test: TARGET NAME". A patch that does not apply or does not compile is reported as an error.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 base=${CARGO_TARGET_DIR:-$root/target}/sabotage
@@ -32,7 +32,7 @@ for patch in "${patches[@]}"; do
         echo "BROKEN  $name: does not compile, see $base/$name.build"; failed=1; continue
     fi
     if (cd "$copy" && timeout 300 cargo test -q -p "$crate" --test "$target" "$test") > "$base/$name.log" 2>&1; then
-        echo "MISSED  $name: $target::$test is still green"; failed=1; continue
+        echo "MISSED  $name: $target::$test still passes"; failed=1; continue
     fi
     if ! grep -q "^test result: FAILED\|panicked at" "$base/$name.log"; then
         echo "BROKEN  $name: the test did not run, see $base/$name.log"; failed=1; continue

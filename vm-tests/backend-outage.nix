@@ -1,4 +1,4 @@
-# A backend that is gone costs disk, not memory, and gets everything when it is back.
+# During a backend outage, the backlog grows on disk instead of in memory, and is delivered afterwards.
 {
   name = "backend-outage";
   nodes.machine = ./nodes/appliance.nix;

@@ -1,21 +1,27 @@
 start_all()
 machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
-waiting = "curl -sf http://127.0.0.1:12345/metrics | grep '^bulkhead_waiting_records{.*destination=\"loki/logs\"' | grep -o '[0-9.]*$'"
+backlog = (
+    "curl -sf http://127.0.0.1:12345/metrics "
+    "| grep '^bulkhead_waiting_records{.*destination=\"loki/logs\"' | grep -o '[0-9.]*$'"
+)
 
-with subtest("without a backend, records are accepted and wait on the disk"):
+with subtest("without a backend, records are accepted and kept in the WAL"):
     machine.succeed("systemctl stop backends")
-    # A slow machine refuses some.
-    sending = "loadgen run --endpoint http://127.0.0.1:4318 --signal logs --saturate --records 20000 --timeout 60 --out /root/ledger"
+    # On a slow machine, some records are refused.
+    sending = (
+        "loadgen run --endpoint http://127.0.0.1:4318 --signal logs --saturate "
+        "--records 20000 --timeout 60 --out /root/ledger"
+    )
     accepted = int(machine.succeed(f"{sending} | jq .acked"))
     assert accepted > 100
-    machine.succeed(f"test $({waiting} | cut -d. -f1) -ge {accepted}")
+    machine.succeed(f"test $({backlog} | cut -d. -f1) -ge {accepted}")
 
-with subtest("a backend that answers invalid data changes nothing"):
+with subtest("the backlog is kept while the backend responds with errors"):
     machine.succeed("systemctl start backends")
     machine.wait_until_succeeds("curl -sf -X POST http://127.0.0.1:9999/fault -d '{\"status\":500}'", timeout=30)
-    machine.succeed(f"test $({waiting} | cut -d. -f1) -ge {accepted}")
+    machine.succeed(f"test $({backlog} | cut -d. -f1) -ge {accepted}")
 
-with subtest("when it works again, it gets all of them"):
+with subtest("all records are delivered when the backend recovers"):
     machine.succeed("curl -sf -X POST http://127.0.0.1:9999/fault -d '{}'")
     output = machine.succeed(
         "loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked, .lost]'"

@@ -1,4 +1,4 @@
-# Another configuration while records come in: the same process continues, and a file with mistakes changes nothing.
+# The configuration is reloaded under load without a restart, and an invalid file is not applied.
 {
   name = "config-reload";
   nodes.machine = {

@@ -15,23 +15,23 @@ process = machine.succeed("systemctl show -P MainPID bulkhead-gateway")
 sending = "loadgen run --endpoint grpc://127.0.0.1:4317 --rate 200 --duration 600 --timeout 60 --out /run/ledger"
 machine.succeed(f"systemd-run --unit=load {sending}")
 
-with subtest("a changed file is noticed"):
+with subtest("a changed file is reloaded automatically"):
     before = machine.succeed(metric("alloy_config_hash"))
     timeout("31s", "32s")
     machine.wait_until_fails(f"test \"$({metric('alloy_config_hash')})\" = '{before.strip()}'", timeout=60)
 
-with subtest("one with a mistake is refused in the words of the check, and nothing changes"):
+with subtest("an invalid file is rejected with the error of `gateway check`"):
     timeout("32s", "32")
     machine.wait_until_succeeds(f"{metric('alloy_config_last_load_successful')} | grep ' 0'", timeout=60)
     output = machine.succeed("curl -s -X POST http://127.0.0.1:12345/-/reload")
     assert "send.loki.logs.timeout" in output and "gateway.yaml:" in output, output
 
-with subtest("systemctl reload takes the corrected one"):
+with subtest("systemctl reload applies the corrected file"):
     timeout("32", "33s")
     machine.succeed("systemctl reload bulkhead-gateway")
     machine.wait_until_succeeds(f"{metric('alloy_config_last_load_successful')} | grep ' 1'", timeout=60)
 
-with subtest("the same process all along, and every record arrived once"):
+with subtest("the gateway was not restarted, and no record was lost"):
     assert machine.succeed("systemctl show -P MainPID bulkhead-gateway") == process
     machine.succeed("systemctl stop load")
     output = machine.succeed(

@@ -1,4 +1,4 @@
-# On a full disk senders are refused and keep their data; what was acknowledged before is kept, and with space again the work continues.
+# On a full disk, senders are refused and acknowledged data is kept. The gateway recovers when space is freed.
 {
   name = "disk-full";
   nodes.machine = {

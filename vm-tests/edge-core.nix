@@ -1,4 +1,4 @@
-# A gateway at the edge hands everything to one at the core, over QUIC with certificates on both sides.
+# An edge gateway forwards all data to a core gateway over QUIC with mutual TLS.
 let
   credential = name: "/run/credentials/bulkhead-gateway.service/${name}";
   gateway = name: {
@@ -6,7 +6,7 @@ let
     services.bulkhead.gateway = {
       enable = true;
       openFirewall = true;
-      # The script makes them.
+      # The test script creates these files.
       credentials = {
         ca = "/root/tls/ca.pem";
         certificate = "/root/tls/${name}.pem";

@@ -21,16 +21,17 @@ def verify(signal):
     text = base64.b64encode(edge.succeed(f"cat /root/{signal}").encode()).decode()
     core.succeed(f"echo {text} | base64 -d >/root/{signal}")
     output = core.succeed(
-        f"loadgen verify --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 100, .lost, .duplicated]'"
+        f"loadgen verify --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 60 "
+        "| jq -c '[.acked > 100, .lost, .duplicated]'"
     )
     assert output.strip() == "[true,0,0]", output
 
 
-with subtest("what the edge accepts is at the core's backends, once"):
+with subtest("records accepted by the edge reach the core's backends exactly once"):
     send("logs", "grpc://127.0.0.1:4317")
     verify("logs")
 
-with subtest("also what it accepts while the cable is out"):
+with subtest("records accepted during a network outage are delivered afterwards"):
     edge.block()
     send("traces", "http://127.0.0.1:4318")
     edge.unblock()

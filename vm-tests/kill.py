@@ -5,7 +5,7 @@ machine.succeed(
     "--rate 300 --duration 40 --timeout 20 --batch 20 --out /root/ledger"
 )
 
-with subtest("systemd starts a killed gateway again, three times"):
+with subtest("systemd restarts a killed gateway, three times"):
     for _ in range(3):
         pid = machine.succeed("systemctl show -P MainPID bulkhead-gateway").strip()
         machine.wait_until_succeeds("curl -sf http://127.0.0.1:9999/report | jq -e '.unique > 0'", timeout=60)
@@ -17,7 +17,7 @@ with subtest("systemd starts a killed gateway again, three times"):
         )
         machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=60)
 
-with subtest("also one that hangs: its pulse stops"):
+with subtest("the watchdog restarts a gateway that hangs"):
     pid = machine.succeed("systemctl show -P MainPID bulkhead-gateway").strip()
     machine.succeed(f"kill -STOP {pid}")
     machine.wait_until_succeeds(
@@ -25,7 +25,7 @@ with subtest("also one that hangs: its pulse stops"):
     )
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=60)
 
-with subtest("every record that was acknowledged is at the backend"):
+with subtest("every acknowledged record is delivered"):
     machine.wait_until_fails("systemctl is-active load", timeout=180)
     output = machine.succeed(
         "loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 1000, .lost]'"

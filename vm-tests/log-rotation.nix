@@ -1,4 +1,4 @@
-# A log file that is renamed while it is read loses no line, whichever process dies meanwhile.
+# No line is lost when a log file is rotated while it is being read, even if the probe is killed.
 {
   name = "log-rotation";
   nodes.machine = {

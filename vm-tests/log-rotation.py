@@ -5,17 +5,17 @@ lines = 2000
 
 
 def write(first):
-    """Lines with the marks that the backend counts, in a file that only root and adm may read."""
+    """Appends lines with the markers that the backend counts to a file that only root and adm may read."""
     marks = f'for (i = {first}; i < {first + lines}; i++) printf "bh:00000007:%012x a line of the shop\\n", i'
     machine.succeed(f"umask 027; awk 'BEGIN {{ {marks} }}' >>/var/log/shop.log; chgrp adm /var/log/shop.log")
 
 
-with subtest("five volumes, each renamed as soon as it is written"):
-    for volume in range(5):
-        write(volume * lines)
-        if volume == 2:
+with subtest("five files are written, and each is rotated immediately"):
+    for rotation in range(5):
+        write(rotation * lines)
+        if rotation == 2:
             machine.succeed("systemctl kill --signal=KILL bulkhead-probe")
-        machine.succeed(f"mv /var/log/shop.log /var/log/shop.log.{volume}")
+        machine.succeed(f"mv /var/log/shop.log /var/log/shop.log.{rotation}")
 
 with subtest("every line arrives"):
     machine.wait_until_succeeds(

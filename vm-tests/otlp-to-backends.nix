@@ -1,4 +1,4 @@
-# OTLP from another machine, through the firewall, to each signal's backend.
+# OTLP from another machine passes the firewall and reaches each signal's backend.
 {
   name = "otlp-to-backends";
   nodes.gateway = {

@@ -23,16 +23,16 @@ sent = {
     "traces": {"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": [span]}]}]},
 }
 
-with subtest("the gateway takes logs, metrics and traces from another machine"):
+with subtest("the gateway accepts logs, metrics and traces from another machine"):
     for signal, body in sent.items():
         shop.succeed(
             f"curl -sf -H 'content-type: application/json' -d '{json.dumps(body)}' http://gateway:4318/v1/{signal}"
         )
 
-with subtest("the page stays at home"):
+with subtest("the web UI is not reachable from another machine"):
     shop.fail("curl -s -m 3 http://gateway:12345/-/ready")
 
-with subtest("each arrives at its backend"):
+with subtest("each signal arrives at its backend"):
     gateway.wait_until_succeeds(
         "curl -sf 'http://127.0.0.1:9999/missing?lane=loki&sender=42&upto=1' | jq -e '.missing == 0'", timeout=60
     )

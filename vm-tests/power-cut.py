@@ -3,15 +3,16 @@ import base64
 start_all()
 machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
 
-with subtest("records are acknowledged while no backend takes them"):
+with subtest("records are acknowledged while the backends are down"):
     machine.succeed("systemctl stop backends")
     machine.succeed(
-        "loadgen run --endpoint grpc://127.0.0.1:4317 --signal logs --saturate --records 5000 --timeout 60 --out /run/ledger"
+        "loadgen run --endpoint grpc://127.0.0.1:4317 --signal logs --saturate --records 5000 --timeout 60 "
+        "--out /run/ledger"
     )
     # Copy the sender's ledger off the machine before the power cut.
     ledger = base64.b64encode(machine.succeed("cat /run/ledger").encode()).decode()
 
-with subtest("after the power cut the gateway is ready, and all of them arrive"):
+with subtest("after the power cut the gateway is ready, and all records are delivered"):
     machine.crash()
     machine.start()
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)

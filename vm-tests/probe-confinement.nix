@@ -1,4 +1,4 @@
-# Operations that the probe and the gateway must be denied, tried within their own confinement.
+# The probe and the gateway are confined as their units specify.
 {
   name = "probe-confinement";
   nodes.machine = ./nodes/appliance.nix;

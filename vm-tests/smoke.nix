@@ -1,4 +1,4 @@
-# One switch, and all four signals arrive.
+# With only `services.bulkhead.enable` and destinations, all four signals are delivered.
 {
   name = "smoke";
   nodes.machine = ./nodes/appliance.nix;

@@ -1,6 +1,6 @@
 # Three gateways share thirty targets; one loses its network and rejoins.
 let
-  # In the order of the alphabet, in which a test's nodes get their addresses.
+  # The names are sorted, because a test's nodes get their addresses in alphabetical order.
   names = [
     "one"
     "three"
@@ -15,9 +15,9 @@ let
         ./nodes/backends.nix
       ];
       environment.etc."cluster-key".text = "thirty targets, three members";
-      # The same targets everywhere, so that each member can reach those that it owns.
+      # Every node serves all targets, so that each member can reach those that it owns.
       systemd.services.targets = {
-        description = "Thirty things to scrape";
+        description = "Thirty scrape targets";
         wantedBy = [ "multi-user.target" ];
         serviceConfig.ExecStart = "${lib.getExe pkgs.bulkhead-loadgen} targets --port 9100 --count 30 --series 5";
       };
@@ -29,7 +29,7 @@ let
           node.name = name;
           cluster = {
             join = names;
-            # A machine of a test has a second interface, which is the same on all of them.
+            # Each test machine has a second interface with the same address, which must not be advertised.
             advertise = "192.168.1.${toString number}";
             key_file = "/run/credentials/bulkhead-gateway.service/cluster";
           };

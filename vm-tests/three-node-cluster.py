@@ -2,10 +2,9 @@ start_all()
 
 
 def sees(machine, names, own=None):
-    """Until a member sees these members, itself among them, and all thirty targets are shared out among them."""
-    peers = f'[.peers[] | select(.state != "terminating" and .state != "dead")] | (map(.name) | sort) == {sorted(names)!r}'.replace(
-        "'", '"'
-    )
+    """Waits until a member reports exactly these members, including itself."""
+    alive = '[.peers[] | select(.state != "terminating" and .state != "dead")]'
+    peers = f"{alive} | (map(.name) | sort) == {sorted(names)!r}".replace("'", '"')
     machine.wait_until_succeeds(f"curl -sf http://127.0.0.1:12345/api/v0/web/cluster | jq -e '{peers}'", timeout=180)
 
 
@@ -22,7 +21,7 @@ with subtest("three members find each other, and each target has one owner"):
         sees(machine, ["one", "two", "three"])
     assert sum(owned(machine) for machine in machines) == 30
 
-with subtest("without its network one member works alone, and the others share its part"):
+with subtest("a partitioned member continues alone, and the others take over its targets"):
     three.block()
     sees(three, ["three"])
     for machine in (one, two):
@@ -30,7 +29,7 @@ with subtest("without its network one member works alone, and the others share i
     assert owned(three) == 30
     assert owned(one) + owned(two) == 30
 
-with subtest("with the cable back they are three again"):
+with subtest("the member rejoins when the partition ends"):
     three.unblock()
     for machine in machines:
         sees(machine, ["one", "two", "three"])

@@ -1,9 +1,9 @@
-# What the gateway of this machine does: it collects the machine's telemetry and shows it on http://127.0.0.1:12345 until there is a destination.
-# `gateway check -c /etc/bulkhead/gateway.yaml` checks a change,
-# `systemctl restart bulkhead-gateway` brings it into force.
-# `gateway config schema` describes every key, and feeds an editor.
+# The gateway's configuration. By default it collects this machine's telemetry and shows it at http://127.0.0.1:12345.
+# Check a change with `gateway check -c /etc/bulkhead/gateway.yaml`.
+# Apply it with `systemctl restart bulkhead-gateway`.
+# `gateway config schema` prints a JSON schema of all keys, which editors can use.
 
-# Most bytes on the disk (/var/lib/bulkhead), all signals together.
+# The maximum disk space in /var/lib/bulkhead, for all signals together.
 storage:
   max: 8GiB
 
@@ -15,7 +15,7 @@ receive:
     grpc: 127.0.0.1:4317
     http: 127.0.0.1:4318
 
-# The probe, and what it passes: stacks, logs of pods, and log files that /etc/bulkhead/probe.yaml names.
+# The probe provides CPU profiles, pod logs, and the log files that are listed in /etc/bulkhead/probe.yaml.
 probe: { }
 profiles:
   cpu: { }
@@ -26,10 +26,10 @@ scrape:
   host: { }
   self: { }
 
-# The last minutes, for the page. Take it out where records have somewhere to go.
+# Keeps the last minutes in memory for the web UI. You can remove this once a destination is configured.
 local_view: { }
 
-# Where records go: take the # away from the lines you need.
+# Destinations. Uncomment the lines that you need.
 #send:
 #  loki:
 #    logs: { url: "http://loki.example:3100/loki/api/v1/push" }

@@ -1,10 +1,11 @@
-# What the probe samples and reads. After a change: systemctl restart bulkhead-probe
+# The probe's configuration. Apply a change with `systemctl restart bulkhead-probe`.
 cpu:
   enabled: true
   hz: 97
-  # Unwind by .eh_frame tables; false: by frame pointers only (see docs/probe.md for a patent).
+  # Unwind stacks with .eh_frame tables (see docs/probe.md about a patent). If false, only frame pointers are used.
   tables: true
 logs:
-  # Plain log files: a name, and the patterns that belong to it. The gateway takes them with `logs: { files: { syslog: { } } }`.
+  # Plain log files, as a list of path patterns for each name. Enable each name in gateway.yaml too, for example with
+  # `logs: { files: { syslog: { } } }`.
   files: { }
   #  syslog: [ "/var/log/syslog" ]

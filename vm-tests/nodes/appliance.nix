@@ -1,4 +1,4 @@
-# A whole appliance that sends to backends beside it.
+# A probe and a gateway that send to mock backends on the same machine.
 {
   imports = [
     ../../nixos-modules

@@ -1,4 +1,5 @@
-# A node with backends on loopback that count what arrives and misbehave on request (127.0.0.1:9999), and a gateway that sends to them.
+# Mock backends on loopback, and the gateway's destinations for them. They count records, and inject faults on request
+# at 127.0.0.1:9999.
 { lib, pkgs, ... }:
 {
   environment.systemPackages = [

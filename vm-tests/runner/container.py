@@ -1,7 +1,7 @@
-"""The same guests without a kernel of their own: systemd starts in a container, in seconds.
+"""Runs the guests as containers, in which systemd starts within seconds.
 
-Every unit, sandbox and capability is real, on the kernel below. Limitation: memory that was never
-synced survives a power cut here, so scenarios that cut the power prove it in a virtual machine only.
+Units, sandboxes and capabilities are real, but use the host's kernel. Data that was never synced survives a crash of a
+container, so power cuts can be tested only in a virtual machine.
 """
 
 import os
@@ -13,7 +13,7 @@ from driver import BOOT_MAX_S, TIMEOUT_S, Failed, Guest, report
 
 
 class Network:
-    """A network namespace with a bridge in it: nothing of this machine's own network is touched."""
+    """A bridge in its own network namespace, which leaves the host's network unchanged."""
 
     def __init__(self):
         self.name = f"bulkhead-{os.getpid()}"
@@ -30,17 +30,17 @@ class Network:
 
 
 class Container(Guest):
-    def __init__(self, name, root, folder, address, hosts, network):
-        self.name, self.root, self.folder, self.address, self.hosts, self.network = (
+    def __init__(self, name, root, directory, address, hosts, network):
+        self.name, self.root, self.directory, self.address, self.hosts, self.network = (
             name,
             root,
-            folder,
+            directory,
             address,
             hosts,
             network,
         )
         self.process = self.init = None
-        # Its network is set from outside, and so is its shell.
+        # The runner configures the network and runs commands from outside, so these units are not needed.
         for unit in ("backdoor", "guest-network"):
             (root / f"etc/systemd/system/multi-user.target.wants/{unit}.service").unlink()
 
@@ -66,8 +66,8 @@ class Container(Guest):
             "--capability=all",
             "--system-call-filter=bpf perf_event_open @privileged",
         ]
-        self.folder.mkdir(exist_ok=True)
-        with open(self.folder / "console", "ab") as console:
+        self.directory.mkdir(exist_ok=True)
+        with open(self.directory / "console", "ab") as console:
             environment = os.environ | {"UNIFIED_CGROUP_HIERARCHY": "1"}
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=console, stderr=console, env=environment
@@ -79,7 +79,7 @@ class Container(Guest):
         ):
             if self.process.poll() is not None or time.monotonic() > end:
                 raise Failed(
-                    f"{self.name} does not start: {(self.folder / 'console').read_text(errors='replace')[-2000:]}"
+                    f"{self.name} failed to start: {(self.directory / 'console').read_text(errors='replace')[-2000:]}"
                 )
             time.sleep(0.1)
         if self.network:
@@ -87,7 +87,7 @@ class Container(Guest):
         report(f"started (process {self.init})", self.name)
 
     @property
-    def talks(self):
+    def has_shell(self):
         return self.init is not None
 
     def _find_init(self):
@@ -109,15 +109,15 @@ class Container(Guest):
         )
 
     def execute(self, command, timeout=TIMEOUT_S):
-        """Exit code and standard output."""
+        """Returns the exit code and the standard output."""
         self.start()
-        done = self._inside(f"cd; set -euo pipefail; {command}")
-        return done.returncode, done.stdout.decode(errors="replace")
+        result = self._inside(f"cd; set -euo pipefail; {command}")
+        return result.returncode, result.stdout.decode(errors="replace")
 
     def crash(self):
-        """Every process dies immediately."""
+        """Kills every process in the container."""
         if self.process:
-            report("dies", self.name)
+            report("killed", self.name)
             if self.init:
                 os.kill(self.init, signal.SIGKILL)
             self.process.wait()
@@ -129,9 +129,9 @@ class Container(Guest):
         self.process = self.init = None
 
     def block(self):
-        report("cable out", self.name)
+        report("network disconnected", self.name)
         self.network.run("ip", "link", "set", f"vb-{self.name}", "down")
 
     def unblock(self):
-        report("cable in", self.name)
+        report("network connected", self.name)
         self.network.run("ip", "link", "set", f"vb-{self.name}", "up")

@@ -1,8 +1,8 @@
 """Runs the script of a NixOS test against Debian guests under qemu.
 
-A script sees one global a node, `start_all` and `subtest`, as under NixOS's own driver; the guest offers the same root shell on its first virtual
-console. Only what our scripts use is here; a missing name fails immediately. Limitation: without KVM a guest is some ten times slower than its host,
-so nothing here measures time.
+As under NixOS's own driver, a script gets one global per node, `start_all` and `subtest`, and each guest has a root
+shell on its first virtual console. Only the functions that these scripts use are implemented. Without KVM, a guest is
+about ten times slower than its host, so no script measures time.
 """
 
 import base64
@@ -21,39 +21,39 @@ import time
 GREETING = b"Spawning backdoor root shell..."
 BOOT_MAX_S = 300
 TIMEOUT_S = 900
-# "kvm" where the host supports it. Detection is unreliable: some machines advertise it and then run nothing.
+# Set this to "kvm" if the host supports it. It is not detected, because some machines advertise KVM but cannot run it.
 ACCELERATOR = os.environ.get("BULKHEAD_VM_ACCELERATOR", "tcg")
-# no_timer_check: on a busy machine the emulated timer is late, and the kernel takes it for broken.
+# no_timer_check is needed because the kernel considers the emulated timer broken if it is late on a busy machine.
 KERNEL_LINE = (
-    "root=/dev/nvme0n1 rootfstype=ext4 rw console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off random.trust_cpu=on no_timer_check "
-    "systemd.show_status=no"
+    "root=/dev/nvme0n1 rootfstype=ext4 rw console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off "
+    "random.trust_cpu=on no_timer_check systemd.show_status=no"
 )
 
 
 class Failed(Exception):
-    """What the script demanded did not hold."""
+    """A check of the script failed, or a guest stopped responding."""
 
 
-def report(text, who="", start=time.monotonic()):
-    print(f"[{time.monotonic() - start:7.2f}] {who + ': ' if who else ''}{text}", file=sys.stderr, flush=True)
+def report(text, node="", start=time.monotonic()):
+    print(f"[{time.monotonic() - start:7.2f}] {node + ': ' if node else ''}{text}", file=sys.stderr, flush=True)
 
 
 class Guest:
-    """The interface of a node for scripts; subclasses start and reach it."""
+    """The interface of a node for scripts; subclasses start it and run its commands."""
 
     def succeed(self, *commands, timeout=TIMEOUT_S):
-        return "".join(self._demand(command, True, timeout) for command in commands)
+        return "".join(self._expect(command, True, timeout) for command in commands)
 
     def fail(self, *commands, timeout=TIMEOUT_S):
-        return "".join(self._demand(command, False, timeout) for command in commands)
+        return "".join(self._expect(command, False, timeout) for command in commands)
 
-    def _demand(self, command, success, timeout):
+    def _expect(self, command, success, timeout):
         report(f"must {'succeed' if success else 'fail'}: {command}", self.name)
         code, output = self.execute(command, timeout)
         if (code == 0) != success:
             raise Failed(
                 f"on {self.name}, `{command}` "
-                + (f"ended with {code}" if success else "succeeded")
+                + (f"exited with {code}" if success else "succeeded")
                 + f"; it printed:\n{output[-2000:]}"
             )
         return output
@@ -65,7 +65,7 @@ class Guest:
         return self._until(command, False, timeout)
 
     def _until(self, command, success, timeout):
-        report(f"waits until this {'succeeds' if success else 'fails'}: {command}", self.name)
+        report(f"waiting until this {'succeeds' if success else 'fails'}: {command}", self.name)
         end = time.monotonic() + timeout
         while True:
             code, output = self.execute(command, timeout)
@@ -73,7 +73,8 @@ class Guest:
                 return output
             if time.monotonic() > end:
                 raise Failed(
-                    f"on {self.name}, `{command}` still ends with {code} after {timeout} s; it printed:\n{output[-2000:]}"
+                    f"on {self.name}, `{command}` still exits with {code} after {timeout} s; "
+                    f"it printed:\n{output[-2000:]}"
                 )
             time.sleep(0.5)
 
@@ -88,12 +89,12 @@ class Guest:
 
 
 class Machine(Guest):
-    """A guest with a processor, a disk and a kernel of its own."""
+    """A guest in a virtual machine, with its own disk and kernel."""
 
-    def __init__(self, name, image, kernel, folder, address, hosts, memory, network):
-        self.name, self.image, self.kernel, self.folder = name, image, kernel, pathlib.Path(folder)
+    def __init__(self, name, image, kernel, directory, address, hosts, memory, network):
+        self.name, self.image, self.kernel, self.directory = name, image, kernel, pathlib.Path(directory)
         self.address, self.hosts, self.memory, self.network = address, hosts, memory, network
-        self.folder.mkdir(parents=True, exist_ok=True)
+        self.directory.mkdir(parents=True, exist_ok=True)
         self.process = self.shell = None
         self.received = b""
 
@@ -102,9 +103,9 @@ class Machine(Guest):
     def start(self):
         if self.process:
             return
-        endpoint = self.folder / "shell"
+        endpoint = self.directory / "shell"
         endpoint.unlink(missing_ok=True)
-        (self.folder / "control").unlink(missing_ok=True)
+        (self.directory / "control").unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX)
         listener.bind(str(endpoint))
         listener.listen(1)
@@ -129,13 +130,13 @@ class Machine(Guest):
             str(self.kernel),
             "-append",
             line,
-            # What the guest wrote to its disk outlives it; what it only held in memory does not.
+            # Data that the guest has written to its disk survives a crash, but data in its page cache does not.
             "-drive",
             f"file={self.image},format=raw,if=none,id=disk,cache=unsafe",
             "-device",
             "nvme,drive=disk,serial=root",
             "-serial",
-            f"file:{self.folder / 'console'}",
+            f"file:{self.directory / 'console'}",
             "-device",
             "virtio-serial",
             "-chardev",
@@ -145,7 +146,7 @@ class Machine(Guest):
             "-device",
             "virtio-rng-pci",
             "-qmp",
-            f"unix:{self.folder / 'control'},server=on,wait=off",
+            f"unix:{self.directory / 'control'},server=on,wait=off",
         ]
         if self.network:
             interface = f"virtio-net-pci,netdev=lan,id=card,mac=52:54:00:12:01:{self.address.split('.')[-1]:0>2}"
@@ -156,30 +157,30 @@ class Machine(Guest):
             self.shell, _ = listener.accept()
         except TimeoutError:
             self.process.kill()
-            raise Failed(f"qemu does not start: {self.process.communicate()[1][-500:]}") from None
+            raise Failed(f"qemu failed to start: {self.process.communicate()[1][-500:]}") from None
         report(f"started (process {self.process.pid})", self.name)
 
     @property
-    def talks(self):
+    def has_shell(self):
         return self.received is None
 
     def _connect(self):
         self.start()
-        if self.talks:
+        if self.has_shell:
             return
         while GREETING not in self.received:
             self.received += self._receive(BOOT_MAX_S)
         self.received = None
         self.rest = b""
-        report("has a shell", self.name)
+        report("shell connected", self.name)
 
     def _receive(self, max_wait):
         readable = select.select([self.shell], [], [], max_wait)[0]
         data = self.shell.recv(65536) if readable else b""
         if not data:
-            console = (self.folder / "console").read_text(errors="replace").splitlines()[-20:]
+            console = (self.directory / "console").read_text(errors="replace").splitlines()[-20:]
             raise Failed(
-                f"{self.name} {'went away' if readable else f'was silent for {max_wait} s'}; its console ends:\n"
+                f"{self.name} {'disconnected' if readable else f'was silent for {max_wait} s'}; console output:\n"
                 + "\n".join(console)
             )
         return data
@@ -187,7 +188,7 @@ class Machine(Guest):
     def crash(self):
         """Cuts the power."""
         if self.process:
-            report("loses its power", self.name)
+            report("power cut", self.name)
             self.process.kill()
             self.process.wait()
             self.process, self.received = None, b""
@@ -202,22 +203,22 @@ class Machine(Guest):
 
     def _control(self, command, **arguments):
         with socket.socket(socket.AF_UNIX) as control:
-            control.connect(str(self.folder / "control"))
+            control.connect(str(self.directory / "control"))
             lines = control.makefile("rw")
             lines.readline()
-            for order in ({"execute": "qmp_capabilities"}, {"execute": command, "arguments": arguments}):
-                lines.write(json.dumps(order) + "\n")
+            for message in ({"execute": "qmp_capabilities"}, {"execute": command, "arguments": arguments}):
+                lines.write(json.dumps(message) + "\n")
                 lines.flush()
-                while "return" not in (answer := json.loads(lines.readline())):
-                    if "error" in answer:
-                        raise Failed(f"qemu refuses {command}: {answer['error']}")
+                while "return" not in (response := json.loads(lines.readline())):
+                    if "error" in response:
+                        raise Failed(f"qemu rejected {command}: {response['error']}")
 
     def block(self):
-        report("cable out", self.name)
+        report("network disconnected", self.name)
         self._control("set_link", name="card", up=False)
 
     def unblock(self):
-        report("cable in", self.name)
+        report("network connected", self.name)
         self._control("set_link", name="card", up=True)
 
     # Commands.
@@ -229,7 +230,7 @@ class Machine(Guest):
         return line
 
     def execute(self, command, timeout=TIMEOUT_S):
-        """Exit code and standard output."""
+        """Returns the exit code and the standard output."""
         self._connect()
         whole = shlex.quote("set -euo pipefail; " + command)
         self.shell.sendall(f"timeout {timeout} bash -c {whole} | (base64 -w 0; echo)\n".encode())
@@ -239,44 +240,51 @@ class Machine(Guest):
 
 
 class Cable:
-    """One Ethernet segment between guests, over datagram sockets: no interface and no port of this machine."""
+    """An Ethernet segment between guests. It uses Unix datagram sockets, so it needs no host interface or port."""
 
-    def __init__(self, folder, names):
-        self.folder = pathlib.Path(folder)
+    def __init__(self, directory, names):
+        self.directory = pathlib.Path(directory)
         self.hub = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        self.hub.bind(str(self.folder / "hub"))
-        self.interfaces = [str(self.folder / f"card-{name}") for name in names]
-        threading.Thread(target=self._carry, daemon=True).start()
+        self.hub.bind(str(self.directory / "hub"))
+        self.interfaces = [str(self.directory / f"card-{name}") for name in names]
+        threading.Thread(target=self._forward, daemon=True).start()
 
     def end(self, name):
-        return f"dgram,id=lan,local.type=unix,local.path={self.folder}/card-{name},remote.type=unix,remote.path={self.folder}/hub"
+        return (
+            f"dgram,id=lan,local.type=unix,local.path={self.directory}/card-{name},"
+            f"remote.type=unix,remote.path={self.directory}/hub"
+        )
 
     def close(self):
-        """The thread goes with the program."""
+        """Does nothing, because the daemon thread exits with the program."""
 
-    def _carry(self):
+    def _forward(self):
         while True:
             frame, sender = self.hub.recvfrom(65536)
             for interface in self.interfaces:
                 if interface != sender:
-                    # A guest that is off, or too slow to take a frame, loses it, as on any wire.
+                    # As on a real network, a frame is dropped if its receiver is off or too slow.
                     with contextlib.suppress(OSError):
                         self.hub.sendto(frame, socket.MSG_DONTWAIT, interface)
 
 
 def run_scenario(script, machines):
-    """Runs a script. Returns the names of the subtests that held; raises what failed."""
-    held = []
+    """Runs a script and returns the names of its subtests. Raises an exception at the first failure."""
+    passed = []
 
     @contextlib.contextmanager
     def subtest(name):
         report(f"-- {name}")
         yield
-        held.append(name)
+        passed.append(name)
 
-    stage = {machine.name: machine for machine in machines}
-    stage |= {"machines": machines, "subtest": subtest, "start_all": lambda: [machine.start() for machine in machines]}
+    script_globals = {machine.name: machine for machine in machines}
+    script_globals |= {
+        "machines": machines,
+        "subtest": subtest,
+        "start_all": lambda: [machine.start() for machine in machines],
+    }
     if len(machines) == 1:
-        stage["machine"] = machines[0]
-    exec(compile(pathlib.Path(script).read_text(), str(script), "exec"), stage)
-    return held
+        script_globals["machine"] = machines[0]
+    exec(compile(pathlib.Path(script).read_text(), str(script), "exec"), script_globals)
+    return passed

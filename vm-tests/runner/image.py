@@ -1,7 +1,7 @@
-"""Disks for the guests: Debian with its cloud kernel, our programs, and the files that the modules generate for a node.
+"""Builds the guests' disks from Debian 12 with its cloud kernel, Bulkhead's binaries, and each node's generated files.
 
-The base (debootstrap) is kept, everything else is copied over it and
-baked into an ext4 image, without loop device, initramfs or mount. Limitation: one distribution, one kernel.
+The base system from debootstrap is cached. The other files are copied over it and written to an ext4 image, which needs
+no loop device, initramfs or mount.
 """
 
 import json
@@ -16,29 +16,31 @@ PACKAGES = "systemd,systemd-sysv,iproute2,curl,jq,procps,kmod"
 KERNEL = "linux-image-cloud-amd64"
 PROGRAMS = ("gateway", "probe", "loadgen")
 SIZE = "2G"  # sparse
-# What a short-lived guest does not need; under emulation each costs seconds. The kernel makes the devices itself.
+# A short-lived guest does not need these units, and each takes seconds under emulation. The kernel creates the devices.
 MASKED = (
-    "apt-daily.timer apt-daily-upgrade.timer dbus.service dbus.socket dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer "
-    "getty.target kmod-static-nodes.service systemd-udev-trigger.service systemd-udevd.service systemd-udevd-control.socket "
-    "systemd-udevd-kernel.socket systemd-user-sessions.service systemd-update-utmp.service systemd-update-utmp-runlevel.service "
-    "ldconfig.service modprobe@dm_mod.service modprobe@drm.service modprobe@efi_pstore.service modprobe@loop.service remote-fs.target "
-    "systemd-binfmt.service systemd-firstboot.service systemd-hwdb-update.service systemd-journal-catalog-update.service "
-    "systemd-logind.service systemd-networkd.service systemd-networkd.socket systemd-pstore.service systemd-timesyncd.service "
-    "systemd-update-done.service"
+    "apt-daily.timer apt-daily-upgrade.timer dbus.service dbus.socket dpkg-db-backup.timer e2scrub_all.timer "
+    "e2scrub_reap.service fstrim.timer getty.target kmod-static-nodes.service systemd-udev-trigger.service "
+    "systemd-udevd.service systemd-udevd-control.socket systemd-udevd-kernel.socket systemd-user-sessions.service "
+    "systemd-update-utmp.service systemd-update-utmp-runlevel.service ldconfig.service modprobe@dm_mod.service "
+    "modprobe@drm.service modprobe@efi_pstore.service modprobe@loop.service remote-fs.target systemd-binfmt.service "
+    "systemd-firstboot.service systemd-hwdb-update.service systemd-journal-catalog-update.service "
+    "systemd-logind.service systemd-networkd.service systemd-networkd.socket systemd-pstore.service "
+    "systemd-timesyncd.service systemd-update-done.service"
 )
 
 
 def run(*command, **options):
-    done = subprocess.run([str(part) for part in command], text=True, capture_output=True, **options)
-    if done.returncode:
+    result = subprocess.run([str(part) for part in command], text=True, capture_output=True, **options)
+    if result.returncode:
         raise SystemExit(
-            f"error: {' '.join(map(str, command))} ended with {done.returncode}:\n{(done.stdout + done.stderr)[-2000:]}"
+            f"error: {' '.join(map(str, command))} exited with {result.returncode}:\n"
+            f"{(result.stdout + result.stderr)[-2000:]}"
         )
-    return done.stdout
+    return result.stdout
 
 
 def mirror():
-    """Where this machine gets its own packages."""
+    """Returns the first package mirror that this machine uses."""
     for text in (
         p.read_text()
         for p in sorted(pathlib.Path("/etc/apt").glob("sources.list*/*")) + [pathlib.Path("/etc/apt/sources.list")]
@@ -49,18 +51,18 @@ def mirror():
             if words[:1] == ["URIs:"] or words[:1] == ["deb"]:
                 return next(word for word in words if "://" in word)
     raise SystemExit(
-        "error: /etc/apt names no mirror, so there is no Debian to start; add one to /etc/apt/sources.list"
+        "error: cannot install Debian for the guests: /etc/apt lists no mirror; add one to /etc/apt/sources.list"
     )
 
 
-def base(folder):
-    """The root folder that all guests share, and the kernel. Made once; a half-made one, or one of other packages, is made again."""
-    root, kernel, made_of = folder / "base", folder / "vmlinuz", folder / "made-of"
+def base(directory):
+    """Returns the shared root directory and the kernel. They are rebuilt if they are incomplete or out of date."""
+    root, kernel, made_of = directory / "base", directory / "vmlinuz", directory / "made-of"
     if not made_of.exists() or made_of.read_text() != f"{SUITE} {PACKAGES} {KERNEL}":
         shutil.rmtree(root, ignore_errors=True)
-        print("making a Debian for the guests (once)", file=sys.stderr, flush=True)
+        print("installing Debian for the guests (first run only)", file=sys.stderr, flush=True)
         run("debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, root, mirror())
-        unpacked = folder / "kernel"
+        unpacked = directory / "kernel"
         shutil.rmtree(unpacked, ignore_errors=True)
         unpacked.mkdir()
         depends = run("apt-cache", "depends", KERNEL)
@@ -70,15 +72,15 @@ def base(folder):
         shutil.copy(next(unpacked.glob("boot/vmlinuz-*")), kernel)
         shutil.copytree(unpacked / "lib" / "modules", root / "usr" / "lib" / "modules", dirs_exist_ok=True)
         run("chroot", root, "depmod", next((root / "usr/lib/modules").iterdir()).name)
-        for waste in ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/locale", "usr/share/man"):
-            shutil.rmtree(root / waste, ignore_errors=True)
+        for unneeded in ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/locale", "usr/share/man"):
+            shutil.rmtree(root / unneeded, ignore_errors=True)
         shutil.rmtree(unpacked)
         made_of.write_text(f"{SUITE} {PACKAGES} {KERNEL}")
     return root, kernel
 
 
-def dress(root):
-    """What makes a Debian a guest: a shell for the driver, a name, and little else running."""
+def prepare_guest(root):
+    """Adds the driver's shell and the network setup to a root directory, and masks unneeded units."""
     for source in (path for path in (HERE / "guest").rglob("*") if path.is_file()):
         put(root / source.relative_to(HERE / "guest"), source.read_text())
     for program in (root / "usr/local/lib").glob("*"):
@@ -90,7 +92,7 @@ def dress(root):
     for unit in MASKED.split():
         link(system / unit, "/dev/null")
     put(root / "etc/fstab", "")
-    # Empty, not missing: a missing one would enable every unit at the first start.
+    # The file must exist, because systemd enables every unit on the first boot if it is missing.
     put(root / "etc/machine-id", "")
 
 
@@ -106,21 +108,21 @@ def link(path, target):
     path.symlink_to(target)
 
 
-def programs(folder, binaries):
-    """Our programs without their debug information: a tenth of the size."""
+def programs(directory, binaries):
+    """Strips the binaries, which reduces them to a tenth of their size, and returns their directory."""
     for name in PROGRAMS:
-        source, slim = pathlib.Path(binaries) / name, folder / "programs" / name
+        source, stripped = pathlib.Path(binaries) / name, directory / "programs" / name
         if not source.exists():
             raise SystemExit(f"error: {source} is missing; build it first (cargo build --profile ci --bins)")
-        slim.parent.mkdir(exist_ok=True)
-        run("strip", "-o", slim, source)
-    return folder / "programs"
+        stripped.parent.mkdir(exist_ok=True)
+        run("strip", "-o", stripped, source)
+    return directory / "programs"
 
 
-def tree(folder, node, slim, root):
-    """One node's root folder: the base, and over it what the modules describe."""
-    run("cp", "-a", folder / "base", root)
-    dress(root)
+def tree(directory, node, stripped, root):
+    """Creates a node's root directory from the base system and the files that the modules describe."""
+    run("cp", "-a", directory / "base", root)
+    prepare_guest(root)
     for path, lines in node["files"].items():
         put(root / path.lstrip("/"), "\n".join(lines) + "\n")
     for path, target in node["links"].items():
@@ -128,11 +130,11 @@ def tree(folder, node, slim, root):
     for path, program in node["programs"].items():
         file = root / path.lstrip("/")
         file.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(slim / program, file)
+        shutil.copy(stripped / program, file)
 
 
 def disk(root, image):
-    """The same as a disk."""
+    """Converts a root directory to a disk image."""
     run("mkfs.ext4", "-q", "-F", "-d", root, image, SIZE)
     shutil.rmtree(root)
 

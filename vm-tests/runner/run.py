@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """`make vm`: runs the scenarios on Debian guests and prints a table. `make vm TEST=smoke` runs one.
 
-Runs one scenario after the other, each on fresh disks, and at the end the results. Limitation: one at a time,
-because two guests under emulation already fill two processors.
+The scenarios run one at a time, each on fresh disks, because two emulated guests already saturate two CPUs.
 """
 
 import argparse
@@ -18,36 +17,36 @@ import driver
 import image
 
 SCENARIOS = image.HERE.parent
-# A container has no disk of its own that could be full, and no power that could be cut.
-HEAVY = {"disk-full", "power-cut"}
+# These need a virtual machine, because a container has no disk of its own to fill and no power to cut.
+NEEDS_VM = {"disk-full", "power-cut"}
 
 
-def scenario(name, work, kernel, slim, light, keep):
-    """The subtests of one scenario that held; raises what failed."""
+def scenario(name, work, kernel, stripped, light, keep):
+    """Runs one scenario and returns the names of its subtests. Raises an exception at the first failure."""
     nodes = image.nodes(name)
-    # Unix sockets want short paths.
-    folder = pathlib.Path(tempfile.mkdtemp(prefix="bulkhead-vm-"))
+    # The path of a Unix socket must be short.
+    directory = pathlib.Path(tempfile.mkdtemp(prefix="bulkhead-vm-"))
     hosts = ",".join(f"{node}:192.168.1.{i}" for i, node in enumerate(nodes, 1))
     machines, network = [], None
     try:
         if len(nodes) > 1:
-            network = container.Network() if light else driver.Cable(folder, nodes)
+            network = container.Network() if light else driver.Cable(directory, nodes)
         for i, (node, described) in enumerate(nodes.items(), 1):
-            root, address = folder / f"{node}.root", f"192.168.1.{i}"
-            image.tree(work, described, slim, root)
+            root, address = directory / f"{node}.root", f"192.168.1.{i}"
+            image.tree(work, described, stripped, root)
             if light:
-                machines.append(container.Container(node, root, folder / node, address, hosts, network))
+                machines.append(container.Container(node, root, directory / node, address, hosts, network))
             else:
-                disk = folder / f"{node}.img"
+                disk = directory / f"{node}.img"
                 image.disk(root, disk)
                 cable = network.end(node) if network else None
                 machines.append(
-                    driver.Machine(node, disk, kernel, folder / node, address, hosts, described["memory"], cable)
+                    driver.Machine(node, disk, kernel, directory / node, address, hosts, described["memory"], cable)
                 )
         return driver.run_scenario(SCENARIOS / f"{name}.py", machines)
     except Exception:
         for machine in machines:
-            if machine.process and machine.talks:
+            if machine.process and machine.has_shell:
                 journal = machine.execute(
                     "journalctl -b --no-pager -o short-monotonic -n 60 -u 'bulkhead-*' -u backends 2>&1 || true", 60
                 )[1]
@@ -59,39 +58,39 @@ def scenario(name, work, kernel, slim, light, keep):
         if network:
             network.close()
         if keep:
-            print(f"disks and consoles are in {folder}", file=sys.stderr)
+            print(f"disks and consoles are in {directory}", file=sys.stderr)
         else:
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
 
 
 def main():
     arguments = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    arguments.add_argument("scenarios", nargs="*", help="names; none: all")
-    arguments.add_argument("--work", required=True, type=pathlib.Path, help="folder for what is made once")
+    arguments.add_argument("scenarios", nargs="*", help="the scenarios to run (default: all)")
+    arguments.add_argument("--work", required=True, type=pathlib.Path, help="directory for the cached base system")
     arguments.add_argument(
-        "--binaries", required=True, type=pathlib.Path, help="folder with gateway, probe and loadgen"
+        "--binaries", required=True, type=pathlib.Path, help="directory with gateway, probe and loadgen"
     )
-    arguments.add_argument("--light", action="store_true", help="containers instead of virtual machines")
-    arguments.add_argument("--keep", action="store_true", help="leave disks and consoles behind")
-    chosen = arguments.parse_args()
+    arguments.add_argument("--light", action="store_true", help="use containers instead of virtual machines")
+    arguments.add_argument("--keep", action="store_true", help="keep the disks and console logs")
+    options = arguments.parse_args()
     known = sorted(path.stem for path in SCENARIOS.glob("*.py"))
-    unknown = set(chosen.scenarios) - set(known)
+    unknown = set(options.scenarios) - set(known)
     if unknown:
-        raise SystemExit(f"error: there is no scenario {', '.join(sorted(unknown))}; there are {', '.join(known)}")
-    # Guests end with their driver, also when it is signalled to stop.
+        raise SystemExit(f"error: unknown scenario {', '.join(sorted(unknown))}; available: {', '.join(known)}")
+    # Turn SIGTERM into an exception, so that the guests are stopped too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    chosen.work.mkdir(parents=True, exist_ok=True)
-    work, rows = chosen.work.resolve(), []
+    options.work.mkdir(parents=True, exist_ok=True)
+    work, rows = options.work.resolve(), []
     _, kernel = image.base(work)
-    slim = image.programs(work, chosen.binaries)
-    for name in chosen.scenarios or known:
-        if chosen.light and name in HEAVY:
+    stripped = image.programs(work, options.binaries)
+    for name in options.scenarios or known:
+        if options.light and name in NEEDS_VM:
             print(f"SKIP {name}: it needs a virtual machine")
             continue
         begin = time.monotonic()
         try:
-            held = scenario(name, work, kernel, slim, chosen.light, chosen.keep)
-            result = f"ok, {len(held)} held"
+            subtests = scenario(name, work, kernel, stripped, options.light, options.keep)
+            result = f"ok, subtests: {len(subtests)}"
         except (Exception, KeyboardInterrupt) as e:
             driver.report(f"FAILED: {e!r}" if not isinstance(e, driver.Failed) else f"FAILED: {e}")
             result = f"FAILED: {str(e).splitlines()[0][:90] if str(e) else type(e).__name__}"
