@@ -1,5 +1,8 @@
 # Helpers for the scripts. Missing tools are installed by package name, with a message that gives the reason.
 # shellcheck shell=bash
+# The Python tests and benchmarks import scripts/testkit.
+export PYTHONPATH=$ROOT/scripts${PYTHONPATH:+:$PYTHONPATH}
+
 say() { printf '\n== %s\n' "$*"; }
 fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
 

@@ -18,8 +18,9 @@ if python_tools "$tools" scripts/lint-requirements.txt; then
     "$tools/bin/ruff" check --no-cache .
     "$tools/bin/ruff" format --no-cache --check --quiet .
     # OpenTelemetry's SDK is installed in another environment.
-    for sources in unprivileged-gateway/{tests/{real,contract,manual},benches/instructions.py} helm/tests/cluster; do
-        "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources"
+    for sources in scripts/{testkit,prose.py} unprivileged-gateway/{tests/{real,contract,manual},benches,model/tests} \
+        helm/tests/cluster privileged-probe/tests/languages/bench.py; do
+        MYPYPATH=scripts "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources"
     done
 else
     echo "SKIP lint of Python: ruff and mypy cannot be installed"

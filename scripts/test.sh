@@ -89,12 +89,8 @@ cluster() {
 
 # Checks compatibility with the commands, keys, routes, metrics and storage directories of earlier releases.
 contract() {
-    local check
     need zstd zstd "unpacking storage directories" && need openssl openssl "the storage tests' certificates" || return 1
-    for check in compare open_storage; do
-        python3 -B "unprivileged-gateway/tests/contract/$check.py" "$BULKHEAD_BIN_DIR/gateway" \
-            "$BULKHEAD_BIN_DIR/probe" || return 1
-    done
+    python3 -B unprivileged-gateway/tests/contract "$BULKHEAD_BIN_DIR"
 }
 
 # Compares the gateway with Prometheus 3 on the same certificates, names, responses, metrics pages and OTLP requests.

@@ -8,7 +8,8 @@ ROOT=$(cd "$here/../../.." && pwd)
 binaries=$1
 shift
 [ $# -gt 0 ] || set -- bullseye bookworm trixie trixie-backports
-need qemu-system-x86_64 qemu-system-x86 "booting kernels" && need busybox busybox-static "the guest's shell" && need mkfs.ext4 e2fsprogs "the guest's disk" || exit 69
+need qemu-system-x86_64 qemu-system-x86 "booting kernels" && need busybox busybox-static "the guest's shell" &&
+    need mkfs.ext4 e2fsprogs "the guest's disk" || exit 69
 cache=$(target_dir)/kernels
 work=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$work"' EXIT
@@ -16,15 +17,20 @@ root=$work/root
 mkdir -p "$cache" "$root"/{proc,sys,dev,tmp,var/tmp,built,tools}
 
 # Copies programs and the libraries that they need to the same paths.
-add() { { printf '%s\n' "$@" && ldd "$@" 2>/dev/null | grep -oP '\s\K/\S+'; } | sort -u | xargs cp -L --parents -t "$root"; }
+add() {
+    { printf '%s\n' "$@" && ldd "$@" 2>/dev/null | grep -oP '\s\K/\S+'; } | sort -u | xargs cp -L --parents -t "$root"
+}
 
 fetch_kernel() {
-    local apt=(-o "Dir::Etc::sourcelist=$work/sources" -o Dir::Etc::sourceparts=- -o "Dir::State::lists=$work/lists" -o "Dir::Cache=$work/apt" -o APT::Sandbox::User=root)
+    local apt=(-o "Dir::Etc::sourcelist=$work/sources" -o Dir::Etc::sourceparts=- -o "Dir::State::lists=$work/lists"
+        -o "Dir::Cache=$work/apt" -o APT::Sandbox::User=root)
     mkdir -p "$work"/{lists,apt/archives}/partial
-    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(apt-cache policy | grep -o 'http[^ ]*/debian ' | sed -n 1p) $1 main" >"$work/sources"
+    mirror=$(apt-cache policy | grep -o 'http[^ ]*/debian ' | sed -n 1p || true)
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $1 main" >"$work/sources"
     apt-get "${apt[@]}" -qq update
     # Newer releases have the kernel itself in a package of its own.
-    package=$(apt-cache "${apt[@]}" pkgnames linux- | grep -E '^linux-(image|binary)-[0-9].*-cloud-amd64$' | sort -t- -k3V -k2,2r | tail -n 1)
+    package=$(apt-cache "${apt[@]}" pkgnames linux- | grep -E '^linux-(image|binary)-[0-9].*-cloud-amd64$' |
+        sort -t- -k3V -k2,2r | tail -n 1)
     (cd "$work" && apt-get "${apt[@]}" -qq download "$package")
     dpkg-deb --fsys-tarfile "$work/$package"_*.deb | tar -xO --wildcards '*/vmlinuz*' >"$work/vmlinuz"
     mv "$work/vmlinuz" "$cache/$1"
@@ -32,6 +38,7 @@ fetch_kernel() {
 
 (cd "$here" && python3 -B -c 'import pathlib, programs, sys; programs.build(pathlib.Path(sys.argv[1]))' "$root/built")
 cp -r "$here" "$root/languages"
+cp -r "$ROOT/scripts/testkit" "$root/languages/"
 for program in gateway probe; do strip -o "$root/tools/$program" "$binaries/$program"; done
 cp "$(command -v busybox)" "$root/tools/"
 cp -r --parents /usr/lib/python3.* "$root"
@@ -59,9 +66,11 @@ mkfs.ext4 -q -d "$root" "$work/disk" 12G >/dev/null
 status=0
 for suite in "$@"; do
     [ -s "$cache/$suite" ] || fetch_kernel "$suite"
-    timeout --foreground 1800 qemu-system-x86_64 -accel "${BULKHEAD_VM_ACCELERATOR:-tcg}" -cpu Nehalem -smp 2 -m 2048 -nic none -display none -serial stdio -no-reboot \
-        -drive "file=$work/disk,format=raw,if=none,id=disk,snapshot=on" -device nvme,serial=1,drive=disk -kernel "$cache/$suite" \
-        -append "console=ttyS0 quiet panic=-1 mitigations=off root=/dev/nvme0n1 rootwait rw init=/init" </dev/null | tee "$work/output"
+    timeout --foreground 1800 qemu-system-x86_64 -accel "${BULKHEAD_VM_ACCELERATOR:-tcg}" -cpu Nehalem -smp 2 \
+        -m 2048 -nic none -display none -serial stdio -no-reboot -kernel "$cache/$suite" \
+        -drive "file=$work/disk,format=raw,if=none,id=disk,snapshot=on" -device nvme,serial=1,drive=disk \
+        -append "console=ttyS0 quiet panic=-1 mitigations=off root=/dev/nvme0n1 rootwait rw init=/init" </dev/null |
+        tee "$work/output"
     grep -q '^test result: ok' "$work/output" || status=1
 done
 exit $status
