@@ -170,10 +170,10 @@ export class Scenario {
     ];
     const condition = {
       summary: stuck
-        ? `waits for 1 record of shop/cart: ${suspects.text}, others get through`
+        ? `retrying 1 record from shop/cart while others are accepted: ${suspects.text}`
         : down
           ? 'down for 9 min: 503 from 127.0.0.1:3100: too many unhealthy instances in the ring'
-          : 'takes 28,200 lines/s, p99 12 ms',
+          : 'accepts 28,200 lines/s, p99 12 ms',
       suspects: stuck ? suspects : null,
       rejections: ['refused', 'dropped', 'stopped'].includes(this.name) ? rejections : [],
       limited: [],
@@ -183,13 +183,13 @@ export class Scenario {
       'HTTP 400 from http://127.0.0.1:3100/loki/api/v1/push: 400 The plain HTTP request was sent to <b>HTTPS</b> port';
     const blocked = {
       misconfigured: {
-        summary: `refuses everything for 6 min: ${text}`,
+        summary: `has refused all requests for 6 min: ${text}`,
         refusal: { signals: ['logs'], since_ms: this.started + 540_000, status: 400, text },
         last_error: { at_ms: now - 4_000, text },
       },
       stopped: {
         summary:
-          `stopped because the quarantine is full; rejected records of ${rejections[0].from}: ` +
+          `stopped because the quarantine is full; rejected records from ${rejections[0].from}: ` +
           `${rejections[0].text}`,
         state: 'stopped',
         quarantine_full: true,

@@ -101,7 +101,7 @@ export class Mock {
     this.requests.push(url.pathname + url.search);
     if (!url.pathname.startsWith('/api/'))
       return this.file(url.pathname === '/' ? '/index.html' : url.pathname, response);
-    if (this.scenario.name === 'locked') return json(response, 401, { error: 'a token is needed' });
+    if (this.scenario.name === 'locked') return json(response, 401, { error: 'a token is required' });
     const now = Date.now();
     const route = url.pathname.replace('/api/v1/', '');
     if (route === 'events' && this.mute) return json(response, 503, { error: 'too many streams' });
@@ -120,7 +120,7 @@ export class Mock {
     if (route === 'fleet') return json(response, 200, FLEET);
     if (route === 'cluster/compare') return json(response, 200, this.cluster.compare());
     if (route === 'probe') return json(response, 200, this.four.probe(now));
-    if (this.scenario.name === 'off') return json(response, 409, { error: 'the local view is off' });
+    if (this.scenario.name === 'off') return json(response, 409, { error: 'the local view is disabled' });
     if (route === 'services') return json(response, 200, { services: [], is_cut: false });
     if (route === 'logs') return json(response, 200, this.scenario.logs(now, url.searchParams));
     if (route === 'traces') return json(response, 200, this.scenario.traces(now, url.searchParams));
@@ -132,7 +132,7 @@ export class Mock {
     const found = trace && this.scenario.trace(trace[1], now);
     return found
       ? json(response, 200, found)
-      : json(response, 404, { error: trace ? 'no such trace is held' : 'no such path' });
+      : json(response, 404, { error: trace ? 'trace not found' : 'unknown API path' });
   }
 
   stream(params, request, response) {

@@ -4,7 +4,7 @@ import { MARKUP } from './four.mjs';
 const COUNT = { well: 10_000, hostile: 40 };
 const ERRORS = [
   'timed out after 10s: connected, but received no response',
-  'no connection to 10.0.0.7:9100: Connection refused',
+  'cannot connect to 10.0.0.7:9100: Connection refused',
   'server returned HTTP status 503 Service Unavailable',
 ];
 
@@ -101,7 +101,7 @@ export class Targets {
       };
     };
     const emptyReason = 'the service shop/cart matches but has no port named `9100`; it has `metrics`';
-    const empty = { ...of('serviceMonitor/shop/cart/0', null), emptyReason, notice: '`scrapeClass` is not obeyed' };
+    const empty = { ...of('serviceMonitor/shop/cart/0', null), emptyReason, notice: '`scrapeClass` is ignored' };
     return [
       of('serviceMonitor/shop/api/0', null),
       empty,

@@ -112,7 +112,7 @@ test('diff lists changed keys, restarts, targets and dropped records, and applie
     /logs: would drop 2500 of 10001/,
   ])
     assert.match(text, pattern);
-  assert.deepEqual(await lines('diff', '-c', incident.file), ['nothing changes']);
+  assert.deepEqual(await lines('diff', '-c', incident.file), ['no changes']);
 });
 
 test('--follow prints each new line once', { skip }, async (t) => {

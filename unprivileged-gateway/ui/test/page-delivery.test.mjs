@@ -23,6 +23,6 @@ test('a destination that has stopped reports the full quarantine and is not show
     assert.match(await page.locator(id('banner')).innerText(), /Loki has stopped because the quarantine is full/);
     assert.match(
       await page.locator(LOKI).innerText(),
-      /quarantine is full; rejected records of .*\n.* backlog, oldest/,
+      /quarantine is full; rejected records from .*\n.* backlog, oldest/,
     );
   }));

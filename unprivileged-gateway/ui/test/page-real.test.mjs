@@ -60,7 +60,7 @@ before(async () => {
     { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(directory, 'run', 'probe.sock') } },
   );
   at = await addresses(gateway);
-  await line(start(bin, ['demo', '--endpoint', `http://${at.http}`]), /calls of the last two minutes sent/);
+  await line(start(bin, ['demo', '--endpoint', `http://${at.http}`]), /sample traces with their logs/);
   const python = path.join(root, 'target/tools/venv/bin/python');
   if (
     await access(python).then(

@@ -81,5 +81,5 @@ test('a job without targets shows its reason and its notice when it is selected'
       .locator(id('job-notes'))
       .getByText('No targets: the service shop/cart matches but has no port')
       .waitFor();
-    await page.locator(id('job-notes')).getByText('Notice: `scrapeClass` is not obeyed').waitFor();
+    await page.locator(id('job-notes')).getByText('Notice: `scrapeClass` is ignored').waitFor();
   }));

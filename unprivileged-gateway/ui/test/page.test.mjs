@@ -158,7 +158,7 @@ test('a record on which a destination fails is reported, and is set aside after 
   on('stuck', 'overview', {}, async (page, mock) => {
     await page.locator(id('banner')).getByText('Loki fails on 1 record from shop/cart.').waitFor();
     const loki = page.locator(`${id('destination')}[data-name="loki/logs"]`);
-    assert.match(await loki.innerText(), /waits for 1 record of shop\/cart: HTTP 500: .*, others get through/);
+    assert.match(await loki.innerText(), /retrying 1 record from shop\/cart while others are accepted: HTTP 500: /);
     await loki.getByRole('button', { name: 'Set aside\u2026' }).click();
     await loki.getByText('You can send them again later.').waitFor();
     assert.ok(!mock.requests.some((r) => r.includes('set-aside')), 'the request was sent before the confirmation');
