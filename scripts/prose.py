@@ -33,6 +33,9 @@ PHRASES = {
     for word, pattern in REPLACED.items()
 }
 
+# These strings are values of `probe doctor --json`, which stay for compatibility.
+KEPT = {'"log folder"', '"state folder"'}
+
 # These files are generated, or hold what other programs and earlier releases wrote.
 EXEMPT = re.compile(r"/(dist|golden|contract/[0-9.]+)/|\.report\.md$")
 
@@ -59,7 +62,7 @@ def blank(found: re.Match[str]) -> str:
 
 def replaced_words(text: str, suffix: str) -> Iterator[tuple[int, str]]:
     for token in re.finditer(PROSE[suffix], text, re.DOTALL):
-        if " " not in token[0]:
+        if " " not in token[0] or token[0] in KEPT:
             continue
         prose = re.sub(r"`[^`\n]*\n?[^`\n]*`|\{[\w.:?]*\}|\]\([^)]*\)", blank, " " + token[0][1:])
         prose = re.sub(r"\\?\n\s*(//[/!]?|#|\*)?", lambda found: " " * len(found[0]), prose)
