@@ -2,9 +2,10 @@
 
 use crate::status::log_of;
 use model::signal::Signal;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use telemetry::{StatusSnapshot, Telemetry};
 
 pub(super) const SAMPLES_MAX: usize = 900;
@@ -48,7 +49,7 @@ impl History {
     /// Records one sample. It replaces an earlier sample of the same second.
     pub(super) fn sample(&self, now_ms: u64, telemetry: &Telemetry, snapshot: &StatusSnapshot) {
         let totals = Totals { at_ms: now_ms, by_series: totals(telemetry, snapshot) };
-        let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = self.0.lock();
         let mut values = gauges(telemetry, snapshot);
         if let Some(last) = &buffer.last {
             values.extend(rates(last, &totals));
@@ -66,7 +67,7 @@ impl History {
 
     /// Returns the last `window_s` seconds up to the newest sample, but at most [`SAMPLES_MAX`].
     pub(super) fn window(&self, window_s: u64) -> HistoryResponse {
-        let buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let buffer = self.0.lock();
         let (Some(oldest), Some(newest)) = (buffer.samples.front(), buffer.samples.back()) else {
             return HistoryResponse { step_s: 1, t0_ms: 0, series: BTreeMap::new() };
         };

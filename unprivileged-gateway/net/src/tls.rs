@@ -7,13 +7,14 @@
 use crate::certificate::{self, Pem, Trust};
 use arc_swap::ArcSwap;
 use config::ServerTls;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
@@ -106,7 +107,7 @@ impl Server {
 
     /// Reloads the files if they have changed.
     pub fn check(&self) -> ReloadOutcome {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         // The versions are taken before reading, so that a change in between is seen the next time.
         let now = file_versions(&self.files);
         if *seen == now {

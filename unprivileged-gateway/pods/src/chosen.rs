@@ -6,10 +6,11 @@
 use crate::index::{DELETED_MAX, DELETED_RETENTION};
 use crate::object::{Map, Meta, Pod};
 use model::pod_metadata::{MetadataRule, MetadataSource, MetadataTarget, SourceObject, VALUE_BYTES_MAX, matches_key};
+use parking_lot::RwLock;
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
 
 /// The rules, and the namespaces and nodes that they read.
@@ -38,7 +39,7 @@ struct Objects {
 impl ChosenMetadata {
     /// Replaces the rules. Objects that they still need are kept until their watch has a new list.
     pub fn set_rules(&self, rules: &Arc<[MetadataRule]>) {
-        let mut state = self.write();
+        let mut state = self.state.write();
         let mut awaited = 0;
         for object in [SourceObject::Namespace, SourceObject::Node] {
             if reads(rules, object) {
@@ -54,17 +55,17 @@ impl ChosenMetadata {
 
     /// Adds or updates a namespace or a node.
     pub fn put(&self, object: SourceObject, meta: Arc<Meta>) {
-        self.write().objects(object).by_name.insert(meta.key.name.clone(), (meta, None));
+        self.state.write().objects(object).by_name.insert(meta.key.name.clone(), (meta, None));
     }
 
     /// Marks a namespace or a node as deleted.
     pub fn remove(&self, object: SourceObject, name: &Arc<str>) {
-        self.write().objects(object).remove(name, Instant::now());
+        self.state.write().objects(object).remove(name, Instant::now());
     }
 
     /// Replaces all namespaces or all nodes.
     pub fn replace_all(&self, object: SourceObject, all: &[Arc<Meta>]) {
-        let mut state = self.write();
+        let mut state = self.state.write();
         let objects = state.objects(object);
         let listed: HashMap<_, _> = all.iter().map(|meta| (meta.key.name.clone(), (meta.clone(), None))).collect();
         let missing: Vec<_> = objects.by_name.keys().filter(|name| !listed.contains_key(*name)).cloned().collect();
@@ -85,16 +86,8 @@ impl ChosenMetadata {
     /// Returns the rules for one kind of record, or `None` if there are none. Without any rule this costs one atomic
     /// load.
     pub fn for_target(&self, target: MetadataTarget) -> Option<Selection<'_>> {
-        let rules = self.has_rules.load(Relaxed).then(|| self.read().rules.clone())?;
+        let rules = self.has_rules.load(Relaxed).then(|| self.state.read().rules.clone())?;
         rules.iter().any(|rule| rule.to.contains(&target)).then_some(Selection { chosen: self, rules, target })
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -116,7 +109,7 @@ impl Selection<'_> {
 
     /// Returns the name and the value of each rule that has a value for this pod.
     pub fn attributes(&self, pod: &Pod) -> Vec<(&str, String)> {
-        let state = self.chosen.read();
+        let state = self.chosen.state.read();
         let value_of = |rule: &MetadataRule| {
             let value =
                 rule.from.iter().find_map(|source| state.value(source, pod).filter(|value| !value.is_empty()))?;

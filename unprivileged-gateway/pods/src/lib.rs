@@ -18,10 +18,11 @@ use crate::object::{Container, Meta, Pod, bare};
 use chosen::ChosenMetadata;
 use index::{Index, Key};
 use model::pod_metadata::SourceObject;
+use parking_lot::{Mutex, RwLock};
 use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -141,7 +142,7 @@ impl PodIndex {
     /// Returns the owner of an address when a request arrived. `waiting_since` is that time, or `None` for a new
     /// request.
     pub fn by_address(&self, address: IpAddr, waiting_since: Option<Instant>) -> AddressOwner {
-        self.read().owner(address.to_canonical(), waiting_since, self.is_watched())
+        self.0.index.read().owner(address.to_canonical(), waiting_since, self.is_watched())
     }
 
     /// The pod that has this address now.
@@ -161,13 +162,13 @@ impl PodIndex {
     ///
     /// The wait counts as unsuccessful until [`PodIndex::end_wait`] is called for the same address.
     pub fn begin_wait(&self, peer: IpAddr) -> Option<Instant> {
-        let starts = self.read().starts();
-        self.is_watched().then(|| self.waits().begin(peer.to_canonical(), starts, Instant::now())).flatten()
+        let starts = self.0.index.read().starts();
+        self.is_watched().then(|| self.0.waits.lock().begin(peer.to_canonical(), starts, Instant::now())).flatten()
     }
 
     /// Lets the next request from `peer` wait again.
     pub fn end_wait(&self, peer: IpAddr) {
-        self.waits().end(peer.to_canonical());
+        self.0.waits.lock().end(peer.to_canonical());
     }
 
     /// Finds a pod by its UID, or by the hash under which the logs of a static pod are stored.
@@ -186,36 +187,28 @@ impl PodIndex {
 
     /// Finds the pod whose name or host name is `name` among those that `accepts` is true for, in any namespace.
     pub fn by_short_name(&self, name: &str, accepts: impl Fn(&Pod) -> bool) -> NameMatch {
-        self.read().by_short_name(name, accepts)
+        self.0.index.read().by_short_name(name, accepts)
     }
 
     /// The container runtime of a node (`containerd`), as reported for any of its containers.
     pub fn runtime_of(&self, node: &str) -> Option<Arc<str>> {
-        self.read().runtime_of(node)
+        self.0.index.read().runtime_of(node)
     }
 
     fn find(&self, key: &Key<'_>) -> Option<Arc<Pod>> {
         if !self.is_fed() {
             return None;
         }
-        self.read().find(key)
+        self.0.index.read().find(key)
     }
 
     fn change(&self, change: impl FnOnce(&mut Index, Instant)) {
-        let mut index: RwLockWriteGuard<'_, Index> = self.0.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.0.index.write();
         change(&mut index, Instant::now());
         self.0.has_starting_pods.store(index.has_starting_pods(), Release);
         drop(index);
         self.0.is_fed.store(true, Relaxed);
         self.0.changes.send_replace(());
-    }
-
-    fn waits(&self) -> MutexGuard<'_, Waits> {
-        self.0.waits.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, Index> {
-        self.0.index.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,11 +3,11 @@
 //! Other failures come and go with the targets. These two last until someone changes a credential or a permission.
 
 use crate::client::FetchError;
-use crate::target_set::lock;
 use discovery::{Credential, Settings, Target};
 use http::StatusCode;
+use parking_lot::Mutex;
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The maximum number of remembered jobs. Beyond it, the set is cleared and jobs may be logged again.
 const JOBS_MAX: usize = 10_000;
@@ -27,7 +27,7 @@ impl DeniedJobs {
     ) -> Option<String> {
         let status =
             error.status.filter(|status| matches!(*status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))?;
-        let mut logged = lock(&self.0);
+        let mut logged = self.0.lock();
         if logged.len() >= JOBS_MAX {
             logged.clear();
         }

@@ -7,8 +7,9 @@
 use crate::schedule::{DueQueue, first_slot, last_tick, millis, next_slot};
 use discovery::{Job, Jobs, Settings, Target, TargetOwnership};
 use model::labels::Labels;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use telemetry::scrape::DiscoveryCounts;
 
@@ -54,24 +55,19 @@ impl ActiveTarget {
     }
 
     pub fn last(&self) -> LastScrape {
-        lock(&self.last).clone()
+        self.last.lock().clone()
     }
 
     pub(super) fn set_last(&self, last: LastScrape) {
-        *lock(&self.last) = last;
+        *self.last.lock() = last;
     }
 
     /// `is_lost` is true if the target was scraped but none of its samples were stored.
     pub(super) fn set_skipped(&self, why: &str, is_lost: bool) {
-        let mut last = lock(&self.last);
+        let mut last = self.last.lock();
         last.skipped = Some(why.into());
         last.is_outdated |= is_lost;
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // The values are replaced in one step, so a panic elsewhere cannot leave them half changed.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A target's state between scrapes. A scrape holds the lock.

@@ -4,8 +4,9 @@
 //! delay them. Memory is reserved before use and every wait has a timeout, so growing permits cannot deadlock. Growing
 //! permits are served before new ones, because they release their memory only when they finish.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -132,7 +133,7 @@ impl Budget {
 impl Inner {
     fn state(&self) -> MutexGuard<'_, State> {
         // Each counter is updated in one step, so a panic cannot leave the state inconsistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Charges the bytes if they fit now.

@@ -8,10 +8,11 @@
 //! Limitation: the window applies per WAL, not per device, so five WALs on one disk may sync five times per window.
 
 use crate::commit_window::{Arrivals, CommitWindow};
+use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use telemetry::{Commit, Telemetry, now_ns};
@@ -52,12 +53,6 @@ struct WindowState {
     /// The number of urgent requests since the last commit began.
     requests: u64,
     last_request: Instant,
-}
-
-impl Shared {
-    fn window_state(&self) -> MutexGuard<'_, WindowState> {
-        self.window_state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// A handle to the commit thread of a WAL. Dropping it does not stop the thread; call [`Committer::stop`].
@@ -106,13 +101,13 @@ impl Committer {
     /// makes a system call only if the thread is asleep and needs to wake.
     pub fn wake(&self, pending_bytes: usize, urgent: bool) {
         if urgent {
-            let mut window_state = self.shared.window_state();
+            let mut window_state = self.shared.window_state.lock();
             (window_state.requests, window_state.last_request) = (window_state.requests + 1, Instant::now());
         }
         let is_first_urgent = urgent && !self.shared.urgent.swap(true, SeqCst);
         let phase = self.shared.phase.load(SeqCst);
         if phase == IDLE || phase == GATHERING && (is_first_urgent || pending_bytes >= FULL_GROUP_BYTES) {
-            let _held = self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner);
+            let _held = self.shared.stop.lock();
             self.shared.wake.notify_one();
         }
     }
@@ -128,9 +123,9 @@ impl Committer {
 
     /// Commits the pending frames and stops the thread.
     pub fn stop(&self) {
-        *self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.shared.stop.lock() = true;
         self.shared.wake.notify_one();
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             // `join` cannot fail, because a panic in the thread aborts the process.
             let _ = thread.join();
@@ -217,15 +212,15 @@ impl Worker {
 
     /// Blocks until a commit is due. Returns `true` if the thread should exit.
     fn wait(&self, last: Instant) -> bool {
-        let mut stop = self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner);
-        let (window, ended) = (self.shared.window_state().window, Instant::now());
+        let mut stop = self.shared.stop.lock();
+        let (window, ended) = (self.shared.window_state.lock().window, Instant::now());
         self.shared.phase.store(IDLE, SeqCst);
         let idle_until = ended + IDLE_COMMIT;
         // At the widest window more requests are expected, and the first need not wake this thread.
         self.shared.urgent.fetch_or(window.is_widest(), SeqCst);
         while !*stop && !window.is_widest() && self.log.pending().frames == 0 {
             let Some(rest) = idle_until.checked_duration_since(Instant::now()) else { break };
-            stop = self.shared.wake.wait_timeout(stop, rest).unwrap_or_else(PoisonError::into_inner).0;
+            self.shared.wake.wait_for(&mut stop, rest);
         }
         self.shared.phase.store(GATHERING, SeqCst);
         let begun = Instant::now();
@@ -236,12 +231,12 @@ impl Worker {
             if rest.is_zero() {
                 break;
             }
-            stop = self.shared.wake.wait_timeout(stop, rest).unwrap_or_else(PoisonError::into_inner).0;
+            self.shared.wake.wait_for(&mut stop, rest);
         }
         self.shared.phase.store(BUSY, SeqCst);
         // This is reset before the commit, because an urgent request that arrives from now on may miss it.
         self.shared.urgent.store(false, SeqCst);
-        let (bytes, mut window_state) = (self.log.pending().bytes, self.shared.window_state());
+        let (bytes, mut window_state) = (self.log.pending().bytes, self.shared.window_state.lock());
         let (requests, silence) = (std::mem::take(&mut window_state.requests), window_state.last_request.elapsed());
         window_state.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
         let pause = window_state.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);

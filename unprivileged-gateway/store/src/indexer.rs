@@ -2,8 +2,9 @@
 //!
 //! The index only speeds up readers that are behind. It is opened after the WALs and rebuilt on any error (ADR 13).
 
+use parking_lot::{Condvar, Mutex};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use wal::{Index, Log};
@@ -39,10 +40,8 @@ impl Indexer {
                 let left: usize = logs.iter().map(|log| index.update(log)).sum();
                 // Each update reads one old segment, so that catching up does not saturate the disk.
                 let pause = if left > 0 { UPDATE_INTERVAL / 10 } else { UPDATE_INTERVAL };
-                let state = thread_state.0.lock().unwrap_or_else(PoisonError::into_inner);
-                let state =
-                    thread_state.1.wait_timeout_while(state, pause, |state| !state.stop && state.new.is_empty());
-                let mut state = state.unwrap_or_else(PoisonError::into_inner).0;
+                let mut state = thread_state.0.lock();
+                thread_state.1.wait_while_for(&mut state, |state| !state.stop && state.new.is_empty(), pause);
                 if state.stop {
                     return;
                 }
@@ -56,14 +55,14 @@ impl Indexer {
     }
 
     pub(super) fn add(&self, log: Log) {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).new.push(log);
+        self.shared.0.lock().new.push(log);
         self.shared.1.notify_one();
     }
 
     pub(super) fn stop(&self) {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).stop = true;
+        self.shared.0.lock().stop = true;
         self.shared.1.notify_one();
-        if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take()
+        if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
             tracing::error!("the index thread panicked; the index will be rebuilt at the next start");

@@ -3,7 +3,7 @@
 //! If Alloy counts something that cannot happen here, such as a full queue, the series exists and stays at zero. Queue
 //! size and capacity are both given in bytes of the WAL, so their ratio is correct.
 
-use crate::destination::{Destination, ExportProtocol, NOT_OTLP, lock};
+use crate::destination::{Destination, ExportProtocol, NOT_OTLP};
 use crate::exposition::{Family, Labels};
 use crate::source::Source;
 use crate::{Arc, DestinationStatus, LedgerSnapshot, StatusSnapshot, Telemetry, remote_storage};
@@ -16,7 +16,7 @@ const BATCH_ID: &str = "otelcol.processor.batch.default";
 const LOKI_REASONS: [&str; 5] = ["ingester_error", "rate_limited", "stream_limited", "line_too_long", "queue_is_full"];
 
 pub(super) fn parity(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
-    let destinations: Vec<Arc<Destination>> = lock(&telemetry.0.destinations).clone();
+    let destinations: Vec<Arc<Destination>> = telemetry.0.destinations.lock().clone();
     let mut families = controller(telemetry, snapshot);
     families.extend(process(telemetry));
     families.extend(receivers(telemetry));
@@ -43,7 +43,7 @@ pub(super) fn with(labels: Labels, more: &[(&'static str, &str)]) -> Labels {
 }
 
 fn controller(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
-    let config = lock(&telemetry.0.config).clone();
+    let config = telemetry.0.config.lock().clone();
     let served: Vec<_> = snapshot.logs.iter().filter(|log| log.served).collect();
     let closed = served.iter().filter(|log| log.closed.is_some()).count();
     // The two OTLP receivers, each WAL and each destination count as components.
@@ -204,7 +204,7 @@ fn receivers(telemetry: &Telemetry) -> Vec<Family> {
 fn calls(telemetry: &Telemetry) -> Vec<Family> {
     let mut rpc = Family::histogram("rpc_server_duration_milliseconds", "Duration of incoming OTLP/gRPC requests.");
     let mut http = Family::histogram("http_server_duration_milliseconds", "Duration of incoming OTLP/HTTP requests.");
-    for ((source, signal, status), histogram) in lock(&telemetry.0.calls).iter() {
+    for ((source, signal, status), histogram) in telemetry.0.calls.lock().iter() {
         let (family, labels) = match source {
             Source::OtlpGrpc => (&mut rpc, grpc_labels(*signal, status)),
             Source::OtlpHttp => (&mut http, http_labels(*signal, status)),
@@ -220,7 +220,7 @@ fn client_calls(destinations: &[Arc<Destination>]) -> Vec<Family> {
     let mut http = Family::histogram("http_client_duration_milliseconds", "Duration of outgoing OTLP/HTTP requests.");
     for destination in destinations {
         let Some(id) = destination.info().component_id() else { continue };
-        for ((signal, status), histogram) in lock(&destination.durations).iter() {
+        for ((signal, status), histogram) in destination.durations.lock().iter() {
             let (family, labels) = match destination.info().wire {
                 ExportProtocol::OtlpGrpc => (&mut rpc, grpc_labels(*signal, &status.to_string())),
                 ExportProtocol::OtlpHttp => (&mut http, http_labels(*signal, &status.to_string())),
@@ -320,7 +320,10 @@ fn processors(telemetry: &Telemetry) -> Vec<Family> {
     for names in &SIGNAL_NAMES {
         let labels = || with(component(BATCH_ID), &[("otel_signal", names.data_type), ("processor", &processor)]);
         let accepted = telemetry.accepted_items(names.signal);
-        let before: u64 = lock(&telemetry.0.dropped)
+        let before: u64 = telemetry
+            .0
+            .dropped
+            .lock()
             .iter()
             .filter(|((signal, _), _)| *signal == names.signal)
             .map(|(_, count)| *count)
@@ -419,7 +422,7 @@ fn loki_requests(destinations: &[Arc<Destination>]) -> Vec<Family> {
     );
     for destination in destinations {
         let Some(labels) = loki_labels(destination.info()) else { continue };
-        for ((_, status), histogram) in lock(&destination.durations).iter() {
+        for ((_, status), histogram) in destination.durations.lock().iter() {
             duration.observe(with(labels.clone(), &[("status_code", &status.to_string())]), histogram.clone());
         }
         size.observe(labels.clone(), destination.sizes.bytes.clone());

@@ -6,9 +6,9 @@
 use crate::remote_storage::RemoteStorage;
 use crate::snapshot::{BacklogTotals, LedgerSnapshot, RecordsAndBytes};
 use model::signal::Signal;
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A destination's protocol, which determines the Alloy metric names that it is also exported under.
@@ -161,11 +161,6 @@ pub struct Destination {
     spans: std::sync::Arc<crate::spans::Spans>,
 }
 
-/// Ignores poisoning, because each update leaves the counters consistent and a panic must not stop the counting.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Destination {
     pub(super) fn new(info: DestinationInfo, spans: std::sync::Arc<crate::spans::Spans>) -> Destination {
         let accounts = info.signals.iter().map(|signal| (*signal, Mutex::default())).collect();
@@ -193,7 +188,7 @@ impl Destination {
         };
         if let Some(success_status) = success_status {
             let keys = destination.info.signals.iter().map(|signal| (*signal, success_status));
-            lock(&destination.durations).extend(keys.map(|key| (key, destination.new_duration())));
+            destination.durations.lock().extend(keys.map(|key| (key, destination.new_duration())));
         }
         destination
     }
@@ -221,7 +216,7 @@ impl Destination {
         if finished.sent > 0 {
             self.remember(RecentEvent::Sent { records: finished.sent });
         }
-        let mut account = lock(account);
+        let mut account = account.lock();
         account.sent += finished.sent;
         account.sent_bytes += finished.sent_bytes;
         account.damaged += finished.damaged;
@@ -239,12 +234,12 @@ impl Destination {
 
     /// Returns the number of records that `rule` dropped for this destination.
     pub fn dropped(&self, signal: Signal, rule: &str) -> u64 {
-        self.accounts.get(&signal).and_then(|account| lock(account).dropped.get(rule).copied()).unwrap_or_default()
+        self.accounts.get(&signal).and_then(|account| account.lock().dropped.get(rule).copied()).unwrap_or_default()
     }
 
     pub fn retried(&self, signal: Signal) {
         if let Some(account) = self.accounts.get(&signal) {
-            lock(account).retries += 1;
+            account.lock().retries += 1;
         }
     }
 
@@ -253,7 +248,7 @@ impl Destination {
         let scale =
             if matches!(self.info.wire, ExportProtocol::OtlpGrpc | ExportProtocol::OtlpHttp) { 1000.0 } else { 1.0 };
         let key = (request.signal, request.status);
-        lock(&self.durations).entry(key).or_insert_with(|| self.new_duration()).observe(request.seconds * scale);
+        self.durations.lock().entry(key).or_insert_with(|| self.new_duration()).observe(request.seconds * scale);
         self.remote.batches.observe(request.seconds);
         self.sizes.bytes.observe(request.bytes as f64);
         self.sizes.items.observe(request.items as f64);
@@ -265,7 +260,7 @@ impl Destination {
     }
 
     fn remember(&self, event: RecentEvent) {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         if recent.len() == RECENT_MAX {
             recent.pop_front();
         }
@@ -276,7 +271,7 @@ impl Destination {
     pub fn pace(&self, now: Instant) -> Option<Pace> {
         // The window is at least one second, so that a single fast request does not yield a huge rate.
         let (mut span_s, mut sent, mut times) = (1.0_f64, 0, Vec::new());
-        for (at, event) in lock(&self.recent).iter() {
+        for (at, event) in self.recent.lock().iter() {
             let age = now.saturating_duration_since(*at);
             match *event {
                 _ if age >= Duration::from_secs(RECENT_S) => {}
@@ -307,7 +302,7 @@ impl Destination {
             fill(&mut ledger, backlog());
             return ledger;
         };
-        let account = lock(account);
+        let account = account.lock();
         fill(&mut ledger, backlog());
         ledger.sent = account.sent;
         ledger.sent_bytes = account.sent_bytes;

@@ -2,12 +2,11 @@
 //!
 //! An edge is listed with the name that it reports and with the names in its certificate.
 
-use crate::destination::lock;
 use crate::exposition::Family;
 use model::signal::Signal;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 /// These reasons are initialised to zero. Others appear when they are first counted.
 const REFUSED: [&str; 5] = ["handshake", "name", "in_use", "crowded", "order"];
@@ -41,39 +40,39 @@ pub struct Edges(Mutex<State>);
 
 impl Edges {
     pub fn arrived(&self, node: String, peer: Peer) {
-        lock(&self.0).peers.insert(node, peer);
+        self.0.lock().peers.insert(node, peer);
     }
 
     pub fn left(&self, node: &str) {
-        lock(&self.0).peers.remove(node);
+        self.0.lock().peers.remove(node);
     }
 
     /// Returns the connected edges, by node ID.
     pub fn peers(&self) -> BTreeMap<String, Peer> {
-        lock(&self.0).peers.clone()
+        self.0.lock().peers.clone()
     }
 
     /// Counts a rejected connection or stream.
     pub fn refused(&self, reason: &'static str) {
-        *lock(&self.0).refused.entry(reason).or_default() += 1;
+        *self.0.lock().refused.entry(reason).or_default() += 1;
     }
 
     pub fn refused_by_reason(&self) -> BTreeMap<&'static str, u64> {
-        lock(&self.0).refused.clone()
+        self.0.lock().refused.clone()
     }
 
     pub fn distrusted_by(&self, destination: &str) -> u64 {
-        lock(&self.0).distrusted.get(destination).copied().unwrap_or_default()
+        self.0.lock().distrusted.get(destination).copied().unwrap_or_default()
     }
 
     /// Counts records that an edge has reported it will not send.
     pub fn missing(&self, signal: Signal, cause: &'static str, records: u64) {
-        *lock(&self.0).missing.entry((signal, cause)).or_default() += records;
+        *self.0.lock().missing.entry((signal, cause)).or_default() += records;
     }
 
     /// Initialises the counters of an `edge` destination to zero.
     pub fn sends(&self, destination: &str, signals: &[Signal]) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.moves.entry(destination.to_owned()).or_default();
         state.distrusted.entry(destination.to_owned()).or_default();
         for signal in signals {
@@ -84,30 +83,30 @@ impl Edges {
 
     /// Counts a switch to another core.
     pub fn moved(&self, destination: &str) {
-        *lock(&self.0).moves.entry(destination.to_owned()).or_default() += 1;
+        *self.0.lock().moves.entry(destination.to_owned()).or_default() += 1;
     }
 
     /// Counts records that are sent to a second core although the first may have received them.
     pub fn repeated(&self, destination: &str, signal: Signal, records: u64) {
-        *lock(&self.0).repeated.entry((destination.to_owned(), signal)).or_default() += records;
+        *self.0.lock().repeated.entry((destination.to_owned(), signal)).or_default() += records;
     }
 
     /// Counts records that were sent in bundles because the network path is slow.
     pub fn bundled(&self, destination: &str, signal: Signal, records: u64) {
-        *lock(&self.0).bundled.entry((destination.to_owned(), signal)).or_default() += records;
+        *self.0.lock().bundled.entry((destination.to_owned(), signal)).or_default() += records;
     }
 
     pub fn bundled_by(&self, destination: &str, signal: Signal) -> u64 {
-        lock(&self.0).bundled.get(&(destination.to_owned(), signal)).copied().unwrap_or_default()
+        self.0.lock().bundled.get(&(destination.to_owned(), signal)).copied().unwrap_or_default()
     }
 
     /// Counts an invalid acknowledgement from a core.
     pub fn distrusted(&self, destination: &str) {
-        *lock(&self.0).distrusted.entry(destination.to_owned()).or_default() += 1;
+        *self.0.lock().distrusted.entry(destination.to_owned()).or_default() += 1;
     }
 
     pub(super) fn families(&self) -> Vec<Family> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         let mut connected = Family::gauge("bulkhead_edges_connected", "Gateways that are connected to this one.");
         connected.count(vec![], state.peers.len() as u64);
         let mut refused = Family::counter(

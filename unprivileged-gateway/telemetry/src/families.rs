@@ -2,7 +2,6 @@
 //!
 //! A test compares the names with `docs/metrics.md`.
 
-use crate::destination::lock;
 use crate::exposition::{Family, Labels};
 use crate::{Histogram, QUARANTINE, StatusSnapshot, Telemetry, buckets};
 use model::signal::Signal;
@@ -43,7 +42,7 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     }
     let mut refused =
         Family::counter("bulkhead_refused_records", "Records that were refused, so their sender still has them.");
-    for ((source, signal, reason), count) in lock(&telemetry.0.refused).iter() {
+    for ((source, signal, reason), count) in telemetry.0.refused.lock().iter() {
         let labels = vec![("signal", text(signal)), ("source", text(source.name())), ("reason", (*reason).to_owned())];
         refused.count(labels, *count);
     }
@@ -197,7 +196,7 @@ fn host(telemetry: &Telemetry) -> Family {
         "bulkhead_host_unreadable",
         "Times that a host metrics collector failed to read its data, by node-exporter collector name.",
     );
-    for ((collector, reason), count) in lock(&telemetry.0.host_unread).iter() {
+    for ((collector, reason), count) in telemetry.0.host_unread.lock().iter() {
         unread.count(vec![("collector", text(collector)), ("reason", text(reason))], *count);
     }
     unread
@@ -219,7 +218,7 @@ fn certificates(telemetry: &Telemetry) -> Family {
         "bulkhead_certificate_expiry_timestamp_seconds",
         "Unix time at which a certificate that this gateway presents expires, by configuration section.",
     );
-    for ((component, file), end) in lock(&telemetry.0.certificates).iter() {
+    for ((component, file), end) in telemetry.0.certificates.lock().iter() {
         expiry.real(vec![("component", text(component)), ("file", text(file))], *end as f64);
     }
     expiry
@@ -241,7 +240,7 @@ fn logs(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
         open.count(labels(), log.closed.is_none().into());
     }
     let mut commit = Family::histogram("bulkhead_wal_commit_seconds", "Duration of one write and sync of the WAL.");
-    let mut histograms: BTreeMap<&'static str, Histogram> = lock(&telemetry.0.commits).by_log.clone();
+    let mut histograms: BTreeMap<&'static str, Histogram> = telemetry.0.commits.lock().by_log.clone();
     for log in snapshot.logs.iter().filter(|log| log.served) {
         histograms.entry(log.name).or_insert_with(|| Histogram::new(buckets::COMMIT_S));
     }
@@ -254,7 +253,7 @@ fn logs(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
             damage.count(vec![("signal", log.to_owned()), ("kind", kind.to_owned())], 0);
         }
     }
-    for ((log, kind), count) in lock(&telemetry.0.damaged).iter() {
+    for ((log, kind), count) in telemetry.0.damaged.lock().iter() {
         damage.count(vec![("signal", (*log).to_owned()), ("kind", kind.clone())], *count);
     }
     vec![bytes, segments, fill, open, commit, damage]

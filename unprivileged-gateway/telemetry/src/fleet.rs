@@ -2,12 +2,11 @@
 //!
 //! Memory is bounded by [`NODES_MAX`] nodes with three strings of [`TEXT_BYTES_MAX`] each.
 
-use crate::destination::lock;
 use model::node_report::NodeReport;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const NODES_MAX: usize = 10_000;
@@ -47,17 +46,17 @@ pub struct Fleet {
 
 impl Fleet {
     pub fn set_own(&self, report: NodeReport) {
-        *lock(&self.own) = Some(bounded(report));
+        *self.own.lock() = Some(bounded(report));
     }
 
     /// Returns `None` until the first status snapshot has been taken.
     pub fn own(&self) -> Option<NodeReport> {
-        lock(&self.own).clone()
+        self.own.lock().clone()
     }
 
     /// Stores a report. If the list is full, the node with the oldest report is evicted.
     pub fn record(&self, id: String, report: NodeReport, now: Instant) {
-        let mut nodes = lock(&self.nodes);
+        let mut nodes = self.nodes.lock();
         nodes.insert(id, (now, bounded(report)));
         if nodes.len() > NODES_MAX
             && let Some(oldest) = nodes.iter().min_by_key(|(_, (at, _))| *at).map(|(id, _)| id.clone())
@@ -68,7 +67,7 @@ impl Fleet {
 
     /// Returns the nodes ordered by urgency, then by losses, then by name.
     pub fn nodes(&self, now: Instant) -> Vec<FleetNode> {
-        let mut nodes = lock(&self.nodes);
+        let mut nodes = self.nodes.lock();
         nodes.retain(|_, (at, _)| now.duration_since(*at) < REMOVE_AFTER);
         let row = |(id, (at, report)): (&String, &(Instant, NodeReport))| {
             let age = now.duration_since(*at);

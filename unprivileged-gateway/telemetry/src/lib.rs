@@ -41,12 +41,12 @@ pub use snapshot::{
 pub use spans::{Commit, SERVICE as OWN_SERVICE};
 
 use crate::source::Source;
-use destination::lock;
 use model::signal::Signal;
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The refusal reasons that are initialised to zero: first the WAL's, then the listeners'. Others appear when they are
@@ -197,44 +197,44 @@ impl Telemetry {
 
     /// Counts records that the sender still has. A request that cannot be decoded counts as one record.
     pub fn refused(&self, source: Source, signal: Signal, reason: &'static str, items: u64) {
-        *lock(&self.0.refused).entry((source, signal, reason)).or_default() += items;
+        *self.0.refused.lock().entry((source, signal, reason)).or_default() += items;
     }
 
     /// Counts records that were dropped by a rule or because the WAL refused a scrape, independently of any
     /// destination.
     pub fn dropped(&self, signal: Signal, rule: &str, items: u64) {
-        *lock(&self.0.dropped).entry((signal, rule.to_owned())).or_default() += items;
+        *self.0.dropped.lock().entry((signal, rule.to_owned())).or_default() += items;
     }
 
     /// Counts records that a stage of `process` dropped. Their sender got a success response, so they also count as
     /// accepted.
     pub fn processed(&self, signal: Signal, stage: &str, items: u64) {
-        let mut processed = lock(&self.0.processed);
+        let mut processed = self.0.processed.lock();
         *processed.entry(signal).or_default().entry(stage.to_owned()).or_default() += items;
     }
 
     pub fn processed_so_far(&self) -> Processed {
-        lock(&self.0.processed).clone()
+        self.0.processed.lock().clone()
     }
 
     /// Counts damage that recovery or a reader found in a WAL. `log` is a [`Signal::name`] or [`QUARANTINE`].
     pub fn damaged(&self, log: &'static str, kind: &str, count: u64) {
-        *lock(&self.0.damaged).entry((log, kind.to_owned())).or_default() += count;
+        *self.0.damaged.lock().entry((log, kind.to_owned())).or_default() += count;
     }
 
     /// Replaces the expiry times of all certificates in use.
     pub fn certificates(&self, expiries: Expiries) {
-        *lock(&self.0.certificates) = expiries;
+        *self.0.certificates.lock() = expiries;
     }
 
     /// Counts a failed read of a host metrics collector.
     pub fn host_unread(&self, collector: &'static str, reason: &'static str) {
-        *lock(&self.0.host_unread).entry((collector, reason)).or_default() += 1;
+        *self.0.host_unread.lock().entry((collector, reason)).or_default() += 1;
     }
 
     /// Records the duration of one write and sync of a WAL.
     pub fn committed(&self, log: &'static str, seconds: f64) {
-        let mut commits = lock(&self.0.commits);
+        let mut commits = self.0.commits.lock();
         commits.by_log.entry(log).or_insert_with(|| Histogram::new(buckets::COMMIT_S)).observe(seconds);
         commits.count += 1;
         if commits.recent_s.len() == COMMITS_KEPT {
@@ -262,13 +262,13 @@ impl Telemetry {
     pub fn call(&self, source: Source, signal: Signal, status: &str, seconds: f64) {
         let new = || Histogram::new(buckets::CALL_MS);
         let key = (source, signal, status.to_owned());
-        lock(&self.0.calls).entry(key).or_insert_with(new).observe(seconds * 1000.0);
+        self.0.calls.lock().entry(key).or_insert_with(new).observe(seconds * 1000.0);
     }
 
     /// Returns the counters of a destination, and creates them if necessary. They are reset if the destination keeps
     /// its kind and name but changes otherwise, for example in its URL or signals.
     pub fn register(&self, info: DestinationInfo) -> Arc<Destination> {
-        let mut destinations = lock(&self.0.destinations);
+        let mut destinations = self.0.destinations.lock();
         if let Some(known) = destinations.iter().find(|d| **d.info() == info) {
             return known.clone();
         }
@@ -280,29 +280,29 @@ impl Telemetry {
 
     /// Records a successful configuration load. `sha256` is a hexadecimal hash of the configuration.
     pub fn config_loaded(&self, sha256: &str) {
-        let mut config = lock(&self.0.config);
+        let mut config = self.0.config.lock();
         (config.sha256, config.ok) = (sha256.to_owned(), true);
         config.ok_at_s = unix_ms() as f64 / 1000.0;
     }
 
     /// Records a failed configuration load.
     pub fn config_refused(&self) {
-        let mut config = lock(&self.0.config);
+        let mut config = self.0.config.lock();
         config.ok = false;
         config.failures += 1;
     }
 
     /// Records how long the recovery of a WAL took at startup.
     pub fn recovered(&self, log: &'static str, took: Duration) {
-        lock(&self.0.recoveries).insert(log, took);
+        self.0.recoveries.lock().insert(log, took);
     }
 
     fn metrics_log(&self) -> remote_storage::MetricsLog {
         let name = Signal::Metrics.name();
         remote_storage::MetricsLog {
             newest_s: self.0.newest_metrics.load(Ordering::Relaxed) as f64 / 1000.0,
-            recovery_s: lock(&self.0.recoveries).get(name).map_or(0.0, Duration::as_secs_f64),
-            damage: lock(&self.0.damaged).iter().filter(|((log, _), _)| *log == name).map(|(_, count)| count).sum(),
+            recovery_s: self.0.recoveries.lock().get(name).map_or(0.0, Duration::as_secs_f64),
+            damage: self.0.damaged.lock().iter().filter(|((log, _), _)| *log == name).map(|(_, count)| count).sum(),
         }
     }
 
@@ -345,7 +345,7 @@ impl Telemetry {
     /// Returns the refused records by reason, summed over all sources.
     pub fn refused_by_reason(&self, signal: Signal) -> BTreeMap<&'static str, u64> {
         let mut by_reason = BTreeMap::new();
-        for ((_, _, reason), count) in lock(&self.0.refused).iter().filter(|((_, s, _), _)| *s == signal) {
+        for ((_, _, reason), count) in self.0.refused.lock().iter().filter(|((_, s, _), _)| *s == signal) {
             *by_reason.entry(*reason).or_default() += count;
         }
         by_reason
@@ -355,7 +355,7 @@ impl Telemetry {
     /// counted once and not per destination.
     pub fn dropped_by_rule(&self, signal: Signal, snapshot: &StatusSnapshot) -> BTreeMap<String, u64> {
         let mut by_rule = BTreeMap::new();
-        for ((s, rule), count) in lock(&self.0.dropped).iter() {
+        for ((s, rule), count) in self.0.dropped.lock().iter() {
             if *s == signal {
                 *by_rule.entry(rule.clone()).or_default() += count;
             }
@@ -373,7 +373,7 @@ impl Telemetry {
     /// Returns the damage by kind, summed over all WALs.
     pub fn damage_by_kind(&self) -> BTreeMap<String, u64> {
         let mut by_kind = BTreeMap::new();
-        for ((_, kind), count) in lock(&self.0.damaged).iter() {
+        for ((_, kind), count) in self.0.damaged.lock().iter() {
             *by_kind.entry(kind.clone()).or_default() += count;
         }
         by_kind
@@ -382,7 +382,7 @@ impl Telemetry {
     /// Returns a row for each source and each signal that it can carry, and for any other pair that has counted
     /// records.
     pub fn sources(&self) -> Vec<SourceTotals> {
-        let refused = lock(&self.0.refused);
+        let refused = self.0.refused.lock();
         let refused_of = |source, signal| {
             refused.iter().filter(|((s, g, _), _)| (*s, *g) == (source, signal)).map(|(_, count)| count).sum()
         };
@@ -404,7 +404,7 @@ impl Telemetry {
     }
 
     pub fn commit_times(&self) -> CommitTimes {
-        let commits = lock(&self.0.commits);
+        let commits = self.0.commits.lock();
         let (count, mut recent) = (commits.count, commits.recent_s.iter().copied().collect::<Vec<f64>>());
         drop(commits);
         recent.sort_by(f64::total_cmp);

@@ -1,10 +1,9 @@
 //! Counts the connections of the push listeners, and the requests that were repaired or repeated.
 
-use crate::destination::lock;
 use crate::exposition::Family;
 use crate::source::Source;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 #[derive(Default)]
 pub struct Listeners(Mutex<BTreeMap<Source, Counts>>);
@@ -19,21 +18,21 @@ struct Counts {
 
 impl Listeners {
     pub fn connections(&self, source: Source, change: i64) {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let counts = all.entry(source).or_default();
         counts.open = counts.open.saturating_add_signed(change);
     }
 
     pub fn closed_early(&self, source: Source, reason: &'static str) {
-        *lock(&self.0).entry(source).or_default().limited.entry(reason).or_default() += 1;
+        *self.0.lock().entry(source).or_default().limited.entry(reason).or_default() += 1;
     }
 
     pub fn repaired(&self, source: Source) {
-        lock(&self.0).entry(source).or_default().repaired += 1;
+        self.0.lock().entry(source).or_default().repaired += 1;
     }
 
     pub fn repeated(&self, source: Source) {
-        lock(&self.0).entry(source).or_default().repeated += 1;
+        self.0.lock().entry(source).or_default().repeated += 1;
     }
 
     pub(super) fn families(&self) -> [Family; 4] {
@@ -51,7 +50,7 @@ impl Listeners {
             "bulkhead_receiver_repeated_requests",
             "Duplicate remote-write requests that were acknowledged without being stored again.",
         );
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let source = Source::RemoteWrite;
         repeated.count(vec![("source", source.name().to_owned())], all.entry(source).or_default().repeated);
         for &source in Source::ALL.iter().filter(|source| source.is_listener()) {

@@ -3,9 +3,10 @@
 //! [`set_filter`] changes the level at run time.
 
 use model::visible;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use tracing_subscriber::EnvFilter;
 
 /// The Kubernetes watches log a failure once, whereas the `kube` crates would log every attempt.
@@ -77,7 +78,7 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
         Box::new(move |filter| handle.reload(filter).map_err(|e| e.to_string()))
     };
     let _ = RELOAD_FILTER.set(reload);
-    *FILTER.lock().unwrap_or_else(PoisonError::into_inner) = text;
+    *FILTER.lock() = text;
     Ok(())
 }
 
@@ -87,7 +88,7 @@ pub fn set_filter(text: &str) -> Result<(), String> {
     let filter = parse_filter(text)?;
     let reload = RELOAD_FILTER.get().ok_or("logging has not been started")?;
     reload(filter)?;
-    let before = std::mem::replace(&mut *FILTER.lock().unwrap_or_else(PoisonError::into_inner), text.to_owned());
+    let before = std::mem::replace(&mut *FILTER.lock(), text.to_owned());
     // Logged as an error, so that the change is visible at every level.
     tracing::error!(before, now = text, "log level changed");
     Ok(())
@@ -95,12 +96,12 @@ pub fn set_filter(text: &str) -> Result<(), String> {
 
 /// Returns the filter that was set last.
 pub fn filter() -> String {
-    FILTER.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    FILTER.lock().clone()
 }
 
 /// Returns the latest lines, oldest first.
 pub fn last_lines() -> String {
-    RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner).text()
+    RECENT_LINES.lock().text()
 }
 
 fn parse_filter(text: &str) -> Result<EnvFilter, String> {
@@ -176,7 +177,7 @@ struct TeeWriter;
 impl Write for TeeWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let escaped = escape_except_styles(line);
-        RECENT_LINES.lock().unwrap_or_else(PoisonError::into_inner).keep(&escaped);
+        RECENT_LINES.lock().keep(&escaped);
         io::stderr().write_all(&escaped).map(|()| line.len())
     }
 

@@ -5,8 +5,8 @@
 use crate::exposition::Family;
 use ipc::stacks::UnwindEnd;
 use ipc::{CapabilitySets, Status};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of series, so that a compromised probe cannot exhaust memory by inventing names.
 const LABELS_MAX: usize = 4096;
@@ -94,33 +94,29 @@ struct State {
 pub struct Probe(Mutex<State>);
 
 impl Probe {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn connected(&self, connected: bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         (state.connected, state.sampling_error) = (connected, None);
     }
 
     /// Records why the connected probe cannot sample.
     pub fn cannot_sample(&self, reason: &str) {
-        self.state().sampling_error = Some(reason.to_owned());
+        self.0.lock().sampling_error = Some(reason.to_owned());
     }
 
     pub fn sampling_error(&self) -> Option<String> {
-        self.state().sampling_error.clone()
+        self.0.lock().sampling_error.clone()
     }
 
     /// Counts log bytes or profile windows that the probe could not supply.
     pub fn gap(&self, gap: ProbeGap, amount: u64) {
-        *self.state().gaps.entry(gap).or_default() += amount;
+        *self.0.lock().gaps.entry(gap).or_default() += amount;
     }
 
     /// Returns the bytes of log files that were lost. The probe's drops and the gateway's gaps may be the same bytes,
     /// so the larger total is used.
     pub fn lost_log_bytes(&self) -> u64 {
-        let state = self.state();
+        let state = self.0.lock();
         let dropped = state
             .counters
             .iter()
@@ -131,7 +127,7 @@ impl Probe {
 
     /// Counts a fault of a log file, and logs the first occurrence.
     pub fn file_fault(&self, path: &str, fault: FileFault) {
-        let faults = &mut self.state().file_faults;
+        let faults = &mut self.0.lock().file_faults;
         let is_named = faults.len() < FAULTY_FILES_MAX || faults.contains_key(&(path.to_owned(), fault));
         let count = faults.entry((if is_named { path } else { "other" }.to_owned(), fault)).or_default();
         *count += 1;
@@ -142,7 +138,7 @@ impl Probe {
 
     /// Updates the counters from a status message. `start` identifies the run of the probe.
     pub fn status(&self, start: [u8; 16], status: &Status) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.start.replace(start).is_some_and(|before| before != start) {
             state.counters.values_mut().for_each(|counter| counter.seen = 0);
         }
@@ -175,12 +171,12 @@ impl Probe {
 
     /// Returns the samples that were taken and lost, across all runs of the probe.
     pub fn samples(&self) -> (u64, u64) {
-        let state = self.state();
+        let state = self.0.lock();
         (state.sum(CounterKind::Samples), state.sum(CounterKind::Lost))
     }
 
     pub(super) fn families(&self) -> Vec<Family> {
-        let state = self.state();
+        let state = self.0.lock();
         let mut connected = Family::gauge("bulkhead_probe_connected", "1 while the probe is connected.");
         connected.count(vec![], state.connected.into());
         let mut unavailable = Family::gauge(
@@ -351,7 +347,7 @@ mod tests {
         let probe = Probe::default();
         let count = |i: u64| ipc::Count { name: format!("{i}{}", "é".repeat(500)), value: 1 };
         probe.status([1; 16], &Status { lost: (0..10_000).map(count).collect(), ..Status::default() });
-        let state = probe.state();
+        let state = probe.0.lock();
         assert_eq!(state.counters.len(), LABELS_MAX);
         assert!(state.counters.keys().all(|(_, label)| label.len() <= LABEL_BYTES_MAX));
     }

@@ -5,16 +5,17 @@
 //! samples and histograms counted here add up to the ledger's `sent`.
 
 use crate::alloy::with;
-use crate::destination::{Destination, ExportProtocol, lock};
+use crate::destination::{Destination, ExportProtocol};
 use crate::exposition::{Family, Labels};
 use crate::{LedgerSnapshot, StatusSnapshot, buckets};
 use model::remote_write::{CUSTOM_BUCKETS_DROPPED, HISTOGRAMS_OFF, ItemCounts, RELABELLED};
 use model::signal::Signal;
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 
 struct MetricNames {
     sent: &'static str,
@@ -160,7 +161,7 @@ impl RemoteStorage {
 
     /// Counts items that a rule of `model::remote_write` dropped.
     pub fn dropped(&self, rule: &'static str, count: u32) {
-        *lock(&self.dropped).entry(rule).or_default() += u64::from(count);
+        *self.dropped.lock().entry(rule).or_default() += u64::from(count);
     }
 
     /// Counts cumulative sums of OTLP deltas that were reset.
@@ -238,7 +239,7 @@ pub(super) fn families(
             for reason in REASONS {
                 dropped.count(with(labels.clone(), &[("reason", reason)]), 0);
             }
-            for (rule, count) in lock(&d.remote.dropped).iter() {
+            for (rule, count) in d.remote.dropped.lock().iter() {
                 let (reason, kind) = reason_of(rule);
                 if kind == at {
                     dropped.count(with(labels.clone(), &[("reason", reason)]), *count);

@@ -5,13 +5,13 @@
 
 use crate::alloy::component;
 use crate::buckets;
-use crate::destination::lock;
 use crate::exposition::{Family, Labels};
 use model::scrape::ScrapeCounts;
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The component ID that Alloy's dashboards expect.
@@ -118,7 +118,7 @@ impl Scrapes {
         add(&self.too_far_ahead, sums.too_far_ahead);
         self.durations().observe(took.as_secs_f64());
         if let Some(reason) = failed {
-            *lock(&self.failed).entry(reason).or_default() += 1;
+            *self.failed.lock().entry(reason).or_default() += 1;
         }
     }
 
@@ -129,7 +129,7 @@ impl Scrapes {
 
     /// Records the actual time between the starts of two scrapes of one target.
     pub fn interval(&self, configured: Duration, actual: Duration) {
-        let mut intervals = lock(&self.intervals);
+        let mut intervals = self.intervals.lock();
         intervals.entry(u64::try_from(configured.as_millis()).unwrap_or(u64::MAX)).or_default().note(actual);
     }
 
@@ -161,7 +161,7 @@ impl Scrapes {
             family
         };
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let failed = lock(&self.failed).clone();
+        let failed = self.failed.lock().clone();
         let mut families = vec![
             one("prometheus_forwarded_samples", "Scraped samples that were passed to the WAL.", read(&self.samples)),
             one(
@@ -273,7 +273,7 @@ impl Scrapes {
             Family::gauge("prometheus_target_interval_length_seconds_sum", "Sum of the actual scrape intervals."),
             Family::gauge("prometheus_target_interval_length_seconds_count", "Number of measured scrape intervals."),
         ];
-        for (interval_ms, summary) in lock(&self.intervals).iter() {
+        for (interval_ms, summary) in self.intervals.lock().iter() {
             let interval = model::quantity::print_duration(Duration::from_millis(*interval_ms));
             summary.print(&[component(SCRAPE_ID), vec![("interval", interval)]].concat(), &mut families);
         }

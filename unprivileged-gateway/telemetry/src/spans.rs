@@ -4,7 +4,7 @@
 //! failed ones. A push is the child of the sampled commit that contains its last record. Spans go only to the local
 //! view, so they cause no further commits or pushes.
 
-use crate::destination::{DestinationInfo, ExportProtocol, Request, lock};
+use crate::destination::{DestinationInfo, ExportProtocol, Request};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
@@ -12,9 +12,9 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The service name of the spans.
@@ -84,7 +84,7 @@ impl Spans {
         if !self.is_on() {
             return;
         }
-        let mut buffer = lock(&self.buffer);
+        let mut buffer = self.buffer.lock();
         let name = format!("commit {}", commit.log);
         if !buffer.should_sample(&name, !commit.ok || commit.seconds >= SLOW_COMMIT_S, now_ns) {
             return;
@@ -123,7 +123,7 @@ impl Spans {
             ExportProtocol::OtlpGrpc => request.status == 0,
             _ => (200..300).contains(&request.status),
         };
-        let mut buffer = lock(&self.buffer);
+        let mut buffer = self.buffer.lock();
         let name = format!("push {}", to.label());
         if !buffer.should_sample(&name, !is_success || request.seconds >= SLOW_PUSH_S, now_ns) {
             return;
@@ -156,7 +156,7 @@ impl Spans {
 
     /// Returns the buffered spans as an OTLP request with their count, or `None` if there are none.
     pub(super) fn take(&self, node: &str) -> Option<(Vec<u8>, u32)> {
-        let spans = std::mem::take(&mut lock(&self.buffer).waiting);
+        let spans = std::mem::take(&mut self.buffer.lock().waiting);
         if spans.is_empty() {
             return None;
         }
@@ -324,6 +324,6 @@ mod tests {
         spans.turn_on();
         (0..10_000).for_each(|second| spans.commit(&commit(0.001, 10), NOW + second * 1_000_000_000));
         assert_eq!(taken(&spans).len(), WAITING_MAX);
-        assert_eq!(lock(&spans.buffer).parents.len(), PARENTS_MAX);
+        assert_eq!(spans.buffer.lock().parents.len(), PARENTS_MAX);
     }
 }

@@ -194,15 +194,15 @@ fn a_ledger_adds_up_during_concurrent_updates() {
         let (destination, log, stop) = (destination.clone(), log.clone(), stop.clone());
         move || {
             while !stop.load(Ordering::Relaxed) {
-                lock(&log).0 += 3;
+                log.lock().0 += 3;
                 let finished_records = FinishedRecords { sent: 2, damaged: 1, ..FinishedRecords::default() };
-                destination.record_finished(Signal::Logs, &finished_records, || lock(&log).1 += 3);
+                destination.record_finished(Signal::Logs, &finished_records, || log.lock().1 += 3);
             }
         }
     });
     for _ in 0..20_000 {
         let ledger = destination.read(Signal::Logs, || {
-            let (entered, finished) = *lock(&log);
+            let (entered, finished) = *log.lock();
             let waiting = Waiting { records: entered - finished, ..Waiting::default() };
             BacklogTotals { accepted: entered, waiting }
         });
@@ -304,7 +304,7 @@ fn registering_twice_keeps_the_counters_and_a_new_url_resets_them() {
     assert_eq!(again.read(Signal::Logs, BacklogTotals::default).sent, 4);
     let moved = telemetry.register(DestinationInfo { host: "other:3100".to_owned(), ..loki("logs") });
     assert_eq!(moved.read(Signal::Logs, BacklogTotals::default).sent, 0);
-    assert_eq!(lock(&telemetry.0.destinations).len(), 1);
+    assert_eq!(telemetry.0.destinations.lock().len(), 1);
 }
 
 #[test]

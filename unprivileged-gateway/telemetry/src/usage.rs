@@ -5,12 +5,11 @@
 //! no counter ever decreases.
 
 use crate::exposition::Family;
-use crate::lock;
 use model::signal::Signal;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Mutex;
 
 const SENDERS_MAX: usize = 4096;
 const EXPOSED_MAX: usize = 200;
@@ -86,7 +85,7 @@ impl Usage {
     pub fn add(&self, signal: Signal, names: [&str; 3], amount: Amount, now_ms: u64) {
         let mut names = names.map(|name| &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
         let (mut hash, minute) = (self.hasher.hash_one((signal, names)), now_ms / MINUTE_MS);
-        let Senders { by_hash, unexposed, swept_minute } = &mut *lock(&self.senders);
+        let Senders { by_hash, unexposed, swept_minute } = &mut *self.senders.lock();
         if by_hash.len() >= SENDERS_MAX && !by_hash.contains_key(&hash) {
             if std::mem::replace(swept_minute, minute) != minute {
                 by_hash.retain(|_, sender| sender.minutes[0].0 + SILENT_MINUTES > minute);
@@ -109,7 +108,7 @@ impl Usage {
     /// Returns the totals by signal and one of the [`DIMENSIONS`], highest rate first.
     pub fn rows(&self, dimension: usize, started_ms: u64, now_ms: u64) -> Vec<UsageRow> {
         let seconds = now_ms.saturating_sub(started_ms).clamp(1000, MINUTE_MS + now_ms % MINUTE_MS) as f64 / 1000.0;
-        let (senders, mut rows) = (lock(&self.senders), BTreeMap::new());
+        let (senders, mut rows) = (self.senders.lock(), BTreeMap::new());
         for sender in senders.by_hash.values() {
             let (name, signal, recent) = (&sender.names[dimension], sender.signal.name(), sender.recent(now_ms));
             let row = rows.entry((name, signal)).or_insert_with(|| UsageRow {
@@ -130,7 +129,7 @@ impl Usage {
 
     /// Selects the currently largest senders, and returns their amounts and those of `other`.
     fn exposed(&self) -> Vec<(Signal, [String; 3], Amount)> {
-        let Senders { by_hash, unexposed, .. } = &mut *lock(&self.senders);
+        let Senders { by_hash, unexposed, .. } = &mut *self.senders.lock();
         let mut senders: Vec<&mut Sender> = by_hash.values_mut().filter(|sender| sender.names != OTHER).collect();
         senders.sort_by_key(|sender| std::cmp::Reverse((sender.total.bytes, sender.exposed.is_some())));
         senders.iter_mut().skip(EXPOSED_MAX).for_each(|sender| sender.exposed = None);

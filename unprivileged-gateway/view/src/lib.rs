@@ -41,9 +41,10 @@ use metrics::Metrics;
 use model::chunk::{FileLabels, join};
 use model::envelope::IntakeMetadata;
 use model::translate::{ResumePoint, TranslateOptions, Translator};
+use parking_lot::{Mutex, MutexGuard};
 use profiles::Profiles;
 use serde::Serialize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::broadcast;
 use traces::Traces;
@@ -126,11 +127,11 @@ impl View {
 
     /// Sets how OTLP metrics become series. Call it before the first frame of metrics.
     pub fn translate_with(&self, options: TranslateOptions) {
-        *self.0.translator.lock().unwrap_or_else(PoisonError::into_inner) = Translator::new(TRANSLATOR_BYTES, options);
+        *self.0.translator.lock() = Translator::new(TRANSLATOR_BYTES, options);
     }
 
     fn buffers(&self) -> MutexGuard<'_, SignalBuffers> {
-        self.0.buffers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.buffers.lock()
     }
 
     /// Adds one frame of OTLP logs and returns its number of lines, or 0 if `seq` was already added. After an error,
@@ -327,7 +328,7 @@ impl View {
             return Ok(0);
         }
         let not_shown = |e: model::Malformed| NotShown { seq, signal: "metrics", source: e.into() };
-        let mut translator = self.0.translator.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut translator = self.0.translator.lock();
         let (mut from, mut round, mut samples) = (Some(ResumePoint::default()), Vec::new(), 0);
         while let Some(position) = from {
             round.clear();

@@ -9,7 +9,7 @@
 
 use crate::disk::DiskFile;
 use crate::group::{Group, RunningTotals, SegmentRef};
-use crate::log::{AppendState, Inner, Log, Registry, lock};
+use crate::log::{AppendState, Inner, Log, Registry};
 use crate::record::kind;
 use crate::recover::Segment;
 use crate::segment::{self, SegmentHeader};
@@ -129,7 +129,7 @@ impl Drop for AbortOnPanic {
 impl Inner {
     pub(crate) fn commit(&self, now: u64) -> Result<Synced, CommitFailed> {
         let _guard = AbortOnPanic;
-        let mut c = lock(&self.committer);
+        let mut c = self.committer.lock();
         let result = self.commit_locked(&mut c, now);
         self.delete(&mut c, now);
         self.free_space(&mut c, now);
@@ -149,7 +149,7 @@ impl Inner {
 
     fn roll_due(&self, c: &Committer, now: u64) -> bool {
         let aged = now.saturating_sub(c.opened_at) >= crate::log::ROLL_AGE_NS
-            && lock(&self.visible).segments.len() < AGED_SEGMENTS_MAX;
+            && self.visible.lock().segments.len() < AGED_SEGMENTS_MAX;
         c.holds_frames && (c.end >= self.segment_bytes || aged)
     }
 
@@ -179,8 +179,8 @@ impl Inner {
     ) -> io::Result<Option<PendingCommit>> {
         let mut begun = None;
         let place = if roll { self.begin(c)? } else { c.place };
-        let mut intake = lock(&self.intake);
-        let mut registry = lock(&self.registry);
+        let mut intake = self.intake.lock();
+        let mut registry = self.registry.lock();
         let totals = intake.totals;
         if roll {
             let mut group = self.add_segment_header(&mut intake, &mut registry, &place, now, &mut begun);
@@ -218,7 +218,7 @@ impl Inner {
     fn begin(&self, c: &mut Committer) -> io::Result<SegmentRef> {
         c.newest += 1;
         let file = self.disk.create(&segment::name(c.newest))?;
-        let (previous, previous_end) = lock(&self.visible).segments.last().map_or((0, 0), |s| (s.n, s.end));
+        let (previous, previous_end) = self.visible.lock().segments.last().map_or((0, 0), |s| (s.n, s.end));
         c.file = Some(file);
         c.dir_dirty = true;
         c.place = SegmentRef { segment: c.newest, nonce: (c.nonce)(), previous, previous_end };
@@ -236,7 +236,7 @@ impl Inner {
         now: u64,
         begun: &mut Option<Segment>,
     ) -> Group {
-        let mut visible = lock(&self.visible);
+        let mut visible = self.visible.lock();
         state::prune(&mut visible.marks, now);
         state::prune(&mut intake.marks, now);
         let (buf, segment) =
@@ -284,7 +284,7 @@ impl Inner {
         }
         let before = self.synced_seq.load(Acquire);
         assert!(totals.next_seq >= before, "{}: the synced sequence number would decrease from {before}", self.name);
-        let mut registry = lock(&self.registry);
+        let mut registry = self.registry.lock();
         registry.leaving.clear();
         for (uid, cursor) in cursors {
             if let Some(d) = registry.by_uid.get_mut(&uid) {
@@ -295,7 +295,7 @@ impl Inner {
             }
         }
         drop(registry);
-        let mut visible = lock(&self.visible);
+        let mut visible = self.visible.lock();
         visible.rolls += u64::from(begun.is_some());
         visible.commits += 1;
         visible.segments.extend(begun);
@@ -315,7 +315,7 @@ impl Inner {
         self.synced_seq.store(totals.next_seq, Release);
         drop(visible);
         if !spares.is_empty() {
-            let mut intake = lock(&self.intake);
+            let mut intake = self.intake.lock();
             intake.spares.extend(spares);
             intake.spares.truncate(SPARES_MAX);
         }
@@ -366,7 +366,7 @@ impl Inner {
 
     /// Finalises the current segment after a failure. A new segment that readers never saw is listed as empty.
     fn end_segment(&self, c: &mut Committer, pending: Option<&PendingCommit>) {
-        let mut visible = lock(&self.visible);
+        let mut visible = self.visible.lock();
         visible.failures += 1;
         let file_bytes = c.file.as_ref().and_then(|f| f.len().ok()).unwrap_or(c.end);
         if visible.segments.last().is_none_or(|s| s.n != c.place.segment)
@@ -385,9 +385,9 @@ impl Inner {
     /// Sequence numbers never decrease.
     pub(crate) fn close(&self, c: &mut Committer, why: String, is_write_failure: bool) {
         tracing::error!(log = self.name, why, "intake is closed");
-        let mut intake = lock(&self.intake);
-        let mut registry = lock(&self.registry);
-        let mut visible = lock(&self.visible);
+        let mut intake = self.intake.lock();
+        let mut registry = self.registry.lock();
+        let mut visible = self.visible.lock();
         let (from, next) = (visible.totals.next_seq, intake.totals.next_seq);
         if is_write_failure {
             // A destination that was registered after frames that are now refused would miscount its backlog.
@@ -464,7 +464,7 @@ impl Log {
     /// Commits into a new segment, and deletes the segments that are no longer needed.
     pub fn roll(&self, now: u64) -> Result<(), CommitFailed> {
         let _guard = AbortOnPanic;
-        let mut c = lock(&self.0.committer);
+        let mut c = self.0.committer.lock();
         self.0.check_writable(&c)?;
         let written = self.0.write_group(&mut c, now, true);
         self.0.delete(&mut c, now);
@@ -473,6 +473,6 @@ impl Log {
 
     /// Whether commits can currently be written to the disk.
     pub fn is_writable(&self) -> bool {
-        lock(&self.0.committer).write_error.is_none()
+        self.0.committer.lock().write_error.is_none()
     }
 }

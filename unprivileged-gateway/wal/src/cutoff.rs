@@ -6,7 +6,7 @@
 //! Limitation: a cut is one sequence number, so a frame that is older than its predecessor is kept as long as that one.
 
 use crate::group::RunningTotals;
-use crate::log::{Log, lock};
+use crate::log::Log;
 use crate::reader::{ReadError, Reader};
 
 /// The amount of payload that a search reads at a time.
@@ -51,7 +51,7 @@ impl Log {
     /// Returns the first frame from `from` on that was received at or after `since` (Unix nanoseconds), or the end of
     /// the WAL.
     pub fn first_since(&self, from: u64, since: u64) -> Result<u64, ReadError> {
-        let visible = lock(&self.0.visible);
+        let visible = self.0.visible.lock();
         // A segment's frames were received before the next segment was created. A lost header has time 0, and a
         // decreasing time means that the clock was changed. Neither proves anything about the frames.
         let expired =
@@ -76,7 +76,7 @@ struct KnownPositions {
 
 impl KnownPositions {
     fn of(log: &Log, from: u64) -> KnownPositions {
-        let visible = lock(&log.0.visible);
+        let visible = log.0.visible.lock();
         let (mut known, mut latest) = (Vec::new(), 0);
         for segment in visible.segments.iter().filter(|segment| segment.upper > from) {
             // A segment may be created long before its first frame, or after it if recovery copied that frame.

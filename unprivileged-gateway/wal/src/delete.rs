@@ -7,7 +7,7 @@
 //! destination that never advances retains everything from its cursor on; the status shows which one.
 
 use crate::commit::{Committer, RESERVE};
-use crate::log::{Inner, lock};
+use crate::log::Inner;
 use crate::segment;
 use crate::space::Level;
 use crate::state::RegisteredDestination;
@@ -46,11 +46,11 @@ impl Inner {
         {
             let segment = segment::name(n);
             tracing::warn!(log = self.name, segment, %error, "failed to delete a delivered segment");
-            lock(&self.visible).count("undeletable");
+            self.visible.lock().count("undeletable");
             c.delete_failed = true;
             return false;
         }
-        let mut visible = lock(&self.visible);
+        let mut visible = self.visible.lock();
         visible.segments.retain(|s| s.n != n);
         visible.deleted += 1;
         let bytes = visible.bytes();
@@ -64,8 +64,8 @@ impl Inner {
     /// has passed it.
     fn deletable(&self, c: &Committer, now: u64) -> Option<u64> {
         let under_pressure = self.is_under_pressure();
-        let registry = lock(&self.registry);
-        let visible = lock(&self.visible);
+        let registry = self.registry.lock();
+        let visible = self.visible.lock();
         let keep = *c.with_snapshot.get(c.with_snapshot.len().checked_sub(2)?)?;
         let oldest = visible.segments.first().filter(|s| s.n < keep)?;
         let is_evictable = |d: &RegisteredDestination| under_pressure && self.evictable.contains(&d.kind);
@@ -96,16 +96,16 @@ impl Inner {
         }
         self.out_of_space.store(c.reserve_used, Release);
         if c.reserve_used && c.write_error.is_none() && self.take_reserve(c) {
-            lock(&self.intake).closed = None;
-            lock(&self.visible).closed = None;
+            self.intake.lock().closed = None;
+            self.visible.lock().closed = None;
             tracing::info!(log = self.name, "reallocated the reserve; intake is open again");
         }
     }
 
     /// Whether another snapshot would make a segment with frames deletable.
     fn would_free(&self, c: &Committer) -> bool {
-        let registry = lock(&self.registry);
-        let visible = lock(&self.visible);
+        let registry = self.registry.lock();
+        let visible = self.visible.lock();
         let is_evictable = |d: &RegisteredDestination| self.evictable.contains(&d.kind);
         let retaining = registry.by_uid.values().filter(|d| !is_evictable(d)).chain(&registry.leaving);
         let passed = retaining.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);

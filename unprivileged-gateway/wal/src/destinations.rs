@@ -5,7 +5,7 @@
 //! because its registration may have been lost. A destination is never removed for being idle.
 
 use crate::commit::{AbortOnPanic, CommitFailed, Committer};
-use crate::log::{Inner, Log, lock};
+use crate::log::{Inner, Log};
 use crate::record::kind;
 use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, From, OnRemove, RegisteredDestination};
 
@@ -37,7 +37,7 @@ impl Log {
     pub fn register(&self, wanted: &[Destination], now: u64) -> Result<Registration, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
-        let mut c = lock(&inner.committer);
+        let mut c = inner.committer.lock();
         if c.frozen {
             inner.check_writable(&c)?;
         }
@@ -53,7 +53,7 @@ impl Log {
     /// forget`.
     pub fn inherit(&self, ids: &[DestinationId], now: u64) {
         let inner = &*self.0;
-        let mut c = lock(&inner.committer);
+        let mut c = inner.committer.lock();
         for id in ids.iter().filter(|id| self.cursor(id).is_none()) {
             let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
             let destination = Destination { kind: kind.into(), name: name.into(), ..Destination::default() };
@@ -68,9 +68,9 @@ impl Log {
         }
         let _guard = AbortOnPanic;
         let inner = &*self.0;
-        inner.check_writable(&lock(&inner.committer))?;
+        inner.check_writable(&inner.committer.lock())?;
         self.inherit(ids, now);
-        inner.commit_locked(&mut lock(&inner.committer), now).map(|_| ())
+        inner.commit_locked(&mut inner.committer.lock(), now).map(|_| ())
     }
 
     /// Removes a destination, drops its backlog and syncs the change. Does nothing for an unknown destination. After an
@@ -78,15 +78,15 @@ impl Log {
     pub fn forget(&self, d: &DestinationId, now: u64) -> Result<DroppedBacklog, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
-        let mut c = lock(&inner.committer);
+        let mut c = inner.committer.lock();
         inner.check_writable(&c)?;
-        let uid = lock(&inner.registry).find(d).map(|r| r.uid);
+        let uid = inner.registry.lock().find(d).map(|r| r.uid);
         let Some(uid) = uid else { return Ok(DroppedBacklog::default()) };
         let queued = c.state_records.len();
         let forgotten = inner.delete_destination(&mut c, uid);
         inner.commit_locked(&mut c, now).map(|_| forgotten).inspect_err(|_| {
             c.state_records.truncate(queued);
-            let mut registry = lock(&inner.registry);
+            let mut registry = inner.registry.lock();
             let restored = registry.leaving.pop();
             registry.by_uid.extend(restored.map(|r| (r.uid, r)));
         })
@@ -103,9 +103,9 @@ impl Inner {
     ) -> Vec<(DestinationId, DroppedBacklog)> {
         let ids: Vec<DestinationId> = wanted.iter().map(Destination::id).collect();
         for d in wanted {
-            let known = lock(&self.registry).find(&d.id()).map(|r| (r.uid, r.on_remove));
+            let known = self.registry.lock().find(&d.id()).map(|r| (r.uid, r.on_remove));
             let old = d.was.as_ref().map(|was| DestinationId::new(&d.kind, was)).filter(|old| !ids.contains(old));
-            let renamed = old.and_then(|old| lock(&self.registry).find(&old).map(|r| r.uid));
+            let renamed = old.and_then(|old| self.registry.lock().find(&old).map(|r| r.uid));
             match (known, renamed) {
                 (Some((uid, on_remove)), _) => {
                     if on_remove != d.on_remove {
@@ -117,7 +117,7 @@ impl Inner {
             }
         }
         let mut discarded = Vec::new();
-        for r in lock(&self.registry).by_uid.values_mut() {
+        for r in self.registry.lock().by_uid.values_mut() {
             r.configured = ids.contains(&r.id());
             if !r.configured && r.on_remove == OnRemove::Discard {
                 discarded.push((r.id(), r.uid));
@@ -139,28 +139,28 @@ impl Inner {
             configured,
         };
         queue_record(c, DestinationOp::Add, &new, (0, 0));
-        lock(&self.registry).by_uid.insert(new.uid, new);
+        self.registry.lock().by_uid.insert(new.uid, new);
     }
 
     /// Records a new name or `on_remove` setting, together with the current cursor.
     fn change(&self, c: &mut Committer, uid: u64, d: &Destination) {
-        if let Some(r) = lock(&self.registry).by_uid.get_mut(&uid) {
+        if let Some(r) = self.registry.lock().by_uid.get_mut(&uid) {
             (r.kind, r.name, r.on_remove) = (d.kind.clone(), d.name.clone(), d.on_remove);
             queue_record(c, DestinationOp::Change, r, (0, 0));
         }
     }
 
     fn delete_destination(&self, c: &mut Committer, uid: u64) -> DroppedBacklog {
-        let mut registry = lock(&self.registry);
+        let mut registry = self.registry.lock();
         let Some(r) = registry.by_uid.remove(&uid) else { return DroppedBacklog::default() };
-        let waiting = lock(&self.visible).waiting(&r.cursor);
+        let waiting = self.visible.lock().waiting(&r.cursor);
         queue_record(c, DestinationOp::Delete, &r, (waiting.items, waiting.bytes));
         registry.leaving.push(r);
         DroppedBacklog { items: waiting.items, bytes: waiting.bytes }
     }
 
     fn oldest(&self, c: &Committer) -> Cursor {
-        let visible = lock(&self.visible);
+        let visible = self.visible.lock();
         let oldest = visible.segments.iter().find(|s| s.upper > s.first_seq);
         oldest.map_or(c.failed_at.unwrap_or(Cursor::at(visible.totals)), |s| Cursor {
             seq: s.first_seq,
@@ -171,7 +171,7 @@ impl Inner {
     }
 
     fn newest(&self, c: &Committer) -> Cursor {
-        c.failed_at.unwrap_or_else(|| Cursor::at(lock(&self.intake).totals))
+        c.failed_at.unwrap_or_else(|| Cursor::at(self.intake.lock().totals))
     }
 }
 

@@ -4,17 +4,18 @@
 //! discards the index, which is rebuilt from the segments. Without it a reader scans up to one segment.
 
 use crate::group::{FramePosition, POINT_EVERY_BYTES};
-use crate::log::{Log, lock};
+use crate::log::Log;
 use crate::record::{Header, kind};
 use crate::recover::Segment;
 use crate::scan::{ScanStep, Scanner};
 use crate::segment;
 use crate::wire::{Put, Take};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
-use std::sync::{Arc, Mutex};
 
 /// The size of sled's cache.
 const CACHE_BYTES: u64 = 4 << 20;
@@ -65,13 +66,13 @@ impl Index {
             remove_files(path);
             open_db(path)
         });
-        *lock(&index.db) = opened;
+        *index.db.lock() = opened;
         Arc::new(index)
     }
 
     /// Makes the readers of `log` use this index.
     pub fn attach(self: &Arc<Self>, log: &Log) {
-        *lock(&log.0.index) = Some(self.clone());
+        *log.0.index.lock() = Some(self.clone());
     }
 
     /// Whether the index was created empty, at the start or since.
@@ -85,12 +86,12 @@ impl Index {
     }
 
     pub fn is_available(&self) -> bool {
-        lock(&self.db).is_some()
+        self.db.lock().is_some()
     }
 
     /// Deletes the index and starts an empty one.
     pub fn discard(&self, why: &str) {
-        let mut db = lock(&self.db);
+        let mut db = self.db.lock();
         let n = self.rebuilds.fetch_add(1, AcqRel);
         tracing::warn!(
             path = %self.path.display(), why, "discarding the WAL index and rebuilding it from the segments"
@@ -99,7 +100,7 @@ impl Index {
         let old = db.take();
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
         remove_files(&self.path);
-        lock(&self.indexed_up_to).clear();
+        self.indexed_up_to.lock().clear();
         self.fresh.store(true, Release);
         *db = if n < REBUILDS_MAX { open_db(&self.path) } else { None };
     }
@@ -108,7 +109,7 @@ impl Index {
     /// remain to be read. Call it periodically once the WAL is ready, but not on the commit thread.
     pub fn update(&self, log: &Log) -> usize {
         let name = log.0.name.clone();
-        let segments = lock(&log.0.visible).segments.clone();
+        let segments = log.0.visible.lock().segments.clone();
         self.forget_deleted(&name, segments.first().map_or(0, |s| s.n));
         let mut left = 0_usize;
         for s in &segments {
@@ -155,7 +156,7 @@ impl Index {
     }
 
     fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[FramePosition]) {
-        let indexed_end = lock(&self.indexed_up_to).get(&(log.to_string(), s.n)).copied().unwrap_or(0);
+        let indexed_end = self.indexed_up_to.lock().get(&(log.to_string(), s.n)).copied().unwrap_or(0);
         let mut batch = sled::Batch::default();
         let mut last = None;
         for p in points.iter().filter(|p| p.offset >= indexed_end) {
@@ -170,7 +171,7 @@ impl Index {
         if let Some(upto) = last
             && self.with(|db| db.apply_batch(batch)).is_some()
         {
-            lock(&self.indexed_up_to).insert((log.to_string(), s.n), upto);
+            self.indexed_up_to.lock().insert((log.to_string(), s.n), upto);
         }
     }
 
@@ -221,7 +222,7 @@ impl Index {
 
     /// Every call to sled goes through here. A panic or an error discards the index and does not reach the caller.
     fn with<T>(&self, f: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Option<T> {
-        let db = lock(&self.db).clone()?;
+        let db = self.db.lock().clone()?;
         match catch_unwind(AssertUnwindSafe(|| f(&db))) {
             Ok(Ok(v)) => return Some(v),
             Ok(Err(e)) => {

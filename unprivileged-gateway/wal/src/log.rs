@@ -15,10 +15,11 @@ use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination}
 use crate::stats::{Stats, Waiting};
 use crate::visible::VisibleState;
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The maximum size of the frames that are appended but not yet committed. Further frames are refused.
 pub const PENDING_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
@@ -213,12 +214,6 @@ impl Registry {
     }
 }
 
-/// Locks and ignores poisoning. The committer aborts the process on a panic, and nothing else leaves these structures
-/// half-changed.
-pub(crate) fn lock<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
-    m.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Log {
     /// Recovers the WAL, copies the tail and starts a segment. If the disk cannot be written, the WAL opens with its
     /// intake closed; its frames can still be read, sent and deleted.
@@ -248,13 +243,13 @@ impl Log {
         let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
         frame.parts.iter().for_each(|part| hasher.update(part));
         let hash = hasher.digest128();
-        let mut intake = lock(&inner.intake);
+        let mut intake = inner.intake.lock();
         if let Some(why) = &intake.closed {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
         }
         // This is checked under the intake's lock, which `close` also holds while it refuses frames, so no refusal is
         // missed.
-        if frame.after > 0 && lock(&inner.visible).has_refused(frame.after) {
+        if frame.after > 0 && inner.visible.lock().has_refused(frame.after) {
             return Err(Refused::Overtakes { log: inner.name.clone(), after: frame.after });
         }
         if let Some(origin) = frame.origin
@@ -306,10 +301,10 @@ impl Log {
 
     pub fn pending(&self) -> PendingBytes {
         let (bytes, frames) = {
-            let intake = lock(&self.0.intake);
+            let intake = self.0.intake.lock();
             (intake.group.buf.len(), intake.group.frames)
         };
-        let cursors = lock(&self.0.registry).by_uid.values().any(RegisteredDestination::has_unsaved_cursor);
+        let cursors = self.0.registry.lock().by_uid.values().any(RegisteredDestination::has_unsaved_cursor);
         PendingBytes { bytes, frames, cursors }
     }
 
@@ -319,7 +314,7 @@ impl Log {
         if seq >= self.0.synced_seq.load(Acquire) {
             return Outcome::Pending;
         }
-        if lock(&self.0.visible).has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
+        if self.0.visible.lock().has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
     }
 
     /// Commits the open group, the moved cursors and other pending state with one write and one sync, and rolls and
@@ -331,20 +326,20 @@ impl Log {
 
     /// The memory used by the open group, spare buffers, and the groups kept for readers.
     pub fn memory_bytes(&self) -> usize {
-        let intake = lock(&self.0.intake);
+        let intake = self.0.intake.lock();
         let buffers: usize = intake.spares.iter().chain([&intake.group.buf]).map(BytesMut::capacity).sum();
-        buffers + lock(&self.0.visible).chunk_bytes
+        buffers + self.0.visible.lock().chunk_bytes
     }
 
     /// Frees spare buffers, and the groups that every destination has passed.
     pub fn release_memory(&self) {
-        let mut intake = lock(&self.0.intake);
+        let mut intake = self.0.intake.lock();
         intake.spares.clear();
         if intake.group.buf.is_empty() {
             intake.group.buf = BytesMut::new();
         }
-        let passed = lock(&self.0.registry).by_uid.values().map(|d| d.cursor.seq).min().unwrap_or(u64::MAX);
-        let mut visible = lock(&self.0.visible);
+        let passed = self.0.registry.lock().by_uid.values().map(|d| d.cursor.seq).min().unwrap_or(u64::MAX);
+        let mut visible = self.0.visible.lock();
         while let Some(group) = visible.chunks.pop_front_if(|group| group.next_seq <= passed) {
             visible.chunk_bytes -= group.capacity;
         }
@@ -352,32 +347,32 @@ impl Log {
 
     /// The cursor of a registered destination.
     pub fn cursor(&self, d: &DestinationId) -> Option<Cursor> {
-        lock(&self.0.registry).find(d).map(|r| r.cursor)
+        self.0.registry.lock().find(d).map(|r| r.cursor)
     }
 
     /// The cursor of a registered destination as it is on the disk.
     pub fn cursor_synced(&self, d: &DestinationId) -> Option<Cursor> {
-        lock(&self.0.registry).find(d).and_then(|r| r.synced)
+        self.0.registry.lock().find(d).and_then(|r| r.synced)
     }
 
     /// Returns the first sequence number of the segment that holds or would hold `seq`, or 0 if `seq` precedes all
     /// segments.
     pub fn segment_of(&self, seq: u64) -> u64 {
-        let visible = lock(&self.0.visible);
+        let visible = self.0.visible.lock();
         visible.segments.iter().rev().find(|s| s.first_seq <= seq).map_or(0, |s| s.first_seq)
     }
 
     /// Whether the intake is closed.
     pub fn is_closed(&self) -> bool {
-        lock(&self.0.visible).closed.is_some()
+        self.0.visible.lock().closed.is_some()
     }
 
     /// Moves a cursor in memory; the next commit writes it. `seq` is the lowest unfinished sequence number, and `items`
     /// were finished since the last call. A cursor never moves back and never passes the synced end.
     pub fn advance(&self, d: &DestinationId, seq: u64, items: u64, sent_upto: u64) {
-        let mut registry = lock(&self.0.registry);
+        let mut registry = self.0.registry.lock();
         let Some(r) = registry.find_mut(d) else { return };
-        let visible = lock(&self.0.visible);
+        let visible = self.0.visible.lock();
         let seq = seq.min(visible.totals.next_seq);
         r.cursor.sent_upto = r.cursor.sent_upto.max(sent_upto);
         if seq <= r.cursor.seq {
@@ -393,51 +388,51 @@ impl Log {
 
     /// Returns a destination's backlog, which is empty for an unknown destination.
     pub fn waiting(&self, d: &DestinationId) -> Waiting {
-        let registry = lock(&self.0.registry);
-        registry.find(d).map_or(Waiting::default(), |r| lock(&self.0.visible).waiting(&r.cursor))
+        let registry = self.0.registry.lock();
+        registry.find(d).map_or(Waiting::default(), |r| self.0.visible.lock().waiting(&r.cursor))
     }
 
     /// The appended ranges of a stream; the intake deduplicates against them.
     pub fn watermark(&self, stream: &Stream) -> Option<Watermark> {
-        lock(&self.0.intake).marks.get(stream).cloned()
+        self.0.intake.lock().marks.get(stream).cloned()
     }
 
     /// The appended ranges of the selected streams.
     pub fn marks(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Watermark> {
-        lock(&self.0.intake).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
+        self.0.intake.lock().marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
     }
 
     /// The synced ranges of the selected streams.
     pub fn marks_synced(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Watermark> {
-        lock(&self.0.visible).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
+        self.0.visible.lock().marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
     }
 
     /// The synced ranges of a stream. Only these may be acknowledged.
     pub fn synced_watermark(&self, stream: &Stream) -> Option<Watermark> {
-        lock(&self.0.visible).marks.get(stream).cloned()
+        self.0.visible.lock().marks.get(stream).cloned()
     }
 
     /// Records where a stream begins. The range between there and the first stored item then counts as missing instead
     /// of unknown.
     pub fn set_stream_start(&self, stream: &Stream, first: u64) {
-        lock(&self.0.intake).marks.entry(stream.clone()).or_default().begin(first);
-        lock(&self.0.visible).marks.entry(stream.clone()).or_default().begin(first);
+        self.0.intake.lock().marks.entry(stream.clone()).or_default().begin(first);
+        self.0.visible.lock().marks.entry(stream.clone()).or_default().begin(first);
     }
 
     /// Forgets streams that their senders no longer list. Takes effect with the next snapshot.
     pub fn forget_streams(&self, keep: &dyn Fn(&Stream, &Watermark) -> bool) {
-        let mut intake = lock(&self.0.intake);
+        let mut intake = self.0.intake.lock();
         let pending: Vec<Stream> = intake.group.seen.iter().map(|s| s.stream.clone()).collect();
         let stays = |s: &Stream, m: &Watermark| keep(s, m) || pending.contains(s);
         intake.marks.retain(|s, m| stays(s, m));
-        lock(&self.0.visible).marks.retain(|s, m| stays(s, m));
+        self.0.visible.lock().marks.retain(|s, m| stays(s, m));
     }
 
     /// Records that the sender cannot supply `[from, to)` of a stream. The gap is stored in order with the frames, so
     /// that the watermark passes it only together with its record.
     pub fn gap(&self, stream: &Stream, from: u64, to: u64, reason: &str, now: u64) -> Result<(), Refused> {
         let inner = &*self.0;
-        let mut intake = lock(&inner.intake);
+        let mut intake = inner.intake.lock();
         if let Some(why) = &intake.closed {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
         }
@@ -455,8 +450,8 @@ impl Log {
     /// Formats the cursors and the segment table on one line, for debugging tests.
     #[cfg(feature = "testing")]
     pub fn describe(&self) -> String {
-        let registry = lock(&self.0.registry);
-        let visible = lock(&self.0.visible);
+        let registry = self.0.registry.lock();
+        let visible = self.0.visible.lock();
         let cursors: Vec<String> =
             registry.by_uid.values().map(|r| format!("{} {:?} synced {:?}", r.id(), r.cursor, r.synced)).collect();
         let segment = |s: &crate::recover::Segment| {
@@ -471,9 +466,9 @@ impl Log {
 
     pub fn stats(&self) -> Stats {
         let inner = &*self.0;
-        let next_seq = lock(&inner.intake).totals.next_seq;
-        let registry = lock(&inner.registry);
-        let visible = lock(&inner.visible);
+        let next_seq = inner.intake.lock().totals.next_seq;
+        let registry = inner.registry.lock();
+        let visible = inner.visible.lock();
         let destinations = registry.by_uid.values().map(|r| visible.destination(r)).collect();
         Stats {
             bytes: visible.bytes(),
@@ -515,7 +510,7 @@ fn check_origin(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, 
 impl Inner {
     fn synced_covers(&self, origin: &Origin) -> bool {
         let (stream, from, to) = origin.range();
-        lock(&self.visible).marks.get(&stream).is_some_and(|m| m.covers(from, to))
+        self.visible.lock().marks.get(&stream).is_some_and(|m| m.covers(from, to))
     }
 
     fn check_capacity(&self, intake: &AppendState, cost: u64, is_capped: bool) -> Result<(), Refused> {

@@ -8,7 +8,7 @@
 use crate::commit::{AbortOnPanic, Committer, is_full, segment_header};
 use crate::disk::Disk;
 use crate::group::{Group, RunningTotals, SegmentRef};
-use crate::log::{AppendState, Inner, Log, LogOptions, Registry, lock};
+use crate::log::{AppendState, Inner, Log, LogOptions, Registry};
 use crate::record::{self, HEADER_BYTES, PAYLOAD_BYTES_MAX, kind};
 use crate::recover::{self, RecoveredLog, Recovery, Segment, SeqRange, StateFound, TEMPORARY};
 use crate::scan;
@@ -16,10 +16,11 @@ use crate::segment::{self, SegmentHeader};
 use crate::state::{State, oldest_needed};
 use crate::visible::VisibleState;
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex};
 
 /// The tail is copied in chunks of about this size.
 pub(crate) const COPY_BYTES: usize = 4 << 20;
@@ -73,7 +74,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
         space: options.space,
         name: options.name,
     };
-    let mut c = lock(&inner.committer);
+    let mut c = inner.committer.lock();
     let recovery = inner.restart(&mut c, now)?;
     drop(c);
     Ok((Log(Arc::new(inner)), recovery))
@@ -85,14 +86,14 @@ impl Log {
     pub fn reopen(&self, now: u64) -> Result<(), crate::CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
-        let mut c = lock(&inner.committer);
+        let mut c = inner.committer.lock();
         let failed = |why: String| crate::CommitFailed { log: inner.name.clone(), why };
         if c.write_error.is_none() && !c.frozen {
             if c.reserve_used && !inner.take_reserve(&mut c) {
                 return Err(failed("the disk is full, so the reserve cannot be allocated".into()));
             }
-            lock(&inner.intake).closed = None;
-            lock(&inner.visible).closed = None;
+            inner.intake.lock().closed = None;
+            inner.visible.lock().closed = None;
             return Ok(());
         }
         let recovery = inner.restart(&mut c, now).map_err(|e| failed(e.to_string()))?;
@@ -151,9 +152,9 @@ impl Inner {
                 Some(why)
             }
         };
-        lock(&self.intake).closed.clone_from(&closed);
-        let registry = lock(&self.registry);
-        let mut visible = lock(&self.visible);
+        self.intake.lock().closed.clone_from(&closed);
+        let registry = self.registry.lock();
+        let mut visible = self.visible.lock();
         visible.closed.clone_from(&closed);
         report.waiting = registry.by_uid.values().map(|r| (r.id(), visible.waiting(&r.cursor))).collect();
         report.closed = closed;
@@ -172,7 +173,7 @@ impl Inner {
 
     /// Applies the destinations in memory, which are never older than those on disk, to a recovered state.
     fn restore_destinations(&self, state: &mut State) {
-        let registry = lock(&self.registry);
+        let registry = self.registry.lock();
         state.destinations.retain(|uid, _| registry.leaving.iter().all(|d| d.uid != *uid));
         state.destinations.extend(registry.by_uid.clone());
     }
@@ -259,9 +260,9 @@ impl Inner {
 
     /// Replaces the state in memory with the recovered one, except cursors, which may have moved meanwhile.
     fn take_over(&self, c: &mut Committer, recovered: RecoveredLog, begun: Option<Segment>) {
-        let mut intake = lock(&self.intake);
-        let mut registry = lock(&self.registry);
-        let mut visible = lock(&self.visible);
+        let mut intake = self.intake.lock();
+        let mut registry = self.registry.lock();
+        let mut visible = self.visible.lock();
         let RecoveredLog { mut state, segments, tail, .. } = recovered;
         state.next_seq = state.next_seq.max(intake.totals.next_seq);
         let totals = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };

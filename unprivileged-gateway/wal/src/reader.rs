@@ -6,7 +6,7 @@
 
 use crate::disk::DiskFile;
 use crate::group::FramePosition;
-use crate::log::{Inner, Log, lock};
+use crate::log::{Inner, Log};
 use crate::origin::Origin;
 use crate::record::{self, Codec, Epoch, HEADER_BYTES, Header, MARKER_BYTES, MARKER_MAGIC, kind};
 use crate::recover::Segment;
@@ -161,7 +161,7 @@ impl Log {
     /// Returns a reader that begins at `from`, usually a cursor's sequence number. 0 selects the oldest stored frame.
     pub fn reader(&self, from: u64) -> Reader {
         // If the frames at a cursor are lost, only the cursor still records how many records came before them.
-        let registry = lock(&self.0.registry);
+        let registry = self.0.registry.lock();
         let items = registry.by_uid.values().filter(|d| d.cursor.seq == from).map(|d| d.cursor.items).max();
         Reader {
             inner: self.0.clone(),
@@ -195,7 +195,7 @@ impl Reader {
     /// Returns the synced payload bytes from the reader's position on, or `None` if that would require reading the
     /// disk.
     pub fn unread_bytes(&self) -> Option<u64> {
-        let visible = lock(&self.inner.visible);
+        let visible = self.inner.visible.lock();
         visible.place(self.next).map(|place| visible.totals.bytes.saturating_sub(place.bytes_before))
     }
 
@@ -220,7 +220,7 @@ impl Reader {
     }
 
     fn next_source(&mut self) -> ReadSource {
-        let visible = lock(&self.inner.visible);
+        let visible = self.inner.visible.lock();
         if self.next == 0
             && let Some(oldest) = visible.segments.first()
         {
@@ -281,11 +281,11 @@ impl Reader {
 
     /// Reports the hole up to `to`, split at each cursor in it, so that every destination can count its own part.
     fn skip(&self, to: u64, items: u64, batch: &mut ReadBatch) {
-        let registry = lock(&self.inner.registry);
+        let registry = self.inner.registry.lock();
         let is_needed = oldest_needed(registry.by_uid.values(), &self.inner.evictable).is_some_and(|c| c.seq < to);
         let mut cursors: Vec<Cursor> = registry.by_uid.values().map(|d| d.cursor).collect();
         drop(registry);
-        let deleted = !is_needed && lock(&self.inner.visible).segments.first().is_some_and(|s| to <= s.first_seq);
+        let deleted = !is_needed && self.inner.visible.lock().segments.first().is_some_and(|s| to <= s.first_seq);
         self.count_damage(if deleted { "deleted" } else { "frames" });
         let why = if deleted { SkipReason::Deleted } else { SkipReason::Damaged };
         cursors.sort_by_key(|cursor| cursor.seq);
@@ -303,7 +303,7 @@ impl Reader {
 
     fn count_damage(&self, kind: &'static str) {
         if !self.is_search {
-            lock(&self.inner.visible).count(kind);
+            self.inner.visible.lock().count(kind);
         }
     }
 
@@ -382,7 +382,7 @@ impl Reader {
             self.take(header, &ext, payload, batch, bytes_left);
         }
         if !self.is_search {
-            let mut visible = lock(&self.inner.visible);
+            let mut visible = self.inner.visible.lock();
             first.into_iter().chain(last).for_each(|p| visible.remember_position(p));
         }
         Ok(true)
@@ -390,7 +390,7 @@ impl Reader {
 
     /// Queries the index for a nearer position, and uses it only if the frame is there.
     fn look_up(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
-        let index = lock(&self.inner.index).clone()?;
+        let index = self.inner.index.lock().clone()?;
         let p = index.place(&self.inner.name, disk.segment, disk.nonce, self.next)?;
         if p.offset >= disk.scanner.end {
             return None;
@@ -431,7 +431,7 @@ impl Reader {
                 ScanStep::Bad { .. } => {
                     self.gap_ahead = true;
                     if !self.is_search {
-                        lock(&self.inner.visible).count("stretches");
+                        self.inner.visible.lock().count("stretches");
                     }
                 }
             }

@@ -9,9 +9,10 @@
 //! [`power_cut`]: SimulatedDisk::power_cut
 
 use crate::disk::{Disk, DiskFile};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The unit that a power cut keeps or loses.
 pub const SECTOR_BYTES: usize = 512;
@@ -72,66 +73,62 @@ impl SimulatedDisk {
     /// Creates an empty disk whose random choices are determined by `seed`.
     pub fn new(seed: u64) -> SimulatedDisk {
         let disk = SimulatedDisk::default();
-        disk.lock().random = seed | 1;
+        disk.0.lock().random = seed | 1;
         disk
-    }
-
-    fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns an independent copy, including the page cache.
     pub fn fork(&self) -> SimulatedDisk {
-        SimulatedDisk(Arc::new(Mutex::new(self.lock().clone())))
+        SimulatedDisk(Arc::new(Mutex::new(self.0.lock().clone())))
     }
 
     /// The number of writing operations so far.
     pub fn ops(&self) -> u64 {
-        self.lock().ops
+        self.0.lock().ops
     }
 
     /// Injects a fault at the `after`-th writing operation from now (0: the next one). Several may be armed.
     pub fn arm(&self, after: u64, fault: Fault) {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         let at = p.ops + after;
         p.faults.push((at, fault));
     }
 
     /// Cancels faults that have not occurred.
     pub fn disarm(&self) {
-        self.lock().faults.clear();
+        self.0.lock().faults.clear();
     }
 
     /// Whether a crash has occurred.
     pub fn is_dead(&self) -> bool {
-        self.lock().dead
+        self.0.lock().dead
     }
 
     /// Starts a new process on the same machine, which keeps the page cache.
     pub fn restart_process(&self) {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         p.dead = false;
         p.faults.clear();
     }
 
     /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        self.lock().capacity = bytes;
+        self.0.lock().capacity = bytes;
     }
 
     /// The total size of all files, including allocated bytes.
     pub fn used(&self) -> u64 {
-        self.lock().used()
+        self.0.lock().used()
     }
 
     /// Makes every writing operation fail, or succeed again.
     pub fn set_read_only(&self, read_only: bool) {
-        self.lock().read_only = read_only;
+        self.0.lock().read_only = read_only;
     }
 
     /// Loses a random part of the unsynced data, then restarts the machine.
     pub fn power_cut(&self) {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         let pending = std::mem::take(&mut p.pending);
         for op in pending {
             if p.random_bool() {
@@ -153,7 +150,7 @@ impl SimulatedDisk {
 
     /// Flips one bit of a file, on disk and in the cache. Returns false if there is no such byte.
     pub fn flip(&self, name: &str, offset: usize, bit: u8) -> bool {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         let Some(node) = p.names.get(name).copied().and_then(|n| p.nodes.get_mut(&n)) else { return false };
         for bytes in [&mut node.now, &mut node.durable] {
             if let Some(b) = bytes.get_mut(offset) {
@@ -165,7 +162,7 @@ impl SimulatedDisk {
 
     /// Makes all further reads of this 4 KiB block fail.
     pub fn fail_reads(&self, name: &str, block: usize) {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         if let Some(n) = p.names.get(name).copied() {
             p.bad_reads.insert((n, block));
         }
@@ -173,13 +170,13 @@ impl SimulatedDisk {
 
     /// Returns the current contents of a file, including unsynced data.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
-        let p = self.lock();
+        let p = self.0.lock();
         p.names.get(name).and_then(|n| p.nodes.get(n)).map(|n| n.now.clone())
     }
 
     /// Creates a file that is durable immediately.
     pub fn write_durable(&self, name: &str, bytes: &[u8]) {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         let n = p.new_node();
         p.nodes.insert(n, Inode { now: bytes.into(), durable: bytes.into(), ..Inode::default() });
         p.names.insert(name.into(), n);
@@ -187,7 +184,7 @@ impl SimulatedDisk {
     }
 
     fn node_of(&self, name: &str) -> io::Result<u64> {
-        self.lock().names.get(name).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.0.lock().names.get(name).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
@@ -337,11 +334,11 @@ struct SimulatedFile {
 
 impl Disk for SimulatedDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.lock().names.keys().cloned().collect())
+        Ok(self.0.lock().names.keys().cloned().collect())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         p.step()?;
         let node = p.new_node();
         p.nodes.insert(node, Inode::default());
@@ -355,7 +352,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         p.step()?;
         let node = p.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         p.names.insert(to.into(), node);
@@ -364,7 +361,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         p.step()?;
         p.names.remove(name).ok_or(io::ErrorKind::NotFound)?;
         p.pending.push(NameOp::Unlink(name.into()));
@@ -372,7 +369,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        let mut p = self.lock();
+        let mut p = self.0.lock();
         p.step()?;
         for op in std::mem::take(&mut p.pending) {
             op.apply(&mut p.durable_names);
@@ -383,7 +380,7 @@ impl Disk for SimulatedDisk {
 
 impl SimulatedFile {
     fn with<T>(&self, f: impl FnOnce(&mut Inode, &mut DiskState) -> io::Result<T>) -> io::Result<T> {
-        let mut p = self.disk.lock();
+        let mut p = self.disk.0.lock();
         // An unlinked file stays readable through its handle, as on any Unix; a power cut discards it.
         let mut node = p.nodes.remove(&self.node).ok_or(io::ErrorKind::NotFound)?;
         let result = f(&mut node, &mut p);

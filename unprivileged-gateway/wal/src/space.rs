@@ -6,11 +6,11 @@
 //! exceeded by one group of each. A WAL that is activated later gets its share immediately, although the others may
 //! still occupy it.
 
-use crate::log::lock;
 use crate::shard::split_shard_name;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 /// An active WAL is guaranteed the cap divided by this number.
 pub(crate) const GUARANTEE_DIVISOR: u64 = 8;
@@ -153,7 +153,7 @@ impl Space {
 
     pub(crate) fn set_used(&self, log: &str, bytes: u64) {
         if let Some(p) = self.part(log) {
-            let mut by_shard = lock(&p.used_by_shard);
+            let mut by_shard = p.used_by_shard.lock();
             by_shard.insert(split_shard_name(log).1, bytes);
             p.used.store(by_shard.values().sum(), Relaxed);
         }

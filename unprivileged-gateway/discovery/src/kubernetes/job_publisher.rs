@@ -11,7 +11,8 @@ use super::watch_set::{Report, WatchSet};
 use crate::provider::{Inputs, Needs, Provider};
 use crate::{Job, Jobs};
 use kube::Client;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use telemetry::kubernetes::Rejected;
 use tokio::sync::mpsc;
@@ -83,7 +84,7 @@ impl JobPublisher {
 
     fn builder(&self) -> MutexGuard<'_, JobBuilder> {
         // A panic while building jobs is a bug in one of them; the inputs are unchanged.
-        self.builder.lock().unwrap_or_else(PoisonError::into_inner)
+        self.builder.lock()
     }
 
     fn apply_report(&mut self, report: Report) {
@@ -112,7 +113,7 @@ impl JobPublisher {
         let mut build_time = Duration::ZERO;
         let jobs = loop {
             let (builder, earlier, started) = (self.builder.clone(), self.published.clone(), Instant::now());
-            let build = move || builder.lock().unwrap_or_else(PoisonError::into_inner).jobs(&earlier);
+            let build = move || builder.lock().jobs(&earlier);
             let Ok(jobs) = tokio::task::spawn_blocking(build).await else {
                 tracing::error!("building scrape jobs panicked; keeping the previous jobs");
                 return;

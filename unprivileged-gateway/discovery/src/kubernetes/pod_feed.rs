@@ -7,10 +7,10 @@ use crate::kubernetes::Resource;
 use crate::object_cache::{ObjectCache, Store};
 use crate::provider::{Needs, Scope};
 use config::Config;
+use parking_lot::Mutex;
 use pods::PodIndex;
 use pods::object::Pod;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 pub(super) struct PodFeed {
     index: PodIndex,
@@ -63,7 +63,7 @@ impl PodFeed {
 
     /// Keeps the union of all namespaces, and hands it to the index after each list once every watch has reported.
     fn merge(&self, scope: &Scope, event: &WatchEvent<Pod>) {
-        let mut merged = self.merged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut merged = self.merged.lock();
         let is_first = merged.pending.remove(scope);
         for change in event.changes() {
             match &change.new {

@@ -8,9 +8,9 @@ use config::Secret;
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1;
 use kube::{Api, Client};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const CONCURRENT_READS: usize = 8;
@@ -68,13 +68,9 @@ impl SecretCache {
         SecretCache { closed_by, ..SecretCache::default() }
     }
 
-    fn requested(&self) -> MutexGuard<'_, RequestedKeys> {
-        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn key(&self, kind: ObjectKind, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
         let object = ObjectRef { kind, namespace: namespace.to_owned(), name: name.to_owned() };
-        self.requested().used.insert(object.clone());
+        self.requested.lock().used.insert(object.clone());
         let held = self.held.get(&object);
         match held.and_then(|held| held.keys.get(key)) {
             Some(Some(text)) => Ok(text.clone()),
@@ -86,7 +82,7 @@ impl SecretCache {
                 let why = format!("{object} has not been read yet");
                 // The object is read once for all its keys.
                 let known = held.into_iter().flat_map(|held| held.keys.keys().cloned());
-                self.requested().missing.entry(object).or_default().extend(known.chain([key.to_owned()]));
+                self.requested.lock().missing.entry(object).or_default().extend(known.chain([key.to_owned()]));
                 Err(why)
             }
         }
@@ -94,12 +90,12 @@ impl SecretCache {
 
     /// Returns the keys that must be read before jobs can be built.
     pub(super) fn missing(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
-        std::mem::take(&mut self.requested().missing)
+        std::mem::take(&mut self.requested.lock().missing)
     }
 
     /// Discards entries that were not used since the last call.
     pub(super) fn keep_used(&mut self) {
-        let used = std::mem::take(&mut self.requested().used);
+        let used = std::mem::take(&mut self.requested.lock().used);
         self.held.retain(|object, _| used.contains(object));
     }
 

@@ -2,9 +2,10 @@
 
 use super::watch::WatchEvent;
 use kube::runtime::watcher;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use telemetry::kubernetes::{ApiState, KubernetesSnapshot, Rejected};
 
@@ -131,12 +132,8 @@ impl Inner {
 }
 
 impl Status {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn look(&self) -> KubernetesSnapshot {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let mut snapshot = inner.snapshot.clone();
         for watch in inner.watches.values() {
             let kind = snapshot.kinds.entry(watch.plural).or_default();
@@ -148,17 +145,17 @@ impl Status {
 
     /// Makes readiness wait until it is known whether the API is used.
     pub fn expect(&self) {
-        self.lock().connecting = Some(Instant::now());
+        self.0.lock().connecting = Some(Instant::now());
     }
 
     /// Records that the API is not used, temporarily or permanently.
     pub(super) fn unused(&self) {
-        self.lock().connecting = None;
+        self.0.lock().connecting = None;
     }
 
     /// Records that connecting to `server` has begun.
     pub fn connecting(&self, server: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.snapshot.server = server.to_owned();
         inner.snapshot.reach = ApiState::Connecting;
         inner.connecting = Some(Instant::now());
@@ -166,7 +163,7 @@ impl Status {
 
     /// Returns the reason why `/-/ready` should wait, while pods are not listed and [`FIRST_LIST_MAX`] has not passed.
     pub fn awaited(&self) -> Option<String> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let waited = inner.connecting?.elapsed();
         let listed = inner.snapshot.kinds.get("pods").is_some_and(|pods| pods.listed);
         (!listed && waited < FIRST_LIST_MAX)
@@ -175,7 +172,7 @@ impl Status {
 
     /// Registers a watch until the result is dropped. The counters of its kind are kept.
     pub(super) fn watches(&self, kind: &'static str, plural: &'static str, id: String) -> WatchStatus {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.snapshot.kinds.entry(plural).or_default().kind = kind;
         inner.watches_started += 1;
         let number = inner.watches_started;
@@ -185,14 +182,14 @@ impl Status {
 
     /// Records that a watch was opened or reopened.
     pub(super) fn opened(&self, id: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let numbers: Vec<u64> = inner.watches.iter().filter(|(_, watch)| watch.id == id).map(|(at, _)| *at).collect();
         numbers.into_iter().for_each(|number| inner.recovered(number));
     }
 
     /// Records how many monitors are served, and which were rejected.
     pub(super) fn monitors(&self, served: usize, rejected: Vec<Rejected>) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         for new in rejected.iter().filter(|new| !inner.snapshot.rejected.contains(new)) {
             tracing::warn!("some or all targets of {} are not scraped: {}", new.id, new.why);
         }
@@ -210,21 +207,21 @@ pub(super) struct WatchStatus {
 
 impl Drop for WatchStatus {
     fn drop(&mut self) {
-        self.status.lock().watches.remove(&self.number);
+        self.status.0.lock().watches.remove(&self.number);
     }
 }
 
 impl WatchStatus {
     /// Records that the watch works, and its number of objects.
     pub(super) fn works(&self, objects: usize) {
-        let mut inner = self.status.lock();
+        let mut inner = self.status.0.lock();
         inner.snapshot.kinds.entry(self.plural).or_default().listed = true;
         inner.watches.entry(self.number).and_modify(|watch| watch.objects = objects);
         inner.recovered(self.number);
     }
 
     pub(super) fn fails(&self, trouble: &ListWatchError) {
-        let (mut inner, plural) = (self.status.lock(), self.plural);
+        let (mut inner, plural) = (self.status.0.lock(), self.plural);
         if *trouble == ListWatchError::Outdated {
             return;
         }
@@ -268,7 +265,7 @@ impl WatchStatus {
     }
 
     pub(super) fn count<O>(&self, event: &WatchEvent<O>) {
-        let mut inner = self.status.lock();
+        let mut inner = self.status.0.lock();
         let events = &mut inner.snapshot.kinds.entry(self.plural).or_default().events;
         for change in event.changes() {
             events[match (&change.old, &change.new) {

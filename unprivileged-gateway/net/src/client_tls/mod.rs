@@ -19,11 +19,12 @@ use crate::tls::{CHECK_EVERY, FileVersion};
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslVerifyMode};
 use openssl::x509::{X509StoreContext, X509StoreContextRef};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
@@ -113,7 +114,7 @@ impl TlsClient {
 
     fn current(&self) -> Loaded {
         let settings = &self.0.settings;
-        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.state.lock();
         if state.checked_at.elapsed() >= CHECK_EVERY {
             state.checked_at = Instant::now();
             // The versions are taken before reading, so that a change in between is seen the next time.

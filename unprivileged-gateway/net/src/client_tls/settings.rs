@@ -2,8 +2,9 @@
 
 use crate::certificate::{Pem, Trust, system_roots};
 use crate::tls::{FileVersion, TlsError};
+use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// How a server is verified, and which client certificate it is shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,7 +93,7 @@ impl TlsSettings {
 /// All clients that exist at the same time share one copy of the system's CAs.
 fn system_trust() -> Result<Arc<Trust>, ClientTlsError> {
     static SHARED: Mutex<Weak<Trust>> = Mutex::new(Weak::new());
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shared = SHARED.lock();
     if let Some(trust) = shared.upgrade() {
         return Ok(trust);
     }

@@ -13,9 +13,10 @@ pub(crate) mod tests;
 pub use system::LookupError;
 
 use config::IpFamily;
+use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -117,7 +118,7 @@ impl DnsResolver {
             let is_wanted = family.is_none_or(|family| (family == IpFamily::Ipv4) == ip.is_ipv4());
             return Ok(Vec::from_iter(is_wanted.then_some(ip)));
         }
-        let running = self.start(&mut self.0.lock(), (host.to_owned(), family))?;
+        let running = self.start(&mut self.0.state.lock(), (host.to_owned(), family))?;
         Ok(running.finished().await?.iter().map(SocketAddr::ip).collect())
     }
 
@@ -125,7 +126,7 @@ impl DnsResolver {
     pub async fn resolve(&self, host: &str, family: Option<IpFamily>, freshness: Freshness) -> Outcome {
         let name = (host.to_owned(), family);
         let (running, has_earlier) = {
-            let mut state = self.0.lock();
+            let mut state = self.0.state.lock();
             let entry = state.entries.get(&name);
             let is_slow = entry.is_some_and(|entry| entry.is_slow);
             let last = entry.and_then(|entry| entry.last.as_ref()).map(|(at, last)| (at.elapsed(), last.clone()));
@@ -147,7 +148,7 @@ impl DnsResolver {
             true => timeout_at(running.requested + WAIT_MAX, running.finished()).await.ok(),
             false => Some(running.finished().await),
         };
-        let last = self.0.lock().entries.get(&name).and_then(|entry| Some(entry.last.clone()?.1));
+        let last = self.0.state.lock().entries.get(&name).and_then(|entry| Some(entry.last.clone()?.1));
         last.or(outcome).unwrap_or_else(|| Err(LookupError::NoAnswer.describe(host, family)))
     }
 
@@ -199,10 +200,6 @@ impl Running {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs the jobs of one pool until its queue is empty.
     fn work(&self, pool: usize) {
         while let Some(Job { name, requested, outcome: sender }) = self.next_job(pool) {
@@ -211,7 +208,7 @@ impl Shared {
             let found = found.and_then(|found| if found.is_empty() { Err(LookupError::Unknown) } else { Ok(found) });
             let is_certain = matches!(found, Ok(_) | Err(LookupError::Unknown));
             let outcome = found.map(Addresses::from).map_err(|error| error.describe(&name.0, name.1));
-            if let Some(entry) = self.lock().entries.get_mut(&name) {
+            if let Some(entry) = self.state.lock().entries.get_mut(&name) {
                 (entry.running, entry.is_slow) = (None, begun.elapsed() >= WAIT_MAX);
                 if is_certain {
                     entry.confirmed = outcome.is_ok().then_some(requested);
@@ -226,7 +223,7 @@ impl Shared {
 
     /// Takes a job. If there is none, the calling thread no longer counts as running.
     fn next_job(&self, pool: usize) -> Option<Job> {
-        let pool = &mut self.lock().pools[pool];
+        let pool = &mut self.state.lock().pools[pool];
         let job = pool.queue.pop_front();
         pool.threads -= usize::from(job.is_none());
         job

@@ -20,7 +20,7 @@ pub(crate) async fn skip(time: Duration) {
 async fn a_result_is_renewed_by_its_age_and_outlasts_an_outage_but_not_a_deletion() {
     let lookup_result = Arc::new(Mutex::new(Ok(vec![host(1)])));
     let shared = lookup_result.clone();
-    let resolver = DnsResolver::with(move |_, _| shared.lock().unwrap().clone());
+    let resolver = DnsResolver::with(move |_, _| shared.lock().clone());
     for (now, seconds, freshness, expected) in [
         (Ok(1), 0, Freshness::Recent, Ok(1)),
         (Ok(2), 10, Freshness::Recent, Ok(1)),
@@ -31,7 +31,7 @@ async fn a_result_is_renewed_by_its_age_and_outlasts_an_outage_but_not_a_deletio
         (Ok(4), 1, Freshness::Recent, Ok(4)),
         (Err(LookupError::Unknown), 1, Freshness::Current, Err("db cannot be resolved: it is not known")),
     ] {
-        *lookup_result.lock().unwrap() = now.map(|number| vec![host(number)]);
+        *lookup_result.lock() = now.map(|number| vec![host(number)]);
         skip(Duration::from_secs(seconds)).await;
         match (resolver.resolve("db", None, freshness).await, expected) {
             (Ok(found), Ok(number)) => assert_eq!(*found, [host(number)], "after {seconds} s"),

@@ -16,10 +16,11 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use model::quantity::print_duration;
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use url::{Position, Url};
@@ -166,7 +167,7 @@ impl HttpClient {
         }
         let mut report = |progress| match progress {
             Progress::Began(step, address) => attempt.step = Some((step, address)),
-            Progress::Skipped(address) => self.balancer().record(address, Health::Failing, Instant::now()),
+            Progress::Skipped(address) => self.balancer.lock().record(address, Health::Failing, Instant::now()),
         };
         let connection = timeout(connect_timeout, dialer.connect(&addresses, &mut report)).await;
         let connection = connection.map_err(|_| attempt.timed_out(connect_timeout))??;
@@ -189,7 +190,7 @@ impl HttpClient {
         // Open connections stay in use while the name briefly fails to resolve.
         let open = |error| Some(self.pool.peers(origin)).filter(|peers| !peers.is_empty()).ok_or(error);
         let mut addresses = found.or_else(open)?;
-        self.balancer().sort(&mut addresses, Instant::now());
+        self.balancer.lock().sort(&mut addresses, Instant::now());
         Ok(addresses)
     }
 
@@ -223,12 +224,8 @@ impl HttpClient {
     fn record(&self, attempt: &Attempt, health: Health) {
         self.has_failed.fetch_or(health != Health::Working, Ordering::Relaxed);
         if let Some(peer) = attempt.link.as_ref().map(|link| link.peer).or(attempt.step.map(|(_, peer)| peer)) {
-            self.balancer().record(peer, health, Instant::now());
+            self.balancer.lock().record(peer, health, Instant::now());
         }
-    }
-
-    fn balancer(&self) -> MutexGuard<'_, Balancer> {
-        self.balancer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,8 +12,9 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -65,7 +66,7 @@ impl Pool {
                 let mut builder = http2::Builder::new(TokioExecutor::new());
                 builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
                 let (sender, driver) = builder.handshake(stream).await?;
-                self.lock().push(Pooled { link: link.clone(), sender: Sender::Http2(sender.clone()), used: opened });
+                self.0.lock().push(Pooled { link: link.clone(), sender: Sender::Http2(sender.clone()), used: opened });
                 (Sender::Http2(sender), driver.boxed())
             }
         };
@@ -89,7 +90,7 @@ impl Pool {
         generation: u64,
         idle_max: Duration,
     ) -> Option<Pooled> {
-        let (mut all, now) = (self.lock(), Instant::now());
+        let (mut all, now) = (self.0.lock(), Instant::now());
         all.retain(|Pooled { link, used, .. }| now < link.opened + CONNECTION_AGE_MAX && now < *used + idle_max);
         let index = all.iter().rposition(|Pooled { link, sender, .. }| {
             (link.peer, link.generation) == (peer, generation) && link.origin == *origin && sender.is_ready()
@@ -115,7 +116,7 @@ impl Pool {
             Sender::Http2(sender) => return sender.try_send_request(request).await,
         };
         if connection.link.opened.elapsed() < CONNECTION_AGE_MAX {
-            let mut all = self.lock();
+            let mut all = self.0.lock();
             all.retain(|pooled| !matches!(&pooled.sender, Sender::Http1(sender) if sender.is_closed()));
             all.push(Pooled { used: Instant::now(), ..connection });
         }
@@ -123,18 +124,14 @@ impl Pool {
     }
 
     pub(super) fn close(&self, is_chosen: impl Fn(&Link) -> bool) {
-        self.lock().retain(|pooled| !is_chosen(&pooled.link));
+        self.0.lock().retain(|pooled| !is_chosen(&pooled.link));
     }
 
     /// Returns the addresses to which there are connections for a server.
     pub(super) fn peers(&self, origin: &Origin) -> Vec<SocketAddr> {
-        let all = self.lock();
+        let all = self.0.lock();
         let peers = all.iter().filter(|pooled| pooled.link.origin == *origin).map(|pooled| pooled.link.peer);
         peers.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Pooled>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

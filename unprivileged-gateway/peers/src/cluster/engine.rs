@@ -9,7 +9,7 @@ use super::backlog::BacklogReporter;
 use super::seeds::{Lookup, Seeds};
 use super::transport::{self, GossipTransport};
 use super::watchdog::Watchdog;
-use super::{Cluster, Membership, lock};
+use super::{Cluster, Membership};
 use ::cluster::{Effect, MemberState, PACKET_BYTES_MAX};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -115,16 +115,16 @@ impl Engine {
     /// Waits for one event and handles it.
     async fn step(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) {
         let (node, origin) = (&membership.node, membership.origin);
-        let wake = origin + lock(node).next_deadline();
+        let wake = origin + node.lock().next_deadline();
         tokio::select! {
             () = membership.wakeup.notified() => {}
-            () = sleep_until(wake) => lock(node).tick(origin.elapsed()),
+            () = sleep_until(wake) => node.lock().tick(origin.elapsed()),
             (length, from) = self.gossip.receive(buffer) => self.cluster.packet(from, &buffer[..length]),
             Some(Ok((to, response))) = self.calls.join_next(), if !self.calls.is_empty() => {
                 if let Err(why) = &response {
                     tracing::debug!("cluster: exchange with {to} failed: {why}");
                 }
-                lock(node).exchanged(origin.elapsed(), to, response.as_deref().map_err(Clone::clone));
+                node.lock().exchanged(origin.elapsed(), to, response.as_deref().map_err(Clone::clone));
                 membership.received.send_modify(|count| *count += 1);
             }
             Some(Ok(found)) = self.lookups.join_next(), if !self.lookups.is_empty() => {
@@ -143,7 +143,7 @@ impl Engine {
     fn apply_effects(&mut self, membership: &Membership) {
         let mut changed = false;
         loop {
-            let effect = lock(&membership.node).poll();
+            let effect = membership.node.lock().poll();
             match effect {
                 Some(Effect::Send { to, bytes }) => {
                     if !self.gossip.send(to, bytes) {
@@ -181,7 +181,7 @@ impl Engine {
         }
         hand_over.orphans.tick();
         if let Some(reports) = self.backlog.take_due(hand_over, &self.cluster.0.me, self.cluster.incarnation()) {
-            lock(&membership.node).report_backlogs(&reports);
+            membership.node.lock().report_backlogs(&reports);
         }
     }
 
@@ -198,7 +198,7 @@ impl Engine {
         let table = self.cluster.0.table.load();
         let known = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
         let mut unknown_peers: Vec<SocketAddr> = lookup.addresses.iter().filter(|at| !known(at)).copied().collect();
-        *lock(&membership.expected) = lookup.expected;
+        *membership.expected.lock() = lookup.expected;
         self.is_lookup_complete = !lookup.is_incomplete;
         if let Some(why) = lookup.api_error.as_ref().filter(|why| self.api_error.as_ref() != Some(why)) {
             tracing::warn!(why, "cluster.join: cannot list the pods; retrying, and using the other entries meanwhile");
@@ -217,7 +217,7 @@ impl Engine {
         if !unknown_peers.is_empty() {
             fastrand::shuffle(&mut unknown_peers);
             unknown_peers.truncate(QUERIED_MAX);
-            lock(&membership.node).join(membership.origin.elapsed(), &unknown_peers);
+            membership.node.lock().join(membership.origin.elapsed(), &unknown_peers);
         }
     }
 
@@ -230,7 +230,7 @@ impl Engine {
         let table = self.cluster.0.table.load();
         let has_met = table.members.iter().any(|one| !one.is_self && one.info.state != MemberState::Terminating);
         let known = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
-        let is_joined = has_met || (self.is_lookup_complete && lock(&membership.expected).iter().all(known));
+        let is_joined = has_met || (self.is_lookup_complete && membership.expected.lock().iter().all(known));
         let limit = membership.config.join_timeout();
         let is_late = !is_joined && membership.origin.elapsed() >= limit;
         if is_late {
@@ -246,7 +246,7 @@ impl Engine {
     /// keeps up.
     fn update_role(&mut self, membership: &Membership) {
         self.introduced |= !self.is_alone() || (self.requested && self.calls.is_empty());
-        let behind = lock(&self.cluster.0.registries).iter().any(|(_, is_behind)| is_behind(Instant::now()));
+        let behind = self.cluster.0.registries.lock().iter().any(|(_, is_behind)| is_behind(Instant::now()));
         let unfit = self.watchdog.update(Instant::now(), behind);
         let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit;
         if membership.terminating.load(Ordering::SeqCst) {
@@ -259,7 +259,7 @@ impl Engine {
     fn enter(&mut self, membership: &Membership, state: MemberState) {
         if self.state != state {
             (self.state, self.state_since) = (state, Instant::now());
-            lock(&membership.node).set_state(membership.origin.elapsed(), state);
+            membership.node.lock().set_state(membership.origin.elapsed(), state);
             self.apply_effects(membership);
         }
     }
@@ -270,7 +270,7 @@ impl Engine {
         self.backlog.expedite();
         self.report_backlog(membership);
         membership.has_left.store(true, Ordering::SeqCst);
-        lock(&membership.node).leave(membership.origin.elapsed());
+        membership.node.lock().leave(membership.origin.elapsed());
         self.cluster.0.hand_over.iter().for_each(|hand_over| hand_over.orphans.save());
         self.run_for(membership, buffer, ANNOUNCE_LEAVE).await;
     }

@@ -30,11 +30,12 @@ use discovery::{JobRegistry, TargetOwnership};
 use events::EventLog;
 use net::bind::BindError;
 use net::client_tls::ClientTlsError;
+use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -146,11 +147,6 @@ impl MembershipTable {
         };
         MembershipTable { members, ring, idle }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic under the lock stops the engine, but the web UI keeps showing the last state.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cluster {
@@ -303,7 +299,7 @@ impl Cluster {
 
     fn packet(&self, from: SocketAddr, bytes: &[u8]) {
         let Some(membership) = &self.0.membership else { return };
-        if let Err(why) = lock(&membership.node).packet(membership.origin.elapsed(), from, bytes) {
+        if let Err(why) = membership.node.lock().packet(membership.origin.elapsed(), from, bytes) {
             membership.refused(from, why);
         }
         membership.wakeup.notify_one();
@@ -312,7 +308,7 @@ impl Cluster {
     /// Returns `None` if the request is refused. The peer gets no reason.
     fn exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
         let membership = self.0.membership.as_ref()?;
-        let response = lock(&membership.node).exchange(membership.origin.elapsed(), from, request);
+        let response = membership.node.lock().exchange(membership.origin.elapsed(), from, request);
         membership.wakeup.notify_one();
         response.map_err(|why| membership.refused(from, why)).ok()
     }
@@ -325,7 +321,7 @@ impl Cluster {
         }
         let begun = Instant::now();
         let (members, conflict) = {
-            let node = lock(&membership.node);
+            let node = membership.node.lock();
             (node.members(), node.conflict())
         };
         let before = self.0.table.load_full();
@@ -333,7 +329,7 @@ impl Cluster {
         if let Some(hand_over) = &self.0.hand_over {
             hand_over.orphans.set_members(&table.members);
         }
-        lock(&self.0.event_log).compare(&before.members, &table.members, telemetry::unix_ms());
+        self.0.event_log.lock().compare(&before.members, &table.members, telemetry::unix_ms());
         if let Some(InactiveReason::Conflict(other)) = &table.idle
             && before.idle != table.idle
         {
@@ -354,7 +350,7 @@ impl Cluster {
 
 impl TargetOwnership for Cluster {
     fn watch(&self, targets: JobRegistry, is_behind: IsBehind) {
-        lock(&self.0.registries).push((targets, is_behind));
+        self.0.registries.lock().push((targets, is_behind));
     }
 
     fn owns(&self, key: u64) -> bool {
@@ -372,7 +368,7 @@ impl Membership {
     fn refused(&self, from: SocketAddr, why: Refused) {
         let is_misconfigured = matches!(why, Refused::Cluster | Refused::Unsealed | Refused::Seal | Refused::Full);
         let now = Instant::now();
-        let mut last_warned = lock(&self.last_warned);
+        let mut last_warned = self.last_warned.lock();
         if is_misconfigured && last_warned.get(why.reason()).is_none_or(|last| now - *last >= REPEAT_WARNING_AFTER) {
             last_warned.insert(why.reason(), now);
             tracing::warn!("refused gossip from {}: {why}", from.ip());

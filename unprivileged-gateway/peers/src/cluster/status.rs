@@ -3,7 +3,7 @@
 //! It is computed on request, which takes milliseconds with ten thousand targets.
 
 use super::events::Event;
-use super::{Cluster, InactiveReason, Membership, lock};
+use super::{Cluster, InactiveReason, Membership};
 use ::cluster::{Member, MemberState, Name};
 use discovery::{Job, Target};
 use model::labels::Labels;
@@ -124,7 +124,7 @@ impl Cluster {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
         let count = |state| table.members.iter().filter(|member| member.info.state == state).count() as u64;
-        let counters = lock(&membership.node).counters().clone();
+        let counters = membership.node.lock().counters().clone();
         let state = table.members.iter().find(|member| member.is_self).map_or(MemberState::Viewer, |me| me.info.state);
         Some(ClusterSnapshot {
             name: membership.config.name.clone(),
@@ -135,7 +135,7 @@ impl Cluster {
             unsent: membership.unsent.load(Ordering::Relaxed),
             streams: membership.calls.load(Ordering::Relaxed) as u64,
             updates: membership.updates.clone(),
-            observers: lock(&self.0.registries).len() as u64,
+            observers: self.0.registries.lock().len() as u64,
             size_wanted: membership.config.wait_for_size.into(),
             at_work: table.idle.is_none(),
             orphans: self.orphans(),
@@ -149,7 +149,7 @@ impl Cluster {
     /// Returns the members with their current round-trip times.
     fn members(&self) -> Vec<Member> {
         match &self.0.membership {
-            Some(membership) => lock(&membership.node).members(),
+            Some(membership) => membership.node.lock().members(),
             None => self.0.table.load().members.clone(),
         }
     }
@@ -185,7 +185,7 @@ impl Cluster {
             enabled: self.0.membership.is_some(),
             name: self.0.membership.as_ref().map(|membership| membership.config.name.clone()).unwrap_or_default(),
             notice: self.notice(),
-            events: lock(&self.0.event_log).events(),
+            events: self.0.event_log.lock().events(),
             orphans: self.orphans(),
         }
     }
@@ -195,7 +195,7 @@ impl Cluster {
     }
 
     fn each_target(&self, mut look: impl FnMut(&Job, &Target)) {
-        let registries: Vec<_> = lock(&self.0.registries).iter().map(|(registry, _)| registry.clone()).collect();
+        let registries: Vec<_> = self.0.registries.lock().iter().map(|(registry, _)| registry.clone()).collect();
         for job in registries.iter().flat_map(|registry| registry.jobs().into_values()) {
             job.targets.iter().for_each(|target| look(&job, target));
         }
@@ -239,7 +239,7 @@ impl Cluster {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
         let present = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
-        let absent = lock(&membership.expected).iter().filter(|at| !present(at)).count();
+        let absent = membership.expected.lock().iter().filter(|at| !present(at)).count();
         match &table.idle {
             Some(InactiveReason::Conflict(other)) => Some(format!(
                 "the member at {other} is also named {}, so this gateway scrapes no clustered targets; give each \
@@ -293,7 +293,7 @@ impl Cluster {
         let Some(membership) = &self.0.membership else { return Vec::new() };
         let mut received = membership.received.subscribe();
         let (requested, end) = (membership.origin.elapsed(), Instant::now() + COMPARE_MAX);
-        lock(&membership.node).request_views(requested);
+        membership.node.lock().request_views(requested);
         membership.wakeup.notify_one();
         loop {
             let peer_views = self.peer_views(membership, requested);
@@ -306,7 +306,7 @@ impl Cluster {
 
     fn peer_views(&self, membership: &Membership, requested: Duration) -> Vec<PeerViewDiff> {
         let (members, views) = {
-            let node = lock(&membership.node);
+            let node = membership.node.lock();
             (node.members(), node.views())
         };
         let ours: BTreeMap<Name, MemberState> =

@@ -4,9 +4,10 @@
 
 use crate::edge::wire::UndeliveredRest;
 use ::cluster::{BacklogReport, KnownBacklog, Member};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use telemetry::cluster::OrphanedLog;
 use telemetry::unix_ms;
@@ -80,34 +81,36 @@ impl OrphanedLogs {
         OrphanedLogs(Arc::new(Inner { file: storage.join(FILE), orphaned_after, origin, state }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records the backlog that a leaving member has declared.
     pub fn note(&self, node: &str, UndeliveredRest { records, bytes, life }: UndeliveredRest) {
         let number = BacklogReport::DECLARED;
-        self.lock().list.declare(BacklogReport { member: node.into(), incarnation: life, number, records, bytes });
+        self.0.state.lock().list.declare(BacklogReport {
+            member: node.into(),
+            incarnation: life,
+            number,
+            records,
+            bytes,
+        });
         self.tick();
     }
 
     pub(crate) fn receive(&self, reports: Vec<BacklogReport>) {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         reports.into_iter().for_each(|report| state.list.receive(report));
     }
 
     pub(crate) fn set_members(&self, members: &[Member]) {
-        self.lock().list.set_members(members);
+        self.0.state.lock().list.set_members(members);
         self.tick();
     }
 
     pub(crate) fn take_relayed(&self) -> Vec<BacklogReport> {
-        self.lock().list.take_relayed()
+        self.0.state.lock().list.take_relayed()
     }
 
     /// Logs new orphans, and writes the file if the missing members have changed or a write is due.
     pub(crate) fn tick(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         let orphaned = state.list.tick(self.0.origin.elapsed(), unix_ms(), self.0.orphaned_after);
         for BacklogReport { member, records, bytes, .. } in orphaned {
             tracing::error!(
@@ -127,12 +130,12 @@ impl OrphanedLogs {
     }
 
     pub fn all(&self) -> Vec<OrphanedLog> {
-        self.lock().list.orphans().map(|known| StoredBacklog::from(known).backlog).collect()
+        self.0.state.lock().list.orphans().map(|known| StoredBacklog::from(known).backlog).collect()
     }
 
     /// Writes the file. A failure is only logged, because the WAL reports a failing disk.
     pub(crate) fn save(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.state.lock();
         if state.list.known().eq(&state.saved) {
             return;
         }

@@ -5,9 +5,10 @@
 //! [`BRIEF_MAX`] connections are brief at a time, and the rest wait in the kernel's accept queue. Receive windows come
 //! from one pool, which is a quarter of the memory budget.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Once};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const BRIEF_MAX: usize = 512;
@@ -49,10 +50,6 @@ impl Limits {
         Arc::new(Limits { section, max, slots: Arc::new(Semaphore::new(max + BRIEF_MAX)), state, warning: Once::new() })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until one more connection may be accepted.
     pub(super) async fn slot(&self) -> Option<OwnedSemaphorePermit> {
         self.slots.clone().acquire_owned().await.ok()
@@ -60,7 +57,7 @@ impl Limits {
 
     /// Returns `None` if the peer has too many connections.
     pub(super) fn admit(self: &Arc<Limits>, peer: IpAddr, slot: OwnedSemaphorePermit) -> Option<Admitted> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let of_peer =
             if peer.to_canonical().is_loopback() { 0 } else { state.by_peer.get(&peer).copied().unwrap_or(0) };
         let share = self.max.div_ceil(4);
@@ -97,7 +94,7 @@ impl Admitted {
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        let mut state = self.limits.state();
+        let mut state = self.limits.state.lock();
         state.free_window += self.window;
         state.kept -= usize::from(!self.is_brief);
         if let Some(open @ 2..) = state.by_peer.remove(&self.peer) {

@@ -1,8 +1,9 @@
 //! Finds the socket that is already open on an address, so that a reload can hand it to the next listener.
 
 use net::bind::{BindError, listen};
+use parking_lot::Mutex;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::net::TcpListener;
 
 /// Clones share the list. A socket closes when the last listener that uses it has stopped accepting.
@@ -18,7 +19,7 @@ struct OpenSocket {
 
 impl Sockets {
     pub(super) fn open(&self, key: &'static str, address: SocketAddr) -> Result<Arc<TcpListener>, BindError> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|open| open.socket.strong_count() > 0);
         // A fixed port may move to another listener, but port 0 stands for a different port in each listener.
         let mut same = all.iter().filter(|open| open.address == address && (address.port() != 0 || open.key == key));

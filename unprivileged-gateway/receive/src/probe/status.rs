@@ -2,11 +2,12 @@
 //! messages.
 
 use ipc::{Hello, Status};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use telemetry::{LastError, Telemetry, unix_ms};
 
 /// The number of status messages over which rates are computed. The probe sends one per second.
@@ -87,10 +88,6 @@ impl ProbeState {
         ProbeState(Arc::new(Inner { socket: socket.display().to_string(), telemetry, state: Mutex::new(state) }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that a probe connected.
     pub(super) fn hello(&self, hello: &Hello) {
         let mut hello = hello.clone();
@@ -99,7 +96,7 @@ impl ProbeState {
         for feature in hello.features.iter().filter(|f| !f.on) {
             tracing::warn!(feature = feature.name, reason = feature.reason, "a feature of the probe is off");
         }
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if state.hello.as_ref().is_none_or(|h| h.start != hello.start) {
             state.recent_status.clear();
         }
@@ -122,7 +119,7 @@ impl ProbeState {
         }
         status.groups.truncate(LISTED_MAX);
         status.dropped_proof.truncate(LISTED_MAX);
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if let Some(hello) = &state.hello {
             self.0.telemetry.probe().status(hello.start, &status);
         }
@@ -138,7 +135,7 @@ impl ProbeState {
 
     /// Records that no probe is connected. Returns true if the state or the error has changed.
     pub(super) fn gone(&self, why: Option<&str>) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         let was = std::mem::replace(&mut state.connected, false);
         if was {
             state.since_ms = unix_ms();
@@ -151,12 +148,12 @@ impl ProbeState {
     }
 
     pub fn is_connected(&self) -> bool {
-        self.state().connected
+        self.0.state.lock().connected
     }
 
     /// Returns a consistent snapshot.
     pub fn shown(&self) -> ProbeReport {
-        let state = self.state();
+        let state = self.0.state.lock();
         let hello = state.hello.as_ref().map(|h| {
             let start: String = h.start.iter().map(|b| format!("{b:02x}")).collect();
             json!({ "host": h.host, "kernel": h.kernel, "cpus": h.cpus, "hz": h.hz, "start": start, "boot": h.boot,

@@ -33,10 +33,11 @@ use model::remote_write::incoming::{self, Catalog, Decoded, Overflow};
 use model::signal::Signal;
 use net::bind::BindError;
 use newcomers::Newcomers;
+use parking_lot::Mutex;
 use protocol::{Outcome, Route};
 use repeats::{Claim, Repeats};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 use store::Store;
 use store::intake::{IncomingFrame, Intake, Refusal, RefusalClass};
@@ -140,7 +141,7 @@ impl<I: Intake> Receiver<I> {
             read_whole(request.into_body(), coding, self.max_request, &self.shared.budget, call).await?;
         let digest = xxh3_128(&body).to_be_bytes();
         let decoded = self.decode(protocol, &body, &mut memory).await?;
-        let families = self.state.catalog.lock().unwrap_or_else(PoisonError::into_inner).complete(&decoded);
+        let families = self.state.catalog.lock().complete(&decoded);
         memory.grow(families.iter().map(|family| family.len() as u64).sum()).await?;
         let Decoded { body: series, written, skipped, .. } = decoded;
         let frame = IncomingFrame {
@@ -173,7 +174,7 @@ impl<I: Intake> Receiver<I> {
             return Err(RequestError::Unserved(text.into()));
         }
         let is_member_leaving = (self.state.is_member_leaving)();
-        let mut newcomers = self.state.newcomers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newcomers = self.state.newcomers.lock();
         match newcomers.admit(peer, is_member_leaving, Instant::now()) {
             true => Ok(()),
             false => Err(try_later("hand_over", "another member is handing over older samples; retry later", 1)),

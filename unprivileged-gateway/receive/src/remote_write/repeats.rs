@@ -8,8 +8,9 @@
 //! to another gateway or comes after the limits below.
 
 use model::envelope::Kind;
+use parking_lot::Mutex;
 use std::collections::{HashSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::frame_codec;
 use wal::{Codec, Frame, Log};
@@ -49,12 +50,8 @@ pub(super) enum Claim {
 pub(super) struct Storing(Repeats, Digest);
 
 impl Repeats {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn claim(&self, digest: Digest, now: Instant) -> Claim {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.forget_old(now);
         if known.stored.contains(&digest) {
             Claim::Stored
@@ -79,7 +76,7 @@ impl Repeats {
             {
                 for frame in batch.frames.iter().filter(|frame| frame.seq < end) {
                     bytes += frame.payload.len();
-                    digest_of(frame).into_iter().for_each(|digest| self.known().add(digest, now));
+                    digest_of(frame).into_iter().for_each(|digest| self.0.lock().add(digest, now));
                 }
             }
             end = start;
@@ -115,13 +112,13 @@ impl Known {
 impl Storing {
     /// Records that the request's frame is synced.
     pub(super) fn stored(self, now: Instant) {
-        self.0.known().add(self.1, now);
+        self.0.0.lock().add(self.1, now);
     }
 }
 
 impl Drop for Storing {
     fn drop(&mut self) {
-        self.0.known().storing.remove(&self.1);
+        self.0.0.lock().storing.remove(&self.1);
     }
 }
 

@@ -6,8 +6,9 @@ use discovery::{Access, Credential};
 use http::HeaderValue;
 use model::base64;
 use net::oauth2::TokenSource;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The token sources of all OAuth 2.0 jobs, by the address of their settings.
 #[derive(Default)]
@@ -50,7 +51,7 @@ impl AuthHeaders {
         let Credential::OAuth2(oauth2) = &access.credential else {
             return Err(FetchError::new("credential", "the job does not use OAuth 2.0"));
         };
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let address = Arc::as_ptr(access) as usize;
         if let Some((owner, tokens)) = known.get(&address)
             && std::ptr::eq(owner.as_ptr(), Arc::as_ptr(access))

@@ -8,8 +8,9 @@ use super::connection::{RequestPhase, TargetConnection};
 use discovery::Access;
 use net::connect::{ConnectError, Connection, Connector, Dialer, Progress, Step};
 use net::dns::{DnsResolver, Freshness};
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The connectors of all jobs, by the address of their settings and by whether the host is the target's own.
 pub(super) struct Connectors {
@@ -27,7 +28,7 @@ impl Connectors {
 
     pub(super) fn get(&self, access: &Arc<Access>, same_host: bool) -> Arc<Connector> {
         let key = (Arc::as_ptr(access) as usize, same_host);
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if let Some((_, connector)) = known.get(&key) {
             return connector.clone();
         }
@@ -104,7 +105,7 @@ mod tests {
         let port = serve(1, 0, status.clone()).await;
         serve(2, port, Arc::new(AtomicU16::new(200))).await;
         let current = hosts.clone();
-        let names = DnsResolver::with(move |_, _| Ok(current.lock().unwrap().clone()));
+        let names = DnsResolver::with(move |_, _| Ok(current.lock().clone()));
         let (client, settings) = (Client::new(store::budget::Budget::new(1 << 20), names), Settings::default());
         let (labels, preset) =
             (Labels::new([("__address__", &*format!("my_db:{port}"))]), TargetDefaults::new("t", &settings));
@@ -125,7 +126,7 @@ mod tests {
         .into_iter()
         .enumerate()
         {
-            *hosts.lock().unwrap() = listed.iter().map(|host| SocketAddr::from(([127, 0, 0, *host], 0))).collect();
+            *hosts.lock() = listed.iter().map(|host| SocketAddr::from(([127, 0, 0, *host], 0))).collect();
             status.store(first_status, Ordering::Relaxed);
             // The clock must run during a scrape, or it would jump to the timeout.
             tokio::time::pause();

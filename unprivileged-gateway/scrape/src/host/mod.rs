@@ -19,8 +19,8 @@ use crate::LocalTarget;
 use files::HostReadError;
 use model::series::{SeriesWriter, Type};
 use mounts::Mounts;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 use telemetry::Telemetry;
 use telemetry::source::Source;
@@ -88,7 +88,7 @@ impl Host {
             None => self.mounts.collect(&self.root, out),
         };
         outcomes.push((name, read.is_ok(), begun.elapsed().as_secs_f64()));
-        let mut reported = self.reported_errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported_errors.lock();
         match read {
             Ok(()) => {
                 reported.remove(name);

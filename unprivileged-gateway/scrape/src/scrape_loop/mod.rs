@@ -6,13 +6,14 @@
 
 use crate::client::FetchError;
 use crate::schedule::{sample_timestamp, too_late};
-use crate::target_set::{ActiveTarget, DueAction, LastScrape, SavedState, TargetSet, lock};
+use crate::target_set::{ActiveTarget, DueAction, LastScrape, SavedState, TargetSet};
 use arc_swap::ArcSwap;
 use discovery::job::IsBehind;
 use discovery::{JobRegistry, TargetOwnership};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use telemetry::Summary;
 use telemetry::scrape::{DiscoveryCounts, Pools};
@@ -125,7 +126,7 @@ impl LoopStatus {
 
     /// Returns the counts of changes to the target lists.
     pub fn tally(&self) -> DiscoveryCounts {
-        *lock(&self.0.tally)
+        *self.0.tally.lock()
     }
 
     /// Returns the values for `/metrics`.
@@ -134,7 +135,7 @@ impl LoopStatus {
         for watched in self.watched().iter() {
             by_job.entry(watched.job.clone()).or_insert((0, watched.settings.limits.targets)).0 += 1;
         }
-        let sync_lengths = lock(&self.0.sync_lengths).clone();
+        let sync_lengths = self.0.sync_lengths.lock().clone();
         Pools { tally: self.tally(), missed: self.missed(), sync_lengths, by_job }
     }
 
@@ -151,18 +152,18 @@ impl LoopStatus {
             now.saturating_duration_since(plan.at)
                 >= plan.interval.saturating_mul(2).clamp(CLOCK_CHECK_INTERVAL, LAG_MAX)
         };
-        lock(&self.0.plan).is_some_and(late)
+        self.0.plan.lock().is_some_and(late)
     }
 
     /// Returns the number of ticks that yielded no samples through no fault of the target. The reasons are `running`
     /// (the previous scrape had not finished), `late` (this machine was busy or suspended), `busy`, and those of
     /// [`ScrapeFailure::Ours`].
     pub fn missed(&self) -> BTreeMap<&'static str, u64> {
-        lock(&self.0.missed).clone()
+        self.0.missed.lock().clone()
     }
 
     fn miss(&self, reason: &'static str, ticks: u64) {
-        *lock(&self.0.missed).entry(reason).or_default() += ticks;
+        *self.0.missed.lock().entry(reason).or_default() += ticks;
     }
 }
 
@@ -210,7 +211,7 @@ impl<E: TargetTask> ScrapeLoop<E> {
             let (next_ms, interval) = target_set.next().unwrap_or((i64::MAX, CLOCK_CHECK_INTERVAL));
             let wait = Duration::from_millis(u64::try_from(next_ms.saturating_sub(now_ms)).unwrap_or(0))
                 .min(CLOCK_CHECK_INTERVAL);
-            *lock(&self.loop_status.0.plan) = Some(LoopSchedule { at: Instant::now() + wait, interval });
+            *self.loop_status.0.plan.lock() = Some(LoopSchedule { at: Instant::now() + wait, interval });
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => break,
                 Ok(()) = registry.changed() => {
@@ -238,8 +239,8 @@ impl<E: TargetTask> ScrapeLoop<E> {
         let begun = Instant::now();
         target_set.read(&self.registry.jobs(), &*self.owner, owners_changed, now_ms);
         self.loop_status.0.watched.store(Arc::new(target_set.watched()));
-        *lock(&self.loop_status.0.tally) = target_set.tally;
-        lock(&self.loop_status.0.sync_lengths).note(begun.elapsed());
+        *self.loop_status.0.tally.lock() = target_set.tally;
+        self.loop_status.0.sync_lengths.lock().note(begun.elapsed());
     }
 
     fn send(&self, scrapes: &mut JoinSet<()>, due: DueAction<E::Memory>) {

@@ -5,7 +5,6 @@
 
 use super::log_schedule::{OutageLine, Outages, Reminder, Totals};
 use super::{AT_MOST, Health, Ledger, MAX_AGE, QUARANTINE_FULL};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 use telemetry::{ExportProtocol, Rejection, Suspects};
 
@@ -41,7 +40,7 @@ impl Ledger {
         let (destination, signal) = (&self.id, self.signal);
         let suspects = health.suspects.as_ref().filter(|suspects| suspects.others_accepted);
         if let Some(Suspects { records, text, from, .. }) = suspects
-            && self.announced().suspects.is_due(from, now)
+            && self.announced.lock().suspects.is_due(from, now)
         {
             tracing::warn!(
                 %destination, %signal, records, from, error = text,
@@ -50,7 +49,7 @@ impl Ledger {
             );
         }
         let has_backlog = self.backlog().records > 0;
-        let line = self.announced().outages.due(has_backlog, now);
+        let line = self.announced.lock().outages.due(has_backlog, now);
         // The lines above already report these two conditions, and name their cause.
         let is_explained = suspects.is_some() || health.is_quarantine_full;
         if let Some(line) = line.filter(|line| !is_explained || matches!(line, OutageLine::Recovered { .. })) {
@@ -59,7 +58,7 @@ impl Ledger {
     }
 
     pub(super) fn announce_failure(&self, text: &str, is_refusal: bool) {
-        if !self.announced().outages.failed(is_refusal, Instant::now()) {
+        if !self.announced.lock().outages.failed(is_refusal, Instant::now()) {
             return;
         }
         let (destination, signal, shard) = (&self.id, self.signal, self.shard);
@@ -74,7 +73,7 @@ impl Ledger {
     }
 
     pub(super) fn announce_success(&self) {
-        let line = self.announced().outages.succeeded(Instant::now());
+        let line = self.announced.lock().outages.succeeded(Instant::now());
         if let Some(line) = line {
             self.log_outage(line);
         }
@@ -111,7 +110,7 @@ impl Ledger {
         let (destination, signal) = (&self.id, self.signal);
         let is_remote_write = self.account.info().wire == ExportProtocol::RemoteWrite;
         for (reason, Rejection { records: total, text, from, .. }) in &health.rejections {
-            let Some(records) = self.announced().rejected.due(reason, *total, now) else { continue };
+            let Some(records) = self.announced.lock().rejected.due(reason, *total, now) else { continue };
             // Without a window, Prometheus calls a sample that is older than its head block "out of bounds".
             let is_late = reason == "out_of_order" || reason == "out_of_bounds" && !text.contains("future");
             let hint = (is_remote_write && is_late).then_some(OUT_OF_ORDER_HINT);
@@ -129,7 +128,7 @@ impl Ledger {
         let (destination, signal) = (&self.id, self.signal);
         for (rule, message) in DROP_MESSAGES {
             let total = self.account.dropped(signal, rule);
-            if let Some(records) = self.announced().dropped.due(rule, total, now) {
+            if let Some(records) = self.announced.lock().dropped.due(rule, total, now) {
                 tracing::warn!(%destination, %signal, rule, records, total, "{message}");
             }
         }
@@ -137,7 +136,7 @@ impl Ledger {
 
     /// A replay frees space gradually, so the state may change often. Sampling it here limits the number of lines.
     fn announce_quarantine(&self, is_full: bool, now: Instant) {
-        let mut announced = self.announced();
+        let mut announced = self.announced.lock();
         let is_due = if is_full { announced.quarantine_full.is_due("", now) } else { announced.is_quarantine_full };
         if !is_due {
             return;
@@ -155,9 +154,5 @@ impl Ledger {
         tracing::warn!(
             %destination, %signal, shard, backlog_records = backlog.records, backlog_bytes = backlog.bytes, "{message}"
         );
-    }
-
-    fn announced(&self) -> MutexGuard<'_, Announced> {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -11,9 +11,10 @@ use crate::SignalLog;
 use crate::reader::cursor_tracker::CursorStep;
 use announce::Announced;
 use model::signal::Signal;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use telemetry::{
     BacklogTotals, DestinationState, FinishedRecords, LastError, LedgerSnapshot, RecordsAndBytes, Request, now_ns,
@@ -210,7 +211,7 @@ impl Ledger {
         let is_refusal = state == DestinationState::Refused;
         self.announce_failure(&text, is_refusal);
         let now_ms = unix_ms();
-        let mut health = self.lock();
+        let mut health = self.health.lock();
         health.state = state;
         health.failing_since_ms.get_or_insert(now_ms);
         let since_ms = health.refusal.as_ref().map_or(now_ms, |refusal| refusal.since_ms);
@@ -221,7 +222,7 @@ impl Ledger {
 
     pub fn succeeded(&self) {
         {
-            let mut health = self.lock();
+            let mut health = self.health.lock();
             health.state = DestinationState::Ok;
             (health.next_try_ms, health.failing_since_ms, health.refusal) = (None, None, None);
             health.accepted_at_ms = Some(unix_ms());
@@ -232,12 +233,12 @@ impl Ledger {
     /// Sets whether the destination has stopped because rejected records do not fit into the quarantine. While it has,
     /// its state is [`DestinationState::Stopped`], whatever the requests that were in flight report.
     pub fn quarantine_full(&self, is_full: bool) {
-        self.lock().is_quarantine_full = is_full;
+        self.health.lock().is_quarantine_full = is_full;
     }
 
     /// Marks the destination as idle. A failure stays reported while its records are in the backlog.
     pub fn idle(&self) {
-        let mut health = self.lock();
+        let mut health = self.health.lock();
         if health.state == DestinationState::Ok {
             health.state = DestinationState::Idle;
         }
@@ -245,7 +246,7 @@ impl Ledger {
 
     /// Clears any failure. Call it when the backlog is empty.
     pub fn settled(&self) {
-        let mut health = self.lock();
+        let mut health = self.health.lock();
         if matches!(health.state, DestinationState::Retrying | DestinationState::Refused) {
             health.state = DestinationState::Idle;
         }
@@ -261,7 +262,7 @@ impl Ledger {
     /// A new reason is logged immediately, and then by [`Ledger::announce`] at most once per minute.
     pub fn rejected(&self, reason: &str, records: u64, text: &str, from: &str) {
         {
-            let mut health = self.lock();
+            let mut health = self.health.lock();
             let known = health.rejections.entry(reason.to_owned()).or_default();
             known.records += records;
             let at_ms = unix_ms();
@@ -277,13 +278,13 @@ impl Ledger {
             // The operator's request applied to these records, not to the next ones.
             self.set_aside.store(false, Ordering::Relaxed);
         }
-        self.lock().suspects = suspects;
+        self.health.lock().suspects = suspects;
     }
 
     /// Sets the streams that the destination currently rate-limits.
     pub fn limited(&self, mut streams: Vec<String>) {
         streams.truncate(LIMITED_MAX);
-        self.lock().limited = streams;
+        self.health.lock().limited = streams;
     }
 
     /// Asks the delivery loop to quarantine the records that the destination currently fails on.
@@ -312,14 +313,10 @@ impl Ledger {
     }
 
     pub fn health(&self) -> Health {
-        let health = self.lock().clone();
+        let health = self.health.lock().clone();
         if health.is_quarantine_full {
             return Health { state: DestinationState::Stopped, next_try_ms: None, ..health };
         }
         health
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

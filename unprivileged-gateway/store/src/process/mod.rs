@@ -13,11 +13,12 @@ use model::envelope::{FileRef, Kind};
 use model::process::lines::{ContinuedLines, FileChunk};
 use model::process::{DropCounts, EditError, Hasher, StagePipeline, StageSignal};
 use model::signal::Signal;
+use parking_lot::Mutex;
 use pods::PodIndex;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use telemetry::Telemetry;
 use wal::{FileKey, PAYLOAD_BYTES_MAX};
 
@@ -146,7 +147,8 @@ impl Stages {
         let id = FileKey { id: file.id, generation: file.generation };
         let source = LogFileInfo::new(file, &offered.intake_meta.enrichment);
         let (key, known) = (source.key(file), self.known(&source));
-        let open = self.open().get(&key).map(|continued| continued.inherited_by(id, file.offset)).unwrap_or_default();
+        let open =
+            self.open.lock().get(&key).map(|continued| continued.inherited_by(id, file.offset)).unwrap_or_default();
         let chunk = FileChunk { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
         let passed = self.pipeline.lines(&chunk, max)?;
         let is_written = !passed.labels.is_empty();
@@ -189,16 +191,12 @@ impl Stages {
             telemetry.processed(signal, self.pipeline.name(stage), records.into());
         }
         let Some((key, continued)) = processed.continued else { return };
-        let mut all = self.open();
+        let mut all = self.open.lock();
         if continued.open.is_none() {
             all.remove(&key);
         } else if all.len() < OPEN_FILES_MAX || all.contains_key(&key) {
             all.insert(key, continued);
         }
-    }
-
-    fn open(&self) -> std::sync::MutexGuard<'_, HashMap<String, ContinuedLine>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

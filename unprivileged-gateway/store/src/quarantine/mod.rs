@@ -23,10 +23,11 @@ use bytes::Bytes;
 use config::Config;
 use model::envelope::{self, IntakeMetadata, Kind};
 use model::signal::Signal;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use telemetry::{Telemetry, now_ns};
 use wal::inspect::LogView;
@@ -339,7 +340,7 @@ impl QuarantineLog {
     pub fn kept(&self) -> u64 {
         let id = QuarantineLog::retaining_destination().id();
         let waiting = self.0.log.waiting(&id).items;
-        let (counted_at, resolved) = *self.resolved();
+        let (counted_at, resolved) = *self.0.resolved.lock();
         if counted_at == self.start_seq() { waiting.saturating_sub(resolved) } else { waiting }
     }
 
@@ -347,23 +348,20 @@ impl QuarantineLog {
         self.0.log.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default().seq
     }
 
-    fn resolved(&self) -> MutexGuard<'_, (u64, u64)> {
-        self.0.resolved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the totals and markers that have been read so far.
     pub fn summary(&self) -> MutexGuard<'_, Summary> {
-        self.0.summary.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.summary.lock()
     }
 
     /// Reads what was added since the last call, so that a later listing need not count it.
     pub fn count(&self) {
         let mut summary = self.summary();
-        let is_current = summary.upto() >= self.0.log.stats().synced_seq && self.resolved().0 == self.start_seq();
+        let is_current =
+            summary.upto() >= self.0.log.stats().synced_seq && self.0.resolved.lock().0 == self.start_seq();
         if !is_current && let Ok(view) = LogView::live(&self.0.log) {
             summary.update(&view);
             let cursor = view.cursor(&QuarantineLog::retaining_destination().id()).unwrap_or_default();
-            *self.resolved() = (cursor.seq, view.items.saturating_sub(cursor.items + summary.total().records));
+            *self.0.resolved.lock() = (cursor.seq, view.items.saturating_sub(cursor.items + summary.total().records));
         }
     }
 

@@ -18,7 +18,7 @@ use crate::disk::{Disk, DiskFile, RealDisk, RealFile};
 use crate::folder::{self, Folder, FolderError};
 use crate::group::FramePosition;
 use crate::index::Index;
-use crate::log::{Log, lock};
+use crate::log::Log;
 use crate::origin::NodeId;
 use crate::record::Epoch;
 use crate::recover::{self, RecoveredLog, SegmentFile, StateFound};
@@ -329,9 +329,9 @@ impl LogView {
     /// skipped.
     pub fn live(log: &Log) -> io::Result<LogView> {
         let inner = &*log.0;
-        let registered = lock(&inner.registry).by_uid.values().cloned().collect();
+        let registered = inner.registry.lock().by_uid.values().cloned().collect();
         let (segments, totals, closed) = {
-            let visible = lock(&inner.visible);
+            let visible = inner.visible.lock();
             (visible.segments.clone(), visible.totals, visible.closed.clone())
         };
         let (mut spans, mut ends) = (Vec::new(), BTreeMap::new());
@@ -354,7 +354,7 @@ impl LogView {
             spans,
             registered,
             live: Some(log.clone()),
-            index: lock(&inner.index).clone(),
+            index: inner.index.lock().clone(),
             read: AtomicU64::default(),
         })
     }

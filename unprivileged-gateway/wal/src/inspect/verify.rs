@@ -7,7 +7,6 @@
 //! Limitation: a loss after the last readable record shows only as unreadable bytes.
 
 use super::{Entry, Found, LocatedRecord, LogView, SegmentInfo, Unreadable};
-use crate::log::lock;
 use crate::state::{Cursor, EVICTABLE_KIND, oldest_needed};
 
 /// The maximum number of unreadable ranges that a [`Verified`] lists. Further ones are only counted.
@@ -53,7 +52,7 @@ impl LogView {
 
     fn oldest_needed(&self) -> Option<Cursor> {
         match &self.live {
-            Some(log) => oldest_needed(lock(&log.0.registry).by_uid.values(), &log.0.evictable),
+            Some(log) => oldest_needed(log.0.registry.lock().by_uid.values(), &log.0.evictable),
             None => oldest_needed(&self.registered, &[EVICTABLE_KIND.into()]),
         }
     }

@@ -21,12 +21,13 @@ use config::EdgeReceiver;
 use net::tls::{self, ReloadOutcome, TlsError};
 use node_connections::NodeConnections;
 use node_owners::NodeOwners;
+use parking_lot::Mutex;
 use quinn::{Endpoint, Incoming, TokioRuntime, VarInt};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use store::Store;
 use store::budget::Budget;
@@ -143,7 +144,7 @@ impl Binder {
         let tls = tls::Server::load(&config.tls, &[ALPN])?;
         let secret = std::fs::read(&config.tls.key_file).map_err(|e| ListenError::Unusable(e.to_string()))?;
         let server = transport::server(tls.current()).map_err(|e| ListenError::Unusable(e.to_string()))?;
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.endpoints.retain(|(_, endpoint)| endpoint.strong_count() > 0);
         let same = state.endpoints.iter().find(|(address, _)| *address == config.listen);
         let endpoint = match same.and_then(|(_, endpoint)| endpoint.upgrade()) {

@@ -5,10 +5,11 @@
 //! connections share one budget of receive windows.
 
 use super::super::transport::CONNECTION_WINDOW;
+use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use wal::{Epoch, NodeId};
@@ -70,12 +71,8 @@ impl NodeConnections {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn count(&self) -> u64 {
-        self.lock().admitted.len() as u64
+        self.0.lock().admitted.len() as u64
     }
 
     /// Claims the node's slot, replacing a dead connection if necessary. It is cancel safe.
@@ -97,7 +94,7 @@ impl NodeConnections {
 
     /// Returns the current holder as the error if the slot is taken.
     fn try_claim(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, ActiveConnection> {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         if let Some(before) = inner.admitted.get(&node) {
             return Err(before.clone());
         }
@@ -113,7 +110,7 @@ impl NodeConnections {
         let received = || connection.stats().udp_rx.datagrams;
         let before = received();
         // Quinn has no API for a ping. A larger window is announced to the peer, which must acknowledge it.
-        let window = self.lock().window;
+        let window = self.0.lock().window;
         connection.set_receive_window(VarInt::from_u32(window + 1));
         connection.set_receive_window(VarInt::from_u32(window));
         let max_wait = LIVENESS_TIMEOUT + connection.rtt() * 3;
@@ -140,7 +137,7 @@ impl Inner {
 
 impl Drop for NodeSlot {
     fn drop(&mut self) {
-        let mut inner = self.connections.lock();
+        let mut inner = self.connections.0.lock();
         inner.admitted.remove(&self.node);
         inner.share();
     }

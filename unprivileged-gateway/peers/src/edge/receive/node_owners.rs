@@ -4,10 +4,11 @@
 //! record is accepted. Removing the line with an editor releases the node. Limitation: the file grows by a line for
 //! every node that ever connected, up to [`NODES_MAX`].
 
+use parking_lot::Mutex;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use wal::NodeId;
 
 /// The name of the file in `storage.path`.
@@ -46,7 +47,7 @@ impl NodeOwners {
     /// Checks that `node` belongs to one of the certificate's names. A new node is recorded under the first name. It
     /// blocks on disk I/O.
     pub(super) fn admit(&self, node: NodeId, names: &[String]) -> Result<(), OwnershipError> {
-        let _one_writer = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_writer = self.writing.lock();
         let file = || self.path.display().to_string();
         let disk = |source| OwnershipError::Disk { file: file(), source };
         let contents = self.read().map_err(disk)?;
