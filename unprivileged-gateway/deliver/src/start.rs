@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use store::Store;
 use store::reader::file_lines;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use wal::DestinationId;
 
 /// Starts every configured destination except other gateways, which have their own loop.
 ///
 /// Fails if a destination's certificates or headers are invalid, or a thread cannot be spawned. The caller must then
 /// signal `stop` to end the threads that were already started.
-pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Result<Vec<JoinHandle<()>>, SetupError> {
+pub fn start(config: &Config, store: &Store, stop: &CancellationToken) -> Result<Vec<JoinHandle<()>>, SetupError> {
     let mut threads = Vec::new();
     for (name, to) in config.send.all().filter(|(_, to)| to.kind() != DestinationKind::Edge) {
         let id = DestinationId::new(to.kind().name(), name);

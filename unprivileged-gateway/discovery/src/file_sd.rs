@@ -13,8 +13,8 @@ use net::tls::FileVersion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 pub const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum size of a file. Ten thousand targets need about 1 MiB.
@@ -55,7 +55,7 @@ impl FileSdProvider {
     }
 
     /// Publishes the jobs, and again whenever a file has changed.
-    pub async fn run(mut self, registry: JobRegistry, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, registry: JobRegistry, stop: CancellationToken) {
         let mut before = Jobs::new();
         loop {
             // Reading may block on an unresponsive disk.
@@ -74,7 +74,7 @@ impl FileSdProvider {
                 before = jobs;
             }
             tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
+                () = stop.cancelled() => return,
                 () = sleep(POLL_INTERVAL) => {}
             }
         }

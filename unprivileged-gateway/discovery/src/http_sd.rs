@@ -19,7 +19,7 @@ use model::relabel::{RuleError, Rules};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// The provider name under which the jobs are published.
 pub const PROVIDER: &str = "http";
@@ -133,7 +133,7 @@ impl HttpSdProvider {
     }
 
     /// Publishes the jobs, and again whenever a list has changed.
-    pub async fn run(mut self, clients: LookupClients, registry: JobRegistry, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, clients: LookupClients, registry: JobRegistry, stop: CancellationToken) {
         let earlier = registry.jobs();
         let mut jobs = Jobs::new();
         for job in &mut self.0 {
@@ -149,7 +149,7 @@ impl HttpSdProvider {
         let mut has_result = vec![false; self.0.len()];
         loop {
             let (at, result) = tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
+                () = stop.cancelled() => return,
                 Some(next) = results.next() => next,
             };
             let job = &mut self.0[at];

@@ -11,8 +11,8 @@ use net::dns::DnsResolver;
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// The interval at which names are resolved, like Prometheus' `refresh_interval`.
 const REFRESH: Duration = Duration::from_secs(30);
@@ -39,18 +39,18 @@ impl StaticProvider {
     }
 
     /// Publishes the jobs, and again whenever a name resolves differently. Returns if there is no name to resolve.
-    pub async fn run(mut self, registry: JobRegistry, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, registry: JobRegistry, stop: CancellationToken) {
         let has_names = self.jobs.iter().flat_map(|(_, targets)| targets).any(|target| is_name(target));
         loop {
             tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
+                () = stop.cancelled() => return,
                 jobs = self.resolve_jobs() => registry.replace_jobs("static", jobs),
             }
             if !has_names {
                 return;
             }
             tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
+                () = stop.cancelled() => return,
                 () = sleep(REFRESH) => {}
             }
         }

@@ -10,19 +10,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::{Expiries, Telemetry};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Updates the expiry metrics until `stop` is true.
-pub async fn watch_expiry(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, mut stop: watch::Receiver<bool>) {
+pub async fn watch_expiry(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, stop: CancellationToken) {
     loop {
         let current = config.load_full();
         // File access can block, for example on a network file system.
         let found = tokio::task::spawn_blocking(move || expiries(&current)).await.unwrap_or_default();
         telemetry.certificates(found);
         tokio::select! {
-            _ = stop.wait_for(|stop| *stop) => return,
+            () = stop.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }

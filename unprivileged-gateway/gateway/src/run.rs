@@ -32,7 +32,7 @@ use telemetry::{Telemetry, unix_ms};
 use tokio::net::TcpListener;
 use tokio::signal;
 use tokio::signal::unix::SignalKind;
-use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use view::View;
 
 /// How long shutdown waits for requests in flight.
@@ -94,7 +94,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
 struct Opened {
     services: SharedServices,
     active_config: Arc<ArcSwap<Config>>,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     http: TcpListener,
     listeners: BoundListeners,
     hand_over_listener: Option<edge::receive::Listener>,
@@ -144,7 +144,8 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     }
     let probe = config.probe.as_ref().map(|probe| probe::ProbeState::new(&probe.socket, telemetry.clone()));
     let targets = Targets { registry: watched.registry.clone(), ..Targets::default() };
-    let (stop, stopped) = watch::channel(false);
+    let stopped = CancellationToken::new();
+    let stop = stopped.clone().drop_guard();
     let listener_threads = listener::start_threads(store.clone())
         .map_err(|e| Failure(Exit::Failed, format!("failed to start the listener threads: {e}")))?;
     let services = SharedServices {
@@ -174,13 +175,13 @@ struct Running {
     active_config: Arc<ArcSwap<Config>>,
     cluster_auth: Option<edge::ClusterAuth>,
     systemd: Systemd,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     leave_signal: leave::LeaveSignal,
     keep_alive: listener::KeepAlive,
     tasks: tokio::task::JoinSet<()>,
-    /// The tasks that maintain cluster membership. `depart` stops them.
+    /// The tasks that maintain cluster membership. Dropping `depart` stops them.
     membership_tasks: tokio::task::JoinSet<()>,
-    depart: watch::Sender<bool>,
+    depart: DropGuard,
     supervisor: tokio::task::JoinHandle<()>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
@@ -211,10 +212,11 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
         tasks.spawn(listener.serve(stopped.clone()));
     }
     let admin = web_ui.admin.clone();
-    let (mut membership_tasks, (depart, departed)) = (tokio::task::JoinSet::new(), watch::channel(false));
+    let (mut membership_tasks, departed) = (tokio::task::JoinSet::new(), CancellationToken::new());
+    let depart = departed.clone().drop_guard();
     // With `transport: http` the other members reach this one on the admin port.
     let (group, until) = if cluster.over_http() { (&mut membership_tasks, &departed) } else { (&mut tasks, &stopped) };
-    group.spawn(web_ui.admin.serve(web_ui.listener, web_ui.tls, wait_for_stop(until.clone())));
+    group.spawn(web_ui.admin.serve(web_ui.listener, web_ui.tls, until.clone().cancelled_owned()));
     tasks.spawn(store::watch(store.clone(), active_config.clone(), stopped.clone()));
     tasks.spawn(certificates::watch_expiry(active_config.clone(), telemetry.clone(), stopped.clone()));
     if let Some(view) = view {
@@ -288,7 +290,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
     let until = tokio::time::Instant::now() + leave::GRACE;
     tracing::info!("shutting down; finishing requests in flight and keeping the WAL");
     cluster.deactivate();
-    let _ = stop.send(true);
+    drop(stop);
     let drained = tokio::time::timeout(DRAIN_TIMEOUT, async { while tasks.join_next().await.is_some() {} });
     let (drained, why) = tokio::join!(drained, leave::LeaveReason::find(config, is_leave_requested));
     if drained.is_err() {
@@ -317,7 +319,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         // No other member takes over the backlog.
         _ => leave::check_undelivered(&config, &store),
     };
-    let _ = depart.send(true);
+    drop(depart);
     let _ =
         tokio::time::timeout(DEPARTURE_TIMEOUT, async { while membership_tasks.join_next().await.is_some() {} }).await;
     let closing = tokio::task::spawn_blocking(move || {
@@ -400,11 +402,6 @@ fn reloads(loaded: &Loaded, request: &Request, listeners: &[LocalAddress]) -> (R
     };
     config_status.addresses.take(listeners);
     ReloadHandle::new(config_status)
-}
-
-async fn wait_for_stop(mut stopped: watch::Receiver<bool>) {
-    // A dropped sender also means shutdown.
-    let _ = stopped.wait_for(|s| *s).await;
 }
 
 fn listen_for(kind: SignalKind) -> Result<signal::unix::Signal, Failure> {

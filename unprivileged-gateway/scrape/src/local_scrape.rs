@@ -16,6 +16,7 @@ use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::Xxh3;
 
 /// The bits of the NaN that Prometheus uses as a staleness marker.
@@ -48,18 +49,18 @@ struct PreviousScrape {
 
 impl<I: Intake> LocalScrape<I> {
     /// Scrapes now and then at each interval, until `stop` is true.
-    pub(super) async fn run(self, interval: Duration, mut stop: watch::Receiver<bool>) {
+    pub(super) async fn run(self, interval: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut last, unsynced) = (PreviousScrape::default(), Unsynced::default());
         loop {
             tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
+                () = stop.cancelled() => return,
                 _ = ticks.tick() => {}
             }
             // A sync that never returns must not keep the process from exiting.
             tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => return,
+                () = stop.cancelled() => return,
                 next = self.once(last, &unsynced, interval) => last = next,
             }
         }
@@ -244,7 +245,8 @@ mod tests {
     async fn rounds(script: Vec<Vec<(&'static str, f64)>>, full: bool, until: usize) -> (Kept, Telemetry) {
         let (written, mut seen) = watch::channel(0);
         let fake_intake = FakeIntake { kept: Kept::default(), full: Arc::new(Mutex::new(full)), written };
-        let (stop, stopped) = watch::channel(false);
+        let stopped = CancellationToken::new();
+        let stop = stopped.clone().drop_guard();
         let telemetry = Telemetry::new();
         let target = Arc::new(Script(AtomicUsize::new(0), script));
         let round = LocalScrape {
@@ -255,7 +257,7 @@ mod tests {
         };
         let task = tokio::spawn(round.run(Duration::from_millis(5), stopped));
         seen.wait_for(|n| *n >= until).await.unwrap();
-        stop.send_replace(true);
+        stop.token().cancel();
         task.await.unwrap();
         (fake_intake.kept, telemetry)
     }

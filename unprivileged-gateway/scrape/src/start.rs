@@ -20,8 +20,8 @@ use std::sync::{Arc, OnceLock};
 use store::Store;
 use store::budget::Budget;
 use telemetry::{StatusSource, Telemetry, now_ns};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 /// The registry that discovery writes to, and the status of the scrape loop. The web UI reads both. It is cheap to
 /// clone.
@@ -66,7 +66,7 @@ pub struct Parts<'a> {
     pub telemetry: &'a Telemetry,
     /// The owner of each target.
     pub owner: Arc<dyn TargetOwnership>,
-    pub stopped: &'a watch::Receiver<bool>,
+    pub stopped: &'a CancellationToken,
 }
 
 /// Runs the loop over all targets in the registry.

@@ -11,15 +11,15 @@ use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use telemetry::now_ns;
-use tokio::sync::watch::Receiver;
+use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Log};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until `stopped` turns true.
-pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Receiver<bool>) {
+/// Runs until `stopped` is cancelled.
+pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, stopped: CancellationToken) {
     let mut refusing = [false; Signal::ALL.len()];
-    while !*stopped.borrow() {
+    while !stopped.is_cancelled() {
         report_intake(&store, &mut refusing);
         let (store, config) = (store.clone(), config.load_full());
         // Finding a position in an old segment may read from disk.
@@ -27,7 +27,7 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Rece
         if let Err(e) = round.await {
             tracing::error!(error = %e, "the periodic check of the destinations failed, will retry");
         }
-        let _ = tokio::time::timeout(CHECK_INTERVAL, stopped.wait_for(|stopped| *stopped)).await;
+        let _ = tokio::time::timeout(CHECK_INTERVAL, stopped.cancelled()).await;
     }
 }
 

@@ -4,20 +4,20 @@ use crate::View;
 use model::envelope::IntakeMetadata;
 use std::time::Duration;
 use telemetry::{Telemetry, now_ns};
-use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
 
 /// How long a span may wait before the view shows it.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Samples spans and shows them, until `stop` is true.
-pub async fn run(telemetry: Telemetry, view: View, node: String, mut stop: watch::Receiver<bool>) {
+/// Samples spans and shows them, until `stop` is cancelled.
+pub async fn run(telemetry: Telemetry, view: View, node: String, stop: CancellationToken) {
     telemetry.trace();
     let mut ticks = tokio::time::interval(FLUSH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
-            _ = stop.wait_for(|stop| *stop) => return,
+            () = stop.cancelled() => return,
             _ = ticks.tick() => {}
         }
         let Some((raw, _)) = telemetry.own_spans(&node) else { continue };

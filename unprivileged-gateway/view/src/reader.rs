@@ -18,6 +18,7 @@ use store::reader::file_lines::{self, Chunk, IdleLineTimer};
 use store::{Ledger, SignalLog, Store, VIEW};
 use telemetry::now_ns;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 
 /// The interval at which old records expire while nothing arrives.
@@ -34,7 +35,7 @@ pub fn start(
     config: &Config,
     store: &Store,
     view: &View,
-    stop: &watch::Receiver<bool>,
+    stop: &CancellationToken,
 ) -> std::io::Result<Vec<JoinHandle<()>>> {
     let Some(settings) = &config.local_view else { return Ok(Vec::new()) };
     let id = DestinationId::new(VIEW.0, VIEW.1);
@@ -110,7 +111,7 @@ struct ViewReader {
     /// The number that identifies the current frame in the view.
     number: u64,
     view: View,
-    stop: watch::Receiver<bool>,
+    stop: CancellationToken,
     labels: Arc<FileLabels>,
     assembler: LineAssembler,
     idle_lines: IdleLineTimer,
@@ -121,7 +122,7 @@ impl ViewReader {
         let since = now_ns().saturating_sub(u64::try_from(settings.window.as_nanos()).unwrap_or(u64::MAX));
         let reader = |shard: &Shard| shard.log.reader(first_since(&shard.log, since).min(shard.counted_from));
         let mut reader: MergedReader = self.shards.iter().map(reader).collect();
-        while !*self.stop.borrow() {
+        while !self.stop.is_cancelled() {
             match reader.read(BATCH_BYTES) {
                 Ok(items) if items.is_empty() => self.wait().await,
                 Ok(items) => {
@@ -136,7 +137,7 @@ impl ViewReader {
                 Err(e) => {
                     tracing::warn!(error = %e, "failed to read the WAL for the local view, will retry");
                     tokio::select! {
-                        _ = self.stop.changed() => {}
+                        () = self.stop.cancelled() => {}
                         () = tokio::time::sleep(Duration::from_secs(1)) => {}
                     }
                 }
@@ -198,7 +199,7 @@ impl ViewReader {
             }
         };
         tokio::select! {
-            _ = self.stop.changed() => {}
+            () = self.stop.cancelled() => {}
             _ = commits => {}
             () = silence => self.idle_lines.append(&log_of_files, now_ns()),
             () = tokio::time::sleep(EXPIRE_EVERY) => self.view.expire(now_ns()),

@@ -5,6 +5,7 @@ use config::{FakeEnvironment, Request, load};
 use discovery::TargetOwnership;
 use loadgen::certificates::{Authority, Pair};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -49,7 +50,8 @@ async fn members_join_over_https_with_client_certificates() {
         let (cluster, engine) = Cluster::open(&config, address, None).unwrap();
         let tls = tls::Server::load(config.http.tls.as_ref().unwrap(), &[tls::ALPN_HTTP1]).unwrap();
         let fixture = fixture_of(cluster.clone(), listener, config.http, Arc::new(NoWalAdmin), Some(tls));
-        let (stop, stopped) = watch::channel(false);
+        let stopped = CancellationToken::new();
+        let stop = stopped.clone().drop_guard();
         let engine = tokio::spawn(engine.unwrap().run(stopped));
         cluster.activate();
         members.push((cluster, fixture, stop, engine));
@@ -59,7 +61,7 @@ async fn members_join_over_https_with_client_certificates() {
     }
     // Leave messages are packets, so this also tests the packet endpoint.
     let (_, _fixture, stop, engine) = members.pop().unwrap();
-    stop.send_replace(true);
+    stop.token().cancel();
     engine.await.unwrap();
     wait_for_members(&members[0].0, 1).await;
 }

@@ -37,6 +37,7 @@ use store::reader::unless_stopped;
 use store::{Ledger, QuarantineLog};
 use telemetry::{Request, now_ns};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Frame, Log};
 
 /// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
@@ -70,7 +71,7 @@ pub(crate) struct Setup {
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) quarantine: QuarantineLog,
     pub(crate) on_quarantine_full: OnQuarantineFull,
-    pub(crate) stop: watch::Receiver<bool>,
+    pub(crate) stop: CancellationToken,
     pub(crate) files: Arc<FileLabels>,
     /// The assembler with the lines that are unfinished between two batches.
     pub(crate) assembler: LineAssembler,
@@ -152,7 +153,7 @@ impl DestinationLoop {
         self.resume(cursor.seq);
         let mut reader = self.setup.log.reader(cursor.seq);
         let mut work = Work::new();
-        while !*self.setup.stop.borrow() {
+        while !self.setup.stop.is_cancelled() {
             if let Err(text) = self.fill(&mut reader) {
                 self.setup.ledger.failed(text, READ_RETRY_DELAY);
                 (self.read_at, self.is_caught_up) = (Some(Instant::now() + READ_RETRY_DELAY), false);
@@ -173,7 +174,7 @@ impl DestinationLoop {
     fn resume(&mut self, cursor: u64) {
         let Some(checkpoints) = self.setup.encoding.checkpoints() else { return };
         let mut reader = self.setup.log.reader(checkpoints.resumes_at());
-        while reader.position() < cursor && !*self.setup.stop.borrow() {
+        while reader.position() < cursor && !self.setup.stop.is_cancelled() {
             let Ok(batch) = reader.read(BATCH_BYTES) else { return };
             if batch.frames.is_empty() && batch.skipped.is_empty() {
                 return;
@@ -401,7 +402,7 @@ impl DestinationLoop {
         };
         let setup = &mut self.setup;
         tokio::select! {
-            _ = setup.stop.changed() => {}
+            () = setup.stop.cancelled() => {}
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
             () = timer(due) => {}
             () = timer(idle_lines) => self.idle_lines.append(&setup.log, now_ns()),

@@ -8,7 +8,7 @@ use receive::listener::{Bound, LocalAddress, Stop};
 use receive::{otlp, remote_write};
 use std::collections::BTreeMap;
 use telemetry::source::Source;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// Listeners that are bound but do not accept connections yet.
 #[derive(Default)]
@@ -58,11 +58,10 @@ fn bind_edge(config: &config::EdgeReceiver, slice: &Config, services: &SharedSer
     let listener = edges.bind(config, &parts).map_err(|e| e.to_string())?;
     let address = listener.local_addr().map(|address| LocalAddress { source: Source::Edge, address, is_tls: true });
     Ok(Bound::new(address.into_iter().collect(), async |stop: Stop| {
-        let (stopping, stopped) = watch::channel(false);
-        let signal = async {
+        let stopped = CancellationToken::new();
+        tokio::join!(listener.serve(stopped.clone()), async {
             stop.await;
-            stopping.send_replace(true);
-        };
-        tokio::join!(listener.serve(stopped), signal);
+            stopped.cancel();
+        });
     }))
 }

@@ -11,6 +11,7 @@ mod supervisor;
 use admin::reloads::{Refused, ReloadHandle, ReloadRequests, ReloadResult};
 pub use listeners::BoundListeners;
 pub use supervisor::{SharedServices, Supervisor};
+use tokio_util::sync::CancellationToken;
 
 use crate::systemd::Systemd;
 use admin::{Admin, ConfigPage};
@@ -20,7 +21,6 @@ use files::Watch;
 use std::sync::Arc;
 use telemetry::{Telemetry, unix_ms};
 use tokio::signal::unix::Signal;
-use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 const FILE_CHANGE: &str = "a changed file";
@@ -38,13 +38,13 @@ pub struct Reloader {
 
 impl Reloader {
     /// Handles reloads until the gateway shuts down, then stops all components.
-    pub async fn run(mut self, mut requested: ReloadRequests, mut hang_up: Signal, mut stopped: watch::Receiver<bool>) {
+    pub async fn run(mut self, mut requested: ReloadRequests, mut hang_up: Signal, stopped: CancellationToken) {
         let mut watch = Watch::new(self.file_versions().await);
         let mut polls = tokio::time::interval(files::POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let (trigger, reply) = tokio::select! {
-                _ = stopped.wait_for(|ended| *ended) => break,
+                () = stopped.cancelled() => break,
                 _ = hang_up.recv() => ("SIGHUP", None),
                 Some(reply) = requested.recv() => ("/-/reload", Some(reply)),
                 _ = polls.tick() => (FILE_CHANGE, None),

@@ -25,9 +25,9 @@ use store::budget::Budget;
 use store::process::Stages;
 use store::{SignalLog, Store, VIEW};
 use telemetry::{DestinationState, Telemetry};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How long tasks may take to stop before they are aborted.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
@@ -51,8 +51,8 @@ pub struct SharedServices {
     pub watched: kubernetes::WatchOutputs,
     /// This is `None` if no probe is configured.
     pub probe: Option<probe::ProbeState>,
-    /// Becomes true when the gateway shuts down.
-    pub stopped: watch::Receiver<bool>,
+    /// The token that is cancelled when the gateway shuts down.
+    pub stopped: CancellationToken,
     pub listeners: listener::Shared,
     pub remote_write: remote_write::State,
     pub edges: edge::receive::Binder,
@@ -61,7 +61,7 @@ pub struct SharedServices {
 struct RunningComponent {
     slice: Config,
     certificates: Vec<Option<FileVersion>>,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     tasks: JoinSet<()>,
     threads: Vec<JoinHandle<()>>,
     /// This is empty unless the component is a listener.
@@ -70,7 +70,8 @@ struct RunningComponent {
 
 impl RunningComponent {
     fn new(slice: Config) -> RunningComponent {
-        let (certificates, stop, tasks) = (certificate_versions(&slice), watch::Sender::new(false), JoinSet::new());
+        let (certificates, stop, tasks) =
+            (certificate_versions(&slice), CancellationToken::new().drop_guard(), JoinSet::new());
         RunningComponent { slice, certificates, stop, tasks, threads: Vec::new(), addresses: Vec::new() }
     }
 }
@@ -199,10 +200,9 @@ impl Supervisor {
 
     fn start_component(&mut self, component: Component, config: &Config) -> Result<(), String> {
         let mut worker = RunningComponent::new(component.slice(config));
-        let stopped = worker.stop.subscribe();
+        let stopped = worker.stop.token().clone();
         if let Err(why) = self.set_up(&component, &stopped, &mut worker) {
-            // Stop the tasks and threads that have already started.
-            worker.stop.send_replace(true);
+            // Dropping `worker` stops the tasks and threads that have already started.
             return Err(format!("{component}: {why}"));
         }
         self.workers.insert(component, worker);
@@ -212,7 +212,7 @@ impl Supervisor {
     fn set_up(
         &self,
         component: &Component,
-        stopped: &watch::Receiver<bool>,
+        stopped: &CancellationToken,
         worker: &mut RunningComponent,
     ) -> Result<(), String> {
         fn to_message(e: impl std::fmt::Display) -> String {
@@ -254,11 +254,11 @@ impl Supervisor {
             }
             Component::Kubernetes => {
                 let clients = targets.lookup_clients(&parts);
-                let (slice, outputs, mut until) = (slice.clone(), watched.clone(), stopped.clone());
+                let (slice, outputs, until) = (slice.clone(), watched.clone(), stopped.clone());
                 tasks.spawn(async move {
                     tokio::select! {
                         () = kubernetes::run(&slice, outputs, clients, kubernetes::RetryDelays::default()) => {}
-                        _ = until.wait_for(|ended| *ended) => {}
+                        () = until.cancelled() => {}
                     }
                 });
             }
@@ -283,19 +283,18 @@ impl Supervisor {
     /// Starts serving `bound`. Replaced and `removed` listeners finish their requests in the background.
     fn serve(&mut self, bound: BoundListeners, removed: &[Component], config: &Config) {
         for component in bound.0.keys().chain(removed.iter().filter(|component| component.is_listener())) {
-            if let Some(old) = self.workers.remove(component) {
-                old.stop.send_replace(true);
-            }
+            // Dropping the worker stops it.
+            self.workers.remove(component);
         }
         for (component, bound) in bound.0 {
             let mut worker = RunningComponent::new(component.slice(config));
             worker.addresses.clone_from(&bound.addresses);
-            let (mut stopped, mut ended) = (worker.stop.subscribe(), self.services.stopped.clone());
+            let (stopped, ended) = (worker.stop.token().clone(), self.services.stopped.clone());
             let serving = bound.serve(Box::pin(async move {
                 tokio::select! {
                     biased;
-                    _ = ended.wait_for(|ended| *ended) => listener::DRAIN,
-                    _ = stopped.wait_for(|stopped| *stopped) => listener::LAST_CALLS,
+                    () = ended.cancelled() => listener::DRAIN,
+                    () = stopped.cancelled() => listener::LAST_CALLS,
                 }
             }));
             match component {
@@ -342,9 +341,7 @@ async fn drain_destinations(store: &Store) {
 
 /// Signals all `workers` to stop and waits for them.
 async fn stop_all(workers: Vec<RunningComponent>, until: Instant) {
-    workers.iter().for_each(|worker| {
-        worker.stop.send_replace(true);
-    });
+    workers.iter().for_each(|worker| worker.stop.token().cancel());
     for RunningComponent { mut tasks, threads, .. } in workers {
         // Dropping the remaining tasks aborts them. That is safe, because no task holds acknowledged data.
         let _ = timeout_at(until, async { while tasks.join_next().await.is_some() {} }).await;

@@ -19,7 +19,7 @@ use store::intake::IncomingFrame;
 use store::{Ledger, Store, quarantine};
 use telemetry::source::Source;
 use telemetry::{LedgerSnapshot, Telemetry};
-use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use wal::DestinationId;
 
 /// The time of round 0.
@@ -48,7 +48,7 @@ impl SeriesPlan {
 
 pub(crate) struct SeriesSource {
     store: Store,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     threads: Vec<JoinHandle<()>>,
     /// The file that lists the synced records, one `TARGET ROUND` per line.
     synced: PathBuf,
@@ -81,7 +81,8 @@ impl SeriesSource {
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
         let store = Store::open(&loaded.config, Telemetry::new()).expect("the store opens");
-        let (stop, stopped) = watch::channel(false);
+        let stopped = CancellationToken::new();
+        let stop = stopped.clone().drop_guard();
         let threads = start::start(&loaded.config, &store, &stopped).expect("the destination starts");
         // Skip any round that an earlier process may have started.
         let next = synced(dir).iter().map(|(_, round)| round + 2).max().unwrap_or(0);
@@ -203,7 +204,7 @@ impl SeriesSource {
     }
 
     pub(crate) async fn stop(self) {
-        let _ = self.stop.send(true);
+        self.stop.token().cancel();
         let SeriesSource { threads, store, .. } = self;
         let end = move || {
             threads.into_iter().for_each(|thread| thread.join().expect("no panic"));

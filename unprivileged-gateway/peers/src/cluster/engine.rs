@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 /// The intervals between lookups of `cluster.join`. They apply while this member starts alone or terminates, while no
 /// peer is known, while a peer is missing, and otherwise.
@@ -89,8 +89,8 @@ impl Engine {
         }
     }
 
-    /// Runs until `stopped` is true, and then announces this member's departure, which takes up to half a second.
-    pub async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+    /// Runs until `stopped` is cancelled, and then announces this member's departure, which takes up to half a second.
+    pub async fn run(mut self, stopped: CancellationToken) {
         let cluster = self.cluster.clone();
         let Some(membership) = &cluster.0.membership else { return };
         tracing::info!("cluster: this member is {} at {}", cluster.0.me, self.addr);
@@ -99,13 +99,12 @@ impl Engine {
             endpoint.spawn(transport::serve(listener, cluster.clone()));
         }
         let mut buffer = [0; PACKET_BYTES_MAX + 1];
-        while !*stopped.borrow_and_update() {
+        while !stopped.is_cancelled() {
             self.apply_effects(membership);
             self.update_joining(membership);
             self.update_role(membership);
             tokio::select! {
-                // A dropped sender also means stop.
-                changed = stopped.changed() => if changed.is_err() { break },
+                () = stopped.cancelled() => {}
                 () = self.step(membership, &mut buffer) => {}
             }
         }

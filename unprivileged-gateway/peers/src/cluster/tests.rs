@@ -7,6 +7,7 @@ use discovery::{Jobs, Settings as JobSettings};
 use model::labels::Labels;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// This is far longer than any test needs, and ends a test that is stuck.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -14,7 +15,7 @@ const TARGETS: usize = 1000;
 
 struct TestMember {
     cluster: Cluster,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     engine: JoinHandle<()>,
 }
 
@@ -44,7 +45,8 @@ fn start_member(name: &str, join: &[&TestMember], more: &str) -> TestMember {
     let config = config(name, &format!(", join: [ {} ]{more}", join.join(", ")));
     let (cluster, engine) = Cluster::open(&config, SocketAddr::from(([127, 0, 0, 1], 12345)), None).unwrap();
     cluster.watch(registry(), Box::new(|_| false));
-    let (stop, stopped) = watch::channel(false);
+    let stopped = CancellationToken::new();
+    let stop = stopped.clone().drop_guard();
     let engine = tokio::spawn(engine.unwrap().run(stopped));
     cluster.activate();
     TestMember { cluster, stop, engine }
@@ -87,7 +89,7 @@ async fn every_target_has_one_owner_as_members_change() {
     let owned: Vec<usize> = shown.peers.iter().map(|peer| peer.owned_targets).collect();
     assert_eq!((owned.iter().sum::<usize>(), shown.targets, shown.notice), (TARGETS, TARGETS, None));
     assert!(owned.iter().all(|owned| *owned > TARGETS / 5), "{owned:?}");
-    third.stop.send_replace(true);
+    third.stop.token().cancel();
     third.engine.await.unwrap();
     for member in [&first, &second] {
         member.sees(2).await;
@@ -133,7 +135,7 @@ async fn a_member_that_finds_no_peer_reports_it_and_works() {
     let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let config = config("n1", &format!(", join: [ '{gone}' ]"));
     let (cluster, engine) = Cluster::open(&config, gone, None).unwrap();
-    let (_stop, stopped) = watch::channel(false);
+    let stopped = CancellationToken::new();
     tokio::spawn(engine.unwrap().run(stopped));
     assert!(!cluster.owns(1), "nothing is owned before the configuration is served");
     cluster.activate();

@@ -19,8 +19,3 @@ mod transport;
 pub mod wire;
 
 pub use cluster_auth::ClusterAuth;
-
-/// Waits until the flag is true. Its sender outlives the receivers.
-async fn until_set(flag: &mut tokio::sync::watch::Receiver<bool>) {
-    let _ = flag.wait_for(|until_set| *until_set).await;
-}

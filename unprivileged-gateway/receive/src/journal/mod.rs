@@ -25,7 +25,7 @@ use store::intake::IncomingFrame;
 use store::{Store, SubmitResult};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use wal::{Origin, Stream};
 
 /// The number of existing entries that are read when no cursor is stored yet.
@@ -49,7 +49,7 @@ pub fn start(
     config: &Config,
     store: &Store,
     telemetry: &Telemetry,
-    stop: &watch::Receiver<bool>,
+    stop: &CancellationToken,
 ) -> std::io::Result<Option<JoinHandle<()>>> {
     let journal = config.logs.as_ref().and_then(|logs| logs.journal.clone());
     let Some(journal) = journal.filter(|_| store.log(Signal::Logs).is_some()) else { return Ok(None) };
@@ -71,14 +71,14 @@ struct JournalReader {
     stream: [u8; 16],
     store: Store,
     telemetry: Telemetry,
-    stop: watch::Receiver<bool>,
+    stop: CancellationToken,
     runtime: tokio::runtime::Runtime,
 }
 
 impl JournalReader {
     fn run(self) {
         let mut pause = RETRY_FIRST;
-        while !self.stopped() {
+        while !self.stop.is_cancelled() {
             let began = Instant::now();
             let why = match self.spawn() {
                 Ok(child) => self.follow(child),
@@ -87,7 +87,7 @@ impl JournalReader {
                 }
                 Err(e) => format!("cannot start journalctl: {e}"),
             };
-            if self.stopped() {
+            if self.stop.is_cancelled() {
                 return;
             }
             if began.elapsed() > RETRY_MAX {
@@ -99,15 +99,9 @@ impl JournalReader {
         }
     }
 
-    fn stopped(&self) -> bool {
-        *self.stop.borrow()
-    }
-
+    /// Sleeps for `how_long`, or until the stop signal.
     fn sleep(&self, how_long: Duration) {
-        let end = Instant::now() + how_long;
-        while !self.stopped() && Instant::now() < end {
-            std::thread::sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())));
-        }
+        let _ = self.runtime.block_on(async { tokio::time::timeout(how_long, self.stop.cancelled()).await });
     }
 
     fn spawn(&self) -> std::io::Result<Child> {
@@ -187,7 +181,7 @@ impl JournalReader {
                 batch.clear();
                 (bytes, first) = (0, None);
             }
-            if ended || self.stopped() {
+            if ended || self.stop.is_cancelled() {
                 return Ok(());
             }
         }
@@ -235,7 +229,7 @@ impl JournalReader {
                     tracing::warn!(again_in_s = pause.as_secs(), "cannot store journal entries; retrying: {refusal}");
                     self.sleep(refusal.retry_after.unwrap_or(pause));
                     pause = (pause * 2).min(RETRY_MAX);
-                    if self.stopped() {
+                    if self.stop.is_cancelled() {
                         return Ok(());
                     }
                 }

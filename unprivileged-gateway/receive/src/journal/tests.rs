@@ -5,6 +5,7 @@ use config::{FakeEnvironment, Request, load};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use tokio_util::sync::DropGuard;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -95,8 +96,9 @@ impl Node {
         load(&request, &FakeEnvironment::default()).expect("the configuration is valid").config
     }
 
-    fn start(&self) -> (watch::Sender<bool>, JoinHandle<()>) {
-        let (stop, stopped) = watch::channel(false);
+    fn start(&self) -> (DropGuard, JoinHandle<()>) {
+        let stopped = CancellationToken::new();
+        let stop = stopped.clone().drop_guard();
         let config = Node::config(self.dir.path());
         let thread = start(&config, &self.store, &self.telemetry, &stopped)
             .expect("the thread starts")
@@ -145,12 +147,12 @@ fn a_growing_journal_is_read_exactly_once_across_restarts() {
     node.until(200);
     write(&remote, &directory, "b.journal", 200, 300);
     node.until(300);
-    let _ = stop.send(true);
+    stop.token().cancel();
     thread.join().expect("the reader stops");
     write(&remote, &directory, "c.journal", 300, 1_800);
     let (stop, thread) = node.start();
     node.until(1_800);
-    let _ = stop.send(true);
+    stop.token().cancel();
     thread.join().expect("the reader stops");
     let messages = node.messages();
     let expected: Vec<String> =
@@ -166,7 +168,7 @@ fn the_reader_stops_while_it_retries_a_missing_directory() {
     let (stop, thread) = node.start();
     // This is usually long enough for a first attempt. The reader must stop both before and after one.
     std::thread::sleep(POLL_INTERVAL);
-    let _ = stop.send(true);
+    stop.token().cancel();
     thread.join().expect("the reader stops although journalctl fails");
     node.store.close();
 }
@@ -184,7 +186,7 @@ fn entries_with_large_or_repeated_fields_arrive() {
     write_with(&remote, &node.dir.path().join("j"), "a.journal", 0..4, |i| more[i as usize].clone());
     let (stop, thread) = node.start();
     node.until(4);
-    let _ = stop.send(true);
+    stop.token().cancel();
     thread.join().expect("the reader stops");
     for (message, end) in node.messages().iter().zip(["entry 0\"", "x...[cut]\"", "x...[cut]\"", "entry 3\\ntoo\""]) {
         assert!(message.contains(end) && message.len() < large.len(), "{message:.100}");

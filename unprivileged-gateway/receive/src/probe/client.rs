@@ -15,7 +15,7 @@ use store::budget::Budget;
 use store::enrich::lines::{LogFileMetadata, TIMEOUT};
 use telemetry::Telemetry;
 use tokio::net::UnixStream;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// The backoff while the probe is unreachable. It is short because the probe may be starting.
 const ABSENT_FIRST: Duration = Duration::from_millis(200);
@@ -38,7 +38,7 @@ pub struct Setup {
     pub telemetry: Telemetry,
     /// The source of Kubernetes metadata for the records. It is empty outside Kubernetes.
     pub lines: LogFileMetadata,
-    pub stop: watch::Receiver<bool>,
+    pub stop: CancellationToken,
 }
 
 /// Starts the client if a probe is configured. It reports to `probe_state`. Fails if the thread cannot be started.
@@ -49,7 +49,7 @@ pub fn start(
     budget: &Budget,
     telemetry: &Telemetry,
     pods: &PodIndex,
-    stop: &watch::Receiver<bool>,
+    stop: &CancellationToken,
 ) -> std::io::Result<Option<JoinHandle<()>>> {
     let Some(probe) = &config.probe else { return Ok(None) };
     let logs = config.logs.clone().unwrap_or_default();
@@ -83,13 +83,13 @@ impl Setup {
     }
 
     async fn run(self, probe_state: ProbeState) {
-        let Setup { socket, node, sources, window, store, budget, telemetry, lines, mut stop } = self;
+        let Setup { socket, node, sources, window, store, budget, telemetry, lines, stop } = self;
         let limits = Limits::default();
         let reported = Default::default();
         let mut context =
             ProbeContext { store, telemetry, probe_state, node, sources, window, limits, lines, warned: reported };
         let (mut absent, mut broken) = (Backoff::new(ABSENT_FIRST, ABSENT_MAX), Backoff::new(BROKEN_FIRST, BROKEN_MAX));
-        while !*stop.borrow() {
+        while !stop.is_cancelled() {
             let begun = Instant::now();
             let (end, greeted) = match UnixStream::connect(&socket).await {
                 Ok(stream) => {
@@ -121,7 +121,7 @@ impl Setup {
             if context.probe_state.gone(Some(&text)) {
                 tracing::warn!(why = text, "not connected to the probe; retrying");
             }
-            tokio::select! { _ = stop.wait_for(|s| *s) => {} () = tokio::time::sleep(pause) => {} }
+            stop.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
         context.probe_state.gone(None);
     }

@@ -18,6 +18,7 @@ use store::enrich::lines::LogFileMetadata;
 use telemetry::{FileFault, ProbeGap, Telemetry, now_ns};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use wal::Stream;
 
 /// A probe sends Hello immediately.
@@ -86,7 +87,7 @@ pub(super) struct Session<'a, S> {
     logs: StreamQueue,
     profiles: StreamQueue,
     lengths: WindowCheck,
-    stop: watch::Receiver<bool>,
+    stop: CancellationToken,
     /// For each stream, the refusal that blocks it.
     blocked_by: [Option<String>; 2],
     /// Signals added or removed pods, so that frames that wait for metadata are retried.
@@ -98,13 +99,13 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     context: &mut ProbeContext,
     inbox: impl FnOnce(ReadHalf<S>) -> FrameReader<ReadHalf<S>>,
     socket: S,
-    mut stop: watch::Receiver<bool>,
+    stop: CancellationToken,
 ) -> (Disconnect, bool) {
     let (from, out) = tokio::io::split(socket);
     let mut inbox = inbox(from);
     let first = tokio::select! {
         biased;
-        _ = stop.wait_for(|s| *s) => return (Disconnect::Stopped, false),
+        () = stop.cancelled() => return (Disconnect::Stopped, false),
         first = tokio::time::timeout(HELLO_TIMEOUT, inbox.next()) => first,
     };
     let hello = match first {
@@ -182,7 +183,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         let has_capacity = !self.logs.is_full() && !self.profiles.is_full();
         let waiting = self.logs.is_waiting() || self.profiles.is_waiting();
         let event = tokio::select! {
-            _ = self.stop.wait_for(|s| *s) => Event::Stop,
+            () = self.stop.cancelled() => Event::Stop,
             seq = self.logs.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Logs, seq?),
             seq = self.profiles.acknowledged(&context.store, &context.telemetry) => {
                 Event::Durable(StreamId::Profiles, seq?)

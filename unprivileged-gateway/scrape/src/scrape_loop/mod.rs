@@ -17,9 +17,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use telemetry::Summary;
 use telemetry::scrape::{DiscoveryCounts, Pools};
-use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// The maximum time between two readings of the wall clock, which may be set at any moment.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -179,7 +180,7 @@ pub struct ScrapeLoop<E> {
 impl<E: TargetTask> ScrapeLoop<E> {
     /// Runs until `stop` is true and running scrapes finish or time out. No series is marked stale, because the next
     /// process continues them.
-    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+    pub async fn run(self, stop: CancellationToken) {
         let mut registry = self.registry.changes();
         let mut owners = self.owner.changes();
         let mut target_set = TargetSet::new();
@@ -213,7 +214,7 @@ impl<E: TargetTask> ScrapeLoop<E> {
                 .min(CLOCK_CHECK_INTERVAL);
             *self.loop_status.0.plan.lock() = Some(LoopSchedule { at: Instant::now() + wait, interval });
             tokio::select! {
-                _ = stop.wait_for(|stop| *stop) => break,
+                () = stop.cancelled() => break,
                 Ok(()) = registry.changed() => {
                     registry.mark_unchanged();
                     changed = Some(false);

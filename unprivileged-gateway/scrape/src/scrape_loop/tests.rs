@@ -7,6 +7,7 @@ use model::labels::Labels;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
+use tokio_util::sync::DropGuard;
 
 /// The events at the endpoints, each with its simulated time in milliseconds and its instance.
 type EventLog = Arc<Mutex<Vec<(i64, String, String)>>>;
@@ -74,7 +75,7 @@ struct LoopTest {
     loop_status: LoopStatus,
     /// The offset by which the wall clock has been stepped.
     step_ms: Arc<AtomicI64>,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     loop_: tokio::task::JoinHandle<()>,
 }
 
@@ -93,7 +94,8 @@ impl LoopTest {
             clock,
             loop_status: loop_status.clone(),
         };
-        let (stop, stopped) = watch::channel(false);
+        let stopped = CancellationToken::new();
+        let stop = stopped.clone().drop_guard();
         LoopTest { registry, events, loop_status, step_ms, stop, loop_: tokio::spawn(scrape_loop.run(stopped)) }
     }
 
@@ -304,7 +306,7 @@ async fn shutdown_writes_no_staleness_markers() {
     let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     loop_test.publish(&[&job("static/a", "/", &["a:1"])]);
     loop_test.pass(30).await;
-    loop_test.stop.send_replace(true);
+    loop_test.stop.token().cancel();
     loop_test.loop_.await.unwrap();
     sleep(Duration::from_secs(600)).await;
     assert_eq!(loop_test.events.lock().unwrap().len(), 1);
@@ -322,7 +324,7 @@ async fn running_scrape_is_finished_before_shutdown() {
         }
     }
     let begun = Instant::now();
-    loop_test.stop.send_replace(true);
+    loop_test.stop.token().cancel();
     loop_test.loop_.await.unwrap();
     assert_eq!(begun.elapsed(), SHUTDOWN_TIMEOUT, "shutdown is bounded");
     let finished = |w: &Arc<ActiveTarget>| w.last().begun_ms.is_some();

@@ -8,7 +8,7 @@ use crate::quarantine::FULL;
 use crate::reader::retry::Backoff;
 use crate::{Ledger, QuarantineItem, QuarantineLog};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// How long a push in flight may continue after the stop signal, so that its response still moves the cursor.
 const GRACE: Duration = Duration::from_secs(1);
@@ -16,11 +16,9 @@ const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns the result of `work`, or `None` once [`GRACE`] has passed since the stop signal, so that an unresponsive
 /// backend cannot delay a restart. The next run resends the requests that were in flight.
-pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<Output = T>) -> Option<T> {
-    let mut stop = stop.clone();
+pub async fn unless_stopped<T>(stop: &CancellationToken, work: impl Future<Output = T>) -> Option<T> {
     let too_long = async {
-        // A dropped sender also means stop.
-        let _ = stop.wait_for(|s| *s).await;
+        stop.cancelled().await;
         tokio::time::sleep(GRACE).await;
     };
     tokio::select! {
@@ -34,13 +32,13 @@ pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<O
 pub async fn keep_all(
     quarantine: &QuarantineLog,
     ledger: &Ledger,
-    stop: &watch::Receiver<bool>,
+    stop: &CancellationToken,
     items: &[QuarantineItem],
     may_drop: impl Fn() -> bool,
 ) -> bool {
-    let (mut backoff, mut stop) = (Backoff::default(), stop.clone());
+    let mut backoff = Backoff::default();
     let is_done = loop {
-        let pause = match unless_stopped(&stop, quarantine.keep_all(items)).await {
+        let pause = match unless_stopped(stop, quarantine.keep_all(items)).await {
             None => break false,
             Some(Ok(())) => break true,
             Some(Err(refusal)) if refusal.reason == FULL && may_drop() => break true,
@@ -57,7 +55,7 @@ pub async fn keep_all(
                 pause
             }
         };
-        if tokio::time::timeout(pause, stop.wait_for(|stopped| *stopped)).await.is_ok() {
+        if tokio::time::timeout(pause, stop.cancelled()).await.is_ok() {
             break false;
         }
     };

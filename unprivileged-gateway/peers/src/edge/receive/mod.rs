@@ -14,8 +14,8 @@ mod session;
 mod signal_receiver;
 
 use super::cluster_auth::{self, ClusterAuth};
+use super::transport;
 use super::wire::{ALPN, BUNDLE_BYTES_MAX};
-use super::{transport, until_set};
 use crate::leave::OrphanedLogs;
 use config::EdgeReceiver;
 use net::tls::{self, ReloadOutcome, TlsError};
@@ -33,8 +33,8 @@ use store::Store;
 use store::budget::Budget;
 use telemetry::Telemetry;
 use telemetry::source::Source;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use wal::NodeId;
 
 /// Above this many concurrent handshakes, clients must validate their address first. Above twice as many, they are
@@ -211,18 +211,18 @@ impl Listener {
         self.endpoint.local_addr().ok()
     }
 
-    /// Serves until `stopped` is true. Every session then sends its last acknowledgement and closes.
-    pub async fn serve(self, mut stopped: watch::Receiver<bool>) {
+    /// Serves until `stopped` is cancelled. Every session then sends its last acknowledgement and closes.
+    pub async fn serve(self, stopped: CancellationToken) {
         // A reused endpoint still has the certificates of the previous listener.
         if let Some(Ok(config)) = self.tls.as_ref().map(|tls| transport::server(tls.current())) {
             self.endpoint.set_server_config(Some(config));
         }
-        let (mut sessions, (end_sessions, sessions_end)) = (JoinSet::new(), watch::channel(false));
+        let (mut sessions, sessions_end) = (JoinSet::new(), CancellationToken::new());
         let mut reload_check = tokio::time::interval(tls::CHECK_EVERY);
         loop {
             let incoming = tokio::select! {
                 biased;
-                () = until_set(&mut stopped) => break,
+                () = stopped.cancelled() => break,
                 _ = reload_check.tick() => {
                     self.renew();
                     continue;
@@ -238,7 +238,7 @@ impl Listener {
         let last_user = Arc::into_inner(self.endpoint);
         self.context.is_replaced.store(last_user.is_none(), Ordering::Relaxed);
         last_user.iter().for_each(|endpoint| endpoint.set_server_config(None));
-        end_sessions.send_replace(true);
+        sessions_end.cancel();
         let all = async { while sessions.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN, all).await.is_err() {
             tracing::warn!("some edges did not get their last acknowledgement; they will resend");

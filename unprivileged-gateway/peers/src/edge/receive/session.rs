@@ -5,7 +5,6 @@
 
 use super::super::cluster_auth::{ClusterAuth, HandOverRole};
 use super::super::message_reader::{MessageReader, ReceivedMessage};
-use super::super::until_set;
 use super::super::wire::{GoAway, Hello, Message, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome};
 use super::node_connections::NodeSlot;
 use super::node_owners::names_of;
@@ -18,9 +17,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use telemetry::{Peer, unix_ms};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 /// The timeout of the handshake, and then of the Hello.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ struct Control {
     inbox: MessageReader<RecvStream>,
 }
 
-pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stopped: watch::Receiver<bool>) {
+pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stopped: CancellationToken) {
     let address = incoming.remote_address();
     let handshake = async { incoming.accept()?.await };
     let connection = match timeout(HANDSHAKE_MAX, handshake).await {
@@ -137,7 +137,7 @@ async fn serve(
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
-    mut stopped: watch::Receiver<bool>,
+    stopped: CancellationToken,
 ) -> String {
     let welcome = Message::Welcome(Welcome {
         version: VERSION,
@@ -155,13 +155,13 @@ async fn serve(
         return why;
     }
     let origin = Origin { node: hello.node, turns: Arc::new(Signal::ALL.map(|_| Mutex::new(()))) };
-    let (leave, leaving) = watch::channel(false);
+    let leaving = CancellationToken::new();
     let mut receivers = JoinSet::new();
     let age = tokio::time::sleep(context.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
     tokio::pin!(age);
     let go_away = loop {
         tokio::select! {
-            () = until_set(&mut stopped) => {
+            () = stopped.cancelled() => {
                 break if context.is_replaced.load(Ordering::Relaxed) { GoAway::Aged } else { GoAway::Draining };
             }
             () = &mut age => break GoAway::Aged,
@@ -193,7 +193,7 @@ async fn serve(
         }
     };
     let _ = timeout(SETTLE_MAX, control.out.write_all(&Message::Leaving(go_away).bytes(0))).await;
-    let _ = leave.send(true);
+    leaving.cancel();
     close(connection, control, receivers, go_away).await
 }
 

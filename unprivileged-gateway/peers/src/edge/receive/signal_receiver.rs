@@ -6,7 +6,6 @@
 
 use super::super::bundle::BundleReader;
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
-use super::super::until_set;
 use super::super::wire::{Ack, Begin, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
 use super::{PeerAuth, SessionContext, quarantine, session};
 use bytes::Bytes;
@@ -22,6 +21,7 @@ use store::{Relayed, frame_codec};
 use telemetry::source::Source;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, NodeId, Stream};
 
 /// Reading pauses when a stream has this many unsynced bytes.
@@ -95,7 +95,7 @@ pub(super) async fn run(
     context: Arc<SessionContext>,
     origin: Origin,
     (mut out, from): (SendStream, RecvStream),
-    mut leaving: watch::Receiver<bool>,
+    leaving: CancellationToken,
 ) {
     let mut inbox = MessageReader::new(from, Some(context.budget.clone()));
     let begin = match inbox.next().await {
@@ -147,7 +147,7 @@ pub(super) async fn run(
         context,
     };
     let end = match receiver.begin() {
-        Ok(()) => receiver.serve(&mut leaving).await.err().unwrap_or(End::Finished),
+        Ok(()) => receiver.serve(&leaving).await.err().unwrap_or(End::Finished),
         Err(end) => end,
     };
     receiver.finish(end).await;
@@ -194,7 +194,7 @@ impl SignalReceiver {
     }
 
     /// Receives until the edge finishes the stream. Any other ending is returned as the error.
-    async fn serve(&mut self, leaving: &mut watch::Receiver<bool>) -> Result<(), End> {
+    async fn serve(&mut self, leaving: &CancellationToken) -> Result<(), End> {
         loop {
             self.append_pending()?;
             while self.front.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack()? {
@@ -205,7 +205,7 @@ impl SignalReceiver {
             let due = self.front.is_some() || !self.appended.is_empty();
             let slow = self.front.as_ref().map_or_else(Instant::now, |front| front.since) + DISK_TIMEOUT;
             tokio::select! {
-                () = until_set(leaving) => return Err(End::Leaving),
+                () = leaving.cancelled() => return Err(End::Leaving),
                 _ = self.rounds.changed(), if due => self.acknowledge().await?,
                 () = tokio::time::sleep_until(slow), if self.front.is_some() => {
                     let why = format!("the disk of the core's {} WAL is too slow", self.signal);

@@ -10,8 +10,8 @@ mod in_flight;
 mod signal_sender;
 
 use super::message_reader::MessageReader;
+use super::transport;
 use super::wire::{ALPN, GoAway, Hello, Message, Refused, VERSION, Welcome};
-use super::{transport, until_set};
 use config::{Config, EdgeDestination};
 use core_selection::CoreSelector;
 use futures_util::FutureExt;
@@ -27,8 +27,8 @@ use store::Store;
 use store::destination_config::KIND;
 use store::reader::retry::Backoff;
 use telemetry::Telemetry;
-use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Epoch, NodeId};
 
 /// The timeout for a core to accept the connection.
@@ -55,7 +55,7 @@ struct EdgeSender {
     epoch: Epoch,
     name: String,
     telemetry: Telemetry,
-    stop: watch::Receiver<bool>,
+    stop: CancellationToken,
     cores: CoreSelector,
     /// The core that last accepted a connection.
     core: Option<NodeId>,
@@ -67,7 +67,7 @@ pub fn start(
     config: &Config,
     store: &Store,
     telemetry: &Telemetry,
-    stop: &watch::Receiver<bool>,
+    stop: &CancellationToken,
 ) -> Result<Vec<JoinHandle<()>>, SetupError> {
     let mut threads = Vec::new();
     for (name, to) in &config.send.edge {
@@ -142,10 +142,10 @@ impl From<String> for ConnectFailure {
 impl EdgeSender {
     async fn run_connections(&mut self, senders: &mut [SignalSender]) {
         let mut backoff = Backoff::default();
-        while !*self.stop.borrow() {
-            let mut stop = self.stop.clone();
+        while !self.stop.is_cancelled() {
+            let stop = self.stop.clone();
             let joined = tokio::select! {
-                () = until_set(&mut stop) => return,
+                () = stop.cancelled() => return,
                 joined = while_dropping(senders, self.join()) => joined,
             };
             let pause = match joined {
@@ -172,7 +172,7 @@ impl EdgeSender {
             };
             // Records keep expiring during the pause before the next connection attempt.
             let paused = while_dropping(senders, tokio::time::sleep(pause));
-            tokio::select! { () = until_set(&mut stop) => {} () = paused => {} }
+            stop.run_until_cancelled(paused).await;
         }
     }
 

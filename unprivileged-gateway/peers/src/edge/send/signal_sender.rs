@@ -6,7 +6,6 @@
 //! while there is no core.
 
 use super::super::message_reader::{MessageReader, ReadFailure};
-use super::super::until_set;
 use super::super::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use super::in_flight::InFlight;
 use config::OnQuarantineFull;
@@ -20,6 +19,7 @@ use store::reader::retry::Backoff;
 use store::{Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader, Skipped};
 
 /// The number of stored bytes that are read from the WAL at a time.
@@ -62,7 +62,7 @@ pub(super) struct SignalSender {
     ledger: Arc<Ledger>,
     quarantine: QuarantineLog,
     on_quarantine_full: OnQuarantineFull,
-    stop: watch::Receiver<bool>,
+    stop: CancellationToken,
     /// The epoch of this process.
     epoch: Epoch,
     /// The frame that the core has permanently rejected, and the reason.
@@ -95,7 +95,7 @@ impl SignalSender {
         store: &Store,
         telemetry: &Telemetry,
         on_quarantine_full: OnQuarantineFull,
-        stop: &watch::Receiver<bool>,
+        stop: &CancellationToken,
     ) -> Option<SignalSender> {
         Some(SignalSender {
             id: id.clone(),
@@ -135,13 +135,13 @@ impl SignalSender {
 
     /// Sends until the connection ends or the gateway stops.
     pub(super) async fn run(&mut self, connection: &Connection) -> End {
-        let mut stop = self.stop.clone();
+        let stop = self.stop.clone();
         loop {
             match self.stream(connection).await {
                 StreamEnd::Next => {}
                 StreamEnd::End(end) => return end,
                 StreamEnd::Pause(pause) => tokio::select! {
-                    () = until_set(&mut stop) => return End::Stopped,
+                    () = stop.cancelled() => return End::Stopped,
                     _ = connection.closed() => return End::Lost,
                     () = tokio::time::sleep(pause) => {}
                     () = self.keep_dropping() => {}
@@ -163,7 +163,7 @@ impl SignalSender {
     /// Moves the cursor to the ledger's floor. The core learns of it from the beginning of the next stream.
     async fn drop_expired(&self) {
         let mut reader = self.log.reader(self.log.cursor(&self.id).unwrap_or_default().seq);
-        while reader.position() < self.ledger.floor() && !*self.stop.borrow() {
+        while reader.position() < self.ledger.floor() && !self.stop.is_cancelled() {
             let Ok(batch) = self.read(&mut reader) else { return };
             let holes = batch.skipped.iter().map(|hole| (hole.to, hole.items, self.damaged(hole)));
             let frames = batch.frames.iter().map_while(|frame| {
@@ -235,7 +235,7 @@ impl SignalSender {
             }
             self.ledger.idle();
             tokio::select! {
-                () = until_set(&mut self.stop) => return Err(StreamEnd::End(End::Stopped)),
+                () = self.stop.cancelled() => return Err(StreamEnd::End(End::Stopped)),
                 _ = connection.closed() => return Err(StreamEnd::End(End::Lost)),
                 _ = self.rounds.changed() => {}
             }
@@ -282,7 +282,7 @@ impl SignalSender {
             }
             let writes = !in_flight.queue.is_empty();
             let event = tokio::select! {
-                () = until_set(&mut self.stop) => Event::Stop,
+                () = self.stop.cancelled() => Event::Stop,
                 response = inbox.next() => Event::Response(response.map(|arrived| arrived.map(|a| a.message))),
                 written = out.write_chunks(in_flight.queue.make_contiguous()), if writes => Event::Wrote(written),
                 _ = self.rounds.changed(), if caught_up => Event::More,

@@ -46,7 +46,7 @@ impl Gateway {
         let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), &parts)
             .unwrap_or_else(|e| panic!("{e}"));
         let address = listener.local_addr().expect("the listener is bound");
-        (address, orphans, tokio::spawn(listener.serve(self.stop.subscribe())))
+        (address, orphans, tokio::spawn(listener.serve(self.stop.token().clone())))
     }
 
     fn ledger_of(&self, signal: Signal, id: &str) -> telemetry::LedgerSnapshot {

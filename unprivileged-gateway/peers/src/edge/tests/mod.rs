@@ -22,7 +22,7 @@ use store::budget::Budget;
 use store::intake::IncomingFrame;
 use telemetry::Telemetry;
 use telemetry::source::Source;
-use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use wal::Frame;
 
 /// No passing test takes this long.
@@ -44,7 +44,7 @@ struct Gateway {
     store: Store,
     telemetry: Telemetry,
     config: Config,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
 }
 
 impl TestSetup {
@@ -69,7 +69,7 @@ impl TestSetup {
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let telemetry = Telemetry::new();
         let store = Store::open(&config, telemetry.clone()).expect("the store opens");
-        Gateway { store, telemetry, config, stop: watch::Sender::new(false) }
+        Gateway { store, telemetry, config, stop: CancellationToken::new().drop_guard() }
     }
 
     /// Starts a core on `port`, or on any port for 0.
@@ -101,7 +101,7 @@ impl TestSetup {
         };
         let listener = super::receive::Binder::default().bind(&edge, &parts).unwrap_or_else(|e| panic!("{e}"));
         let address = listener.local_addr().expect("the listener is bound");
-        let task = tokio::spawn(listener.serve(core.stop.subscribe()));
+        let task = tokio::spawn(listener.serve(core.stop.token().clone()));
         (core, address, task)
     }
 
@@ -121,7 +121,7 @@ impl TestSetup {
 impl Gateway {
     /// Starts the sender threads, which run until `stop` is set.
     fn send(&self) -> Vec<std::thread::JoinHandle<()>> {
-        super::send::start(&self.config, &self.store, &self.telemetry, &self.stop.subscribe())
+        super::send::start(&self.config, &self.store, &self.telemetry, self.stop.token())
             .unwrap_or_else(|e| panic!("{e}"))
     }
 
@@ -183,7 +183,7 @@ impl Gateway {
     }
 
     async fn end(self, threads: Vec<std::thread::JoinHandle<()>>) {
-        let _ = self.stop.send(true);
+        self.stop.token().cancel();
         let store = self.store;
         let closed = tokio::task::spawn_blocking(move || {
             threads.into_iter().for_each(|t| t.join().expect("the sender stops cleanly"));

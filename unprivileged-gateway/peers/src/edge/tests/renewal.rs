@@ -4,13 +4,14 @@
 use super::*;
 use std::path::Path;
 
-/// Offers numbered frames until the flag is set. The task returns their number.
-fn flow(edge: &Arc<Gateway>) -> (watch::Sender<bool>, tokio::task::JoinHandle<u32>) {
-    let (enough, is_enough) = watch::channel(false);
+/// Offers numbered frames until the guard is dropped. The task returns their number.
+fn flow(edge: &Arc<Gateway>) -> (DropGuard, tokio::task::JoinHandle<u32>) {
+    let is_enough = CancellationToken::new();
+    let enough = is_enough.clone().drop_guard();
     let edge = edge.clone();
     let offering = tokio::spawn(async move {
         let mut n = 0;
-        while !*is_enough.borrow() {
+        while !is_enough.is_cancelled() {
             n += 1;
             edge.offer(Signal::ALL[n as usize % 4], n, body(n, 3_000)).await;
             // This sleep only paces the sender.
@@ -66,7 +67,7 @@ async fn a_renewed_certificate_applies_to_new_connections_only() {
     until("more records are sent", || edge.ledger(Signal::Logs).sent > sent).await;
     assert_eq!(core.telemetry.edges().peers(), before, "the connection is unchanged");
 
-    let _ = enough.send(true);
+    drop(enough);
     let offered = offering.await.expect("the task finishes");
     assert_delivered_once(&core, &edge, offered).await;
     Arc::into_inner(edge).expect("the edge has no other owner").end(threads).await;
@@ -95,7 +96,7 @@ async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     })
     .await;
 
-    let _ = enough.send(true);
+    drop(enough);
     let offered = offering.await.expect("the task finishes");
     assert_delivered_once(&core, &edge, offered).await;
     assert_eq!(edge.last_error(Signal::Logs), "", "reaching the maximum age is not an error");

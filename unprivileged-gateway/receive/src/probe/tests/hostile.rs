@@ -5,6 +5,7 @@ use crate::probe::inbox::FrameReader;
 use crate::probe::session::{Disconnect, ProbeContext, run};
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
+use tokio_util::sync::CancellationToken;
 
 fn gateway(store: &Store, telemetry: &Telemetry) -> ProbeContext {
     ProbeContext {
@@ -25,7 +26,7 @@ fn run_session(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     runtime.block_on(async {
         let (ours, mut theirs) = tokio::io::duplex(bytes.len().max(4096));
-        let (_stop, stopped) = watch::channel(false);
+        let stopped = CancellationToken::new();
         theirs.write_all(bytes).await.expect("the pipe is open");
         theirs.shutdown().await.expect("the pipe is open");
         let budget = budget.clone();

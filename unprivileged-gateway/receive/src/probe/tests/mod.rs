@@ -24,7 +24,7 @@ use store::Store;
 use store::budget::Budget;
 use store::enrich::lines::LogFileMetadata;
 use telemetry::Telemetry;
-use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// No passing test takes this long.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ pub(super) struct Gateway {
     pub(super) telemetry: Telemetry,
     pub(super) probe_state: ProbeState,
     pub(super) pods: PodIndex,
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     thread: JoinHandle<()>,
 }
 
@@ -72,7 +72,8 @@ impl TestStorage {
 
     pub(super) fn gateway(&self, storage: &Path) -> Gateway {
         let (store, telemetry) = self.store(storage);
-        let (stop, stopped) = watch::channel(false);
+        let stopped = CancellationToken::new();
+        let stop = stopped.clone().drop_guard();
         let pods = PodIndex::default();
         let setup = Setup {
             socket: self.socket(),
@@ -100,7 +101,7 @@ pub(super) fn setup() -> (TestStorage, FakeProbe, Gateway) {
 
 impl Gateway {
     pub(super) fn end(self) {
-        let _ = self.stop.send(true);
+        self.stop.token().cancel();
         self.thread.join().expect("the client does not panic");
         self.store.close();
     }
