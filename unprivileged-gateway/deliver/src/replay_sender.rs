@@ -15,14 +15,13 @@ use model::labels::Labels;
 use model::signal::Signal;
 use model::wire::{self, WireError};
 use net::http::SetupError;
-use retry::{Failure, Meaning};
+use retry::{Backoff, Failure, Meaning};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
 use store::quarantine::Header;
 use store::reader::file_lines;
-use store::reader::retry::Backoff;
 use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
 
 /// A replay of the quarantine waits this long for a backend that limits its rate.
@@ -165,10 +164,11 @@ fn round(
 
 /// Sends a request, and retries it for `timeout` after the failures that `is_retried` selects.
 async fn retry_for(sender: &Sender, request: Bytes, timeout: Duration, is_retried: fn(Failure) -> bool) -> Outcome {
-    let (begun, mut backoff) = (Instant::now(), Backoff::default());
+    let (begun, mut backoff, mut retries) = (Instant::now(), Backoff::default(), 0);
     loop {
-        let (response, _) = sender.send(request.clone(), 0, backoff.tries()).await;
-        let pause = backoff.next(fastrand::f64(), response.retry_after);
+        let (response, _) = sender.send(request.clone(), 0, retries).await;
+        retries += 1;
+        let pause = backoff.jittered(fastrand::f64(), response.retry_after);
         match response.meaning {
             _ if response.is_plain_success() => return Outcome::Taken,
             Meaning::Failed(failure) if is_retried(failure) && begun.elapsed() + pause <= timeout => {

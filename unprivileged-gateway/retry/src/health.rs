@@ -1,5 +1,6 @@
 //! Tracks whether the destination is up, how long to pause, and the allowed concurrency and size of requests.
 
+use crate::backoff::hinted;
 use crate::evidence::{Noise, Serials};
 use crate::{Failed, Failure, Options};
 use fastrand::Rng;
@@ -12,8 +13,6 @@ pub(crate) const QUICK_PAUSE: Duration = Duration::from_millis(4);
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// The maximum backoff. A destination that recovers is noticed within this time.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The longest pause that a destination may ask for.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// The minimum learnt size limit. A failure that looks like a smaller limit may have another cause.
 pub(crate) const LEARNT_BYTES_MIN: usize = 32 << 10;
 /// A learnt size limit is doubled after this many accepted requests, in case the destination's limit was raised.
@@ -29,7 +28,7 @@ pub(crate) fn backoff(first: Duration, attempt: u32, rng: &mut Rng) -> Duration 
 
 /// Returns the pause that a destination has requested, plus jitter so that gateways do not retry together.
 pub(crate) fn requested_pause(retry_after: Option<Duration>, rng: &mut Rng) -> Option<Duration> {
-    retry_after.map(|after| after.min(RETRY_AFTER_MAX) + FIRST_PAUSE.mul_f64(5.0 * rng.f64()))
+    retry_after.map(|after| hinted(after, rng.f64()))
 }
 
 #[derive(Debug)]

@@ -38,6 +38,7 @@
 //! accepted nothing since the start, the engine cannot distinguish that from an outage, and keeps retrying.
 
 mod backlog;
+mod backoff;
 mod engine;
 mod evidence;
 mod group;
@@ -47,6 +48,7 @@ mod split;
 mod status;
 mod trial;
 
+pub use backoff::Backoff;
 pub use engine::{Engine, Next, Suspect, Ticket};
 pub use status::{ERRORS, Meaning, Override, Status};
 

@@ -9,6 +9,7 @@
 
 use crate::commit_window::{Arrivals, CommitWindow};
 use parking_lot::{Condvar, Mutex};
+use retry::Backoff;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -27,7 +28,7 @@ const DEFERRED_WAIT_MAX: Duration = Duration::from_millis(200);
 /// The maximum time before a changed cursor is committed.
 const IDLE_COMMIT: Duration = Duration::from_secs(1);
 /// The initial and the maximum delay between attempts to reopen a closed intake.
-const REOPEN_FIRST: Duration = Duration::from_millis(500);
+const REOPEN_FIRST: Duration = Duration::from_secs(1);
 const REOPEN_MAX: Duration = Duration::from_secs(10);
 
 const NO_READ_PAUSE: u64 = u64::MAX;
@@ -248,12 +249,12 @@ impl Worker {
 /// The backoff for reopening an intake that was closed after two segments failed.
 struct Reopen {
     not_before: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Default for Reopen {
     fn default() -> Self {
-        Reopen { not_before: Instant::now(), pause: REOPEN_FIRST }
+        Reopen { not_before: Instant::now(), backoff: Backoff::new(REOPEN_FIRST, REOPEN_MAX) }
     }
 }
 
@@ -271,8 +272,7 @@ impl Reopen {
                 tracing::warn!(
                     log = name, error = %e, "failed to reopen the WAL for writing; stored records are still delivered"
                 );
-                self.pause = (self.pause * 2).min(REOPEN_MAX);
-                self.not_before = Instant::now() + self.pause;
+                self.not_before = Instant::now() + self.backoff.pause();
             }
         }
     }

@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client, Resource};
 use pods::object::Key;
+use retry::Backoff;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
@@ -135,20 +136,6 @@ impl<O: PartialEq> ObjectMap<O> {
     }
 }
 
-/// Exponential backoff.
-struct Backoff {
-    next: Duration,
-}
-
-impl Backoff {
-    /// Sleeps for `first`, doubling each time up to `max`. Jitter keeps many nodes from retrying at the same moment.
-    async fn sleep(&mut self, first: Duration, max: Duration) {
-        let this = self.next.clamp(first, max);
-        self.next = this * 2;
-        tokio::time::sleep(this / 2 + this.mul_f64(fastrand::f64() / 2.0)).await;
-    }
-}
-
 /// The parameters of one watch.
 #[derive(Clone)]
 pub(super) struct Watch {
@@ -184,7 +171,7 @@ impl Watch {
             None => Api::all(self.client.clone()),
         };
         let mut known = ObjectMap(BTreeMap::new());
-        let mut backoff = Backoff { next: Duration::ZERO };
+        let mut backoff = Backoff::default();
         loop {
             let failure = self.until_relist::<K, F>((&api, &status), &mut known, &mut backoff, &mut notify).await;
             if failure == ListWatchError::Absent && !known.0.is_empty() {
@@ -254,7 +241,7 @@ impl Watch {
                 }
                 None => return ListWatchError::Failed("the watch stream was closed".to_owned()),
             };
-            backoff.next = Duration::ZERO;
+            backoff.reset();
             status.works(known.0.len());
             if let Some(watch_event) = watch_event {
                 status.count(&watch_event);
@@ -279,10 +266,12 @@ impl Watch {
             notify(WatchEvent::Interrupted(failure.clone())).await;
         }
         let RetryDelays { error, error_max, absent, absent_max, .. } = self.delays;
-        match failure {
-            ListWatchError::Absent => backoff.sleep(absent, absent_max).await,
-            _ => backoff.sleep(error, error_max).await,
-        }
+        let pause = match failure {
+            ListWatchError::Absent => backoff.pause_within(absent, absent_max),
+            _ => backoff.pause_within(error, error_max),
+        };
+        // Jitter keeps many nodes from retrying at the same moment.
+        tokio::time::sleep(pause / 2 + pause.mul_f64(fastrand::f64() / 2.0)).await;
         failure
     }
 }

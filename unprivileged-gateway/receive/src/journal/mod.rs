@@ -16,6 +16,7 @@ use model::envelope::{IntakeMetadata, Kind};
 use model::loki::JOURNAL_LABELS;
 use model::signal::Signal;
 use prost::Message;
+use retry::Backoff;
 use std::io::{BufReader, Read};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -77,7 +78,7 @@ struct JournalReader {
 
 impl JournalReader {
     fn run(self) {
-        let mut pause = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         while !self.stop.is_cancelled() {
             let began = Instant::now();
             let why = match self.spawn() {
@@ -91,11 +92,11 @@ impl JournalReader {
                 return;
             }
             if began.elapsed() > RETRY_MAX {
-                pause = RETRY_FIRST;
+                backoff.reset();
             }
+            let pause = backoff.pause();
             tracing::warn!(again_in_s = pause.as_secs(), "cannot read the journal: {why}");
             self.sleep(pause);
-            pause = (pause * 2).min(RETRY_MAX);
         }
     }
 
@@ -198,7 +199,7 @@ impl JournalReader {
         let body: bytes::Bytes = entry::request(batch).encode_to_vec().into();
         let (items, len) = (batch.len() as u32, body.len() as u64);
         let cursor = batch.last().map(|entry| entry.cursor.clone()).unwrap_or_default();
-        let mut pause = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let mark = self.store.mark_synced(Signal::Logs, &Stream::Journal(self.stream));
             let seq = mark.and_then(|m| m.contiguous_end()).unwrap_or(0);
@@ -226,9 +227,9 @@ impl JournalReader {
                 }
                 Err(refusal) => {
                     self.telemetry.refused(Source::Journal, Signal::Logs, refusal.reason, u64::from(items));
+                    let pause = backoff.pause();
                     tracing::warn!(again_in_s = pause.as_secs(), "cannot store journal entries; retrying: {refusal}");
                     self.sleep(refusal.retry_after.unwrap_or(pause));
-                    pause = (pause * 2).min(RETRY_MAX);
                     if self.stop.is_cancelled() {
                         return Ok(());
                     }

@@ -7,6 +7,7 @@ use super::status::ProbeState;
 use config::Config;
 use model::pprof::Limits;
 use pods::PodIndex;
+use retry::Backoff;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -108,12 +109,12 @@ impl Setup {
             }
             let (text, pause) = match end {
                 Disconnect::Stopped => break,
-                Disconnect::Gone(text) => (text, absent.next()),
+                Disconnect::Gone(text) => (text, absent.pause()),
                 Disconnect::Refused(text) => {
-                    (format!("the WAL failed to store appended frames: {text}"), absent.next())
+                    (format!("the WAL failed to store appended frames: {text}"), absent.pause())
                 }
                 Disconnect::Broken(text) => {
-                    let pause = broken.next();
+                    let pause = broken.pause();
                     tracing::error!(why = text, pause_s = pause.as_secs(), "the probe violated the socket protocol");
                     (format!("the probe violated the protocol: {text}"), pause)
                 }
@@ -124,28 +125,5 @@ impl Setup {
             stop.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
         context.probe_state.gone(None);
-    }
-}
-
-/// An exponential backoff.
-struct Backoff {
-    first: Duration,
-    max: Duration,
-    next: Duration,
-}
-
-impl Backoff {
-    fn new(first: Duration, max: Duration) -> Backoff {
-        Backoff { first, max, next: first }
-    }
-
-    fn next(&mut self) -> Duration {
-        let now = self.next;
-        self.next = (now * 2).min(self.max);
-        now
-    }
-
-    fn reset(&mut self) {
-        self.next = self.first;
     }
 }

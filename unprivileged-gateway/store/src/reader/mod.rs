@@ -2,11 +2,10 @@
 
 pub mod cursor_tracker;
 pub mod file_lines;
-pub mod retry;
 
 use crate::quarantine::FULL;
-use crate::reader::retry::Backoff;
 use crate::{Ledger, QuarantineItem, QuarantineLog};
+use retry::Backoff;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +46,7 @@ pub async fn keep_all(
                 CHECK_SPACE_EVERY
             }
             Some(Err(refusal)) => {
-                let pause = backoff.next(fastrand::f64(), refusal.retry_after);
+                let pause = backoff.jittered(fastrand::f64(), refusal.retry_after);
                 tracing::error!(
                     destination = %ledger.id, error = %refusal, "failed to quarantine rejected records, will retry"
                 );

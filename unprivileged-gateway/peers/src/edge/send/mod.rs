@@ -19,13 +19,13 @@ use futures_util::future::join_all;
 use net::client_tls::quic_config;
 use net::http::SetupError;
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
+use retry::Backoff;
 use signal_sender::SignalSender;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::Store;
 use store::destination_config::KIND;
-use store::reader::retry::Backoff;
 use telemetry::Telemetry;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -150,7 +150,7 @@ impl EdgeSender {
             };
             let pause = match joined {
                 Ok(joined) => {
-                    backoff = Backoff::default();
+                    backoff.reset();
                     self.cores.welcomed(joined.address);
                     self.greet(&joined.core, senders);
                     let drains = self.serve(joined, senders).await;
@@ -159,7 +159,7 @@ impl EdgeSender {
                 }
                 Err(ConnectFailure(why, after)) => {
                     self.cores.failed(Instant::now());
-                    let pause = backoff.next(fastrand::f64(), after);
+                    let pause = backoff.jittered(fastrand::f64(), after);
                     tracing::warn!(
                         destination = %self.id,
                         why,

@@ -11,11 +11,11 @@ use super::in_flight::InFlight;
 use config::OnQuarantineFull;
 use model::signal::Signal;
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
+use retry::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::{Counts, CursorTracker};
 use store::reader::keep_all;
-use store::reader::retry::Backoff;
 use store::{Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
@@ -337,7 +337,7 @@ impl SignalSender {
                 return StreamEnd::Next;
             }
         }
-        let pause = self.backoff.next(fastrand::f64(), Some(Duration::from_millis(after_ms.into())));
+        let pause = self.backoff.jittered(fastrand::f64(), Some(Duration::from_millis(after_ms.into())));
         tracing::warn!(
             destination = %self.id,
             signal = %self.signal,
@@ -414,7 +414,7 @@ impl SignalSender {
             self.ledger.requested(request);
         }
         self.ledger.succeeded();
-        self.backoff = Backoff::default();
+        self.backoff.reset();
         true
     }
 
