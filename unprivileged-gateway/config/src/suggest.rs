@@ -42,8 +42,11 @@ pub fn nearest<'a>(wrong: &str, known: impl Iterator<Item = &'a str> + Clone) ->
     if let Some(word) = other.filter_map(|ours| known.clone().find(|word| *word == ours)).next() {
         return Some(word);
     }
-    let allowed = (folded.chars().take(WORD_CHARS_MAX).count() / 3).max(1);
-    let near = known.map(|word| (distance(&folded, word), word)).filter(|(edits, _)| *edits <= allowed);
+    let start = |word: &str| word.chars().take(WORD_CHARS_MAX).collect::<String>();
+    let folded = start(&folded);
+    let allowed = (folded.chars().count() / 3).max(1);
+    let near =
+        known.map(|word| (strsim::osa_distance(&folded, &start(word)), word)).filter(|(edits, _)| *edits <= allowed);
     near.min().map(|(_, word)| word)
 }
 
@@ -59,26 +62,6 @@ fn fold(word: &str) -> String {
         out.push(if c == '-' { '_' } else { c.to_ascii_lowercase() });
     }
     out
-}
-
-/// Returns the restricted Damerau-Levenshtein distance. Both words are truncated to [`WORD_CHARS_MAX`].
-fn distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().take(WORD_CHARS_MAX).collect();
-    let b: Vec<char> = b.chars().take(WORD_CHARS_MAX).collect();
-    let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];
-    for i in 0..=a.len() {
-        for j in 0..=b.len() {
-            rows[i][j] = if i == 0 || j == 0 {
-                i + j
-            } else {
-                let same = usize::from(a[i - 1] != b[j - 1]);
-                let swapped = i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1];
-                let plain = (rows[i - 1][j] + 1).min(rows[i][j - 1] + 1).min(rows[i - 1][j - 1] + same);
-                if swapped { plain.min(rows[i - 2][j - 2] + 1) } else { plain }
-            };
-        }
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use prost::Message;
 use retry::{ERRORS, Meaning, Override};
 use std::io::Write;
 use std::time::Duration;
+use tonic_types::pb::{RetryInfo, Status as RpcStatus};
 
 /// The maximum size of a request that combines several frames. gRPC receivers refuse more than 4 MiB by default.
 pub(crate) const REQUEST_BYTES: usize = 3 << 20;
@@ -66,38 +67,6 @@ struct PartialSuccess {
     error_message: String,
 }
 
-/// `google.rpc.Status`.
-#[derive(Message)]
-struct RpcStatus {
-    #[prost(string, tag = "2")]
-    message: String,
-    #[prost(message, repeated, tag = "3")]
-    details: Vec<Any>,
-}
-
-#[derive(Message)]
-struct Any {
-    #[prost(string, tag = "1")]
-    type_url: String,
-    #[prost(bytes = "vec", tag = "2")]
-    value: Vec<u8>,
-}
-
-/// `google.rpc.RetryInfo`.
-#[derive(Message)]
-struct RetryInfo {
-    #[prost(message, optional, tag = "1")]
-    delay: Option<Delay>,
-}
-
-#[derive(Message)]
-struct Delay {
-    #[prost(uint64, tag = "1")]
-    seconds: u64,
-    #[prost(uint32, tag = "2")]
-    nanos: u32,
-}
-
 /// Adds the number of rejected records to a success. A body that is not OTLP, such as a short text, rejects none.
 pub(crate) fn read_partial_success(response: &mut Response, body: &[u8]) {
     if let Some(partial) = ExportResponse::decode(body).ok().and_then(|body| body.partial_success) {
@@ -112,6 +81,6 @@ pub(crate) fn status_message(body: &[u8]) -> Option<String> {
 pub(crate) fn retry_info(details: &[u8]) -> Option<Duration> {
     let details = RpcStatus::decode(details).ok()?.details;
     let info = details.iter().find(|any| any.type_url.ends_with("google.rpc.RetryInfo"))?;
-    let Delay { seconds, nanos } = RetryInfo::decode(&info.value[..]).ok()?.delay?;
-    Some(Duration::new(seconds, nanos.min(999_999_999)))
+    let delay = RetryInfo::decode(&info.value[..]).ok()?.retry_delay?;
+    Some(Duration::new(delay.seconds as u64, (delay.nanos as u32).min(999_999_999)))
 }

@@ -9,8 +9,9 @@ use model::labels::{Labels, LabelsBuilder};
 use model::names::Names;
 use model::relabel::Rules;
 use model::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::{BTreeMap, HashSet};
-use std::fmt::{Debug, Write};
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -291,6 +292,19 @@ fn host_and_port(address: &str, default_port: u16) -> Result<String, String> {
     }
 }
 
+/// The bytes that Go percent-encodes in a query and in a path.
+const QUERY_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const PATH_ESCAPED: &AsciiSet = &QUERY_ESCAPED
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
+
 /// Returns the path and query of the request. The `__param_...` labels override the job's parameters.
 fn path_and_query(labels: &LabelsBuilder, defaults: &TargetDefaults) -> String {
     let mut out = String::new();
@@ -298,7 +312,7 @@ fn path_and_query(labels: &LabelsBuilder, defaults: &TargetDefaults) -> String {
     if !path.starts_with('/') {
         out.push('/');
     }
-    escape(path, b"$&+,/:;=@-_.~", &mut out);
+    out.extend(utf8_percent_encode(path, PATH_ESCAPED));
     let mut params: BTreeMap<&str, Vec<&str>> = defaults
         .params
         .iter()
@@ -316,23 +330,16 @@ fn path_and_query(labels: &LabelsBuilder, defaults: &TargetDefaults) -> String {
     for (name, value) in params.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value))) {
         out.push(separator);
         separator = '&';
-        escape(name, b"-_.~", &mut out);
+        out.push_str(&query_escape(name));
         out.push('=');
-        escape(value, b"-_.~", &mut out);
+        out.push_str(&query_escape(value));
     }
     out
 }
 
-/// Percent-encodes every byte but letters, digits and those in `plain`.
-fn escape(text: &str, plain: &[u8], out: &mut String) {
-    for byte in text.bytes() {
-        match byte {
-            _ if byte.is_ascii_alphanumeric() || plain.contains(&byte) => out.push(char::from(byte)),
-            // A space is encoded as `+` only in a query.
-            b' ' if !plain.contains(&b'/') => out.push('+'),
-            _ => drop(write!(out, "%{byte:02X}")),
-        }
-    }
+/// Encodes a name or value of a query as Go does.
+fn query_escape(text: &str) -> String {
+    utf8_percent_encode(text, QUERY_ESCAPED).to_string().replace("%20", "+")
 }
 
 #[cfg(test)]

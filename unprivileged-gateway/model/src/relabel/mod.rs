@@ -13,7 +13,6 @@
 
 mod case;
 mod check;
-mod md5;
 mod pattern;
 mod re2;
 mod template;
@@ -23,6 +22,7 @@ pub use pattern::{Budget, Pattern, Search};
 use crate::labels::{Labels, LabelsBuilder};
 use crate::names::is_legacy_label;
 use crate::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
+use md5::{Digest, Md5};
 use template::Template;
 
 /// The action of a rule.
@@ -254,7 +254,11 @@ impl CompiledRule {
         name.clear();
         value.clear();
         match self.action {
-            Action::HashMod => value.push_str(&(md5::tail(text.as_bytes()) % self.modulus.max(1)).to_string()),
+            Action::HashMod => {
+                // Prometheus applies the modulus to the last eight bytes of the digest.
+                let hash = u128::from_be_bytes(Md5::digest(text.as_bytes()).into()) as u64;
+                value.push_str(&(hash % self.modulus.max(1)).to_string());
+            }
             Action::Lowercase => value.extend(text.chars().map(case::lower)),
             Action::Uppercase => value.extend(text.chars().map(case::upper)),
             _ => {

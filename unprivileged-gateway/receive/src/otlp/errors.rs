@@ -3,13 +3,13 @@
 //! Retryable errors always carry RetryInfo or Retry-After, because clients do not retry RESOURCE_EXHAUSTED without it.
 
 use crate::listener::errors::RequestError;
-use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
-use std::time::Duration;
+use prost_types::Any;
 use store::budget::BudgetExceeded;
 use store::intake::RefusalClass;
 use tonic::{Code, Status};
+use tonic_types::pb::{RetryInfo, Status as RpcStatus};
 
 impl RequestError {
     fn code(&self) -> Code {
@@ -32,10 +32,7 @@ impl RequestError {
         let (code, message) = (self.code(), self.message());
         match self.retry_after() {
             None => Status::new(code, message),
-            Some(wait) => {
-                let details = RpcStatus::new(code, message.clone(), Some(wait)).encode_to_vec();
-                Status::with_details(code, message, Bytes::from(details))
-            }
+            Some(_) => Status::with_details(code, message, self.rpc_status_with(code).encode_to_vec().into()),
         }
     }
 
@@ -59,74 +56,28 @@ impl RequestError {
     /// Returns the `google.rpc.Status` for the HTTP body. Its code corresponds to the HTTP status.
     pub(super) fn rpc_status(&self) -> RpcStatus {
         let is_final = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE].contains(&self.http());
-        let code = if is_final { Code::InvalidArgument } else { self.code() };
-        RpcStatus::new(code, self.message(), self.retry_after())
+        self.rpc_status_with(if is_final { Code::InvalidArgument } else { self.code() })
     }
-}
 
-/// `google.rpc.Status` (googleapis, `google/rpc/status.proto`).
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct RpcStatus {
-    #[prost(int32, tag = "1")]
-    pub code: i32,
-    #[prost(string, tag = "2")]
-    pub message: String,
-    #[prost(message, repeated, tag = "3")]
-    pub details: Vec<Any>,
-}
-
-/// `google.protobuf.Any`.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Any {
-    #[prost(string, tag = "1")]
-    pub type_url: String,
-    #[prost(bytes = "vec", tag = "2")]
-    pub value: Vec<u8>,
-}
-
-/// `google.rpc.RetryInfo` (googleapis, `google/rpc/error_details.proto`).
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct RetryInfo {
-    #[prost(message, optional, tag = "1")]
-    pub retry_delay: Option<Delay>,
-}
-
-/// `google.protobuf.Duration`.
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Delay {
-    #[prost(int64, tag = "1")]
-    pub seconds: i64,
-    #[prost(int32, tag = "2")]
-    pub nanos: i32,
-}
-
-/// The type URL of RetryInfo in an `Any`.
-pub(super) const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
-
-impl RpcStatus {
-    fn new(code: Code, message: String, retry: Option<Duration>) -> RpcStatus {
-        let details = retry.map(|wait| {
-            let delay = Delay { seconds: wait.as_secs() as i64, nanos: wait.subsec_nanos() as i32 };
-            Any { type_url: RETRY_INFO.into(), value: RetryInfo { retry_delay: Some(delay) }.encode_to_vec() }
+    fn rpc_status_with(&self, code: Code) -> RpcStatus {
+        let details = self.retry_after().map(|wait| {
+            let value = RetryInfo { retry_delay: wait.try_into().ok() }.encode_to_vec();
+            Any { type_url: RETRY_INFO.into(), value }
         });
-        RpcStatus { code: code as i32, message, details: details.into_iter().collect() }
+        RpcStatus { code: code as i32, message: self.message(), details: details.into_iter().collect() }
     }
 
-    /// Encodes the status with protobuf's JSON mapping, in which a duration is a string of seconds.
+    /// Returns [`Self::rpc_status`] in protobuf's JSON mapping, in which a duration is a string of seconds.
     pub(super) fn json(&self) -> String {
-        let details: Vec<_> = self
-            .details
-            .iter()
-            .filter_map(|any| RetryInfo::decode(any.value.as_slice()).ok()?.retry_delay)
-            .map(|delay| {
-                let seconds = delay.seconds as f64 + f64::from(delay.nanos) / 1e9;
-                serde_json::json!({"@type": RETRY_INFO, "retryDelay": format!("{seconds}s")})
-            })
-            .collect();
-        let mut status = serde_json::json!({"code": self.code, "message": self.message});
-        if !details.is_empty() {
-            status["details"] = details.into();
+        let RpcStatus { code, message, .. } = self.rpc_status();
+        let mut status = serde_json::json!({"code": code, "message": message});
+        if let Some(wait) = self.retry_after() {
+            let delay = format!("{}s", wait.as_secs_f64());
+            status["details"] = serde_json::json!([{"@type": RETRY_INFO, "retryDelay": delay}]);
         }
         status.to_string()
     }
 }
+
+/// The type URL of RetryInfo in an `Any`.
+pub(super) const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";

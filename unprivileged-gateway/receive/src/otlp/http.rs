@@ -221,10 +221,9 @@ fn accepted(signal: Signal, encoding: Encoding, taken: Accepted) -> Response<Ful
 }
 
 fn refused(error: &RequestError, encoding: Encoding) -> Response<Full<Bytes>> {
-    let status = error.rpc_status();
     let mut response = match encoding {
-        Encoding::Protobuf => response(error.http(), PROTOBUF, Bytes::from(status.encode_to_vec())),
-        Encoding::Json => response(error.http(), JSON, Bytes::from(status.json())),
+        Encoding::Protobuf => response(error.http(), PROTOBUF, Bytes::from(error.rpc_status().encode_to_vec())),
+        Encoding::Json => response(error.http(), JSON, Bytes::from(error.json())),
     };
     if let Some(wait) = error.retry_after() {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(retry_after_seconds(wait)));

@@ -1,7 +1,7 @@
 //! Tests the responses of the gRPC listener with tonic's client.
 
 use super::*;
-use crate::otlp::errors::{RETRY_INFO, RetryInfo, RpcStatus};
+use crate::otlp::errors::RETRY_INFO;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
+use tonic_types::pb::{RetryInfo, Status as RpcStatus};
 
 pub(super) const LOGS: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
 pub(super) const TRACES: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";

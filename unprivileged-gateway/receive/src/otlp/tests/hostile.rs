@@ -3,9 +3,9 @@
 
 use super::grpc::{framed, raw};
 use super::*;
-use crate::otlp::errors::RpcStatus;
 use model::otlp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic_types::pb::Status as RpcStatus;
 
 /// Compresses 8 MiB of zeros.
 fn bomb(pack: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {

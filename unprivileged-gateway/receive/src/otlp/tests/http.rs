@@ -1,9 +1,9 @@
 //! Tests the responses of the HTTP listener.
 
 use super::*;
-use crate::otlp::errors::{RetryInfo, RpcStatus};
 use std::time::Duration;
 use store::intake::RefusalClass;
+use tonic_types::pb::{RetryInfo, Status as RpcStatus};
 
 fn status_of(body: &[u8]) -> RpcStatus {
     RpcStatus::decode(body).unwrap()

@@ -2,12 +2,12 @@
 
 use super::grpc::{LOGS, channel, export_logs, framed};
 use super::*;
-use crate::otlp::errors::RpcStatus;
 use std::time::{Duration, Instant};
 use store::budget::BudgetShare;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
 use tonic::client::Grpc;
+use tonic_types::pb::Status as RpcStatus;
 
 const MIB: u64 = 1 << 20;
 
