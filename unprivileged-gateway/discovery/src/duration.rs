@@ -2,6 +2,7 @@
 //!
 //! Unlike the configuration's durations they have weeks and years, and no micro- or nanoseconds.
 
+use model::quantity::{parse_with_units, print_with_units};
 use std::time::Duration;
 
 /// The units in milliseconds, largest first. A year is 365 days.
@@ -17,40 +18,16 @@ const UNITS: [(&str, u64); 7] = [
 
 /// Parses a duration such as `1h30m`. Each unit may occur once, from largest to smallest. `0` needs no unit.
 pub(super) fn parse(text: &str) -> Option<Duration> {
-    match text {
-        "" => return None,
-        "0" => return Some(Duration::ZERO),
-        _ => {}
-    }
-    let (mut rest, mut total, mut smallest) = (text, 0_u64, 0);
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let number: u64 = rest.get(..digits)?.parse().ok()?;
-        let tail = rest.get(digits..)?;
-        let letters = tail.find(|c: char| !c.is_ascii_lowercase()).unwrap_or(tail.len());
-        let (unit, next) = tail.split_at(letters);
-        let at = UNITS.iter().position(|(name, _)| *name == unit).filter(|at| *at >= smallest)?;
-        total = total.checked_add(number.checked_mul(UNITS[at].1)?)?;
-        (rest, smallest) = (next, at + 1);
-    }
-    Some(Duration::from_millis(total))
+    if text == "0" { Some(Duration::ZERO) } else { parse_with_units(text, &UNITS).ok().map(Duration::from_millis) }
 }
 
 /// Formats a duration such as `1m30s`, truncated to milliseconds. Weeks and years are used only if they divide it.
 pub(super) fn print(duration: Duration) -> String {
-    let mut left = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    if left == 0 {
-        return "0s".to_owned();
-    }
-    let mut text = String::new();
-    for (name, unit) in UNITS {
-        let whole_only = matches!(name, "y" | "w");
-        if left >= unit && (!whole_only || left % unit == 0) {
-            text.push_str(&format!("{}{name}", left / unit));
-            left %= unit;
-        }
-    }
-    text
+    let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    print_with_units(
+        ms,
+        UNITS.into_iter().filter(|(name, unit)| !matches!(*name, "y" | "w") || ms.is_multiple_of(*unit)),
+    )
 }
 
 #[cfg(test)]

@@ -61,6 +61,11 @@ pub fn parse_size(text: &str) -> Result<u64, NotAQuantity> {
 
 /// Parses a duration such as `5ms` or `1h30m`. The units `d h m s ms us ns` may each occur once, in this order.
 pub fn parse_duration(text: &str) -> Result<Duration, NotAQuantity> {
+    parse_with_units(text, &DURATIONS).map(Duration::from_nanos)
+}
+
+/// Parses a sum such as `1h30m`. `units` lists names and factors; each may occur once, in the order of the list.
+pub fn parse_with_units(text: &str, units: &[(&str, u64)]) -> Result<u64, NotAQuantity> {
     let mut rest = text;
     let mut total: u64 = 0;
     let mut smallest_allowed = 0;
@@ -71,17 +76,17 @@ pub fn parse_duration(text: &str) -> Result<Duration, NotAQuantity> {
         if unit.is_empty() {
             return Err(if next.is_empty() { NotAQuantity::NoUnit } else { NotAQuantity::Malformed });
         }
-        let unit_index = DURATIONS.iter().position(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?;
+        let unit_index = units.iter().position(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?;
         if unit_index < smallest_allowed {
             return Err(NotAQuantity::Malformed);
         }
         smallest_allowed = unit_index + 1;
         total = number
-            .checked_mul(DURATIONS[unit_index].1)
+            .checked_mul(units[unit_index].1)
             .and_then(|part| total.checked_add(part))
             .ok_or(NotAQuantity::TooLarge)?;
         if next.is_empty() {
-            return Ok(Duration::from_nanos(total));
+            return Ok(total);
         }
         rest = next;
     }
@@ -148,9 +153,13 @@ pub fn print_size(bytes: u64) -> String {
 
 /// Formats a duration exactly. For example, 90 seconds is `1m30s`, and zero is `0s`.
 pub fn print_duration(duration: Duration) -> String {
-    let mut rest = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+    print_with_units(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX), DURATIONS)
+}
+
+/// Formats a duration as a sum of `units`, which are names and factors, largest first.
+pub fn print_with_units<'a>(mut rest: u64, units: impl IntoIterator<Item = (&'a str, u64)>) -> String {
     let mut text = String::new();
-    for (unit, factor) in DURATIONS {
+    for (unit, factor) in units {
         if rest >= factor {
             text.push_str(&format!("{}{unit}", rest / factor));
             rest %= factor;
