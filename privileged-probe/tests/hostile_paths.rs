@@ -8,8 +8,6 @@ use nix::unistd::mkfifo;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixListener;
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 const SECRET: &str = "root:secret\n";
 
@@ -79,38 +77,6 @@ fn plain_files_are_opened_beneath_the_fixed_directory_of_their_pattern() {
     reader.stop();
     nothing_leaks(&gateway);
     assert_eq!(gateway.refused("directory"), 0, "a directory that matches a pattern should not count as refused");
-}
-
-/// Replaces `path` with a file, a symlink and a FIFO in turn, as fast as possible, until `stop` is set.
-fn swap(path: &Path, secret: &Path, stop: &AtomicBool) -> u64 {
-    let (good, link, fifo) = (path.with_extension("g"), path.with_extension("l"), path.with_extension("f"));
-    let mut swaps = 0;
-    while !stop.load(Ordering::Relaxed) {
-        fs::write(&good, "honest\n").expect("write the file");
-        fs::rename(&good, path).expect("rename the file");
-        symlink(secret, &link).expect("create the symlink");
-        fs::rename(&link, path).expect("rename the file");
-        mkfifo(&fifo, Mode::S_IRUSR).expect("create the FIFO");
-        fs::rename(&fifo, path).expect("rename the file");
-        swaps += 3;
-    }
-    swaps
-}
-
-#[test]
-fn a_swap_between_check_and_open_is_caught_by_the_second_check() {
-    let node = Node::new();
-    append(&node.path("secret"), SECRET);
-    let path = node.container().join("0.log");
-    let stop = AtomicBool::new(false);
-    let (opened, refused) = std::thread::scope(|scope| {
-        let swapper = scope.spawn(|| swap(&path, &node.path("secret"), &stop));
-        let counted = probe::pod_log::race_open(&node.path("pods"), node.shown("0.log").as_bytes(), 200_000);
-        stop.store(true, Ordering::Relaxed);
-        assert!(swapper.join().expect("the thread should not panic") > 100);
-        counted
-    });
-    assert!(opened > 0 && refused > 0, "expected both outcomes: {opened} opened, {refused} refused");
 }
 
 #[test]

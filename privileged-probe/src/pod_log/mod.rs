@@ -340,26 +340,3 @@ fn files_max() -> usize {
     }
     limit.saturating_sub(OTHER_FILES) as usize
 }
-
-/// Opens a path beneath a root `times` times as the reader does, for race tests. Returns how often it was opened and
-/// how often it was refused. Panics if it opened an unexpected file.
-#[doc(hidden)]
-pub fn race_open(root: &std::path::Path, path: &[u8], times: u32) -> (u32, u32) {
-    let Ok(root) = safe_open::Root::open(root) else { return (0, 0) };
-    let (mut opened, mut refused) = (0, 0);
-    for i in 0..times {
-        // Half of the attempts skip the first check, as if the file had been swapped after it.
-        let attempt = if i % 2 == 0 { root.open_file(path, true) } else { root.open_checked(path, true) };
-        match attempt {
-            safe_open::OpenResult::Open(file, _) => {
-                let mut text = String::new();
-                let read = std::io::Read::read_to_string(&mut &file, &mut text);
-                assert!(read.is_ok() && (text.is_empty() || text == "honest\n"), "{text:?}");
-                opened += 1;
-            }
-            safe_open::OpenResult::Refused(_) => refused += 1,
-            safe_open::OpenResult::Gone => {}
-        }
-    }
-    (opened, refused)
-}

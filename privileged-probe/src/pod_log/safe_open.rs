@@ -194,3 +194,53 @@ pub(super) fn reject_reason(stat: &FileStat, refuse_hard_links: bool) -> Option<
         _ => Some(Refusal::Device),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::unistd::mkfifo;
+    use std::fs;
+    use std::os::unix::fs::symlink;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    /// Replaces `path` with a file, a symlink and a FIFO in turn, as fast as possible, until `stop` is set.
+    fn swap(path: &Path, secret: &Path, stop: &AtomicBool) -> u64 {
+        let (good, link, fifo) = (path.with_extension("g"), path.with_extension("l"), path.with_extension("f"));
+        let mut swaps = 0;
+        while !stop.load(Ordering::Relaxed) {
+            fs::write(&good, "honest\n").expect("write the file");
+            fs::rename(&good, path).expect("rename the file");
+            symlink(secret, &link).expect("create the symlink");
+            fs::rename(&link, path).expect("rename the file");
+            mkfifo(&fifo, Mode::S_IRUSR).expect("create the FIFO");
+            fs::rename(&fifo, path).expect("rename the file");
+            swaps += 3;
+        }
+        swaps
+    }
+
+    #[test]
+    fn a_swap_between_check_and_open_is_caught_by_the_second_check() {
+        let dir = tempfile::tempdir().expect("create the directory");
+        let (pods, secret) = (dir.path().join("pods"), dir.path().join("secret"));
+        fs::create_dir(&pods).expect("create the root");
+        fs::write(&secret, "root:secret\n").expect("write the secret");
+        let (root, stop) = (Root::open(&pods).expect("open the root"), AtomicBool::new(false));
+        let (mut contents, mut refused) = (std::collections::BTreeSet::new(), 0);
+        std::thread::scope(|scope| {
+            let swapper = scope.spawn(|| swap(&pods.join("0.log"), &secret, &stop));
+            for i in 0..200_000 {
+                // Half of the attempts skip the first check, as if the file had been swapped after it.
+                match if i % 2 == 0 { root.open_file(b"0.log", true) } else { root.open_checked(b"0.log", true) } {
+                    OpenResult::Open(file, _) => _ = contents.insert(io::read_to_string(file).ok()),
+                    OpenResult::Refused(_) => refused += 1,
+                    OpenResult::Gone => {}
+                }
+            }
+            stop.store(true, Ordering::Relaxed);
+            assert!(swapper.join().expect("the thread should not panic") > 100);
+        });
+        assert_eq!(Vec::from_iter(contents), [Some("honest\n".to_owned())]);
+        assert!(refused > 0, "some attempts should be refused");
+    }
+}

@@ -1,4 +1,4 @@
-//! A disposable index in sled. It holds an offset for every MiB, and the times and counts of segments (ADR 13).
+//! A disposable index in sled. It holds an offset for every MiB of each segment (ADR 13).
 //!
 //! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch
 //! discards the index, which is rebuilt from the segments. Without it a reader scans up to one segment.
@@ -15,37 +15,17 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
+use std::sync::atomic::{AtomicU64, Ordering::*};
 
 /// The size of sled's cache.
 const CACHE_BYTES: u64 = 4 << 20;
 /// After this many rebuilds in one process the index stays disabled.
 const REBUILDS_MAX: u64 = 8;
 
-/// The statistics of one segment, which are available without opening it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SegmentSummary {
-    pub segment: u64,
-    pub first_seq: u64,
-    /// The sequence number after the last one in the segment.
-    pub upper: u64,
-    /// The append time of the first frame, in Unix nanoseconds.
-    pub first_time: u64,
-    /// The append time of the last frame, in Unix nanoseconds.
-    pub last_time: u64,
-    /// The number of readable frames.
-    pub frames: u64,
-    /// The number of records in the readable frames.
-    pub items: u64,
-    /// The payload bytes of the readable frames.
-    pub bytes: u64,
-}
-
 /// The index of all WALs in a storage directory.
 pub struct Index {
     path: PathBuf,
     db: Mutex<Option<sled::Db>>,
-    fresh: AtomicBool,
     rebuilds: AtomicU64,
     /// The offset up to which positions are indexed, by WAL and segment.
     indexed_up_to: Mutex<BTreeMap<(String, u64), u64>>,
@@ -57,12 +37,10 @@ impl Index {
         let index = Index {
             path: path.into(),
             db: Mutex::new(None),
-            fresh: AtomicBool::new(!path.exists()),
             rebuilds: AtomicU64::new(0),
             indexed_up_to: Mutex::default(),
         };
         let opened = open_db(path).or_else(|| {
-            index.fresh.store(true, Release);
             remove_files(path);
             open_db(path)
         });
@@ -73,20 +51,6 @@ impl Index {
     /// Makes the readers of `log` use this index.
     pub fn attach(self: &Arc<Self>, log: &Log) {
         *log.0.index.lock() = Some(self.clone());
-    }
-
-    /// Whether the index was created empty, at the start or since.
-    pub fn is_fresh(&self) -> bool {
-        self.fresh.load(Acquire)
-    }
-
-    /// The number of times that this process has discarded the index.
-    pub fn rebuilds(&self) -> u64 {
-        self.rebuilds.load(Acquire)
-    }
-
-    pub fn is_available(&self) -> bool {
-        self.db.lock().is_some()
     }
 
     /// Deletes the index and starts an empty one.
@@ -101,7 +65,6 @@ impl Index {
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
         remove_files(&self.path);
         self.indexed_up_to.lock().clear();
-        self.fresh.store(true, Release);
         *db = if n < REBUILDS_MAX { open_db(&self.path) } else { None };
     }
 
@@ -117,7 +80,7 @@ impl Index {
             let walked = !s.points.is_empty();
             if walked {
                 self.write_points(&name, s, nonce, &s.points);
-            } else if self.summary(&name, s.n, nonce).is_none() {
+            } else if !self.is_walked(&name, s.n, nonce) {
                 left += 1;
                 if left == 1 {
                     self.walk(log, &name, s, nonce);
@@ -125,13 +88,6 @@ impl Index {
             }
         }
         left.saturating_sub(1)
-    }
-
-    /// Returns the summaries of a WAL's segments, oldest first.
-    pub fn segments(&self, log: &str) -> Vec<SegmentSummary> {
-        let prefix = key(b's', log, &[]);
-        let rows = self.with(|db| db.scan_prefix(&prefix).collect::<sled::Result<Vec<_>>>()).unwrap_or_default();
-        rows.iter().filter_map(|(k, v)| read_summary(&prefix, k, v)).collect()
     }
 
     /// Returns a position at or before `seq` in a segment. The caller must verify it.
@@ -148,11 +104,10 @@ impl Index {
         })
     }
 
-    fn summary(&self, log: &str, segment: u64, nonce: u64) -> Option<SegmentSummary> {
-        let prefix = key(b's', log, &[]);
+    /// Whether [`Index::walk`] has read this segment to its end.
+    fn is_walked(&self, log: &str, segment: u64, nonce: u64) -> bool {
         let k = key(b's', log, &[segment, nonce]);
-        let v = self.with(|db| db.get(&k))??;
-        read_summary(&prefix, &k, &v)
+        self.with(|db| db.get(&k)).flatten().is_some_and(|v| verified_value(&k, &v).is_some())
     }
 
     fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[FramePosition]) {
@@ -180,32 +135,16 @@ impl Index {
         let Ok(file) = log.0.disk.open(&segment::name(s.n)) else { return };
         let mut scanner = Scanner::new(file, s.n, nonce, s.data_at, s.end);
         let mut points: Vec<FramePosition> = Vec::new();
-        let (first_seq, upper) = (s.first_seq, s.upper);
-        let mut sum = SegmentSummary {
-            segment: s.n,
-            first_seq,
-            upper,
-            first_time: 0,
-            last_time: 0,
-            frames: 0,
-            items: 0,
-            bytes: 0,
-        };
         loop {
             match scanner.next() {
                 ScanStep::End => break,
-                ScanStep::Record(r) if r.header.kind == kind::FRAME => count(&mut sum, &mut points, r.at, &r.header),
+                ScanStep::Record(r) if r.header.kind == kind::FRAME => add_point(&mut points, r.at, &r.header),
                 ScanStep::Record(_) | ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
             }
         }
         self.write_points(name, s, nonce, &points);
         let k = key(b's', name, &[s.n, nonce]);
-        let mut v = Vec::new();
-        for n in [sum.first_seq, sum.upper, sum.first_time, sum.last_time, sum.frames, sum.items, sum.bytes] {
-            v.u64(n);
-        }
-        let v = with_checksum(&k, &v);
-        self.with(|db| db.insert(&k, v));
+        self.with(|db| db.insert(&k, with_checksum(&k, &[])));
     }
 
     fn forget_deleted(&self, log: &str, oldest: u64) {
@@ -259,14 +198,7 @@ fn remove_files(path: &Path) {
     }
 }
 
-fn count(sum: &mut SegmentSummary, points: &mut Vec<FramePosition>, at: u64, h: &Header) {
-    if sum.frames == 0 {
-        (sum.first_seq, sum.first_time) = (h.seq, h.appended_at);
-    }
-    sum.frames += 1;
-    sum.items += u64::from(h.items);
-    sum.bytes += u64::from(h.payload_len);
-    sum.last_time = h.appended_at;
+fn add_point(points: &mut Vec<FramePosition>, at: u64, h: &Header) {
     if points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
         let (items_before, bytes_before) = (h.items_before, h.bytes_before);
         points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
@@ -299,19 +231,4 @@ fn with_checksum(key: &[u8], value: &[u8]) -> Vec<u8> {
 fn verified_value<'a>(key: &[u8], with_crc: &'a [u8]) -> Option<&'a [u8]> {
     let (value, sum) = with_crc.split_last_chunk::<4>()?;
     (crc32c::crc32c_append(crc32c::crc32c(key), value).to_le_bytes() == *sum).then_some(value)
-}
-
-fn read_summary(prefix: &[u8], k: &[u8], v: &[u8]) -> Option<SegmentSummary> {
-    let segment = u64::from_be_bytes(*k.strip_prefix(prefix)?.first_chunk()?);
-    let mut t = Take(verified_value(k, v)?);
-    Some(SegmentSummary {
-        segment,
-        first_seq: t.u64()?,
-        upper: t.u64()?,
-        first_time: t.u64()?,
-        last_time: t.u64()?,
-        frames: t.u64()?,
-        items: t.u64()?,
-        bytes: t.u64()?,
-    })
 }

@@ -56,7 +56,7 @@ pub use folder::{Folder, FolderError, FolderOptions};
 pub use hand_over::{
     CursorAdvance, DESTINATIONS_MAX, EpochRange, HandOverItem, HandOverReader, InvalidAck, UNACKED_MAX,
 };
-pub use index::{Index, SegmentSummary};
+pub use index::Index;
 pub use log::{
     Appended, Log, LogOptions, NewFrame, OpenError, Outcome, PENDING_BYTES_MAX, PendingBytes, ROLL_AGE_NS, Refused,
     TAIL_BYTES,
