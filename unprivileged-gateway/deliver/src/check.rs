@@ -8,6 +8,7 @@ use crate::sender::Sender;
 use bytes::Bytes;
 use config::DestinationRef;
 use model::signal::Signal;
+use net::http::Stage;
 use retry::{Failure, Meaning, Status};
 
 /// Loki and Pyroscope refuse an empty request with these phrases, which shows that it has reached them.
@@ -50,9 +51,9 @@ fn hint(response: &Response, to: DestinationRef<'_>, signal: Signal) -> String {
     };
     match response.status {
         // These errors already include advice.
-        _ if response.is_handshake => String::new(),
+        _ if response.stage == Stage::Handshake => String::new(),
         Status::Http(200..=399) | Status::WebPage(300..=399) => String::new(),
-        Status::NotSent if response.message.starts_with("cannot connect to") => "; is the backend running?".to_owned(),
+        Status::NotSent if response.stage == Stage::Unreachable => "; is the backend running?".to_owned(),
         Status::NotSent => String::new(),
         Status::Http(401 | 403 | 407) | Status::WebPage(401 | 403 | 407) | Status::Grpc(7 | 16) => {
             "; check the credentials and the tenant".to_owned()

@@ -24,7 +24,7 @@ fn scrape(
     let time = ScrapeTime { at_ms, ..ScrapeTime::default() };
     let labels = Labels::new([("job", "j")]);
     let counts = cache.scraped(options, &labels, body, Format::Protobuf, time, &mut out);
-    counts.map(|counts| (counts, out)).map_err(|failure| format!("{}: {failure}", failure.reason))
+    counts.map(|counts| (counts, out)).map_err(|failure| format!("{}: {failure}", failure.reason.name()))
 }
 
 /// Returns each sample as `name{labels} value`, and the native histograms.

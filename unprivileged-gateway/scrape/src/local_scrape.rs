@@ -90,7 +90,7 @@ impl<I: Intake> LocalScrape<I> {
         let (intake, telemetry, job) = (self.intake.clone(), self.telemetry.clone(), self.target.job());
         let append = async move {
             intake.accept(frame).await.inspect_err(|refusal| {
-                telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), u64::from(items));
+                telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason.name()), u64::from(items));
                 tracing::warn!(job, "dropping a scrape of {items} samples: {refusal}");
             })?;
             telemetry.accepted(source, Signal::Metrics, u64::from(items), length);
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use store::intake::{Refusal, RefusalClass};
+    use store::intake::{Refusal, RefusalClass, RefusalReason};
 
     /// Returns the next list of samples at each scrape. An empty list is an error.
     struct Script(AtomicUsize, Vec<Vec<(&'static str, f64)>>);
@@ -216,7 +216,12 @@ mod tests {
             self.written.send_modify(|n| *n += 1);
             if *self.full.lock().unwrap() {
                 let message = "full".to_owned();
-                return Err(Refusal { class: RefusalClass::Exhausted, reason: "full", message, retry_after: None });
+                return Err(Refusal {
+                    class: RefusalClass::Exhausted,
+                    reason: RefusalReason::Full,
+                    message,
+                    retry_after: None,
+                });
             }
             assert_eq!((frame.signal, frame.kind), (Signal::Metrics, Kind::Series));
             self.kept.lock().unwrap().push((frame.items, frame.body.concat()));

@@ -11,7 +11,9 @@ use crate::unsynced::{self, Unsynced};
 use bytes::Bytes;
 use discovery::{Settings, Target};
 use model::envelope::{IntakeMetadata, Kind};
-use model::scrape::{Format, Limits, ScrapeCounts, ScrapeOptions, ScrapeTime, TargetCache, end_cut_page, frames};
+use model::scrape::{
+    FailureReason, Format, Limits, ScrapeCounts, ScrapeOptions, ScrapeTime, TargetCache, end_cut_page, frames,
+};
 use model::signal::Signal;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,7 +73,7 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
         let how = options_for(settings, target, self.keep_created_timestamps.load(Ordering::Relaxed));
         let begun = Instant::now();
         let response = match &scrape.watched.forbidden {
-            Some(why) => Err(FetchError::new("target_limit", &**why)),
+            Some(why) => Err(FetchError::new(FailureReason::TargetLimit, &**why)),
             None => {
                 let accept = negotiate::accept(&settings.protocols, how.native_histograms, how.names);
                 let with_shorter_timeout = (scrape.timeout < target.timeout)
@@ -106,7 +108,7 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
                 (ScrapeRecord { body, sums }, Some(failure))
             }
         };
-        counters.scraped(&page.sums, begun.elapsed(), error.as_ref().map(|failure| failure.reason));
+        counters.scraped(&page.sums, begun.elapsed(), error.as_ref().map(|failure| failure.reason.name()));
         let sums = page.sums;
         let written = self.write(scrape, page, &state.unsynced, begun).await;
         if written.is_err() {
@@ -211,7 +213,7 @@ impl<I: Intake> MetricsScraper<I> {
         async move {
             let begun = Instant::now();
             intake.accept(frame).await.inspect_err(|refusal| {
-                telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), left.into());
+                telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason.name()), left.into());
             })?;
             telemetry.scrapes().appended(begun.elapsed());
             telemetry.accepted(Source::Scrape, Signal::Metrics, items.into(), length);
@@ -275,9 +277,9 @@ async fn read(
         let page = parse(&how, &target, &response, format, stamp, &mut moved);
         (page, moved)
     });
-    let (page, back) = work
-        .await
-        .map_err(|_| FetchError::new("broken", "parsing the response panicked; resetting the target's state"))?;
+    let (page, back) = work.await.map_err(|_| {
+        FetchError::new(FailureReason::Broken, "parsing the response panicked; resetting the target's state")
+    })?;
     *series = back;
     page
 }

@@ -4,7 +4,7 @@
 //! both. Frames with an [`IncomingFrame::origin`] are deduplicated. Limitation: after many failed writes the oldest
 //! receipts are discarded and then count as synced, so a receipt must be awaited within seconds.
 
-use crate::intake::{IncomingFrame, Intake, Refusal, RefusalClass};
+use crate::intake::{IncomingFrame, Intake, Refusal, RefusalClass, RefusalReason};
 use crate::{SignalLog, Store, frame_codec, is_sharded};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
@@ -123,7 +123,7 @@ impl Store {
                 Outcome::Refused => {
                     let why = signal_log.log.stats().closed.unwrap_or_else(|| "a write or sync failed".into());
                     return Err(unavailable(
-                        "disk_failed",
+                        RefusalReason::DiskFailed,
                         format!("cannot write to the {} WAL in {}: {why}", signal_log.log.name(), self.0.path),
                     ));
                 }
@@ -168,7 +168,7 @@ impl Store {
     fn shard_for(&self, signal: Signal, shard: usize) -> Result<&SignalLog, Refusal> {
         self.shards(signal).get(shard).filter(|signal_log| signal_log.served.load(Ordering::Relaxed)).ok_or_else(|| {
             unavailable(
-                "unserved",
+                RefusalReason::Unserved,
                 format!("no destination is configured for {signal}; add one or enable the local view"),
             )
         })
@@ -182,7 +182,7 @@ impl Store {
         if signal_log.log.pending().bytes > PENDING_BYTES_MAX {
             let path = &self.0.path;
             return Err(unavailable(
-                "disk_slow",
+                RefusalReason::DiskSlow,
                 format!("the {} WAL in {path} is waiting for a slow disk; retry later", signal_log.signal),
             ));
         }
@@ -194,19 +194,19 @@ impl Store {
             Refused::Full { fraction, .. } => self.full(signal_log, *fraction),
             Refused::TooLarge { .. } => Refusal {
                 class: RefusalClass::Invalid,
-                reason: "too_large",
+                reason: RefusalReason::TooLarge,
                 message: refused.to_string(),
                 retry_after: None,
             },
-            Refused::Overtakes { .. } => unavailable("order", refused.to_string()),
-            Refused::Closed { .. } => unavailable("closed", refused.to_string()),
+            Refused::Overtakes { .. } => unavailable(RefusalReason::Order, refused.to_string()),
+            Refused::Closed { .. } => unavailable(RefusalReason::Closed, refused.to_string()),
         }
     }
 
     fn full(&self, signal_log: &SignalLog, fraction: f64) -> Refusal {
         Refusal {
             class: RefusalClass::Exhausted,
-            reason: "full",
+            reason: RefusalReason::Full,
             message: format!(
                 "the {} WAL in {} is {:.0} % full because its destinations are behind; fix them or raise storage.max",
                 signal_log.signal,
@@ -235,7 +235,9 @@ impl Intake for Store {
         match self.append_and_sync(incoming).await? {
             SubmitResult::New | SubmitResult::Duplicate => Ok(()),
             // Sources with an origin must call `append` or `append_and_sync`, which can return this result.
-            other => Err(unavailable("origin", format!("unexpected result from the {signal} WAL: {other:?}"))),
+            other => {
+                Err(unavailable(RefusalReason::Origin, format!("unexpected result from the {signal} WAL: {other:?}")))
+            }
         }
     }
 }
@@ -244,7 +246,7 @@ fn refused_from(source: Source) -> f64 {
     if source.expects_ack() { PUSH_REFUSED_FROM } else { SCRAPE_SKIPPED_FROM }
 }
 
-pub(super) fn unavailable(reason: &'static str, message: String) -> Refusal {
+pub(super) fn unavailable(reason: RefusalReason, message: String) -> Refusal {
     Refusal { class: RefusalClass::Unavailable, reason, message, retry_after: Some(RETRY_AFTER) }
 }
 

@@ -35,11 +35,53 @@ pub enum RefusalClass {
     Invalid,
 }
 
-/// Why a frame was not accepted. `reason` is a metric label from a fixed set; `message` names the problem and the fix.
+/// The cause of a refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusalReason {
+    /// The WAL or the quarantine has reached its size limit.
+    Full,
+    /// The WAL does not accept writes.
+    Closed,
+    DiskSlow,
+    DiskFailed,
+    TooLarge,
+    /// The signal has no destination.
+    Unserved,
+    /// An earlier frame of the same source is missing.
+    Order,
+    /// The frame's position in its source is not the expected one.
+    Origin,
+    Encoding,
+    /// Another member is handing over older records of the sender.
+    HandOver,
+    /// An earlier attempt of the same request is still being stored.
+    Slow,
+}
+
+impl RefusalReason {
+    /// Returns the value of the `reason` label.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Full => "full",
+            Self::Closed => "closed",
+            Self::DiskSlow => "disk_slow",
+            Self::DiskFailed => "disk_failed",
+            Self::TooLarge => "too_large",
+            Self::Unserved => "unserved",
+            Self::Order => "order",
+            Self::Origin => "origin",
+            Self::Encoding => "encoding",
+            Self::HandOver => "hand_over",
+            Self::Slow => "slow",
+        }
+    }
+}
+
+/// Why a frame was not accepted. `message` names the problem and the fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub class: RefusalClass,
-    pub reason: &'static str,
+    pub reason: RefusalReason,
     pub message: String,
     pub retry_after: Option<Duration>,
 }

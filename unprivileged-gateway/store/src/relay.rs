@@ -5,7 +5,7 @@
 
 use crate::Store;
 use crate::append::unavailable;
-use crate::intake::Refusal;
+use crate::intake::{Refusal, RefusalReason};
 use model::signal::Signal;
 use telemetry::now_ns;
 use telemetry::source::Source;
@@ -60,9 +60,10 @@ impl Store {
             }
             Appended::Duplicate { .. } => Ok(false),
             // An earlier frame was refused after its append, because the disk failed.
-            Appended::Rewind { to } | Appended::Trim { from: to, .. } => {
-                Err(unavailable("order", format!("the {signal} WAL needs frame {to} before frame {}", frame.seq)))
-            }
+            Appended::Rewind { to } | Appended::Trim { from: to, .. } => Err(unavailable(
+                RefusalReason::Order,
+                format!("the {signal} WAL needs frame {to} before frame {}", frame.seq),
+            )),
         }
     }
 
@@ -82,7 +83,7 @@ impl Store {
     /// disk if one is new.
     pub fn adopt(&self, signal: Signal, ids: &[DestinationId]) -> Result<(), Refusal> {
         let signal_log = self.log_for(signal)?;
-        signal_log.log.adopt(ids, now_ns()).map_err(|e| unavailable("closed", e.to_string()))
+        signal_log.log.adopt(ids, now_ns()).map_err(|e| unavailable(RefusalReason::Closed, e.to_string()))
     }
 
     /// Waits for pending syncs, and returns the sequence number below which the frames of `node` are stored here or
@@ -152,7 +153,7 @@ mod tests {
         let payload = b"letter";
         let frame =
             Relayed { node: NODE, epoch, seq, items: 1, codec: Codec::Raw, raw_len: 6, hops: 1, done: &[], payload };
-        store.relay(Signal::Logs, Source::Edge, &frame).map_err(|refusal| refusal.reason)
+        store.relay(Signal::Logs, Source::Edge, &frame).map_err(|refusal| refusal.reason.name())
     }
 
     #[test]

@@ -25,20 +25,20 @@ pub(crate) struct Response {
     pub(crate) text: String,
     /// The number of records that an OTLP backend rejected in a partial success.
     pub(crate) rejected: u64,
-    /// Whether the TLS handshake has failed.
-    pub(crate) is_handshake: bool,
+    /// How far the request got.
+    pub(crate) stage: Stage,
 }
 
 impl Response {
     pub(crate) fn new(status: Status, message: &[u8], overrides: &[Override]) -> Response {
         let message = String::from_utf8_lossy(&message[..message.len().min(SEARCHED_BYTES)]).into_owned();
         let meaning = status.meaning(&message, overrides);
-        Response { status, meaning, retry_after: None, message, text: String::new(), rejected: 0, is_handshake: false }
+        Response { status, meaning, retry_after: None, message, text: String::new(), rejected: 0, stage: Stage::Sent }
     }
 
     pub(crate) fn none(NoReply { text, stage }: NoReply) -> Response {
         let status = if stage == Stage::Sent { Status::NoResponse } else { Status::NotSent };
-        Response { is_handshake: stage == Stage::Handshake, ..Response::new(status, text.as_bytes(), &[]) }
+        Response { stage, ..Response::new(status, text.as_bytes(), &[]) }
     }
 
     /// `message` is the text in the body, if the protocol wraps it.

@@ -25,6 +25,7 @@ use model::chunk::FileLabels;
 use model::chunk::join::LineAssembler;
 use model::signal::Signal;
 use outcome::{Exchange, Rejected};
+use report::Unreported;
 use retry::{Engine, Next, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -108,8 +109,7 @@ pub(crate) struct DestinationLoop {
     is_writing_quarantine: bool,
     /// The number of each batch's records that are queued for the quarantine or being written to it.
     quarantining: BTreeMap<u64, u64>,
-    /// The text of a failure that is not reported yet, and whether the destination refuses everything.
-    failure: Option<(String, bool)>,
+    failure: Option<Unreported>,
     /// An earlier run has sent the frames below this number.
     sent_upto: u64,
     idle_lines: IdleLineTimer,

@@ -1,11 +1,13 @@
 //! Gives the retry engine each response, and accounts for the records that it returns: sent, quarantined or dropped.
 
+use super::report::Unreported;
 use super::{DestinationLoop, Done, Work};
 use crate::encoding::Encoding;
 use crate::loki;
 use crate::push::{Content, Form, Push};
 use crate::response::Response;
 use config::OnQuarantineFull;
+use net::http::Stage;
 use retry::{Failure, Fate, Meaning, Settled, Ticket, Verdict};
 use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::Counts;
@@ -78,8 +80,13 @@ impl DestinationLoop {
         }
         self.setup.ledger.account().remote.retried(push.tally());
         let is_refusal = matches!(failure, Failure::Refused | Failure::TooLarge);
-        let is_refused = is_refusal && self.engine.failed_trials() >= REFUSED_AFTER_TRIALS || response.is_handshake;
-        self.failure = Some((response.text, is_down && is_refused));
+        let is_refused =
+            is_refusal && self.engine.failed_trials() >= REFUSED_AFTER_TRIALS || response.stage == Stage::Handshake;
+        self.failure = Some(if is_down && is_refused {
+            Unreported::Refused(response.text)
+        } else {
+            Unreported::Failed(response.text)
+        });
     }
 
     /// Handles the entries that Loki's response names. Returns `None` if it names none.
@@ -118,7 +125,7 @@ impl DestinationLoop {
         rejected.iter().for_each(|(push, reason, text)| self.reject(push, reason, text, push.items));
         for (streams, text) in limited {
             self.defer(&streams, &text);
-            self.failure = (!is_any_stored).then_some((text, false));
+            self.failure = (!is_any_stored).then_some(Unreported::Failed(text));
         }
         Some(Verdict::PartlyStored { is_any_stored, again })
     }

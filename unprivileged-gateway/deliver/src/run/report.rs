@@ -7,14 +7,24 @@ use telemetry::{Suspects, unix_ms};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
+/// A failure that is not in the ledger yet, with its text.
+pub(super) enum Unreported {
+    Failed(String),
+    /// The destination refuses everything.
+    Refused(String),
+}
+
 impl DestinationLoop {
     /// Returns when to report again. `send_at` is the time of the next attempt, if the engine waits for one.
     pub(super) fn report(&mut self, send_at: Option<Instant>, is_idle: bool) -> Option<Instant> {
         let (now, ledger) = (Instant::now(), self.setup.ledger.clone());
         let has_failed = self.failure.is_some();
-        if let Some((text, is_refused)) = self.failure.take() {
+        if let Some(failure) = self.failure.take() {
             let pause = send_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
-            if is_refused { ledger.refused(text, pause) } else { ledger.failed(text, pause) }
+            match failure {
+                Unreported::Failed(text) => ledger.failed(text, pause),
+                Unreported::Refused(text) => ledger.refused(text, pause),
+            }
         }
         let is_settled = is_idle && self.engine.is_empty() && self.deferred.is_empty() && self.open.is_none();
         if is_settled {

@@ -3,7 +3,7 @@
 //! The target's labels ([`TargetLabels`]) are encoded once per scrape. A series caches only its own labels, with
 //! placeholders where the target's labels belong ([`encode`]). [`TargetLabels::write`] combines the two.
 
-use super::{Limits, ScrapeError, ScrapeOptions};
+use super::{FailureReason, Limits, ScrapeError, ScrapeOptions};
 use crate::labels::{Labels, LabelsBuilder, NAME};
 use crate::names::{Names, is_legacy_pair};
 use crate::series::{SERIES_LABELS_MAX, is_carried, put_label};
@@ -157,7 +157,7 @@ fn sorted(mut pairs: Vec<Pair<'_>>, names: Names) -> Result<Vec<Pair<'_>>, Scrap
     if let Some(twice) = pairs.windows(2).find(|two| two[0].0 == two[1].0) {
         let series = pairs.iter().find(|(name, _)| name == NAME).map_or("", |(_, value)| value);
         let text = format!("the label {:?} occurs twice in a series of {series:?}", twice[0].0);
-        return Err(ScrapeError { reason: "malformed", text });
+        return Err(ScrapeError { reason: FailureReason::Malformed, text });
     }
     if names == Names::Utf8 || pairs.iter().all(|(name, value)| is_legacy_pair((name, value))) {
         return Ok(pairs);
@@ -201,14 +201,17 @@ fn check(labels: &LabelsBuilder, limits: &Limits) -> Result<(), ScrapeError> {
     let fail = |reason, text| Err(ScrapeError { reason, text });
     if series.is_empty() {
         return fail(
-            "malformed",
+            FailureReason::Malformed,
             "a series has no name after relabelling: keep `__name__` in metric_relabel".to_owned(),
         );
     }
     let above = |length: usize, limit: u64| limit > 0 && length as u64 > limit;
     if above(labels.len(), limits.labels) {
         let (count, limit) = (labels.len(), limits.labels);
-        return fail("label_limit", format!("a series of {series:?} has {count} labels, the limit is {limit}"));
+        return fail(
+            FailureReason::LabelLimit,
+            format!("a series of {series:?} has {count} labels, the limit is {limit}"),
+        );
     }
     if limits.label_name == 0 && limits.label_value == 0 {
         return Ok(());
@@ -217,14 +220,14 @@ fn check(labels: &LabelsBuilder, limits: &Limits) -> Result<(), ScrapeError> {
         if above(name.len(), limits.label_name) {
             let limit = limits.label_name;
             return fail(
-                "label_limit",
+                FailureReason::LabelLimit,
                 format!("the label {name:?} of {series:?} has a name longer than {limit} bytes"),
             );
         }
         if above(value.len(), limits.label_value) {
             let (length, limit) = (value.len(), limits.label_value);
             return fail(
-                "label_limit",
+                FailureReason::LabelLimit,
                 format!("the label {name:?} of {series:?} has a value of {length} bytes, the limit is {limit}"),
             );
         }
@@ -294,7 +297,7 @@ mod tests {
         let options = ScrapeOptions { rules: rules.unwrap().into(), limits, ..ScrapeOptions::default() };
         assert_eq!(shown(&options, &target, &[("__name__", "go_x"), ("a", "too long")]).unwrap(), "dropped");
         assert_eq!(shown(&options, &target, &[("__name__", "m")]).unwrap(), "__name__=m job=j pod=q-p");
-        let reason = |series: &[(&str, &str)]| shown(&options, &target, series).unwrap_err().reason;
+        let reason = |series: &[(&str, &str)]| shown(&options, &target, series).unwrap_err().reason.name();
         assert_eq!(reason(&[("__name__", "m"), ("a", "b")]), "label_limit");
         assert_eq!(reason(&[("__name__", "m_long")]), "label_limit");
         assert_eq!(reason(&[("a", "b"), ("a", "b")]), "malformed");

@@ -9,6 +9,7 @@
 //! three times as much.
 
 mod cut_page;
+mod failure;
 mod frames;
 mod labels;
 mod scrape_pass;
@@ -17,6 +18,7 @@ mod series_cache;
 use crate::labels::Labels;
 use crate::names::Names;
 use crate::relabel::Rules;
+pub use failure::FailureReason;
 use scrape_pass::{ScrapePass, SeriesTimestamps};
 use series_cache::SeriesCache;
 use std::sync::Arc;
@@ -134,12 +136,11 @@ impl ScrapeCounts {
     }
 }
 
-/// The reason why a scrape failed.
+/// An error in parsing a response, or a limit that it exceeds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ScrapeError {
-    /// The metric label value: `malformed`, `body_limit`, `sample_limit`, `label_limit` or `bucket_limit`.
-    pub reason: &'static str,
+    pub reason: FailureReason,
     /// The message for users.
     pub text: String,
 }
@@ -187,8 +188,8 @@ impl TargetCache {
         out: &mut Vec<u8>,
     ) -> Result<ScrapeCounts, ScrapeError> {
         let read = self.read(options, target, body, format, time, out);
-        let is_malformed =
-            format != Format::Protobuf && read.as_ref().is_err_and(|failure| failure.reason == "malformed");
+        let is_malformed = format != Format::Protobuf
+            && read.as_ref().is_err_and(|failure| failure.reason == FailureReason::Malformed);
         match is_malformed.then(|| normalized(body)).flatten() {
             Some(body) => self.read(options, target, &body, format, time, out),
             None => read,

@@ -115,7 +115,7 @@ fn failed_scrape_marks_all_series_stale_and_reports_its_counts() {
     let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 2\n");
     let failure = target.scrape("a 1\nc 3\nb x\n").unwrap_err();
-    assert_eq!((failure.reason, &*failure.text), ("malformed", r#"line 3: the value is not a number: "b x""#));
+    assert_eq!((failure.reason.name(), &*failure.text), ("malformed", r#"line 3: the value is not a number: "b x""#));
     assert_eq!(target.failed(), with(&["a{} stale", "b{} stale"], 0, [2, 2, 1]));
     assert_eq!(target.failed(), with(&[], 0, [0, 0, 0]), "markers are written once");
     assert_eq!(target.rows("a 1\nb 2\n"), with(&["a{} 1", "b{} 2"], 1, [2, 2, 0]), "the series are still cached");
@@ -266,7 +266,7 @@ fn limits_fail_the_whole_scrape() {
     ];
     for (body, reason, text) in cases {
         let failure = target.scrape(body).unwrap_err();
-        assert_eq!((failure.reason, &*failure.text), (reason, text));
+        assert_eq!((failure.reason.name(), &*failure.text), (reason, text));
         assert_eq!(target.failed()[..2], ["a{} stale", "b{} stale"]);
         target.rows("a 1\nb 2\n");
     }

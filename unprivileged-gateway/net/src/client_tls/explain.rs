@@ -1,5 +1,6 @@
 //! Turns OpenSSL's errors and a server's TLS alerts into the reason and the remedy.
 
+use super::{HandshakeError, HandshakeFailure};
 use openssl::error::ErrorStack;
 use openssl::ssl;
 use std::io;
@@ -12,8 +13,7 @@ const UNEXPECTED_EOF: i32 = 294;
 /// OpenSSL reports a received alert as this code plus the alert's number.
 const ALERT: i32 = 1000;
 
-pub(super) const BROKEN: &str = "the TLS handshake failed";
-pub(super) const CLOSED: &str = "the server closed the connection during the TLS handshake; check that this port uses \
+const CLOSED: &str = "the server closed the connection during the TLS handshake; check that this port uses \
     TLS, and whether it needs `tls.server_name` or a client certificate";
 const NO_COMMON_VERSION: &str = "the server supports none of the allowed TLS versions; for a server that only supports \
                                  TLS 1.0 or 1.1, set `tls.min_version: TLS10`";
@@ -24,12 +24,15 @@ pub fn explain(error: &io::Error) -> Option<String> {
     error.get_ref()?.downcast_ref::<ssl::Error>()?.ssl_error().map(of_stack)
 }
 
-pub(super) fn of_handshake(error: &ssl::Error) -> String {
-    match (error.ssl_error(), error.io_error()) {
+pub(super) fn of_handshake(error: &ssl::Error) -> HandshakeError {
+    let text = match (error.ssl_error(), error.io_error()) {
         (Some(stack), _) => of_stack(stack),
-        (None, Some(io)) if io.kind() != io::ErrorKind::ConnectionReset => format!("{BROKEN}: {io}"),
+        (None, Some(io)) if io.kind() != io::ErrorKind::ConnectionReset => format!("the TLS handshake failed: {io}"),
         (None, _) => CLOSED.into(),
-    }
+    };
+    let has_eof = |stack: &ErrorStack| stack.errors().iter().any(|error| error.reason_code() == UNEXPECTED_EOF);
+    let kind = if error.ssl_error().is_none_or(has_eof) { HandshakeFailure::CutOff } else { HandshakeFailure::Other };
+    HandshakeError { text, kind }
 }
 
 pub(super) fn of_stack(stack: &ErrorStack) -> String {

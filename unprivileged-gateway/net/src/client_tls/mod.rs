@@ -43,15 +43,16 @@ pub enum Alpn {
 #[error("{text}")]
 pub struct HandshakeError {
     pub text: String,
-    /// Whether this client rejected the server's certificate.
-    pub is_certificate: bool,
+    pub kind: HandshakeFailure,
 }
 
-impl HandshakeError {
-    /// Whether the connection ended without a TLS alert, as it does while a server behind a load balancer restarts.
-    pub fn is_cut_off(&self) -> bool {
-        self.text == explain::CLOSED || self.text.starts_with(explain::BROKEN)
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandshakeFailure {
+    /// This client rejected the server's certificate.
+    Certificate,
+    /// The connection ended without a TLS alert, as it does while a server behind a load balancer restarts.
+    CutOff,
+    Other,
 }
 
 /// Opens TLS connections with one set of settings. Clones share their state.
@@ -100,13 +101,13 @@ impl TlsClient {
         let name = name.trim_matches(['[', ']']).trim_end_matches('.');
         let (loaded, verdict) = (self.current(), Verdict::default());
         let mut stream = (loaded.session(name, alpn, &verdict).and_then(|session| TlsStream::new(session, stream)))
-            .map_err(|error| HandshakeError { text: explain::of_stack(&error), is_certificate: false })?;
+            .map_err(|error| HandshakeError { text: explain::of_stack(&error), kind: HandshakeFailure::Other })?;
         let result = Pin::new(&mut stream).connect().await;
         match (verdict.get(), result) {
-            (Some(Err(why)), _) => Err(HandshakeError { text: why.clone(), is_certificate: true }),
-            (_, Err(error)) => Err(HandshakeError { text: explain::of_handshake(&error), is_certificate: false }),
+            (Some(Err(why)), _) => Err(HandshakeError { text: why.clone(), kind: HandshakeFailure::Certificate }),
+            (_, Err(error)) => Err(explain::of_handshake(&error)),
             (None, Ok(())) if loaded.trust.is_some() => {
-                Err(HandshakeError { text: NO_CERTIFICATE.into(), is_certificate: true })
+                Err(HandshakeError { text: NO_CERTIFICATE.into(), kind: HandshakeFailure::Certificate })
             }
             (_, Ok(())) => Ok(stream),
         }

@@ -188,7 +188,7 @@ async fn a_port_without_tls_is_explained() {
         far.write_all(response.as_bytes()).await.unwrap();
         far.shutdown().await.unwrap();
         let error = TlsClient::new(insecure()).unwrap().connect(near, "a", Alpn::Http1).await.unwrap_err();
-        assert!(error.text.contains(reason) && !error.is_certificate, "{error}");
+        assert!(error.text.contains(reason) && error.kind != HandshakeFailure::Certificate, "{error}");
     }
 }
 

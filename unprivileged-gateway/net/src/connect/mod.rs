@@ -9,7 +9,7 @@ mod race;
 
 pub use alerts::Alert;
 
-use crate::client_tls::{Alpn, ClientTlsError, TlsClient, TlsSettings};
+use crate::client_tls::{Alpn, ClientTlsError, HandshakeFailure, TlsClient, TlsSettings};
 use crate::dns::{DnsResolver, Freshness};
 use crate::proxy::{Proxies, Proxy, ProxySettings};
 use config::{ClientTls, IpFamily, ProxyChoice, ProxyProtocol, Route};
@@ -114,13 +114,27 @@ impl Step {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ConnectError {
-    /// A handshake that the network interrupts counts as [`Step::Connect`], because the TLS settings are not at fault.
-    pub step: Step,
+    pub cause: Cause,
     pub text: String,
 }
 
-fn at<T: ToString>(step: Step) -> impl Fn(T) -> ConnectError {
-    move |text| ConnectError { step, text: text.to_string() }
+/// The reason why a connection could not be opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The name is invalid or cannot be resolved.
+    Name,
+    /// No address of the server accepted the connection.
+    Unreachable,
+    /// The proxy is misconfigured or unreachable, or did not open a tunnel.
+    Proxy,
+    /// The network interrupted the TLS handshake, so the TLS settings are not at fault.
+    CutOff,
+    /// The certificates cannot be used, or one side rejected the TLS handshake.
+    Tls,
+}
+
+fn because<T: ToString>(cause: Cause) -> impl Fn(T) -> ConnectError {
+    move |text| ConnectError { cause, text: text.to_string() }
 }
 
 /// An open connection on which HTTP can begin.
@@ -182,8 +196,8 @@ impl Connector {
 
     /// Chooses the route to a server. It fails if the certificates or the proxy's URL cannot be used.
     pub fn dialer<'a>(&'a self, origin: &'a Origin, alpn: Alpn) -> Result<Dialer<'a>, ConnectError> {
-        let proxy = self.proxies.choose(origin, alpn == Alpn::Http2).map_err(at(Step::Connect))?;
-        let tls = origin.https.then(|| self.tls.get()).transpose().map_err(at(Step::Handshake))?;
+        let proxy = self.proxies.choose(origin, alpn == Alpn::Http2).map_err(because(Cause::Proxy))?;
+        let tls = origin.https.then(|| self.tls.get()).transpose().map_err(because(Cause::Tls))?;
         Ok(Dialer { connector: self, origin, alpn, proxy, tls })
     }
 }
@@ -220,9 +234,9 @@ impl Dialer<'_> {
         if let Ok(address) = address.parse() {
             return Ok(vec![address]);
         }
-        let (host, port) = split(address).map_err(at(Step::Resolve))?;
+        let (host, port) = split(address).map_err(because(Cause::Name))?;
         let found = self.connector.names.resolve(host, self.connector.family, freshness).await;
-        let mut addresses = found.map_err(at(Step::Resolve))?.to_vec();
+        let mut addresses = found.map_err(because(Cause::Name))?.to_vec();
         addresses.iter_mut().for_each(|address| address.set_port(port));
         Ok(addresses)
     }
@@ -241,19 +255,24 @@ impl Dialer<'_> {
         addresses: &[SocketAddr],
         report: &mut (dyn FnMut(Progress) + Send),
     ) -> Result<Connection, ConnectError> {
-        let (socket, peer) = race::connect(addresses, report).await.map_err(at(Step::Connect))?;
+        let cause = if self.proxy.is_some() { Cause::Proxy } else { Cause::Unreachable };
+        let (socket, peer) = race::connect(addresses, report).await.map_err(because(cause))?;
         let mut connection = Connection { stream: Box::new(socket), peer, alert: Alert::default() };
         if let Some(proxy) = self.proxy {
             if proxy.url.protocol == ProxyProtocol::Https {
                 report(Progress::Began(Step::Handshake, peer));
-                let tls = self.connector.proxy_tls.get().map_err(at(Step::Handshake))?;
+                let tls = self.connector.proxy_tls.get().map_err(because(Cause::Tls))?;
                 connection = secure(connection, tls, &proxy.url.address, Alpn::Http1).await?;
             }
             if self.forwarding_proxy().is_none() {
                 report(Progress::Began(Step::Tunnel, peer));
                 let failed =
                     |error| format!("cannot open a tunnel to {}: {}", self.origin.address, describe_io_error(&error));
-                proxy.tunnel(&mut *connection.stream, self.origin).await.map_err(failed).map_err(at(Step::Tunnel))?;
+                proxy
+                    .tunnel(&mut *connection.stream, self.origin)
+                    .await
+                    .map_err(failed)
+                    .map_err(because(Cause::Proxy))?;
             }
         }
         let Some(tls) = self.tls else { return Ok(connection) };
@@ -263,9 +282,9 @@ impl Dialer<'_> {
 }
 
 async fn secure(plain: Connection, tls: &TlsClient, address: &str, alpn: Alpn) -> Result<Connection, ConnectError> {
-    let (host, _) = split(address).map_err(at(Step::Resolve))?;
+    let (host, _) = split(address).map_err(because(Cause::Name))?;
     let stream = tls.connect(plain.stream, host, alpn).await.map_err(|error| ConnectError {
-        step: if error.is_cut_off() { Step::Connect } else { Step::Handshake },
+        cause: if error.kind == HandshakeFailure::CutOff { Cause::CutOff } else { Cause::Tls },
         text: format!("TLS handshake with {address} failed: {error}"),
     })?;
     Ok(Connection { stream: Box::new(plain.alert.watch(stream)), ..plain })

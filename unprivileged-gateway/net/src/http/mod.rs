@@ -11,7 +11,7 @@ pub use client::{ClientOptions, HttpClient};
 pub use credentials::{Authorization, Credentials};
 
 use crate::client_tls::ClientTlsError;
-use crate::connect::{ConnectError, ConnectSettings, Step};
+use crate::connect::{Cause, ConnectError, ConnectSettings};
 use config::{Common, DestinationTls, ProxyChoice, SecretMask};
 
 /// The maximum size of a response that is read. OTLP recommends this limit.
@@ -54,8 +54,10 @@ pub struct NoReply {
 /// The stage at which a request failed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// There was no connection or no credential.
+    /// There was no credential, or no connection for a reason other than those below.
     NotSent,
+    /// No address of the server accepted the connection.
+    Unreachable,
     /// The TLS handshake has failed, which usually needs an operator.
     Handshake,
     Sent,
@@ -68,8 +70,13 @@ impl NoReply {
 }
 
 impl From<ConnectError> for NoReply {
-    fn from(ConnectError { step, text }: ConnectError) -> NoReply {
-        NoReply { text, stage: if step == Step::Handshake { Stage::Handshake } else { Stage::NotSent } }
+    fn from(ConnectError { cause, text }: ConnectError) -> NoReply {
+        let stage = match cause {
+            Cause::Unreachable => Stage::Unreachable,
+            Cause::Tls => Stage::Handshake,
+            Cause::Name | Cause::Proxy | Cause::CutOff => Stage::NotSent,
+        };
+        NoReply { text, stage }
     }
 }
 

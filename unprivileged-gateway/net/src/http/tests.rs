@@ -178,7 +178,7 @@ async fn a_failure_reports_the_stage_of_the_request() {
         let closed = TcpListener::bind(at(1, 0)).await.unwrap().local_addr().unwrap().port();
         for (hosts, scheme, port, stage, text) in [
             (&[][..], "http", closed, Stage::NotSent, "backend.example cannot be resolved"),
-            (&[1], "http", closed, Stage::NotSent, "Connection refused"),
+            (&[1], "http", closed, Stage::Unreachable, "Connection refused"),
             (&[1], "https", closing, Stage::NotSent, "closed the connection during the TLS handshake"),
             (&[1], "https", secure(&other, SslVerifyMode::NONE).await, Stage::Handshake, "TLS handshake with backend"),
             (&[1], "https", secure(&own, mutual).await, Stage::Handshake, "requires a client certificate"),

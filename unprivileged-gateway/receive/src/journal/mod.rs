@@ -226,7 +226,7 @@ impl JournalReader {
                     return Err(format!("the WAL holds a different journal position ({other:?}); resuming from there"));
                 }
                 Err(refusal) => {
-                    self.telemetry.refused(Source::Journal, Signal::Logs, refusal.reason, u64::from(items));
+                    self.telemetry.refused(Source::Journal, Signal::Logs, refusal.reason.name(), u64::from(items));
                     let pause = backoff.pause();
                     tracing::warn!(again_in_s = pause.as_secs(), "cannot store journal entries; retrying: {refusal}");
                     self.sleep(refusal.retry_after.unwrap_or(pause));

@@ -44,7 +44,7 @@ impl RequestError {
             RequestError::Unauthenticated(_) | RequestError::Unready(_) => reason::AUTH,
             RequestError::BodyTimeout(_) => reason::SLOW,
             RequestError::NoMemory(_) => reason::BUDGET,
-            RequestError::Refused(refusal, _) => refusal.reason,
+            RequestError::Refused(refusal, _) => refusal.reason.name(),
         }
     }
 

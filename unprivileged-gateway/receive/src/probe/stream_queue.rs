@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use store::budget::Permit;
 use store::enrich::lines::{FileMetadata, LogFileMetadata};
-use store::intake::{Refusal, RefusalClass};
+use store::intake::{Refusal, RefusalClass, RefusalReason};
 use store::{AppendResult, Receipt, SignalLog, Store};
 use telemetry::source::Source;
 use telemetry::{FileFault, Telemetry, now_ns};
@@ -172,7 +172,7 @@ impl StreamQueue {
                 Err(BlockedReason::AwaitsMetadata) => return Ok(None),
                 Err(BlockedReason::Refused(refusal)) => {
                     if !std::mem::replace(&mut front.refused, true) {
-                        telemetry.refused(Source::Probe, self.signal, refusal.reason, front.item.items());
+                        telemetry.refused(Source::Probe, self.signal, refusal.reason.name(), front.item.items());
                     }
                     return Ok(Some(refusal));
                 }
@@ -409,7 +409,7 @@ impl AppendAttempt<'_> {
             None => "the probe began here, or an earlier log held what is before",
         };
         let declared = self.log.log.gap(stream, from, upto, reason, now_ns());
-        declared.map_err(|e| blocked(Refusal { reason: "closed", ..unexpected_append(e.to_string()) }))?;
+        declared.map_err(|e| blocked(Refusal { reason: RefusalReason::Closed, ..unexpected_append(e.to_string()) }))?;
         let gap = gap(upto - from);
         if gap.amount > 0 {
             (self.emit)(gap);
@@ -432,11 +432,11 @@ impl AppendAttempt<'_> {
 /// A refusal is retried unless the WAL has discarded the previous frame, in which case the connection must be closed.
 fn blocked(refusal: Refusal) -> BlockedReason {
     match refusal.reason {
-        "order" => BlockedReason::Lost(Disconnect::Refused(refusal.message)),
+        RefusalReason::Order => BlockedReason::Lost(Disconnect::Refused(refusal.message)),
         _ => BlockedReason::Refused(refusal),
     }
 }
 
 fn unexpected_append(message: String) -> Refusal {
-    Refusal { class: RefusalClass::Unavailable, reason: "origin", message, retry_after: None }
+    Refusal { class: RefusalClass::Unavailable, reason: RefusalReason::Origin, message, retry_after: None }
 }

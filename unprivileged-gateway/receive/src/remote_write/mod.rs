@@ -18,7 +18,6 @@ pub use protocol::PATH;
 use crate::listener::auth::Authorizer;
 use crate::listener::body::{RequestMemory, read_whole};
 use crate::listener::call::Call;
-use crate::listener::counters::reason;
 use crate::listener::errors::RequestError;
 use crate::listener::http::{Handler, Http};
 use crate::listener::{self, Bound, Shared};
@@ -40,7 +39,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 use store::Store;
-use store::intake::{IncomingFrame, Intake, Refusal, RefusalClass};
+use store::intake::{IncomingFrame, Intake, Refusal, RefusalClass, RefusalReason};
 use telemetry::now_ns;
 use telemetry::source::Source;
 use xxhash_rust::xxh3::xxh3_128;
@@ -177,7 +176,9 @@ impl<I: Intake> Receiver<I> {
         let mut newcomers = self.state.newcomers.lock();
         match newcomers.admit(peer, is_member_leaving, Instant::now()) {
             true => Ok(()),
-            false => Err(try_later("hand_over", "another member is handing over older samples; retry later", 1)),
+            false => {
+                Err(try_later(RefusalReason::HandOver, "another member is handing over older samples; retry later", 1))
+            }
         }
     }
 
@@ -219,7 +220,9 @@ impl<I: Intake> Receiver<I> {
         let claim = match (items > 0).then(|| self.state.repeats.claim(digest, Instant::now())) {
             None => None,
             Some(Claim::New(claim)) => Some(claim),
-            Some(Claim::Storing) => return Err(try_later(reason::SLOW, "this request is still being stored", items)),
+            Some(Claim::Storing) => {
+                return Err(try_later(RefusalReason::Slow, "this request is still being stored", items));
+            }
             Some(Claim::Stored) => {
                 self.shared.counters.repeated(SOURCE);
                 return Ok(false);
@@ -237,12 +240,12 @@ impl<I: Intake> Receiver<I> {
         });
         match storing.await {
             Ok(stored) => stored.map_err(|refusal| RequestError::Refused(refusal, items)),
-            Err(_) => Err(try_later("closed", "storing this request was interrupted; retry later", items)),
+            Err(_) => Err(try_later(RefusalReason::Closed, "storing this request was interrupted; retry later", items)),
         }
     }
 }
 
-fn try_later(reason: &'static str, message: &str, records: u32) -> RequestError {
+fn try_later(reason: RefusalReason, message: &str, records: u32) -> RequestError {
     let refusal = Refusal { class: RefusalClass::Unavailable, reason, message: message.to_owned(), retry_after: None };
     RequestError::Refused(refusal, records)
 }

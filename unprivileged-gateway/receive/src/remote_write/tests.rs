@@ -134,7 +134,12 @@ async fn a_temporary_error_gets_a_503() {
     assert_eq!((status, headers.contains_key("retry-after")), (503, true));
     drop(all_memory);
 
-    let full = Refusal { class: RefusalClass::Exhausted, reason: "full", message: "full".into(), retry_after: None };
+    let full = Refusal {
+        class: RefusalClass::Exhausted,
+        reason: RefusalReason::Full,
+        message: "full".into(),
+        retry_after: None,
+    };
     receiver.intake.refuse(full);
     // A refused request does not count as stored when it comes again.
     for _ in 0..2 {

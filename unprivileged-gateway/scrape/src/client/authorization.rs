@@ -5,6 +5,7 @@ use config::SecretError;
 use discovery::{Access, Credential};
 use http::HeaderValue;
 use model::base64;
+use model::scrape::FailureReason;
 use net::oauth2::TokenSource;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -20,7 +21,7 @@ type CachedTokenSource = (Weak<Access>, Arc<TokenSource>);
 impl AuthHeaders {
     /// Returns the header's value, marked as sensitive, or `None` if the job has no credential.
     pub(super) async fn header(&self, access: &Arc<Access>) -> Result<Option<HeaderValue>, FetchError> {
-        let read_error = |e: SecretError| FetchError::new("credential", e.to_string());
+        let read_error = |e: SecretError| FetchError::new(FailureReason::Credential, e.to_string());
         let text = match &access.credential {
             Credential::None => return Ok(None),
             Credential::Basic { user, password } => {
@@ -31,7 +32,11 @@ impl AuthHeaders {
             }
             Credential::Token { scheme, token } => format!("{scheme} {}", token.read().map_err(read_error)?.expose()),
             Credential::OAuth2(_) => {
-                let token = self.tokens(access)?.token().await.map_err(|why| FetchError::new("credential", why))?;
+                let token = self
+                    .tokens(access)?
+                    .token()
+                    .await
+                    .map_err(|why| FetchError::new(FailureReason::Credential, why))?;
                 format!("Bearer {}", token.expose())
             }
         };
@@ -49,7 +54,7 @@ impl AuthHeaders {
 
     fn tokens(&self, access: &Arc<Access>) -> Result<Arc<TokenSource>, FetchError> {
         let Credential::OAuth2(oauth2) = &access.credential else {
-            return Err(FetchError::new("credential", "the job does not use OAuth 2.0"));
+            return Err(FetchError::new(FailureReason::Credential, "the job does not use OAuth 2.0"));
         };
         let mut known = self.0.lock();
         let address = Arc::as_ptr(access) as usize;
@@ -59,7 +64,7 @@ impl AuthHeaders {
             return Ok(tokens.clone());
         }
         let tokens = TokenSource::new((**oauth2).clone());
-        let tokens = Arc::new(tokens.map_err(|e| FetchError::new("credential", e.to_string()))?);
+        let tokens = Arc::new(tokens.map_err(|e| FetchError::new(FailureReason::Credential, e.to_string()))?);
         known.retain(|_, (owner, _)| owner.strong_count() > 0);
         known.insert(address, (Arc::downgrade(access), tokens.clone()));
         Ok(tokens)

@@ -13,6 +13,7 @@ use super::connection::{RequestPhase, TargetConnection};
 use super::{FetchError, ScrapeResponse, http1};
 use bytes::{Buf, Bytes};
 use model::quantity::print_size;
+use model::scrape::FailureReason;
 use net::connect::ByteStream;
 use std::future::poll_fn;
 use std::io::Read;
@@ -161,7 +162,7 @@ fn is_gzip(encoding: &str, body: &[u8]) -> Result<bool, FetchError> {
     match encoding.to_ascii_lowercase().as_str() {
         "gzip" | "x-gzip" => Ok(body.starts_with(&[0x1f, 0x8b])),
         "br" | "deflate" | "zstd" if std::str::from_utf8(body).is_err() => Err(FetchError::new(
-            "broken",
+            FailureReason::Broken,
             format!("the response has Content-Encoding {encoding:?}, but only gzip is supported"),
         )),
         _ => Ok(false),
@@ -170,13 +171,13 @@ fn is_gzip(encoding: &str, body: &[u8]) -> Result<bool, FetchError> {
 
 fn too_large(limit: u64) -> FetchError {
     FetchError::new(
-        "body_limit",
+        FailureReason::BodyLimit,
         format!("the response is larger than {}; raise `limits.body` of the job", print_size(limit)),
     )
 }
 
 fn interrupted(taken: u64, error: &std::io::Error) -> FetchError {
-    FetchError::new("broken", format!("the response was interrupted after {taken} bytes: {error}"))
+    FetchError::new(FailureReason::Broken, format!("the response was interrupted after {taken} bytes: {error}"))
 }
 
 /// Reads at most `max + 1` bytes of the body.
@@ -241,7 +242,11 @@ async fn decompress(
             connection.step = RequestPhase::Budget;
             let max_wait = deadline.saturating_duration_since(Instant::now());
             reservation.permit.grow(more, max_wait).await.map_err(|short: BudgetExceeded| {
-                let reason = if matches!(short, BudgetExceeded::Busy { .. }) { FetchError::BUSY } else { "memory" };
+                let reason = if matches!(short, BudgetExceeded::Busy { .. }) {
+                    FailureReason::Busy
+                } else {
+                    FailureReason::Memory
+                };
                 FetchError::new(reason, short.to_string())
             })?;
         }
@@ -268,5 +273,5 @@ fn declared_size(compressed: &[u8]) -> u64 {
 }
 
 fn unreadable(why: impl std::fmt::Display) -> FetchError {
-    FetchError::new("broken", format!("cannot decompress the response: {why}"))
+    FetchError::new(FailureReason::Broken, format!("cannot decompress the response: {why}"))
 }

@@ -4,6 +4,7 @@ use super::FetchError;
 use super::connection_limit::ConnectionSlot;
 use futures_util::FutureExt;
 use model::quantity::print_duration;
+use model::scrape::FailureReason;
 use net::connect::{ByteStream, Connection, Connector, Dialer, Origin, Step};
 use net::proxy::Proxy;
 use std::net::SocketAddr;
@@ -95,7 +96,7 @@ impl TargetConnection {
     /// Ends a request. If it went through a proxy, its error names the proxy.
     pub(super) fn name_proxy<T>(&mut self, result: Result<T, FetchError>) -> Result<T, FetchError> {
         match (self.proxy.take(), result) {
-            (Some(proxy), Err(error)) if error.reason != FetchError::BUSY => {
+            (Some(proxy), Err(error)) if error.reason != FailureReason::Busy => {
                 Err(FetchError { text: proxy.describe(&error.text), ..error })
             }
             (_, result) => result,
@@ -110,9 +111,9 @@ impl TargetConnection {
     pub(super) fn timeout_error(&self, timeout: Duration) -> FetchError {
         let reason = match self.step {
             // A target that failed last time stays down until a slot is free for a retry.
-            RequestPhase::Queue if self.failed => "timeout",
-            RequestPhase::Queue | RequestPhase::Budget => FetchError::BUSY,
-            _ => "timeout",
+            RequestPhase::Queue if self.failed => FailureReason::Timeout,
+            RequestPhase::Queue | RequestPhase::Budget => FailureReason::Busy,
+            _ => FailureReason::Timeout,
         };
         FetchError::new(reason, format!("timed out after {}: {}", print_duration(timeout), self.step.missing()))
     }

@@ -6,7 +6,8 @@
 use super::FetchError;
 use super::connection::{RequestPhase, TargetConnection};
 use discovery::Access;
-use net::connect::{ConnectError, Connection, Connector, Dialer, Progress, Step};
+use model::scrape::FailureReason;
+use net::connect::{Cause, ConnectError, Connection, Connector, Dialer, Progress, Step};
 use net::dns::{DnsResolver, Freshness};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -58,11 +59,11 @@ pub(super) async fn dial(dialer: &Dialer<'_>, connection: &mut TargetConnection)
 }
 
 impl From<ConnectError> for FetchError {
-    fn from(ConnectError { step, text }: ConnectError) -> FetchError {
-        let reason = match step {
-            Step::Resolve => "name",
-            Step::Connect | Step::Tunnel => "connect",
-            Step::Handshake => "tls",
+    fn from(ConnectError { cause, text }: ConnectError) -> FetchError {
+        let reason = match cause {
+            Cause::Name => FailureReason::Name,
+            Cause::Unreachable | Cause::Proxy | Cause::CutOff => FailureReason::Connect,
+            Cause::Tls => FailureReason::Tls,
         };
         FetchError::new(reason, text)
     }
@@ -133,8 +134,10 @@ mod tests {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             tokio::time::resume();
             let result = client.get(&job.targets[0], &settings, "*/*", &mut connection).await;
-            let found = result
-                .map_or_else(|e| e.reason.into(), |response| String::from_utf8_lossy(&response.body).into_owned());
+            let found = result.map_or_else(
+                |e| e.reason.name().into(),
+                |response| String::from_utf8_lossy(&response.body).into_owned(),
+            );
             assert_eq!(found, expected, "step {step}");
         }
     }

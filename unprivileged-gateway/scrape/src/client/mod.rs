@@ -23,6 +23,7 @@ use discovery::http_sd::{ListBody, ListClient};
 use discovery::{Access, Settings, Target};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, StatusCode, header};
+use model::scrape::FailureReason;
 use net::client_tls::Alpn;
 use net::connect::{Dialer, Origin};
 use net::dns::DnsResolver;
@@ -69,9 +70,7 @@ pub struct ScrapeResponse {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct FetchError {
-    /// The reason is one of `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`,
-    /// `body_limit`, `memory`, `broken` and [`FetchError::BUSY`].
-    pub reason: &'static str,
+    pub reason: FailureReason,
     /// The message for users.
     pub text: String,
     /// The status of the response, if that is the reason.
@@ -79,10 +78,7 @@ pub struct FetchError {
 }
 
 impl FetchError {
-    /// This gateway had no free connection or memory in time, so the state of the target is unknown.
-    pub const BUSY: &'static str = "busy";
-
-    pub(crate) fn new(reason: &'static str, text: impl Into<String>) -> FetchError {
+    pub(crate) fn new(reason: FailureReason, text: impl Into<String>) -> FetchError {
         FetchError { reason, text: text.into(), status: None }
     }
 
@@ -175,11 +171,11 @@ impl Client {
                 "{} is not an IP address; host names in targets that pods declare themselves are not resolved",
                 destination.endpoint
             );
-            return Err(FetchError::new("name", text));
+            return Err(FetchError::new(FailureReason::Name, text));
         }
         for _ in 0..=REDIRECTS_MAX {
             let reply = self.once(&destination, settings, accept, state, deadline).await;
-            if destination.same_host && matches!(&reply, Err(error) if error.reason == "unauthorized") {
+            if destination.same_host && matches!(&reply, Err(error) if error.reason == FailureReason::Unauthorized) {
                 self.0.authorizations.refused(&destination.access).await;
             }
             match reply? {
@@ -188,13 +184,13 @@ impl Client {
                 Reply::Redirect(to) => {
                     let to = config::mask_url(&to);
                     return Err(FetchError::new(
-                        "redirect",
+                        FailureReason::Redirect,
                         format!("the target redirects to {to:?}, but the job does not follow redirects"),
                     ));
                 }
             }
         }
-        Err(FetchError::new("redirect", format!("more than {REDIRECTS_MAX} redirects in a row")))
+        Err(FetchError::new(FailureReason::Redirect, format!("more than {REDIRECTS_MAX} redirects in a row")))
     }
 
     /// Performs one exchange over the idle connection or a new one.
@@ -268,7 +264,8 @@ impl Client {
             return Ok(Reply::Redirect(std::mem::take(&mut response.head.location)));
         }
         if status != StatusCode::OK {
-            let reason = if status == StatusCode::UNAUTHORIZED { "unauthorized" } else { "status" };
+            let reason =
+                if status == StatusCode::UNAUTHORIZED { FailureReason::Unauthorized } else { FailureReason::Status };
             let excerpt = body::excerpt(response, deadline).await.map(|text| format!(": {text}")).unwrap_or_default();
             let error = FetchError::new(reason, format!("server returned HTTP status {status}{excerpt}"));
             return Err(FetchError { status: Some(status), ..error });
@@ -288,7 +285,7 @@ impl ListClient for Client {
         Box::pin(async move {
             match self.get(server, settings, TARGET_LIST, &mut TargetConnection::default()).await {
                 Ok(response) => Ok(Box::new(response) as ListBody),
-                Err(error) if error.reason == "body_limit" => Err(format!(
+                Err(error) if error.reason == FailureReason::BodyLimit => Err(format!(
                     "the response is larger than the limit of {} bytes or than `memory.budget`",
                     settings.limits.body
                 )),
@@ -325,7 +322,7 @@ async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T>
 fn broken(error: &std::io::Error) -> FetchError {
     // A malformed line is quoted, and must not be shortened before its secrets are masked.
     let why = if error.kind() == std::io::ErrorKind::InvalidData { error.to_string() } else { chain(error) };
-    FetchError::new("broken", format!("the request failed: {why}"))
+    FetchError::new(FailureReason::Broken, format!("the request failed: {why}"))
 }
 
 fn is_redirect(status: StatusCode) -> bool {
@@ -354,17 +351,17 @@ impl RequestTarget {
             request = request.header(header::AUTHORIZATION, authorization.clone());
         }
         if let Some((proxy, headers)) = dialer.forwarding_proxy().zip(request.headers_mut()) {
-            proxy.authorize(headers).map_err(|why| FetchError::new("credential", why))?;
+            proxy.authorize(headers).map_err(|why| FetchError::new(FailureReason::Credential, why))?;
         }
-        request
-            .body(())
-            .map_err(|e| FetchError::new("name", format!("{}{} is not a valid URL: {e}", self.endpoint, self.path)))
+        request.body(()).map_err(|e| {
+            FetchError::new(FailureReason::Name, format!("{}{} is not a valid URL: {e}", self.endpoint, self.path))
+        })
     }
 
     /// Returns the destination of a redirect. No credentials are sent to another scheme, host or port.
     fn redirected(self, to: &str) -> Result<RequestTarget, FetchError> {
         let bad = |why: &dyn std::fmt::Display| {
-            FetchError::new("redirect", format!("invalid redirect to {:?}: {why}", config::mask_url(to)))
+            FetchError::new(FailureReason::Redirect, format!("invalid redirect to {:?}: {why}", config::mask_url(to)))
         };
         let current = url::Url::parse(&format!("{}{}", self.endpoint, self.path)).map_err(|e| bad(&e))?;
         let next = current.join(to).map_err(|e| bad(&e))?;
@@ -396,7 +393,10 @@ fn seconds(timeout: Duration) -> String {
 
 fn secret_header(text: &str) -> Result<HeaderValue, FetchError> {
     let mut value = HeaderValue::from_str(text).map_err(|_| {
-        FetchError::new("credential", "the credential contains characters that are invalid in an HTTP header")
+        FetchError::new(
+            FailureReason::Credential,
+            "the credential contains characters that are invalid in an HTTP header",
+        )
     })?;
     value.set_sensitive(true);
     Ok(value)

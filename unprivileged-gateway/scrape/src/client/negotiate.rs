@@ -3,7 +3,7 @@
 use super::FetchError;
 use discovery::Protocol;
 use model::names::Names;
-use model::scrape::Format;
+use model::scrape::{FailureReason, Format};
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
@@ -75,7 +75,7 @@ pub fn format(content_type: &str, fallback: Option<Protocol>) -> Result<Format, 
             let text = format!(
                 "the content type {shown:?} is not a supported exposition format, and the job has no fallback protocol"
             );
-            Err(FetchError::new("content_type", text))
+            Err(FetchError::new(FailureReason::ContentType, text))
         }
     }
 }
@@ -109,6 +109,6 @@ mod tests {
         assert_eq!(format("text/plain; version=0.0.4", None), Ok(Format::Text));
         assert_eq!(format("text/html", text), Ok(Format::Text));
         assert_eq!(format("", Some(Protocol::Protobuf)), Ok(Format::Protobuf));
-        assert!(format("", None).is_err_and(|fault| fault.reason == "content_type"));
+        assert!(format("", None).is_err_and(|fault| fault.reason == FailureReason::ContentType));
     }
 }

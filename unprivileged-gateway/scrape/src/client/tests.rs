@@ -193,16 +193,16 @@ async fn unusable_responses_fail_with_their_reason() {
     );
 
     let too_large = fault(scrape_with(endless.clone(), limited.clone()).await);
-    assert_eq!(too_large.reason, "body_limit");
+    assert_eq!(too_large.reason.name(), "body_limit");
     assert!(too_large.text.contains("larger than 1kB"), "{too_large}");
     let announced = b"HTTP/1.1 200 OK\r\nContent-Length: 1001\r\n\r\n".to_vec();
     assert_eq!(
-        fault(scrape_with(ScriptedResponse::Silence(announced), limited.clone()).await).reason,
+        fault(scrape_with(ScriptedResponse::Silence(announced), limited.clone()).await).reason.name(),
         "body_limit",
         "the announced length is checked before the body is read"
     );
     let packed = ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&[b'x'; 2000])));
-    assert_eq!(fault(scrape_with(packed, limited).await).reason, "body_limit");
+    assert_eq!(fault(scrape_with(packed, limited).await).reason.name(), "body_limit");
 
     let error = fault(
         fetch(ScriptedResponse::Bytes(b"HTTP/1.1 500 Oh\r\nContent-Length: 12\r\n\r\nno\ndatabase\n".to_vec())).await,
@@ -211,23 +211,29 @@ async fn unusable_responses_fail_with_their_reason() {
 
     let short =
         fault(fetch(ScriptedResponse::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
-    assert_eq!(short.reason, "broken");
+    assert_eq!(short.reason.name(), "broken");
     assert!(short.text.contains("interrupted after 4 bytes"), "{short}");
     let not_packed = fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", b"a 1\n"))).await);
     assert!(not_packed.text.contains("cannot decompress"), "{not_packed}");
     let cut: Vec<u8> = gzip(&[b'x'; 5000]).into_iter().take(20).collect();
-    assert_eq!(fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason, "broken");
-    assert_eq!(fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: br\r\n", b"\x8b"))).await).reason, "broken");
-    assert_eq!(fault(fetch(ScriptedResponse::Bytes(b"what?\r\n\r\n".to_vec())).await).reason, "broken");
+    assert_eq!(
+        fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason.name(),
+        "broken"
+    );
+    assert_eq!(
+        fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: br\r\n", b"\x8b"))).await).reason.name(),
+        "broken"
+    );
+    assert_eq!(fault(fetch(ScriptedResponse::Bytes(b"what?\r\n\r\n".to_vec())).await).reason.name(), "broken");
     let status = fault(
         fetch(ScriptedResponse::Bytes(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n".to_vec())).await,
     );
     assert_eq!(
-        (status.reason, status.text.as_str()),
+        (status.reason.name(), status.text.as_str()),
         ("status", "server returned HTTP status 503 Service Unavailable")
     );
     assert_eq!(
-        fault(fetch(ScriptedResponse::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason,
+        fault(fetch(ScriptedResponse::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason.name(),
         "status",
         "only status 200 is a success"
     );
@@ -238,7 +244,7 @@ async fn a_timeout_names_the_phase_it_reached() {
     let slow = |script| async { fetch(script).await.expect_err("the scrape times out") };
     let silent = slow(ScriptedResponse::Silence(Vec::new())).await;
     assert_eq!(
-        (silent.reason, silent.text.as_str()),
+        (silent.reason.name(), silent.text.as_str()),
         ("timeout", "timed out after 20s: connected, but received no response")
     );
     let stalled = slow(ScriptedResponse::Silence(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na 1\n".to_vec())).await;
@@ -253,7 +259,7 @@ async fn exhausted_memory_budget_is_reported_as_busy() {
     let client = Client::new(budget, DnsResolver::system());
     let fault =
         client.get(&host.target(), &Settings::default(), "*/*", &mut TargetConnection::default()).await.unwrap_err();
-    assert_eq!(fault.reason, FetchError::BUSY, "{fault}");
+    assert_eq!(fault.reason.name(), "busy", "{fault}");
 }
 
 #[tokio::test]
@@ -261,7 +267,7 @@ async fn a_refused_connection_is_reported_with_the_address() {
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let target = target(&free.to_string(), Duration::from_secs(5));
     let fault = client().get(&target, &Settings::default(), "*/*", &mut TargetConnection::default()).await.unwrap_err();
-    assert_eq!((fault.reason, fault.text), ("connect", format!("cannot connect to {free}: Connection refused")));
+    assert_eq!((fault.reason.name(), fault.text), ("connect", format!("cannot connect to {free}: Connection refused")));
 }
 
 fn with_token(redirects: bool) -> Settings {
@@ -310,7 +316,7 @@ async fn redirect_is_not_followed_when_disabled() {
     let home = FakeTarget::new(vec![moved(&format!("http://{}/there", elsewhere.address))]).await;
     let fault =
         client().get(&home.target(), &with_token(false), "*/*", &mut TargetConnection::default()).await.unwrap_err();
-    assert_eq!(fault.reason, "redirect");
+    assert_eq!(fault.reason.name(), "redirect");
     assert!(elsewhere.requested().is_empty());
     let round = FakeTarget::new(vec![moved("/"); 20]).await;
     let fault =
@@ -323,7 +329,7 @@ async fn target_from_a_pod_annotation_is_not_resolved() {
     let settings = Settings { only_addresses: true, ..Settings::default() };
     let target = target("localhost:1", Duration::from_secs(5));
     let fault = client().get(&target, &settings, "*/*", &mut TargetConnection::default()).await.unwrap_err();
-    assert_eq!(fault.reason, "name");
+    assert_eq!(fault.reason.name(), "name");
 }
 
 #[tokio::test]

@@ -99,7 +99,7 @@ impl<I: Intake> Puller<I> {
                 Ok(())
             }
             Err(refusal) => {
-                self.telemetry.dropped(Signal::Profiles, &format!("scrape_{}", refusal.reason), 1);
+                self.telemetry.dropped(Signal::Profiles, &format!("scrape_{}", refusal.reason.name()), 1);
                 Err(format!("the profile was dropped: {refusal}"))
             }
         }

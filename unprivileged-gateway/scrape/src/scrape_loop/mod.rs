@@ -10,6 +10,7 @@ use crate::target_set::{ActiveTarget, DueAction, LastScrape, SavedState, TargetS
 use arc_swap::ArcSwap;
 use discovery::job::IsBehind;
 use discovery::{JobRegistry, TargetOwnership};
+use model::scrape::FailureReason;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -40,7 +41,7 @@ pub enum ScrapeFailure {
 impl From<FetchError> for ScrapeFailure {
     fn from(fault: FetchError) -> ScrapeFailure {
         match fault.reason {
-            FetchError::BUSY => ScrapeFailure::Busy(fault.text),
+            FailureReason::Busy => ScrapeFailure::Busy(fault.text),
             _ => ScrapeFailure::Target(fault.text),
         }
     }
@@ -319,7 +320,7 @@ fn record(
         Ok(()) => None,
         Err(ScrapeFailure::Target(text)) => Some(text.into()),
         Err(ScrapeFailure::Busy(text)) => {
-            loop_status.miss(FetchError::BUSY, 1);
+            loop_status.miss(FailureReason::Busy.name(), 1);
             Some(text.into())
         }
         Err(ScrapeFailure::Ours(reason, text)) => {

@@ -4,7 +4,7 @@
 //! frame with an origin that is dropped entirely is stored empty, so that it is not requested again. After a restart or
 //! a change of stages, the remainder of a line that spans two chunks is matched separately.
 
-use crate::intake::{IncomingFrame, Refusal, RefusalClass};
+use crate::intake::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
 use crate::reader::file_lines;
 use bytes::Bytes;
 use config::Config;
@@ -240,7 +240,7 @@ fn with_body(offered: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingF
 
 fn refused(failed: EditError) -> Refusal {
     let message = format!("cannot apply `process` to this request: {failed}; send smaller requests");
-    Refusal { class: RefusalClass::Invalid, reason: "too_large", message, retry_after: None }
+    Refusal { class: RefusalClass::Invalid, reason: RefusalReason::TooLarge, message, retry_after: None }
 }
 
 /// The key prevents finding a short secret by brute force.

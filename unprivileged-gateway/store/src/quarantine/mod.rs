@@ -1,7 +1,7 @@
 //! The quarantine: a fifth WAL with the records that backends rejected permanently.
 //!
 //! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay or a purge. The
-//! quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new items with the reason [`FULL`].
+//! quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new items as [`RefusalReason::Full`].
 //!
 //! A frame's payload is: envelope (kind 7) | header length (u32 LE) | [`Header`] (MessagePack map) | rejected bytes.
 
@@ -18,7 +18,7 @@ pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 pub use summary::Summary;
 
 use crate::Committer;
-use crate::intake::{Refusal, RefusalClass};
+use crate::intake::{Refusal, RefusalClass, RefusalReason};
 use bytes::Bytes;
 use config::Config;
 use model::envelope::{self, IntakeMetadata, Kind};
@@ -39,9 +39,6 @@ const OPERATOR_READER: (&str, &str) = ("operator", "keep");
 const GROUP_BYTES: u64 = 4 << 20;
 /// An existing quarantine is counted at startup only up to this size.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
-
-/// The reason of a refusal at the size limit. If the disk does not accept writes, the reason is `closed`.
-pub const FULL: &str = "full";
 
 const UNSYNCED: &str = "failed to sync the quarantine WAL";
 
@@ -286,9 +283,9 @@ impl QuarantineLog {
 
     /// Commits on the calling thread, and checks that the frames `seqs` are synced.
     fn sync_now(&self, seqs: impl IntoIterator<Item = u64>) -> Result<(), Refusal> {
-        let _ = self.0.log.commit(now_ns()).map_err(|e| refusal("closed", e.to_string()))?;
+        let _ = self.0.log.commit(now_ns()).map_err(|e| refusal(RefusalReason::Closed, e.to_string()))?;
         let is_synced = seqs.into_iter().all(|seq| self.0.log.outcome(seq) == Outcome::Synced);
-        if is_synced { Ok(()) } else { Err(refusal("closed", UNSYNCED.into())) }
+        if is_synced { Ok(()) } else { Err(refusal(RefusalReason::Closed, UNSYNCED.into())) }
     }
 
     /// Permanently moves the items of each destination that `config` renames with `was` to the new name. It blocks on
@@ -318,7 +315,7 @@ impl QuarantineLog {
         loop {
             match self.0.log.outcome(seq) {
                 Outcome::Synced => return Ok(()),
-                Outcome::Refused => return Err(refusal("closed", UNSYNCED.into())),
+                Outcome::Refused => return Err(refusal(RefusalReason::Closed, UNSYNCED.into())),
                 Outcome::Pending => drop(rounds.changed().await),
             }
         }
@@ -330,7 +327,7 @@ impl QuarantineLog {
         loop {
             match self.0.log.stream_progress(stream) {
                 progress if progress.synced >= upto => return Ok(()),
-                progress if progress.appended < upto => return Err(refusal("closed", UNSYNCED.into())),
+                progress if progress.appended < upto => return Err(refusal(RefusalReason::Closed, UNSYNCED.into())),
                 _ => drop(rounds.changed().await),
             }
         }
@@ -377,19 +374,21 @@ impl QuarantineLog {
 fn seq_of(appended: Result<Appended, Refused>) -> Result<u64, Refusal> {
     match appended {
         Ok(Appended::New { seq } | Appended::Duplicate { seq }) => Ok(seq),
-        Ok(other) => Err(refusal("origin", format!("unexpected result from the quarantine WAL: {other:?}"))),
+        Ok(other) => {
+            Err(refusal(RefusalReason::Origin, format!("unexpected result from the quarantine WAL: {other:?}")))
+        }
         Err(Refused::Full { .. } | Refused::TooLarge { .. }) => {
             let advice = "run `gateway wal quarantine replay` or `gateway wal quarantine purge`";
-            Err(refusal(FULL, format!("the quarantine is full: {advice}")))
+            Err(refusal(RefusalReason::Full, format!("the quarantine is full: {advice}")))
         }
-        Err(e) => Err(refusal("closed", e.to_string())),
+        Err(e) => Err(refusal(RefusalReason::Closed, e.to_string())),
     }
 }
 
 /// Encodes the envelope and header that precede an item's bytes.
 fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
     let encoded = rmp_serde::to_vec_named(header)
-        .map_err(|e| refusal("encoding", format!("failed to encode the quarantine header: {e}")))?;
+        .map_err(|e| refusal(RefusalReason::Encoding, format!("failed to encode the quarantine header: {e}")))?;
     let mut head =
         envelope::header(Kind::Quarantined, &IntakeMetadata { received_at: header.at, ..IntakeMetadata::default() });
     head.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
@@ -402,6 +401,6 @@ fn frame<'a>(parts: &'a [&'a [u8]], items: u32, appended_at: u64) -> NewFrame<'a
     NewFrame { parts, items, codec: Codec::Raw, raw_len, appended_at, ..NewFrame::default() }
 }
 
-fn refusal(reason: &'static str, message: String) -> Refusal {
+fn refusal(reason: RefusalReason, message: String) -> Refusal {
     Refusal { class: RefusalClass::Unavailable, reason, message, retry_after: Some(Duration::from_secs(1)) }
 }

@@ -11,7 +11,7 @@
 //! disk, and only one [`Resolver`] may exist at a time.
 
 use super::{Header, Markers, QuarantineLog, frame, head, markers, open, refusal};
-use crate::intake::Refusal;
+use crate::intake::{Refusal, RefusalReason};
 use crate::log_json::{frames, quarantine_start};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
@@ -134,7 +134,8 @@ impl QuarantineLog {
 
     fn compact(&self) -> Result<(), Refusal> {
         let log = self.log();
-        let view = LogView::live(log).map_err(|e| refusal("closed", format!("cannot read the {QUARANTINE}: {e}")))?;
+        let view = LogView::live(log)
+            .map_err(|e| refusal(RefusalReason::Closed, format!("cannot read the {QUARANTINE}: {e}")))?;
         // The segment that holds the cursor is kept whole, including its released items.
         let first_held = log.segment_of(quarantine_start(&view));
         let held: u64 = frames(&view, first_held).map(|frame| frame.payload.len() as u64).sum();
@@ -142,7 +143,7 @@ impl QuarantineLog {
         if held.saturating_sub(needed) < GARBAGE_BYTES_MIN.max(held / GARBAGE_DIVISOR) {
             return Ok(());
         }
-        let roll = || log.roll(now_ns()).map_err(|e| refusal("closed", e.to_string()));
+        let roll = || log.roll(now_ns()).map_err(|e| refusal(RefusalReason::Closed, e.to_string()));
         // The copies must not share a segment with the items that will be deleted.
         roll()?;
         let mut copies = Vec::new();

@@ -118,7 +118,7 @@ async fn fill(quarantine: &QuarantineLog, bytes: usize, rare: u64) -> u64 {
     for n in 0..10_000 {
         if let Err(refusal) = quarantine.store(&piece_of(if n % rare == 0 { "rare" } else { "flood" }, n, bytes)).await
         {
-            assert_eq!(refusal.reason, FULL);
+            assert_eq!(refusal.reason, RefusalReason::Full);
             return n;
         }
     }
@@ -134,12 +134,12 @@ async fn a_full_quarantine_refuses_new_items_and_keeps_the_old_ones() {
     let fixture = Fixture::within("16MiB");
     let quarantine = fixture.store.quarantine();
     let items: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 100 << 10)).collect();
-    assert_eq!(quarantine.keep_all(&items).await.map_err(|refusal| refusal.reason), Err(FULL));
+    assert_eq!(quarantine.keep_all(&items).await.map_err(|refusal| refusal.reason), Err(RefusalReason::Full));
     let kept: Vec<u64> = (0..200).filter(|n| items[*n as usize].is_kept()).collect();
     assert!((50..200).contains(&kept.len()), "{} are kept", kept.len());
     assert_eq!((quarantine.kept(), source_seqs(&fixture.view())), (kept.len() as u64, kept));
     let handed_over = quarantine.append_frames(frame(&[&[7; 100 << 10]], 1, 1));
-    assert_eq!(handed_over.map_err(|refusal| refusal.reason), Err(FULL));
+    assert_eq!(handed_over.map_err(|refusal| refusal.reason), Err(RefusalReason::Full));
 }
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
     let fixture = Fixture::within("16MiB");
     let (quarantine, large) = (fixture.store.quarantine(), piece(2, 9 << 20));
     quarantine.store(&piece(1, 10)).await.expect("failed to append to the quarantine");
-    assert_eq!(quarantine.store(&large).await.map_err(|refusal| refusal.reason), Err(FULL));
+    assert_eq!(quarantine.store(&large).await.map_err(|refusal| refusal.reason), Err(RefusalReason::Full));
     quarantine.purge(&fixture.view(), &Selection::default()).expect("failed to write to the WAL");
     quarantine.store(&large).await.expect("an empty quarantine should accept the item");
 }

@@ -3,7 +3,7 @@
 pub mod cursor_tracker;
 pub mod file_lines;
 
-use crate::quarantine::FULL;
+use crate::intake::RefusalReason;
 use crate::{Ledger, QuarantineItem, QuarantineLog};
 use retry::Backoff;
 use std::time::Duration;
@@ -40,8 +40,8 @@ pub async fn keep_all(
         let pause = match unless_stopped(stop, quarantine.keep_all(items)).await {
             None => break false,
             Some(Ok(())) => break true,
-            Some(Err(refusal)) if refusal.reason == FULL && may_drop() => break true,
-            Some(Err(refusal)) if refusal.reason == FULL => {
+            Some(Err(refusal)) if refusal.reason == RefusalReason::Full && may_drop() => break true,
+            Some(Err(refusal)) if refusal.reason == RefusalReason::Full => {
                 ledger.quarantine_full(true);
                 CHECK_SPACE_EVERY
             }

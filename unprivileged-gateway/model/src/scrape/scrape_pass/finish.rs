@@ -2,7 +2,7 @@
 
 use super::{ByHash, FLOAT_COUNTS, LIVE, NATIVE, REPORT, ScrapePass, rolled_back};
 use crate::scrape::series_cache::{CacheCursor, SeriesCache};
-use crate::scrape::{ScrapeCounts, ScrapeError};
+use crate::scrape::{FailureReason, ScrapeCounts, ScrapeError};
 use crate::series::{Count, Histogram, STALE, Type, put_family};
 use crate::wire;
 use std::collections::HashSet;
@@ -14,7 +14,7 @@ impl ScrapePass<'_> {
         let limit = self.options.limits.samples;
         if limit > 0 && self.accepted > limit {
             let text = format!("{} samples are left after relabelling, the limit is {limit}", self.accepted);
-            return Err(ScrapeError { reason: "sample_limit", text });
+            return Err(ScrapeError { reason: FailureReason::SampleLimit, text });
         }
         match self.lookup.take() {
             None => {

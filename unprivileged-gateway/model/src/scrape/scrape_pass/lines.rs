@@ -3,14 +3,14 @@
 use super::ScrapePass;
 use crate::exposition::ParseError;
 use crate::exposition::text::{Line, Lines, Point, unescaped};
-use crate::scrape::ScrapeError;
+use crate::scrape::{FailureReason, ScrapeError};
 use crate::series::Type;
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 impl ScrapePass<'_> {
     pub(super) fn text(&mut self, body: &[u8], strict: bool) -> Result<(), ScrapeError> {
-        let malformed = |error: ParseError| ScrapeError { reason: "malformed", text: error.in_text(body) };
+        let malformed = |error: ParseError| ScrapeError { reason: FailureReason::Malformed, text: error.in_text(body) };
         let mut lines = Lines::new(body, strict);
         let mut metadata = FamilyMetadata::default();
         loop {

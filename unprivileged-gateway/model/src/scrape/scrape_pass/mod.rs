@@ -14,7 +14,7 @@ mod proto;
 use super::frames::{COMPLETE_BYTES, SERIES, SERIES_WITH_PLACEHOLDERS};
 use super::labels::{Resolved, TargetLabels, resolve};
 use super::series_cache::{CacheCursor, CacheLength};
-use super::{Format, ScrapeCounts, ScrapeError, ScrapeOptions, ScrapeTime, TargetCache};
+use super::{FailureReason, Format, ScrapeCounts, ScrapeError, ScrapeOptions, ScrapeTime, TargetCache};
 use crate::labels::Labels;
 use crate::series::{SERIES_BYTES_MAX, Type, put_exemplar, put_family, put_label, put_sample};
 use crate::wire;
@@ -196,7 +196,7 @@ impl<'a> ScrapePass<'a> {
         let limit = self.options.limits.body;
         if limit > 0 && body.len() as u64 > limit {
             let text = format!("the body has {} bytes, the limit is {limit}", body.len());
-            return Err(ScrapeError { reason: "body_limit", text });
+            return Err(ScrapeError { reason: FailureReason::BodyLimit, text });
         }
         match format {
             Format::Text => self.text(body, false),

@@ -9,7 +9,7 @@ use crate::exposition::ParseError;
 use crate::exposition::protobuf::{Exemplar, Family, Kind, Metric, bound, families};
 use crate::labels::NAME;
 use crate::scrape::labels::shortened;
-use crate::scrape::{ScrapeError, ScrapeOptions};
+use crate::scrape::{FailureReason, ScrapeError, ScrapeOptions};
 use crate::series::{Count, EXEMPLARS_MAX, Histogram, PARTS_MAX, SCHEMA_MAX, put_counted};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -59,7 +59,8 @@ impl ScrapePass<'_> {
     pub(super) fn protobuf(&mut self, body: &[u8]) -> Result<(), ScrapeError> {
         let mut metric = Metric::default();
         for family in families(body) {
-            let family = family.map_err(|error| ScrapeError { reason: "malformed", text: error.in_bytes() })?;
+            let family =
+                family.map_err(|error| ScrapeError { reason: FailureReason::Malformed, text: error.in_bytes() })?;
             self.describe(family.name, family.kind.type_of(), family.help, family.unit);
             let seed = xxh3_64_with_seed(family.name.as_bytes(), self.state.seed ^ PROTOBUF_SEED);
             for raw in family.metrics() {
@@ -137,7 +138,7 @@ impl ScrapePass<'_> {
         metric.native.check().map_err(|what| malformed(family, what))?;
         fit(self.options, &mut metric.native).map_err(|text| {
             let text = format!("{text} in {:?}", family.name);
-            ScrapeError { reason: "bucket_limit", text }
+            ScrapeError { reason: FailureReason::BucketLimit, text }
         })?;
         if is_too_large(&metric.native) {
             self.state.too_large = shortened(family.name);
@@ -209,5 +210,5 @@ fn fit(options: &ScrapeOptions, histogram: &mut Histogram) -> Result<(), String>
 
 fn malformed(family: &Family<'_>, what: &'static str) -> ScrapeError {
     let text = format!("{} in {:?}", ParseError { what, at: family.at }.in_bytes(), family.name);
-    ScrapeError { reason: "malformed", text }
+    ScrapeError { reason: FailureReason::Malformed, text }
 }

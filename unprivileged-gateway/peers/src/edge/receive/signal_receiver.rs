@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Permit;
-use store::intake::{Refusal, RefusalClass};
+use store::intake::{Refusal, RefusalClass, RefusalReason};
 use store::{Relayed, frame_codec};
 use telemetry::source::Source;
 use tokio::sync::{Mutex, watch};
@@ -284,7 +284,7 @@ impl SignalReceiver {
                         self.unsynced += bytes;
                         self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
                     }
-                    Err(refusal) if refusal.reason == "disk_slow" => self.front = Some(front),
+                    Err(refusal) if refusal.reason == RefusalReason::DiskSlow => self.front = Some(front),
                     Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
                 }
             }
@@ -339,7 +339,7 @@ impl SignalReceiver {
     }
 
     fn refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
-        self.context.telemetry.refused(self.source, self.signal, refusal.reason, items);
+        self.context.telemetry.refused(self.source, self.signal, refusal.reason.name(), items);
         let reason = match refusal.class {
             RefusalClass::Invalid => Reason::UnacceptableFrame,
             RefusalClass::Exhausted => Reason::Full,

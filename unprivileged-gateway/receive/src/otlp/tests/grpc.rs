@@ -5,7 +5,7 @@ use crate::otlp::errors::RETRY_INFO;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceResponse;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use std::time::Duration;
-use store::intake::RefusalClass;
+use store::intake::{RefusalClass, RefusalReason};
 use tonic::client::Grpc;
 use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
@@ -100,8 +100,12 @@ async fn an_unserved_signal_is_unimplemented() -> Outcome {
 
 #[tokio::test]
 async fn a_refusal_of_the_intake_carries_retry_info() -> Outcome {
-    let refusal =
-        |class, retry_after| Refusal { class, reason: "full", message: "logs are full: 95 %".into(), retry_after };
+    let refusal = |class, retry_after| Refusal {
+        class,
+        reason: RefusalReason::Full,
+        message: "logs are full: 95 %".into(),
+        retry_after,
+    };
     let wait = Some(Duration::from_millis(1500));
     for (class, retry, code, delay) in [
         (RefusalClass::Exhausted, wait, Code::ResourceExhausted, Some((1, 500_000_000))),

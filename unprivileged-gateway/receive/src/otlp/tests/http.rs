@@ -2,7 +2,7 @@
 
 use super::*;
 use std::time::Duration;
-use store::intake::RefusalClass;
+use store::intake::{RefusalClass, RefusalReason};
 use tonic_types::pb::{RetryInfo, Status as RpcStatus};
 
 fn status_of(body: &[u8]) -> RpcStatus {
@@ -175,7 +175,12 @@ async fn an_unreadable_body_is_400_with_a_status_in_the_senders_encoding() -> Ou
 
 #[tokio::test]
 async fn a_refusal_of_the_intake_becomes_an_http_status() -> Outcome {
-    let refusal = |class, retry_after| Refusal { class, reason: "full", message: "logs are full".into(), retry_after };
+    let refusal = |class, retry_after| Refusal {
+        class,
+        reason: RefusalReason::Full,
+        message: "logs are full".into(),
+        retry_after,
+    };
     let delay_hint = Some(Duration::from_millis(1500));
     for (class, retry, status, code, wait) in [
         (RefusalClass::Exhausted, delay_hint, StatusCode::TOO_MANY_REQUESTS, 8, Some("2")),
