@@ -1,8 +1,8 @@
 //! Validates local sources: sockets, names and intervals, and that each source has a destination.
 
-use crate::check::Checker;
 use crate::check_scrape::{self, INTERVAL_MAX, INTERVAL_MIN};
 use crate::check_send::{is_label, is_name};
+use crate::checker::Checker;
 use crate::validate::join;
 use crate::{Config, Logs, Scrape};
 use model::signal::Signal;

@@ -1,7 +1,7 @@
 //! Validates scrape jobs: addresses, relabelling rules, intervals and credentials.
 
-use crate::check::Checker;
 use crate::check_send::{is_label, is_name, oauth2};
+use crate::checker::Checker;
 use crate::connection::{check_route, check_tls, split_dns_target};
 use crate::validate::join;
 use crate::{HttpSdJob, KubernetesJob, Relabel, Role, Scheme, Scrape, ScrapeSettings, TargetAccess};

@@ -1,6 +1,6 @@
 //! Validates destinations: addresses, credentials, headers and names.
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::connection::{check_route, check_tls};
 use crate::mask::{safe_key, secret_like};
 use crate::validate::join;

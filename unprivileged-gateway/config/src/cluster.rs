@@ -1,6 +1,6 @@
 //! Settings of the cluster: its listener, the addresses to join, and its key.
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::unit::{self, AddressText, DurationText, FreeText, PathText};
 use crate::{Api, Config};
 use schemars::JsonSchema;

@@ -1,6 +1,6 @@
 //! Settings of outgoing connections, which destinations, scrape jobs and token requests share, and their checks.
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::proxy_url::ProxyUrl;
 use crate::unit::PathText;
 use crate::validate::join;

@@ -4,7 +4,7 @@
 
 use crate::ClientTls;
 use crate::Config;
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::destination::{Common, DestinationTls, From, OnQuarantineFull, OnRemove};
 use crate::server::ServerTls;
 use crate::unit::{self, AddressText, DurationText};

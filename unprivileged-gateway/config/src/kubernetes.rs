@@ -1,7 +1,7 @@
 //! Settings of the Kubernetes API and of discovery through it. `docs/kubernetes.md` lists the permissions.
 
-use crate::check::Checker;
 use crate::check_scrape::{INTERVAL_MAX, INTERVAL_MIN};
+use crate::checker::Checker;
 use crate::unit::{self, DurationText, FreeText, PathText};
 use crate::validate::join;
 use crate::{Config, LabelSelector};

@@ -10,6 +10,7 @@ pub mod check;
 mod check_local_sources;
 mod check_scrape;
 mod check_send;
+mod checker;
 mod cluster;
 mod connection;
 mod credential;

@@ -1,6 +1,6 @@
 //! Reads and checks `kubernetes.metadata`: the labels and annotations that are added to the records of pods.
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::{Config, Kubernetes};
 use model::metric_names::label;
 use model::pod_metadata::{APP_ATTRIBUTE, BUILT_IN, MetadataRule, MetadataSource, MetadataTarget, RULES_MAX, is_key};

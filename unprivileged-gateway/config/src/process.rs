@@ -2,7 +2,7 @@
 //!
 //! An attribute may have any name, so only near misses of `line` and `level` get a warning.
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::suggest::nearest;
 use crate::unit::FreeText;
 use crate::{Config, Relabel};

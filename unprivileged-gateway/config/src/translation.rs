@@ -1,6 +1,6 @@
 //! Reads and checks the settings of the translation between OTLP metrics and series.
 
-use crate::check::Checker;
+use crate::checker::Checker;
 use crate::{Config, RemoteWrite};
 use model::signal::Signal;
 use model::translate::{ALL_ATTRIBUTES, StartZeros, TranslateOptions};

@@ -1,8 +1,8 @@
 //! Validates `azuread`, without contacting any server.
 
 use super::{AzureAd, AzureIdentity, WorkloadIdentity};
-use crate::check::Checker;
 use crate::check_send::{token_url, url};
+use crate::checker::Checker;
 use crate::validate::join;
 
 pub(crate) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {

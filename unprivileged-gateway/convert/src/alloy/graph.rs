@@ -28,6 +28,19 @@ impl Signal {
     }
 }
 
+/// Whether components of this kind lie between sources and destinations.
+pub(super) fn is_step(kind: &str) -> bool {
+    matches!(
+        kind,
+        "loki.process"
+            | "loki.relabel"
+            | "prometheus.relabel"
+            | "otelcol.exporter.loki"
+            | "otelcol.exporter.prometheus"
+    ) || kind.starts_with("otelcol.processor.")
+        || matches!(kind, "otelcol.receiver.loki" | "otelcol.receiver.prometheus")
+}
+
 /// A block such as `loki.write "default" { ... }`.
 #[derive(Debug)]
 pub(super) struct Component {
@@ -130,8 +143,7 @@ impl Graph {
     pub(super) fn sources(&self) -> impl Iterator<Item = usize> {
         let ends: BTreeSet<usize> = self.next.iter().flatten().map(|(_, to)| *to).collect();
         // A step without input produces nothing.
-        let is_producer =
-            |at: &usize| !self.next[*at].is_empty() && !super::processors::is_step(&self.components[*at].kind);
+        let is_producer = |at: &usize| !self.next[*at].is_empty() && !is_step(&self.components[*at].kind);
         (0..self.components.len()).filter(move |at| is_producer(at) && !ends.contains(at))
     }
 

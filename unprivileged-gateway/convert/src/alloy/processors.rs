@@ -5,7 +5,7 @@
 //! no condition distinguishes those, the step is reported as lost.
 
 use super::AlloyConversion;
-use super::graph::Signal;
+use super::graph::{Signal, is_step};
 use super::stages::{in_process, processed, scope, stamped};
 use crate::conversion::SourceSection;
 use crate::kubernetes::{attributes, metadata};
@@ -24,18 +24,6 @@ enum Placement {
     /// Only these jobs pass it.
     Jobs(Vec<Vec<String>>),
     Nowhere,
-}
-
-pub(super) fn is_step(kind: &str) -> bool {
-    matches!(
-        kind,
-        "loki.process"
-            | "loki.relabel"
-            | "prometheus.relabel"
-            | "otelcol.exporter.loki"
-            | "otelcol.exporter.prometheus"
-    ) || kind.starts_with("otelcol.processor.")
-        || matches!(kind, "otelcol.receiver.loki" | "otelcol.receiver.prometheus")
 }
 
 /// Returns the advice for an unsupported component.
