@@ -4,6 +4,7 @@
 //! loses no log data.
 
 use crate::cli::{self, Flags};
+use crate::pod_log::PODS_ROOT;
 pub use crate::profiler::Options as Cpu;
 use crate::profiler::WINDOW;
 use ipc::peer::PeerPolicy;
@@ -17,8 +18,6 @@ use thiserror::Error;
 pub const SOCKET: &str = "/run/bulkhead/probe.sock";
 /// The default directory for read positions.
 pub const STATE: &str = "/var/lib/bulkhead-probe";
-/// The directory in which Kubernetes stores pod logs.
-pub const LOG_ROOT: &str = "/var/log/pods";
 /// The default number of samples per second on each CPU. It is prime, so sampling does not align with periodic timers.
 pub const HZ: u32 = 97;
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -184,7 +183,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
         return Err(ConfigError::Value(format!("logs.files.{name} is {glob:?}; expected an absolute path")));
     }
     let roots = match &flags.log_root[..] {
-        [] => file.logs.roots.unwrap_or_else(|| vec![LOG_ROOT.into()]),
+        [] => file.logs.roots.unwrap_or_else(|| vec![PODS_ROOT.into()]),
         roots => roots.to_vec(),
     };
     Ok(Options {
@@ -263,7 +262,7 @@ mod tests {
             none.cpu,
             Some(Cpu { hz: 97, tables: true, window: WINDOW, languages: true, rows_mib: 32, off_cpu: None })
         );
-        assert_eq!(none.logs.expect("logs should be enabled").roots, [Path::new(LOG_ROOT)]);
+        assert_eq!(none.logs.expect("logs should be enabled").roots, [Path::new(PODS_ROOT)]);
     }
 
     #[test]

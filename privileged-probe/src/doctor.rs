@@ -6,7 +6,7 @@
 
 use crate::config::{Logs, Options};
 use crate::privilege;
-use crate::profiler::{KERNEL_MIN, KERNEL_NAMES, pid_namespace};
+use crate::profiler::{KERNEL_MIN, KERNEL_NAMES, kernel_version, pid_namespace};
 use caps::{CapSet, Capability};
 use nix::unistd::{AccessFlags, access, getegid, geteuid, getgroups};
 use serde::Serialize;
@@ -106,8 +106,8 @@ fn machine() -> Vec<CheckResult> {
     vec![
         CheckResult::new(
             "kernel",
-            version(&release).is_some_and(|v| v >= KERNEL_MIN),
-            match version(&release) {
+            kernel_version(&release).is_some_and(|v| v >= KERNEL_MIN),
+            match kernel_version(&release) {
                 Some(found) if found >= KERNEL_NAMES => format!("{release}: full stacks with kernel symbols"),
                 Some(found) if found >= KERNEL_MIN => format!("{release}: full stacks; kernel symbols require 5.13"),
                 _ => release,
@@ -153,11 +153,6 @@ fn machine() -> Vec<CheckResult> {
     ]
 }
 
-fn version(release: &str) -> Option<(u32, u32)> {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-}
-
 fn capabilities() -> Vec<CheckResult> {
     const HOW: &str = "with systemd, set AmbientCapabilities=CAP_BPF CAP_PERFMON CAP_SYS_PTRACE; in a shell, use \
         setpriv with --inh-caps and --ambient-caps +bpf,+perfmon,+sys_ptrace; in a container, add BPF, PERFMON, \
@@ -198,7 +193,7 @@ fn log_root_check(root: &Path) -> CheckResult {
     const NEEDED: &str = "a readable directory";
     // The default root is optional: a machine without pods does not have it, and the probe finds it if it appears
     // later.
-    if root == Path::new(crate::config::LOG_ROOT) && !root.exists() {
+    if root == Path::new(crate::pod_log::PODS_ROOT) && !root.exists() {
         return CheckResult::new(
             "log folder",
             true,
@@ -263,9 +258,9 @@ mod tests {
 
     #[test]
     fn kernel_releases_are_parsed_as_major_and_minor_version() {
-        assert_eq!(version("6.1.0-18-amd64"), Some((6, 1)));
-        assert_eq!(version("5.17"), Some((5, 17)));
-        assert_eq!(version("linux"), None);
+        assert_eq!(kernel_version("6.1.0-18-amd64"), Some((6, 1)));
+        assert_eq!(kernel_version("5.17"), Some((5, 17)));
+        assert_eq!(kernel_version("linux"), None);
     }
 
     #[test]

@@ -48,9 +48,13 @@ fn off(reason: impl Into<String>, fix: impl Into<String>) -> Unavailable {
 
 /// Returns the major and minor version of the running kernel.
 pub(super) fn kernel() -> Option<(u32, u32)> {
-    let text = std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?;
-    let mut parts = text.split(|c: char| !c.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    kernel_version(&std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?)
+}
+
+/// Returns the major and minor version of a release such as `6.1.0-18-amd64`.
+pub(crate) fn kernel_version(release: &str) -> Option<(u32, u32)> {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 /// Creates maps, loads the program and attaches it to every online CPU.

@@ -25,6 +25,7 @@ mod table;
 mod vdso;
 mod window;
 
+pub(crate) use load::kernel_version;
 pub use load::{KERNEL_MIN, KERNEL_NAMES};
 pub use pid_namespace::pid_namespace;
 

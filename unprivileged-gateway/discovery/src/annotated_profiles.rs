@@ -116,9 +116,7 @@ impl ProfiledPods {
             let found = pods.iter().flat_map(|pod| profile_ports(pod, *profile));
             let id: Arc<str> = format!("profiles/{}", profile.word()).into();
             let new = cache.round(found, defaults, rules, settings.keep_dropped).into_job(id.clone(), settings.clone());
-            let new = job.take().filter(|before| before.is(&new)).unwrap_or_else(|| Arc::new(new));
-            *job = Some(new.clone());
-            jobs.insert(id, new);
+            jobs.insert(id, new.or_unchanged(job));
         }
         jobs
     }

@@ -17,6 +17,7 @@ mod lookup;
 pub mod monitor;
 mod object_cache;
 pub mod objects;
+mod own_namespace;
 mod provider;
 pub mod relabel;
 mod relabel_cache;

@@ -106,7 +106,7 @@ pub fn time_ns(text: &[u8]) -> Option<u64> {
 }
 
 /// Returns the days since 1970-01-01. Years are taken to begin in March, so that a leap day is the last day of a year.
-fn days(year: i64, month: i64, day: i64) -> i64 {
+pub(crate) fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
     let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;

@@ -22,6 +22,7 @@ pub mod metric_names;
 pub mod names;
 pub mod node_report;
 pub mod otlp;
+mod passthrough_hasher;
 pub mod pod_metadata;
 pub mod pprof;
 pub mod process;

@@ -291,6 +291,26 @@ fn widen(out: &mut Vec<u8>, start: usize, len: usize) {
     out.splice(start - GAP_BYTES..start, exact);
 }
 
+/// Appends a varint field whose number is below 16.
+#[inline]
+pub(crate) fn put_number(out: &mut Vec<u8>, field: u8, value: u64) {
+    out.push(field << 3 | VARINT);
+    put_varint(out, value);
+}
+
+/// Appends a double field whose number is below 16.
+#[inline]
+pub(crate) fn put_double(out: &mut Vec<u8>, field: u8, value: f64) {
+    out.push(field << 3 | FIXED64);
+    out.extend(value.to_le_bytes());
+}
+
+/// Applies the zigzag encoding of `sint64`.
+#[inline]
+pub(crate) fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

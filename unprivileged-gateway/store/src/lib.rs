@@ -32,7 +32,7 @@ pub mod watch;
 pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, SubmitResult};
 pub use commit::Committer;
 pub use destination_config::{VIEW, destinations_of};
-pub use ledger::{AT_MOST, DropRule, Health, Ledger, MAX_AGE, QUARANTINE_FULL};
+pub use ledger::{AT_MOST, DropRule, Health, INTAKE_OFF, Ledger, MAX_AGE, QUARANTINE_FULL};
 pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;
 pub use watch::watch;

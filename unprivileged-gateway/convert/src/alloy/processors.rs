@@ -43,7 +43,7 @@ pub(crate) fn advice(kind: &str) -> &'static str {
         }
         _ if kind.starts_with("otelcol.processor.") => "do this in the application that produces the data",
         _ if kind.starts_with("loki.source.") => "send these logs as OTLP, or write them to files that the probe reads",
-        _ if kind.starts_with("loki.source") || kind.starts_with("faro.") => "send to the backend directly, or as OTLP",
+        _ if kind.starts_with("faro.") => "send to the backend directly, or as OTLP",
         _ => "check whether it is still needed",
     }
 }

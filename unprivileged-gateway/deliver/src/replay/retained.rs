@@ -9,12 +9,11 @@ use config::{Config, DestinationKind};
 use model::signal::Signal;
 use serde::Serialize;
 use std::time::Duration;
+use store::reader::cursor_tracker::BATCH_BYTES;
 use store::{Store, VIEW, destinations_of};
 use wal::inspect::LogView;
 use wal::{DestinationId, MergedItem, MergedReader};
 
-/// The number of WAL bytes that are read per batch.
-const BATCH_BYTES: usize = 1 << 20;
 /// How long a failing request is retried before the replay stops.
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::{BATCH_BYTES, Counts, CursorTracker};
 use store::reader::file_lines::IdleLineTimer;
 use store::reader::unless_stopped;
-use store::{Ledger, QuarantineLog};
+use store::{INTAKE_OFF, Ledger, QuarantineLog};
 use telemetry::{Request, now_ns};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -259,7 +259,7 @@ impl DestinationLoop {
             self.tracker.count(batch, Counts::dropped(rule, frame.items.into()));
             dropped += 1;
         }
-        self.tracker.count(batch, Counts::dropped("intake_off", self.filter().count_excluded(&frames[dropped..])));
+        self.tracker.count(batch, Counts::dropped(INTAKE_OFF, self.filter().count_excluded(&frames[dropped..])));
         let begin = frames.partition_point(|frame| frame.seq < self.sent_upto).max(dropped);
         let mut assembler = self.setup.assembler.clone();
         let lead = assembler.first_needed_frame().unwrap_or(first.seq).min(first.seq);

@@ -12,8 +12,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
-
 /// The maximum number of pods that one query returns, which is twice the maximum size of a cluster.
 const PODS_MAX: u32 = 256;
 
@@ -96,9 +94,7 @@ pub fn ordinal(pod: &str) -> Option<(&str, u32)> {
 /// Returns the namespace and the name of this process's pod. Each is empty if it is unknown.
 fn own_pod() -> (String, String) {
     let pod = std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_default();
-    let namespace =
-        std::env::var("POD_NAMESPACE").or_else(|_| std::fs::read_to_string(NAMESPACE_FILE)).unwrap_or_default();
-    (namespace.trim().to_owned(), pod)
+    (crate::own_namespace::read().unwrap_or_default(), pod)
 }
 
 fn connect(api: Box<kube::Config>) -> Result<Client, String> {

@@ -29,9 +29,6 @@ use model::relabel::RuleError;
 use pods::object::{Meta, Pod};
 use std::sync::Arc;
 
-/// The file in which a pod finds its namespace.
-const NAMESPACE_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
-
 /// Selects the objects of one role, like one entry of Prometheus' `kubernetes_sd_configs`.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleQuery {
@@ -56,8 +53,7 @@ impl RoleQuery {
         }
         let mut namespaces = if role == Role::Node { Vec::new() } else { namespaces.to_vec() };
         if own_namespace && role != Role::Node {
-            let own = std::env::var("POD_NAMESPACE").or_else(|_| std::fs::read_to_string(NAMESPACE_FILE));
-            let own = own.ok().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
+            let own = crate::own_namespace::read();
             namespaces.push(
                 own.ok_or("cannot determine the gateway's namespace; set the environment variable POD_NAMESPACE")?,
             );

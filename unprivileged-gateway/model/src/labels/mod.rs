@@ -5,6 +5,7 @@
 
 mod text;
 
+pub(crate) use text::quote;
 pub use text::{Unreadable, is_unseen};
 
 use std::fmt;

@@ -15,10 +15,10 @@ impl fmt::Display for Labels {
             f.write_str(if at > 0 { ", " } else { "" })?;
             match is_legacy_label(name) {
                 true => f.write_str(name)?,
-                false => quote(name, f)?,
+                false => quote(name, |c| !is_unseen(c), f)?,
             }
             f.write_char('=')?;
-            quote(value, f)?;
+            quote(value, |c| !is_unseen(c), f)?;
         }
         f.write_str("}")
     }
@@ -30,21 +30,23 @@ impl fmt::Debug for Labels {
     }
 }
 
-fn quote(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    f.write_char('"')?;
+/// Quotes text in Go's syntax. `is_printable` decides which characters outside ASCII need no escape.
+pub(crate) fn quote(text: &str, is_printable: impl Fn(char) -> bool, out: &mut impl Write) -> fmt::Result {
+    out.write_char('"')?;
     for c in text.chars() {
         match c {
-            '"' | '\\' => write!(f, "\\{c}")?,
+            '"' | '\\' => write!(out, "\\{c}")?,
+            ' '..='~' => out.write_char(c)?,
             _ => match ESCAPES.iter().find(|(_, unescaped)| *unescaped == c) {
-                Some((letter, _)) => write!(f, "\\{letter}")?,
-                None if c.is_ascii_control() => write!(f, "\\x{:02x}", u32::from(c))?,
-                // Invisible characters are escaped: controls, whitespace other than the space, and direction marks.
-                None if is_unseen(c) => write!(f, "\\u{:04x}", u32::from(c))?,
-                None => f.write_char(c)?,
+                Some((letter, _)) => write!(out, "\\{letter}")?,
+                None if c.is_ascii() => write!(out, "\\x{:02x}", u32::from(c))?,
+                None if is_printable(c) => out.write_char(c)?,
+                None if c <= '\u{ffff}' => write!(out, "\\u{:04x}", u32::from(c))?,
+                None => write!(out, "\\U{:08x}", u32::from(c))?,
             },
         }
     }
-    f.write_char('"')
+    out.write_char('"')
 }
 
 /// Whether a character is invisible, or looks like a space but is not one.

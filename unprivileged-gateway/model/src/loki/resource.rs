@@ -14,9 +14,10 @@ use super::value::{Any, EncodeError, key_value, text};
 use super::{LimitViolation, Line, Options};
 use crate::envelope::IntakeMetadata;
 use crate::otlp;
+use crate::passthrough_hasher::PassthroughHasher;
 use crate::wire::{Fields, Value, WireError, put_bytes};
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -37,22 +38,6 @@ pub fn is_on_lines(added: &str, promoted: &[String]) -> bool {
 
 /// The JSON of a nested label value is cut short after this size, which is far above any backend's label limit.
 pub(super) const NESTED_LABEL_BYTES_MAX: usize = 64 << 10;
-
-/// A hasher for keys that are already hashes.
-#[derive(Default)]
-pub(crate) struct PassthroughHasher(u64);
-
-impl Hasher for PassthroughHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = xxh3_64_with_seed(bytes, self.0);
-    }
-    fn write_u64(&mut self, v: u64) {
-        self.0 = v;
-    }
-}
 
 pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<PassthroughHasher>>;
 

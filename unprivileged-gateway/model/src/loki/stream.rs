@@ -14,7 +14,6 @@ const KEPT_BYTES: usize = 2 * BLOCK;
 /// One stream of a push, with its labels and its encoded `Stream.entries` fields.
 pub(super) struct Stream {
     pub(super) labels: Arc<str>,
-    pub(super) hash: u64,
     pub(super) count: u32,
     /// The time of the oldest entry in Unix nanoseconds, or `u64::MAX` if there is none.
     pub(super) oldest: u64,
@@ -29,7 +28,6 @@ impl Default for Stream {
     fn default() -> Stream {
         Stream {
             labels: Arc::default(),
-            hash: 0,
             count: 0,
             oldest: u64::MAX,
             entries: Vec::new(),

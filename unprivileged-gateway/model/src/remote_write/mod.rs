@@ -21,6 +21,7 @@ use crate::Malformed;
 use crate::labels::LabelsBuilder;
 use crate::names::{Names, is_legacy_pair};
 use crate::relabel::Rules;
+use crate::series::put_label;
 use crate::snappy::Snappy;
 use crate::wire::{self, Fields, Value, WireError};
 use std::collections::{BTreeMap, HashSet};
@@ -423,15 +424,6 @@ fn write_v1(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], rules: Hi
     }
     wire::close(out, at);
     Ok(())
-}
-
-/// Appends a `prometheus.Label`.
-fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
-    let field = |text: &str| 1 + wire::varint_len(text.len() as u64) + text.len();
-    out.push(wire::len_key(1));
-    wire::put_varint(out, (field(name) + field(value)) as u64);
-    wire::put_bytes(out, 1, name.as_bytes());
-    wire::put_bytes(out, 2, value.as_bytes());
 }
 
 fn read_label(raw: &[u8]) -> Result<(&str, &str), WireError> {

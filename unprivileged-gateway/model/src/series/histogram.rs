@@ -4,7 +4,7 @@
 //! buckets, except custom ones (schema -53). The encoding is `prometheus.Histogram` in both protocols.
 
 use crate::Malformed;
-use crate::wire::{self, Fields, Value, WireError};
+use crate::wire::{self, Fields, Value, WireError, put_double, put_number, zigzag};
 
 /// The schema of histograms whose bounds are listed in [`Histogram::custom_values`].
 pub const CUSTOM_BUCKETS: i32 = -53;
@@ -306,16 +306,6 @@ impl Histogram {
     }
 }
 
-fn put_number(out: &mut Vec<u8>, field: u8, value: u64) {
-    out.push(field << 3 | wire::VARINT);
-    wire::put_varint(out, value);
-}
-
-fn put_double(out: &mut Vec<u8>, field: u8, value: f64) {
-    out.push(field << 3 | wire::FIXED64);
-    out.extend(value.to_le_bytes());
-}
-
 fn put_doubles(out: &mut Vec<u8>, values: &[f64]) {
     wire::put_varint(out, values.len() as u64 * 8);
     values.iter().for_each(|value| out.extend(value.to_le_bytes()));
@@ -338,11 +328,6 @@ fn put_buckets(out: &mut Vec<u8>, field: u8, buckets: &Buckets) {
         out.push(wire::len_key(field + 2));
         put_doubles(out, &buckets.counts);
     }
-}
-
-/// Applies the zigzag encoding of `sint64`.
-fn zigzag(value: i64) -> u64 {
-    ((value << 1) ^ (value >> 63)) as u64
 }
 
 pub(crate) fn unzigzag(value: u64) -> i64 {

@@ -12,7 +12,7 @@ pub(crate) use histogram::{PARTS_MAX, deltas, double, doubles, span, unzigzag, v
 pub(crate) use read::{EXEMPLARS_MAX, read_family};
 pub use read::{Exemplar, Family, NativeHistogram, Part, Series, parts};
 
-use crate::labels::LabelsBuilder;
+use crate::labels::{LabelsBuilder, NAME};
 use crate::wire;
 
 /// The maximum size of a request that [`SeriesWriter`] writes. Further samples are skipped and counted.
@@ -27,9 +27,6 @@ pub const LABELS_MAX: usize = 128;
 pub const LABEL_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of samples of one series in one request.
 pub const SERIES_SAMPLES_MAX: usize = 100_000;
-
-/// The label that holds the metric name.
-pub const NAME: &str = "__name__";
 
 /// The bits of the NaN that marks a series as stale. A native histogram has the marker in its sum.
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;

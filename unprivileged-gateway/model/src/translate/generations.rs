@@ -6,7 +6,7 @@
 //!
 //! Limitation: keys are 128-bit hashes, and two label sets with one hash would share an entry.
 
-use crate::loki::resource::PassthroughHasher;
+use crate::passthrough_hasher::PassthroughHasher;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};

@@ -3,10 +3,11 @@
 //! The point overrides the scope, which overrides the resource, and an empty value removes a label. As in Prometheus,
 //! attributes that map to the same label are joined with `;` in name order. Labels are sorted for each point.
 
+use crate::labels::NAME;
 use crate::loki::value::{Any, EncodeError, key_value, text};
 use crate::metric_names::put_label;
 use crate::otlp;
-use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, NAME};
+use crate::series::{LABEL_BYTES_MAX, LABELS_MAX};
 use crate::wire::{LEN, put_bytes, put_varint, varint_len};
 
 /// Two labels are reserved for `__name__` and for `le` or `quantile`.

@@ -5,7 +5,7 @@
 //!
 //! Limitation: a histogram with more than 16,384 populated buckets of one sign is not translated.
 
-use crate::wire::{self, FIXED64, Fields, VARINT, Value, WireError, len_key, put_varint};
+use crate::wire::{self, Fields, Value, WireError, len_key, put_double, put_number, put_varint, zigzag};
 use serde::{Deserialize, Serialize};
 
 /// The range of schemas that Prometheus supports.
@@ -218,20 +218,6 @@ fn put_side(out: &mut Vec<u8>, side: &[(i32, u64)], field: u8) {
     }
     put_varint(out, deltas.len() as u64);
     out.extend_from_slice(&deltas);
-}
-
-pub(super) fn put_number(out: &mut Vec<u8>, field: u8, value: u64) {
-    out.push(field << 3 | VARINT);
-    put_varint(out, value);
-}
-
-pub(super) fn put_double(out: &mut Vec<u8>, field: u8, value: f64) {
-    out.push(field << 3 | FIXED64);
-    out.extend(value.to_le_bytes());
-}
-
-pub(super) fn zigzag(value: i64) -> u64 {
-    (value << 1 ^ value >> 63) as u64
 }
 
 /// Decodes a `sint32`, using only the low 32 bits.

@@ -11,9 +11,10 @@ use super::walk::{RequestState, Walk, has_points, head, messages, point_times};
 use super::writers::{Change, Claim, Naming};
 use super::{Collision, STALE, TranslateOptions};
 use crate::envelope::IntakeMetadata;
+use crate::labels::NAME;
 use crate::loki::value::{EncodeError, key_value};
 use crate::metric_names::label;
-use crate::series::{LABEL_BYTES_MAX, NAME, Type};
+use crate::series::{LABEL_BYTES_MAX, Type};
 use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 

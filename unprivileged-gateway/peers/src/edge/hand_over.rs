@@ -22,7 +22,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use store::reader::cursor_tracker::{Counts, CursorStep};
-use store::{SignalLog, Store, VIEW};
+use store::{INTAKE_OFF, SignalLog, Store, VIEW};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOverReader, Log, NodeId};
@@ -31,8 +31,6 @@ use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOver
 const WELCOME_MAX: Duration = Duration::from_secs(3);
 /// The timeout for closing the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The drop rule for frames that a destination with `intake: false` was never meant to get.
-const INTAKE_OFF: &str = "intake_off";
 const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// An authenticated member that is ready to take over.

@@ -19,3 +19,7 @@ mod transport;
 pub mod wire;
 
 pub use cluster_auth::ClusterAuth;
+
+fn hop_limit_message() -> String {
+    format!("the frame has passed {} gateways; check for a forwarding loop", wire::HOPS_MAX)
+}

@@ -6,13 +6,9 @@
 //! Limitation: if a head arrives together with the end of the previous body, timing begins only after the response to
 //! that request.
 
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -36,7 +32,7 @@ impl HeaderTimer {
         Arc::new(HeaderTimer { phase: AtomicU8::new(IDLE), head: AtomicU64::new(0), begun: Notify::new() })
     }
 
-    fn on_read(&self) {
+    pub(super) fn on_read(&self) {
         if self.phase.compare_exchange(IDLE, READING_HEAD, Ordering::AcqRel, Ordering::Acquire).is_ok() {
             self.head.fetch_add(1, Ordering::AcqRel);
             self.begun.notify_one();
@@ -73,50 +69,5 @@ pub(super) struct RequestInProgress(Arc<HeaderTimer>);
 impl Drop for RequestInProgress {
     fn drop(&mut self) {
         self.0.phase.store(IDLE, Ordering::Release);
-    }
-}
-
-/// A stream that reports its reads to a [`HeaderTimer`].
-pub(super) struct TimedStream<S> {
-    stream: S,
-    timer: Arc<HeaderTimer>,
-}
-
-impl<S> TimedStream<S> {
-    pub(super) fn new(stream: S, timer: Arc<HeaderTimer>) -> TimedStream<S> {
-        TimedStream { stream, timer }
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if buf.filled().len() > before {
-            self.timer.on_read();
-        }
-        read
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for TimedStream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
-    }
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
     }
 }

@@ -3,7 +3,7 @@
 //! Headers, streams, buffers and idle times are limited here. The handler limits the bodies ([`super::body`]).
 
 use super::connection::{BRIEF_IDLE, Connection, HANDSHAKE, LAST_CALLS, Service, Stream};
-use super::header_timeout::{HeaderTimer, TimedStream};
+use super::header_timeout::HeaderTimer;
 use super::http2_preface;
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -152,7 +152,7 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
     let _ = timeout(LAST_CALLS, connection).await;
 }
 
-async fn serve_http1(stream: impl Stream, handler: Arc<impl Handler>, accepted: Connection) {
+async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<impl Handler>, accepted: Connection) {
     let Connection { source, old_at, .. } = accepted;
     let (peer, is_brief) = (accepted.admitted.peer, accepted.admitted.is_brief);
     let timer = HeaderTimer::new();
@@ -168,7 +168,7 @@ async fn serve_http1(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
             Ok::<_, Infallible>(response)
         }
     });
-    let io = TokioIo::new(TimedStream::new(stream, timer.clone()));
+    let io = TokioIo::new(stream.timed(timer.clone()));
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder
         .timer(TokioTimer::new())

@@ -1,8 +1,10 @@
 //! Distinguishes HTTP/2 from HTTP/1.1 by the first bytes of a connection, which the protocol then reads again.
 
+use super::header_timeout::HeaderTimer;
 use bytes::{Buf, Bytes};
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -26,12 +28,17 @@ pub(super) async fn read<S: AsyncRead + Unpin>(
         filled += timeout_at(deadline, stream.read(&mut got[filled..])).await.ok()?.ok().filter(|read| *read > 0)?;
         deadline = deadline.min(Instant::now() + max_wait);
     }
-    Some(Prefixed { front: Bytes::copy_from_slice(&got[..filled]), stream })
+    Some(Prefixed { front: Bytes::copy_from_slice(&got[..filled]), stream, timer: None })
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Prefixed<S> {
     pub(super) fn is_http2(&self) -> bool {
         self.front == PREFACE[..]
+    }
+
+    /// Reports every later read to `timer`.
+    pub(super) fn timed(self, timer: Arc<HeaderTimer>) -> Prefixed<S> {
+        Prefixed { timer: Some(timer), ..self }
     }
 
     /// Sends an error to an HTTP/1.1 client of a listener that accepts only HTTP/2.
@@ -53,16 +60,25 @@ const DISCARD_BYTES_MAX: u64 = 64 << 10;
 pub(super) struct Prefixed<S> {
     front: Bytes,
     stream: S,
+    timer: Option<Arc<HeaderTimer>>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Prefixed<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.front.has_remaining() {
+        let before = buf.filled().len();
+        let read = if self.front.has_remaining() {
             let length = self.front.len().min(buf.remaining());
             buf.put_slice(&self.front.split_to(length));
-            return Poll::Ready(Ok(()));
+            Poll::Ready(Ok(()))
+        } else {
+            Pin::new(&mut self.stream).poll_read(cx, buf)
+        };
+        if let Some(timer) = &self.timer
+            && buf.filled().len() > before
+        {
+            timer.on_read();
         }
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        read
     }
 }
 

@@ -29,6 +29,8 @@ pub const AT_MOST: &str = "at_most";
 pub const MAX_AGE: &str = "max_age";
 /// The rule under which a destination with `on_quarantine_full: drop` drops rejected records that do not fit.
 pub const QUARANTINE_FULL: &str = "quarantine_full";
+/// The rule for records that a destination with `intake: false` does not get.
+pub const INTAKE_OFF: &str = "intake_off";
 
 /// The maximum stored length of a backend's error text or a sender's name.
 const TEXT_BYTES_MAX: usize = 2_048;

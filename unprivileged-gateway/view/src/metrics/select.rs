@@ -55,7 +55,7 @@ impl Selector {
             return Err(invalid(format!("unexpected `{}` at the end", shown(rest))));
         }
         let named = |matcher: &Matcher| match (&matcher.test, matcher.is_negated) {
-            (Test::Equal(name), false) if matcher.label == model::series::NAME => Some(name.clone()),
+            (Test::Equal(name), false) if matcher.label == model::labels::NAME => Some(name.clone()),
             _ => None,
         };
         if selector.name.is_empty() {

@@ -9,7 +9,8 @@
 mod comment;
 
 use super::{ParseError, number};
-use crate::series::{NAME, Type};
+use crate::labels::NAME;
+use crate::series::Type;
 use memchr::memchr;
 use std::borrow::Cow;
 

@@ -372,7 +372,7 @@ impl Encoder {
             return index;
         }
         let mut stream = self.free_streams.pop().unwrap_or_default();
-        (stream.labels, stream.hash) = (labels.clone(), hash);
+        stream.labels = labels.clone();
         self.bytes += labels.len();
         self.streams.push(stream);
         self.by_labels.entry(hash).or_insert(self.streams.len() - 1);
@@ -385,7 +385,7 @@ impl Encoder {
             return;
         };
         let mut next = self.free_streams.pop().unwrap_or_default();
-        (next.labels, next.hash) = (stream.labels.clone(), stream.hash);
+        next.labels = stream.labels.clone();
         self.full.push(std::mem::replace(stream, next));
     }
 

@@ -2,9 +2,9 @@
 
 use super::super::{ItemCounts, Protocol};
 use super::{Decoded, Flaw, HISTOGRAM_BYTES_MAX, Overflow, Skipped};
+use crate::labels::NAME;
 use crate::series::{
-    Family, Histogram, NAME, SERIES_BYTES_MAX, SERIES_LABELS_MAX, Type, double, put_exemplar, put_family, put_label,
-    varint,
+    Family, Histogram, SERIES_BYTES_MAX, SERIES_LABELS_MAX, Type, double, put_exemplar, put_family, put_label, varint,
 };
 use crate::wire::{self, Fields, Value, WireError};
 

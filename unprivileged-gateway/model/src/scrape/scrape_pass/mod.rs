@@ -16,11 +16,12 @@ use super::labels::{Resolved, TargetLabels, resolve};
 use super::series_cache::{CacheCursor, CacheLength};
 use super::{FailureReason, Format, ScrapeCounts, ScrapeError, ScrapeOptions, ScrapeTime, TargetCache};
 use crate::labels::Labels;
+use crate::passthrough_hasher::PassthroughHasher;
 use crate::series::{SERIES_BYTES_MAX, Type, put_exemplar, put_family, put_label, put_sample};
 use crate::wire;
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::BuildHasherDefault;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// As in Prometheus, samples that are further ahead of the scrape time are dropped.
@@ -82,22 +83,6 @@ pub(super) struct SeriesTimestamps {
 impl Default for SeriesTimestamps {
     fn default() -> SeriesTimestamps {
         SeriesTimestamps { at_ms: i64::MIN, exemplar: i64::MIN }
-    }
-}
-
-/// A hasher for keys that are already hashes.
-#[derive(Default)]
-struct PassthroughHasher(u64);
-
-impl Hasher for PassthroughHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = xxh3_64(bytes);
-    }
-    fn write_u64(&mut self, key: u64) {
-        self.0 = key;
-    }
-    fn finish(&self) -> u64 {
-        self.0
     }
 }
 

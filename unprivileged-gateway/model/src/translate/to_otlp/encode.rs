@@ -4,12 +4,12 @@ use super::distribution::{Distribution, filled_buckets};
 use super::points::{Point, PointValue, Points, SCOPE_PREFIX};
 use super::record::{Form, Metric, value_of};
 use super::state::StartTimes;
+use crate::labels::NAME;
 use crate::metric_names::otlp_unit;
-use crate::series::{Buckets, Exemplar, Histogram, NAME, Series, Type};
-use crate::translate::native::{put_double, put_number, zigzag};
+use crate::series::{Buckets, Exemplar, Histogram, Series, Type};
 use crate::translate::point::NO_RECORDED_VALUE;
 use crate::translate::walk::{CUMULATIVE, EXPONENTIAL, GAUGE, HISTOGRAM, SUM, SUMMARY};
-use crate::wire::{self, FIXED64, put_bytes, put_varint};
+use crate::wire::{self, FIXED64, put_bytes, put_double, put_number, put_varint, zigzag};
 use crate::{attributes, ids};
 
 /// The scope name for series that have none.

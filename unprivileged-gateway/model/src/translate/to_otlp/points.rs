@@ -7,7 +7,8 @@ use super::Origin;
 use super::distribution::{Distribution, Role, filled_buckets};
 use super::record::{Form, Metadata, Metric, Record, has_ended, is_stale, value_of};
 use super::state::KnownFamilies;
-use crate::series::{Buckets, CUSTOM_BUCKETS, Exemplar, Histogram, NAME, Reset, Series};
+use crate::labels::NAME;
+use crate::series::{Buckets, CUSTOM_BUCKETS, Exemplar, Histogram, Reset, Series};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 

@@ -5,6 +5,7 @@
 //! resumes at the last acknowledgement.
 
 use super::super::bundle::BundleReader;
+use super::super::hop_limit_message;
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::wire::{Ack, Begin, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
 use super::{PeerAuth, SessionContext, quarantine, session};
@@ -269,11 +270,10 @@ impl SignalReceiver {
                 self.in_order(frame.seq, frame.seq.saturating_add(1))?;
                 // A hand-over is not a hop, because its sender exits and cannot form a loop.
                 if self.source == Source::Edge && frame.hops >= HOPS_MAX {
-                    let why = format!("the frame has passed {HOPS_MAX} gateways; check for a forwarding loop");
                     self.context.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
                     return Err(End::Refused(Refused {
                         at: frame.seq,
-                        ..refused(Reason::UnacceptableFrame, Duration::ZERO, why)
+                        ..refused(Reason::UnacceptableFrame, Duration::ZERO, hop_limit_message())
                     }));
                 }
                 match self.relay(frame, &front.payload) {

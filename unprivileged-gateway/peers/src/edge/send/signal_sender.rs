@@ -5,6 +5,7 @@
 //! one epoch, and the next stream begins when all of it is acknowledged. Records beyond `max_age` are dropped even
 //! while there is no core.
 
+use super::super::hop_limit_message;
 use super::super::message_reader::{MessageReader, ReadFailure};
 use super::super::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use super::in_flight::InFlight;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::{Counts, CursorTracker};
 use store::reader::keep_all;
-use store::{Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
+use store::{INTAKE_OFF, Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -34,8 +35,6 @@ const DROP_EVERY: Duration = Duration::from_secs(1);
 const DISTRUSTED: VarInt = VarInt::from_u32(3);
 /// A frame is quarantined after the core has reported it as malformed this many times.
 const MALFORMED_MAX: u32 = 4;
-/// The drop rule for frames that a destination with `intake: false` does not get.
-const INTAKE_OFF: &str = "intake_off";
 
 /// Why a sender stops using a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -421,8 +420,7 @@ impl SignalSender {
     /// If no core can accept a frame, returns the quarantine reason and a message.
     fn unfit(&self, frame: &Frame) -> Option<(&'static str, String)> {
         if frame.hops >= HOPS_MAX {
-            let why = format!("the frame has passed {HOPS_MAX} gateways; check for a forwarding loop");
-            return Some(("hops", why));
+            return Some(("hops", hop_limit_message()));
         }
         self.unfit.as_ref().filter(|(at, _)| *at == frame.seq).map(|(_, why)| ("unfit", why.clone()))
     }
