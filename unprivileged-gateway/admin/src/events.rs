@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use view::{ShownLine, Tail, Tailed};
 
 pub(super) const STREAMS_MAX: usize = 32;
@@ -45,7 +46,7 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     let newest = app.latest_status.borrow().clone();
     let first = (!newest.is_empty()).then(|| Event::default().event("status").data(escape_string(newest.to_string())));
     let ready = first.into_iter().collect();
-    let ended = app.ended.subscribe();
+    let ended = app.ended.clone();
     let listener =
         EventStream { app, status, ended, tail, pending: PendingLines::default(), traces_seen, ready, _permit: permit };
     let events = stream::unfold(listener, EventStream::next);
@@ -59,7 +60,7 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
 struct EventStream {
     app: Arc<App>,
     status: watch::Receiver<Arc<str>>,
-    ended: watch::Receiver<bool>,
+    ended: CancellationToken,
     tail: Option<Tail>,
     pending: PendingLines,
     traces_seen: u64,
@@ -121,7 +122,7 @@ impl EventStream {
     async fn wait(&mut self) -> Option<()> {
         let due = self.pending.due;
         tokio::select! {
-            _ = self.ended.wait_for(|ended| *ended) => return None,
+            () = self.ended.cancelled() => return None,
             changed = self.status.changed() => {
                 changed.ok()?;
                 let text = self.status.borrow_and_update().clone();

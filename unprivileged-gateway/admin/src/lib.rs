@@ -53,6 +53,7 @@ use scrape::Targets;
 use serde::Serialize;
 use telemetry::source::Source;
 use telemetry::{StatusSnapshot, StatusSource, Telemetry, logging, unix_ms};
+use tokio_util::sync::CancellationToken;
 use view::View;
 
 use std::future::Future;
@@ -165,8 +166,8 @@ struct App {
     streams: Arc<Semaphore>,
     /// The latest status as JSON. It is empty until the first tick.
     latest_status: watch::Sender<Arc<str>>,
-    /// Becomes true when the listener closes, which ends the event streams. They would otherwise never finish.
-    ended: watch::Sender<bool>,
+    /// It is cancelled when the listener closes, which ends the connections and their endless event streams.
+    ended: CancellationToken,
 }
 
 /// The server of the web UI and the admin API. It is cheap to clone.
@@ -185,7 +186,7 @@ impl Admin {
             wal_searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             latest_status: watch::channel("".into()).0,
-            ended: watch::channel(false).0,
+            ended: CancellationToken::new(),
             parts,
         });
         Admin { router: router(app.clone()), app }

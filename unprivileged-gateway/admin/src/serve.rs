@@ -18,9 +18,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Sleep, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// The maximum number of open connections, including event streams.
 pub const CONNECTIONS_MAX: usize = 256;
@@ -43,7 +44,7 @@ pub(super) async fn serve(
     shutdown: impl Future<Output = ()>,
 ) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let (closing, closed) = watch::channel(false);
+    let closed = admin.app.ended.clone();
     let mut connections = JoinSet::new();
     let mut shutdown = std::pin::pin!(shutdown);
     loop {
@@ -67,8 +68,7 @@ pub(super) async fn serve(
         }
     }
     drop(listener);
-    admin.app.ended.send_replace(true);
-    let _ = closing.send(true);
+    closed.cancel();
     let _ = timeout(DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
 }
 
@@ -76,7 +76,7 @@ async fn connection(
     router: Router,
     socket: TcpStream,
     tls: Option<Arc<tls::Server>>,
-    closed: watch::Receiver<bool>,
+    closed: CancellationToken,
     _permit: OwnedSemaphorePermit,
 ) {
     let (Ok(local), Ok(peer)) = (socket.local_addr(), socket.peer_addr()) else { return };
@@ -96,7 +96,7 @@ async fn serve_connection(
     router: Router,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     from: Connection,
-    mut closed: watch::Receiver<bool>,
+    closed: CancellationToken,
 ) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
@@ -108,7 +108,7 @@ async fn serve_connection(
     let mut connection = std::pin::pin!(http.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service));
     let result = tokio::select! {
         result = connection.as_mut() => result,
-        () = wait_for_shutdown(&mut closed) => {
+        () = closed.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -116,11 +116,6 @@ async fn serve_connection(
     if let Err(error) = result {
         tracing::trace!(%error, "admin connection failed");
     }
-}
-
-async fn wait_for_shutdown(closed: &mut watch::Receiver<bool>) {
-    // A dropped sender also means shutdown.
-    let _ = closed.wait_for(|closed| *closed).await;
 }
 
 /// A stream whose writes fail once the peer has read nothing for [`WRITE_TIMEOUT`].

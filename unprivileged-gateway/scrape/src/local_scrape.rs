@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use store::intake::{IncomingFrame, Intake};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
-use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::Xxh3;
@@ -180,6 +179,7 @@ mod tests {
     use std::sync::Mutex;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use store::intake::{Refusal, RefusalClass, RefusalReason};
+    use tokio::sync::watch;
 
     /// Returns the next list of samples at each scrape. An empty list is an error.
     struct Script(AtomicUsize, Vec<Vec<(&'static str, f64)>>);

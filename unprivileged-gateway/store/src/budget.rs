@@ -4,7 +4,7 @@
 //! delay them. Memory is reserved before use and every wait has a timeout, so growing permits cannot deadlock. Growing
 //! permits are served before new ones, because they release their memory only when they finish.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -107,17 +107,17 @@ impl Budget {
 
     /// Returns the bytes reserved by all shares.
     pub fn used(&self) -> u64 {
-        self.0.state().used.iter().sum()
+        self.0.state.lock().used.iter().sum()
     }
 
     /// Returns the bytes reserved by one share.
     pub fn used_by(&self, share: BudgetShare) -> u64 {
-        self.0.state().used[share as usize]
+        self.0.state.lock().used[share as usize]
     }
 
     /// Returns an empty permit, which can grow as data arrives.
     pub fn permit(&self, share: BudgetShare) -> Permit {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         state.next_id += 1;
         Permit { inner: self.0.clone(), share, id: state.next_id, bytes: 0 }
     }
@@ -131,11 +131,6 @@ impl Budget {
 }
 
 impl Inner {
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Each counter is updated in one step, so a panic cannot leave the state inconsistent.
-        self.state.lock()
-    }
-
     /// Charges the bytes if they fit now.
     fn charge(&self, state: &mut State, share: BudgetShare, permit: u64, bytes: u64) -> bool {
         let total: u64 = state.used.iter().sum();
@@ -175,7 +170,7 @@ impl Inner {
     }
 
     fn release(&self, share: BudgetShare, bytes: u64, finished: Option<u64>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let used = &mut state.used[share as usize];
         *used = used.saturating_sub(bytes);
         let repaid = *used <= self.guarantee(share);
@@ -228,13 +223,13 @@ impl Permit {
 
     /// Returns the error for a request that timed out, with the current usage.
     pub fn short(&self, wanted: u64, max_wait: Duration) -> BudgetExceeded {
-        let used = self.inner.state().used.iter().sum();
+        let used = self.inner.state.lock().used.iter().sum();
         BudgetExceeded::Busy { wanted, timeout_ms: max_wait.as_millis() as u64, used, limit: self.inner.limit }
     }
 
     /// Reserves `more` bytes if they are free now and no request is queued for them.
     pub fn try_grow(&mut self, more: u64) -> bool {
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         let is_queued = state
             .queue
             .iter()
@@ -259,7 +254,7 @@ impl Permit {
     /// Call this, read a chunk from the socket and call [`Permit::force_charge`] within one poll. Bodies without a
     /// declared length then exceed the budget by at most one chunk per worker thread.
     pub fn poll_capacity(&self, context: &mut Context<'_>) -> bool {
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         let full = state.used.iter().sum::<u64>() >= self.inner.limit;
         let lent = state.overdraft_holder.is_some_and(|(_, borrower)| borrower != self.id);
         let open = !full && (!lent || state.used[self.share as usize] < self.inner.guarantee(self.share));
@@ -271,7 +266,7 @@ impl Permit {
 
     /// Charges bytes that are already in memory, even if they exceed the budget.
     pub fn force_charge(&mut self, bytes: u64) {
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         state.used[self.share as usize] += bytes;
         if state.overdraft_holder.is_none() && state.used[self.share as usize] > self.inner.guarantee(self.share) {
             state.overdraft_holder = Some((self.share, self.id));
@@ -282,7 +277,7 @@ impl Permit {
     fn queue(&self, bytes: u64) -> QueueTicket {
         let granted = Arc::new(Notify::new());
         let request = QueuedRequest { share: self.share, permit: self.id, bytes, granted: granted.clone() };
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         // Partly read requests go first, because they release their memory only when they complete.
         let at = if self.bytes > 0 {
             state.queue.iter().take_while(|a| a.share != self.share).count()
@@ -322,7 +317,7 @@ impl Drop for QueueTicket {
         if self.kept {
             return;
         }
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         match state.queue.iter().position(|request| Arc::ptr_eq(&request.granted, &self.granted)) {
             Some(at) => {
                 state.queue.remove(at);

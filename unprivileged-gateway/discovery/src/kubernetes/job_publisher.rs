@@ -11,7 +11,7 @@ use super::watch_set::{Report, WatchSet};
 use crate::provider::{Inputs, Needs, Provider};
 use crate::{Job, Jobs};
 use kube::Client;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::kubernetes::Rejected;
@@ -82,13 +82,8 @@ impl JobPublisher {
         }
     }
 
-    fn builder(&self) -> MutexGuard<'_, JobBuilder> {
-        // A panic while building jobs is a bug in one of them; the inputs are unchanged.
-        self.builder.lock()
-    }
-
     fn apply_report(&mut self, report: Report) {
-        let changed = self.builder().watches.apply(report);
+        let changed = self.builder.lock().watches.apply(report);
         self.changed |= changed;
     }
 
@@ -119,12 +114,12 @@ impl JobPublisher {
                 return;
             };
             build_time += started.elapsed();
-            let missing = self.builder().secret_cache.missing();
+            let missing = self.builder.lock().secret_cache.missing();
             if missing.is_empty() {
                 break jobs;
             }
             let read = secrets::read(&self.client, missing).await;
-            self.builder().secret_cache.put(read);
+            self.builder.lock().secret_cache.put(read);
         };
         self.pause_until = Instant::now() + build_time.saturating_mul(9).min(Duration::from_secs(60));
         let rejected = jobs.values().filter_map(|job| {
@@ -151,10 +146,10 @@ impl JobPublisher {
 
     /// Reads the credentials in use again; changed ones cause a rebuild.
     async fn refresh_secrets(&mut self) {
-        let cached = self.builder().secret_cache.held();
+        let cached = self.builder.lock().secret_cache.held();
         if !cached.is_empty() {
             let read = secrets::read(&self.client, cached).await;
-            let changed = self.builder().secret_cache.put(read);
+            let changed = self.builder.lock().secret_cache.put(read);
             for object in &changed {
                 tracing::info!("{object} has changed; rebuilding the jobs that use it");
             }

@@ -7,6 +7,7 @@ use model::labels::Labels;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
+use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
 /// The events at the endpoints, each with its simulated time in milliseconds and its instance.

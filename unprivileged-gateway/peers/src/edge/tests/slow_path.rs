@@ -6,7 +6,7 @@ use super::exactly_once::comparable;
 use super::hostile::{responses, start, welcome};
 use super::*;
 use tokio::net::UdpSocket;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::sleep_until;
 use wal::Codec;
 
