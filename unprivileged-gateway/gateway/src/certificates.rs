@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Updates the expiry metrics until `stop` is true.
+/// Updates the expiry metrics until `stop` is cancelled.
 pub async fn watch_expiry(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, stop: CancellationToken) {
     loop {
         let current = config.load_full();

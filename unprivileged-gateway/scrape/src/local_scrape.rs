@@ -47,7 +47,7 @@ struct PreviousScrape {
 }
 
 impl<I: Intake> LocalScrape<I> {
-    /// Scrapes now and then at each interval, until `stop` is true.
+    /// Scrapes now and then at each interval, until `stop` is cancelled.
     pub(super) async fn run(self, interval: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);

@@ -146,7 +146,7 @@ impl DestinationLoop {
         }
     }
 
-    /// Runs until `stop` becomes true. Unfinished records are read again after a restart.
+    /// Runs until `stop` is cancelled. Unfinished records are read again after a restart.
     pub(crate) async fn run(mut self) {
         let cursor = self.setup.log.cursor(&self.setup.id).unwrap_or_default();
         self.sent_upto = if self.setup.signal == Signal::Logs { cursor.sent_upto } else { 0 };

@@ -11,7 +11,6 @@ mod supervisor;
 use admin::reloads::{Refused, ReloadHandle, ReloadRequests, ReloadResult};
 pub use listeners::BoundListeners;
 pub use supervisor::{SharedServices, Supervisor};
-use tokio_util::sync::CancellationToken;
 
 use crate::systemd::Systemd;
 use admin::{Admin, ConfigPage};
@@ -22,6 +21,7 @@ use std::sync::Arc;
 use telemetry::{Telemetry, unix_ms};
 use tokio::signal::unix::Signal;
 use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
 
 const FILE_CHANGE: &str = "a changed file";
 

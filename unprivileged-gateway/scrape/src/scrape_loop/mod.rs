@@ -179,8 +179,8 @@ pub struct ScrapeLoop<E> {
 }
 
 impl<E: TargetTask> ScrapeLoop<E> {
-    /// Runs until `stop` is true and running scrapes finish or time out. No series is marked stale, because the next
-    /// process continues them.
+    /// Runs until `stop` is cancelled and running scrapes finish or time out. No series is marked stale, because the
+    /// next process continues them.
     pub async fn run(self, stop: CancellationToken) {
         let mut registry = self.registry.changes();
         let mut owners = self.owner.changes();
