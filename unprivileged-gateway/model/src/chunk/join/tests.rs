@@ -35,7 +35,7 @@ impl Feed {
 
     fn feed_of(&mut self, clock_id: u64, received_at: u64, file: &FileRef, raw: &[u8]) -> &mut Feed {
         self.seq += 1;
-        let chunk = FileChunk { seq: self.seq, received_at, clock_id: clock_id, file, enrichment: &[], raw };
+        let chunk = FileChunk { seq: self.seq, received_at, clock_id, file, enrichment: &[], raw };
         let mut walk = self.assembler.begin(&chunk);
         while let Some(line) = self.assembler.next(&chunk, &mut walk) {
             let (out, at) = (show(&line), line.at);
