@@ -12,6 +12,7 @@ lib.fileset.toSource {
     ../ipc
     ../privileged-probe
     ../unprivileged-gateway/admin
+    ../unprivileged-gateway/api
     ../unprivileged-gateway/benches
     ../unprivileged-gateway/cluster
     ../unprivileged-gateway/config

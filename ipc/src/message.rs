@@ -66,6 +66,7 @@ pub struct Hello {
 
 /// The state of one feature of the probe on this machine, such as `cpu`, `tables`, `kernel_names` or `logs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ProbeFeature"))]
 pub struct Feature {
     pub name: String,
     pub on: bool,
@@ -170,6 +171,7 @@ pub struct Process {
 
 /// A counter since the probe's start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ProbeCounter"))]
 pub struct Count {
     /// A name that is usable as a metric label.
     pub name: String,
@@ -178,6 +180,7 @@ pub struct Count {
 
 /// The number of samples taken on one CPU since the probe's start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CpuCount {
     pub cpu: u32,
     pub samples: u64,
@@ -186,6 +189,7 @@ pub struct CpuCount {
 /// Statistics of log reading. `waiting`, `files_open` and `files_known` are gauges; the others count since the probe's
 /// start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LogCounts {
     /// Bytes read from files.
     pub read: u64,
@@ -202,6 +206,7 @@ pub struct LogCounts {
 
 /// Capability sets as bit masks, read back from the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CapabilitySets {
     /// The capabilities that are in effect.
     pub effective: u64,
@@ -217,6 +222,7 @@ pub struct CapabilitySets {
 
 /// The sandbox and its parsers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ParserSandboxStatus {
     /// Whether the sandbox responds.
     pub alive: bool,
@@ -230,6 +236,7 @@ pub struct ParserSandboxStatus {
 /// The probe's statistics. Counters begin at the probe's start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ProbeStatus"))]
 pub struct Status {
     /// The time of this report, in Unix nanoseconds.
     pub at_ns: u64,

@@ -33,14 +33,9 @@ impl ApiError {
     }
 }
 
-#[derive(Serialize)]
-struct ErrorBody<'a> {
-    error: &'a str,
-}
-
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        json(self.status, &ErrorBody { error: &self.message })
+        json(self.status, &api::ErrorResponse { error: self.message })
     }
 }
 

@@ -5,6 +5,7 @@
 use crate::api_error::ApiError;
 use crate::query_string::Query;
 use crate::{App, explore};
+use api::{LogsEvent, TracesEvent};
 use axum::extract::State;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
@@ -19,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use view::{ShownLine, Tail, Tailed};
+use view::Tail;
 
 pub(super) const STREAMS_MAX: usize = 32;
 /// The maximum number of lines in one event.
@@ -71,36 +72,26 @@ struct EventStream {
 
 #[derive(Default)]
 struct PendingLines {
-    lines: VecDeque<ShownLine>,
-    skipped: u64,
+    batch: LogsEvent,
     /// The time at which the batch is sent.
     due: Option<Instant>,
 }
 
-#[derive(Serialize)]
-struct LogsEvent<'a> {
-    lines: &'a VecDeque<ShownLine>,
-    skipped: u64,
-}
-
 impl PendingLines {
     /// Keeps the newest [`LINES_MAX`] lines and counts the rest as skipped.
-    fn add(&mut self, tailed: Tailed) {
-        self.skipped += tailed.skipped;
-        self.lines.extend(tailed.lines);
-        while self.lines.len() > LINES_MAX {
-            self.lines.pop_front();
-            self.skipped += 1;
-        }
-        if self.due.is_none() && (self.skipped > 0 || !self.lines.is_empty()) {
+    fn add(&mut self, new: LogsEvent) {
+        let LogsEvent { lines, skipped } = &mut self.batch;
+        lines.extend(new.lines);
+        let excess = lines.len().saturating_sub(LINES_MAX);
+        lines.drain(..excess);
+        *skipped += new.skipped + excess as u64;
+        if self.due.is_none() && (*skipped > 0 || !lines.is_empty()) {
             self.due = Some(Instant::now() + BATCH_DELAY);
         }
     }
 
     fn take(&mut self) -> Option<Event> {
-        let event = event("logs", &LogsEvent { lines: &self.lines, skipped: self.skipped });
-        *self = PendingLines::default();
-        event
+        event("logs", &std::mem::take(self).batch)
     }
 }
 
@@ -129,7 +120,7 @@ impl EventStream {
                 self.ready.push_back(Event::default().event("status").data(escape_string(text.to_string())));
                 let seen = self.app.traces_seen();
                 if seen > self.traces_seen {
-                    self.ready.extend(event("traces", &serde_json::json!({ "new": seen - self.traces_seen })));
+                    self.ready.extend(event("traces", &TracesEvent { new: seen - self.traces_seen }));
                     self.traces_seen = seen;
                 }
             }
@@ -140,7 +131,7 @@ impl EventStream {
     }
 }
 
-async fn next_of(tail: &mut Option<Tail>) -> Option<Tailed> {
+async fn next_of(tail: &mut Option<Tail>) -> Option<LogsEvent> {
     match tail {
         Some(tail) => tail.next().await,
         None => std::future::pending().await,

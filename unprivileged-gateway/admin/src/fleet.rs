@@ -4,11 +4,11 @@ use crate::api_error::{ApiError, json};
 use crate::query_string::Query;
 use crate::summary::given_up;
 use crate::{AdminContext, App, blocking};
+use api::{FleetResponse, NodeReport};
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{StatusCode, Uri};
-use model::node_report::NodeReport;
 use std::sync::Arc;
 use std::time::Instant;
 use telemetry::fleet::NOTABLE_MS;
@@ -22,7 +22,7 @@ pub(super) async fn list(State(app): State<Arc<App>>, uri: Uri) -> Result<Respon
         let mut nodes = app.parts.telemetry.fleet().nodes(Instant::now());
         let total = nodes.len();
         nodes.truncate(limit.map_or(total, |limit| limit as usize));
-        json(StatusCode::OK, &serde_json::json!({ "total": total, "nodes": nodes }))
+        json(StatusCode::OK, &FleetResponse { total, nodes })
     })
     .await
 }

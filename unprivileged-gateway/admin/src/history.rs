@@ -1,9 +1,9 @@
 //! Keeps the last 15 minutes of the web UI's charts in memory, with one sample per second.
 
 use crate::status::log_of;
+use api::HistoryResponse;
 use model::signal::Signal;
 use parking_lot::Mutex;
-use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use telemetry::{StatusSnapshot, Telemetry};
@@ -35,15 +35,6 @@ struct SampleBuffer {
 
 #[derive(Default)]
 pub(super) struct History(Mutex<SampleBuffer>);
-
-#[derive(Debug, Serialize)]
-pub(super) struct HistoryResponse {
-    step_s: u64,
-    /// The time of the first value of each series.
-    t0_ms: u64,
-    /// A value is `null` if there is no sample for that second.
-    series: BTreeMap<Arc<str>, Vec<Option<f64>>>,
-}
 
 impl History {
     /// Records one sample. It replaces an earlier sample of the same second.

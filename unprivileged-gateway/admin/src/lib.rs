@@ -31,7 +31,8 @@ pub use serve::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
 pub use token::{TOKEN_FILE, TokenError, token};
 pub use wal::{NoWalAdmin, WalAdmin};
 
-use crate::reloads::{ConfigStatus, Refused, ReloadHandle};
+use crate::reloads::{ConfigStatus, ReloadHandle};
+use api::{ConfigResponse, LeaveResponse, LogLevelResponse, ProcessLogResponse};
 use api_error::{json, text};
 use arc_swap::ArcSwap;
 use authorization::{Authorizer, Connection, Decision, RELOAD_PATH};
@@ -39,19 +40,16 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
-use config::{Explained, Http, Loaded, Secret};
+use axum::routing::{MethodRouter, get, post};
+use config::{Http, Secret};
 use history::{History, SAMPLES_MAX};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use net::tls;
 use peers::cluster::{Cluster, EXCHANGE_PATH, PACKET_PATH};
 use peers::leave::LeaveSignal;
 use query_string::Query;
-use receive::listener::LocalAddress;
-use receive::probe::{self, ProbeState};
+use receive::probe::ProbeState;
 use scrape::Targets;
-use serde::Serialize;
-use telemetry::source::Source;
 use telemetry::{StatusSnapshot, StatusSource, Telemetry, logging, unix_ms};
 use tokio_util::sync::CancellationToken;
 use view::View;
@@ -84,55 +82,6 @@ pub struct NodeInfo {
     pub id: String,
     /// Either `node` or `cluster`.
     pub role: &'static str,
-}
-
-/// The gateway's addresses, as a user would type them.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Addresses {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ui: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub otlp_grpc: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub otlp_http: Option<String>,
-    /// The full URL for senders, including the path.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub remote_write: Option<String>,
-}
-
-impl Addresses {
-    /// Updates the addresses of the listeners for pushed data.
-    pub fn take(&mut self, listeners: &[LocalAddress]) {
-        let url = |source| LocalAddress::find(listeners, source).map(|local| local.url());
-        (self.otlp_grpc, self.otlp_http) = (url(Source::OtlpGrpc), url(Source::OtlpHttp));
-        self.remote_write = url(Source::RemoteWrite).map(|base| base + receive::remote_write::PATH);
-    }
-}
-
-/// The active configuration with secrets masked, as `/api/v1/config` shows it.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct ConfigPage {
-    pub yaml: String,
-    pub files: Vec<String>,
-    pub explain: Vec<Explained>,
-}
-
-impl ConfigPage {
-    pub fn of(loaded: &Loaded) -> ConfigPage {
-        let files = loaded.files.iter().map(|file| file.display().to_string()).collect();
-        ConfigPage { yaml: loaded.yaml(), files, explain: loaded.explain() }
-    }
-}
-
-/// The response of `/api/v1/config`: the active configuration, and the changes that have not been applied.
-#[derive(Serialize)]
-struct ConfigResponse<'a> {
-    #[serde(flatten)]
-    page: &'a ConfigPage,
-    refused: &'a Option<Refused>,
-    needs_restart: &'a [&'static str],
-    /// Changed values that take effect only after a restart.
-    waiting: Vec<preview::KeyChange>,
 }
 
 /// The state that the admin API serves.
@@ -193,7 +142,7 @@ impl Admin {
     }
 
     /// Applies the allowed hosts and the credentials of `http`. The listener is not changed.
-    pub fn follow(&self, http: &Http) {
+    pub fn set_authorization(&self, http: &Http) {
         self.app.authorizer.store(Arc::new(authorizer(&self.app.parts, http)));
     }
 
@@ -217,58 +166,64 @@ fn authorizer(parts: &AdminContext, http: &Http) -> Authorizer {
     Authorizer::new(http.auth.clone(), parts.token.clone(), &http.hosts)
 }
 
+/// Returns every path except those of the web UI. A test compares them with `docs/openapi.json`.
+fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
+    vec![
+        ("/api/v1/status", get(current_status)),
+        ("/api/v1/events", get(events::events)),
+        ("/api/v1/history", get(history)),
+        ("/api/v1/logs", get(explore::logs)),
+        ("/api/v1/traces", get(explore::traces)),
+        ("/api/v1/traces/{id}", get(explore::trace)),
+        ("/api/v1/series", get(explore::series)),
+        ("/api/v1/query_range", get(explore::query_range)),
+        ("/api/v1/processes", get(explore::processes)),
+        ("/api/v1/profile", get(explore::profile)),
+        ("/api/v1/patterns", get(explore::patterns)),
+        ("/api/v1/services", get(explore::services)),
+        ("/api/v1/usage", get(usage::usage)),
+        ("/api/v1/stored/logs", get(stored::logs)),
+        ("/api/v1/stored/spans", get(stored::spans)),
+        ("/api/v1/stored/profile", get(stored::profile)),
+        ("/api/v1/config/diff", post(preview::diff)),
+        ("/api/v1/targets/relabeling", get(targets::relabeling)),
+        ("/api/v1/targets/response", post(targets::response)),
+        ("/api/v1/probe", get(probe)),
+        ("/api/v1/config", get(config)),
+        ("/api/v1/log", get(process_log).post(log_level)),
+        ("/api/v1/targets", get(targets::targets)),
+        ("/api/v1/cluster", get(cluster::cluster)),
+        ("/api/v1/cluster/owner", get(cluster::owner)),
+        ("/api/v1/cluster/compare", get(cluster::compare)),
+        ("/api/v1/fleet", get(fleet::list)),
+        ("/api/v1/fleet/{id}", post(fleet::record)),
+        ("/api/v1/wal/stats", get(wal::stats)),
+        ("/api/v1/leave", post(leave)),
+        ("/api/v1/wal/verify", post(wal::verify)),
+        ("/api/v1/wal/quarantine", get(wal::quarantine)),
+        ("/api/v1/wal/quarantine/{id}", get(wal::quarantined)),
+        ("/api/v1/wal/quarantine/replay", post(wal::replay_quarantine)),
+        ("/api/v1/wal/quarantine/purge", post(wal::purge_quarantine)),
+        ("/api/v1/wal/replay/{kind}/{name}", post(wal::replay)),
+        ("/api/v1/wal/export/{log}", get(wal::export)),
+        ("/api/v1/wal/forget/{kind}/{name}", post(wal::forget)),
+        ("/api/v1/wal/set-aside/{kind}/{name}", post(wal::set_aside)),
+        ("/api/v0/web/peers", get(cluster::peers)),
+        ("/api/v0/web/cluster", get(cluster::cluster)),
+        (PACKET_PATH, post(cluster::packet)),
+        (EXCHANGE_PATH, post(cluster::exchange)),
+        ("/-/ready", get(health::ready)),
+        ("/-/healthy", get(health::healthy)),
+        ("/-/live", get(health::live)),
+        (RELOAD_PATH, post(health::reload)),
+        ("/metrics", get(health::metrics)),
+    ]
+}
+
 fn router(app: Arc<App>) -> Router {
-    let api = Router::new()
-        .route("/status", get(current_status))
-        .route("/events", get(events::events))
-        .route("/history", get(history))
-        .route("/logs", get(explore::logs))
-        .route("/traces", get(explore::traces))
-        .route("/traces/{id}", get(explore::trace))
-        .route("/series", get(explore::series))
-        .route("/query_range", get(explore::query_range))
-        .route("/processes", get(explore::processes))
-        .route("/profile", get(explore::profile))
-        .route("/patterns", get(explore::patterns))
-        .route("/services", get(explore::services))
-        .route("/usage", get(usage::usage))
-        .route("/stored/logs", get(stored::logs))
-        .route("/stored/spans", get(stored::spans))
-        .route("/stored/profile", get(stored::profile))
-        .route("/config/diff", post(preview::diff))
-        .route("/targets/relabeling", get(targets::relabeling))
-        .route("/targets/response", post(targets::response))
-        .route("/probe", get(probe))
-        .route("/config", get(config))
-        .route("/log", get(process_log).post(log_level))
-        .route("/targets", get(targets::targets))
-        .route("/cluster", get(cluster::cluster))
-        .route("/cluster/owner", get(cluster::owner))
-        .route("/cluster/compare", get(cluster::compare))
-        .route("/fleet", get(fleet::list))
-        .route("/fleet/{id}", post(fleet::record))
-        .route("/wal/stats", get(wal::stats))
-        .route("/leave", post(leave))
-        .route("/wal/verify", post(wal::verify))
-        .route("/wal/quarantine", get(wal::quarantine))
-        .route("/wal/quarantine/{id}", get(wal::quarantined))
-        .route("/wal/quarantine/replay", post(wal::replay_quarantine))
-        .route("/wal/quarantine/purge", post(wal::purge_quarantine))
-        .route("/wal/replay/{kind}/{name}", post(wal::replay))
-        .route("/wal/export/{log}", get(wal::export))
-        .route("/wal/forget/{kind}/{name}", post(wal::forget))
-        .route("/wal/set-aside/{kind}/{name}", post(wal::set_aside));
-    Router::new()
-        .nest("/api/v1", api)
-        .route("/api/v0/web/peers", get(cluster::peers))
-        .route("/api/v0/web/cluster", get(cluster::cluster))
-        .route(PACKET_PATH, post(cluster::packet))
-        .route(EXCHANGE_PATH, post(cluster::exchange))
-        .route("/-/ready", get(health::ready))
-        .route("/-/healthy", get(health::healthy))
-        .route("/-/live", get(health::live))
-        .route(RELOAD_PATH, post(health::reload))
-        .route("/metrics", get(health::metrics))
+    routes()
+        .into_iter()
+        .fold(Router::new(), |router, (path, methods)| router.route(path, methods))
         .route("/", get(index))
         .fallback(not_found)
         .method_not_allowed_fallback(wrong_method)
@@ -307,7 +262,9 @@ async fn tick(app: Arc<App>) {
             view.expire(now_ms.saturating_mul(1_000_000));
         }
         app.parts.telemetry.fleet().set_own(fleet::own_report(&app.parts, &snapshot, now_ms));
-        app.latest_status.send_replace(status::status(&app.parts, &snapshot).to_string().into());
+        if let Ok(status) = serde_json::to_string(&status::status(&app.parts, &snapshot)) {
+            app.latest_status.send_replace(status.into());
+        }
     }
 }
 
@@ -324,7 +281,7 @@ async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
         return Err(ApiError::new(StatusCode::CONFLICT, why));
     }
     app.parts.leave.trigger();
-    Ok(json(StatusCode::ACCEPTED, &serde_json::json!({ "leaves": true })))
+    Ok(json(StatusCode::ACCEPTED, &LeaveResponse { leaves: true }))
 }
 
 async fn history(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
@@ -333,26 +290,26 @@ async fn history(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiE
 }
 
 async fn config(State(app): State<Arc<App>>) -> Response {
-    let ConfigStatus { page, refused, needs_restart, at_start, .. } = &*app.parts.reloads.shown();
-    let mut waiting = preview::changes(at_start, &page.explain, needs_restart);
+    let ConfigStatus { active, refused, needs_restart, at_start, .. } =
+        ConfigStatus::clone(&app.parts.reloads.status());
+    let mut waiting = preview::changes(&at_start, &active.explain, &needs_restart);
     waiting.retain(|change| change.needs_restart);
-    json(StatusCode::OK, &ConfigResponse { page, refused, needs_restart, waiting })
+    json(StatusCode::OK, &ConfigResponse { active, refused, needs_restart, waiting })
 }
 
 /// Returns the recent lines of the process log and its level.
 async fn process_log() -> Response {
-    json(StatusCode::OK, &serde_json::json!({ "level": logging::filter(), "lines": logging::last_lines() }))
+    json(StatusCode::OK, &ProcessLogResponse { level: logging::filter(), lines: logging::last_lines() })
 }
 
 /// Sets the log level. The `level` parameter has the syntax of `gateway log-level`.
 async fn log_level(uri: Uri) -> Result<Response, ApiError> {
     logging::set_filter(Query::parse(uri.query()).text("level")).map_err(ApiError::bad)?;
-    Ok(json(StatusCode::OK, &serde_json::json!({ "level": logging::filter() })))
+    Ok(json(StatusCode::OK, &LogLevelResponse { level: logging::filter() }))
 }
 
 async fn probe(State(app): State<Arc<App>>) -> Response {
-    let shown = app.parts.probe.as_ref().map_or_else(probe::ProbeReport::unconfigured, ProbeState::shown);
-    json(StatusCode::OK, &shown)
+    json(StatusCode::OK, &app.parts.probe.as_ref().map(ProbeState::shown).unwrap_or_default())
 }
 
 async fn index(uri: Uri, headers: HeaderMap) -> Response {

@@ -7,13 +7,13 @@
 
 use crate::api_error::{ApiError, json};
 use crate::{AdminContext, App, blocking};
+use api::{ConfigValue, DiffRequest, DiffResponse, DroppedShare, KeyChange};
 use axum::extract::State;
 use axum::response::Response;
-use config::{Config, Environment, Explained, Request, ScrapeSettings, SystemEnvironment};
+use config::{Config, Environment, Request, ScrapeSettings, SystemEnvironment};
 use discovery::{Jobs, dry_run};
 use http::StatusCode;
 use model::labels::Labels;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use store::intake::IncomingFrame;
@@ -28,20 +28,15 @@ const PREVIEW_BYTES_MAX: usize = 64 << 20;
 const PUBLIC_VARIABLES: [&str; 7] =
     ["HOSTNAME", "K8S_NODE_NAME", "HOME", "PATH", "STATE_DIRECTORY", "XDG_STATE_HOME", "BULKHEAD_PROBE_SOCKET"];
 
-#[derive(Deserialize)]
-struct Candidate {
-    /// The name and contents of each file.
-    files: Vec<(String, String)>,
-    #[serde(default)]
-    variables: BTreeMap<String, String>,
-}
+/// The configuration to preview, which also provides its environment.
+struct Candidate(DiffRequest);
 
 impl Environment for Candidate {
     fn variable(&self, name: &str) -> Option<String> {
         if PUBLIC_VARIABLES.contains(&name) {
             SystemEnvironment.variable(name)
         } else {
-            self.variables.get(name).cloned()
+            self.0.variables.get(name).cloned()
         }
     }
 
@@ -58,36 +53,9 @@ impl Environment for Candidate {
     }
 }
 
-#[derive(Serialize)]
-pub(super) struct KeyChange {
-    path: String,
-    old: Option<String>,
-    new: Option<String>,
-    pub(super) needs_restart: bool,
-}
-
-#[derive(Serialize)]
-struct DroppedShare {
-    /// Describes the rules and the data that they were tried on.
-    by: String,
-    dropped: u64,
-    of: u64,
-}
-
-#[derive(Serialize)]
-struct Preview {
-    changes: Vec<KeyChange>,
-    /// Whether the configurations are identical, including their secrets.
-    is_same: bool,
-    needs_restart: Vec<&'static str>,
-    targets_won: Vec<String>,
-    targets_lost: Vec<String>,
-    drops: Vec<DroppedShare>,
-    notes: Vec<&'static str>,
-}
-
 pub(super) async fn diff(State(app): State<Arc<App>>, body: axum::body::Bytes) -> Result<Response, ApiError> {
     let candidate = serde_json::from_slice(&body)
+        .map(Candidate)
         .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
     let _permit = app.wal_searches.clone().acquire_owned().await;
     blocking(move || Ok(json(StatusCode::OK, &preview(&app.parts, &candidate)?))).await?
@@ -97,10 +65,10 @@ fn invalid_config(why: impl ToString) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, why.to_string())
 }
 
-fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<Preview, ApiError> {
-    let ((store, old), status) = (parts.wal.store()?, parts.reloads.shown());
+fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<DiffResponse, ApiError> {
+    let ((store, old), status) = (parts.wal.store()?, parts.reloads.status());
     let request = Request { overrides: status.overrides.clone(), ..Request::default() };
-    let loaded = config::load_with_texts(&request, &candidate.files, candidate).map_err(invalid_config)?;
+    let loaded = config::load_with_texts(&request, &candidate.0.files, candidate).map_err(invalid_config)?;
     let new = &loaded.config;
     if preview_bytes(new) > PREVIEW_BYTES_MAX {
         let mib = PREVIEW_BYTES_MAX >> 20;
@@ -115,7 +83,7 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<Preview, ApiEr
         dry_run::jobs(&config.scrape.clone().unwrap_or_default(), &found, &Default::default()).map_err(invalid_config)
     });
     let (before, after) = (urls(&before?), after?);
-    let changes = changes(&status.page.explain, &loaded.explain(), &needs_restart);
+    let changes = changes(&status.active.explain, &loaded.explain(), &needs_restart);
     let is_discovery = |change: &KeyChange| {
         let predicted = ["scrape.static", "scrape.self", "scrape.host"];
         change.path.starts_with("scrape.") && !predicted.iter().any(|key| change.path.starts_with(key))
@@ -124,16 +92,16 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<Preview, ApiEr
     if old.process != new.process {
         drops.extend(dropped_records(&store, new)?);
     }
-    Ok(Preview {
+    Ok(DiffResponse {
         notes: changes
             .iter()
             .any(is_discovery)
-            .then_some("targets of monitors, and of files and pods that are not discovered yet, are not predicted")
+            .then(|| "targets of monitors, and of files and pods that are not discovered yet, are not predicted".into())
             .into_iter()
             .collect(),
         changes,
         is_same: *old == *new,
-        needs_restart,
+        needs_restart: needs_restart.into_iter().map(Into::into).collect(),
         targets_won: only_in(&urls(&after), &before),
         targets_lost: only_in(&before, &urls(&after)),
         drops,
@@ -163,12 +131,12 @@ fn preview_bytes(config: &Config) -> usize {
 }
 
 /// Lists the changed keys, with secrets masked. The defaults of a new section are omitted.
-pub(super) fn changes(old: &[Explained], new: &[Explained], needs_restart: &[&str]) -> Vec<KeyChange> {
-    let mut values: BTreeMap<&str, [Option<&Explained>; 2]> = BTreeMap::new();
+pub(super) fn changes(old: &[ConfigValue], new: &[ConfigValue], needs_restart: &[&str]) -> Vec<KeyChange> {
+    let mut values: BTreeMap<&str, [Option<&ConfigValue>; 2]> = BTreeMap::new();
     for (side, list) in [old, new].into_iter().enumerate() {
         list.iter().for_each(|key| values.entry(&key.path).or_default()[side] = Some(key));
     }
-    let change = |(path, sides): (&str, [Option<&Explained>; 2])| {
+    let change = |(path, sides): (&str, [Option<&ConfigValue>; 2])| {
         let needs_restart = needs_restart.iter().flat_map(|keys| keys.split(" or ")).any(|key| path.starts_with(key));
         let is_written = sides.iter().flatten().any(|key| key.layer != "default");
         let [old, new] = sides.map(|key| key.map(|key| key.value.clone()));

@@ -14,15 +14,7 @@ pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
     pub(super) fn parse(query: Option<&str>) -> Query {
-        let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()).take(PAIRS_MAX);
-        Query(
-            pairs
-                .map(|pair| {
-                    let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-                    (decode(key), decode(value))
-                })
-                .collect(),
-        )
+        Query(form_urlencoded::parse(query.unwrap_or_default().as_bytes()).into_owned().take(PAIRS_MAX).collect())
     }
 
     /// Returns the value of `key`, or an empty string if it is missing.
@@ -53,23 +45,6 @@ impl Query {
     }
 }
 
-/// Decodes percent escapes, and `+` as a space.
-pub(super) fn decode(text: &str) -> String {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let bytes = text.as_bytes();
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        let escaped = match (byte, bytes.get(at + 1), bytes.get(at + 2)) {
-            (b'%', Some(&high), Some(&low)) => digit(high).zip(digit(low)).map(|(high, low)| high << 4 | low),
-            _ => None,
-        };
-        decoded.push(escaped.unwrap_or(if byte == b'+' { b' ' } else { byte }));
-        at += if escaped.is_some() { 3 } else { 1 };
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -89,16 +64,5 @@ mod tests {
         let query = Query::parse(Some("limit=ten&from_ms=5"));
         assert!(query.number::<u64>("limit").is_err_and(|error| error.message.contains("limit is \"ten\"")));
         assert_eq!((query.number::<u64>("from_ms"), query.number::<u64>("to_ms")), (Ok(Some(5)), Ok(None)));
-    }
-
-    #[test]
-    fn no_byte_sequence_of_a_query_panics() {
-        const LETTERS: &[u8] = b"%&=+a0f,.\xc3\xa9 ";
-        let mut random = fastrand::Rng::with_seed(7);
-        for _ in 0..20_000 {
-            let bytes: Vec<u8> = (0..random.usize(..40)).map(|_| LETTERS[random.usize(..LETTERS.len())]).collect();
-            let query = Query::parse(Some(&String::from_utf8_lossy(&bytes)));
-            let _ = (query.list("a"), query.number::<u64>("a"), query.prefixed("a"));
-        }
     }
 }

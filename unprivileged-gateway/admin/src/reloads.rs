@@ -1,9 +1,11 @@
 //! The status of the active configuration, and the channel for requesting a reload.
 
-use crate::{Addresses, ConfigPage};
+use api::{ActiveConfig, Addresses, ConfigValue, FailedReload};
 use arc_swap::ArcSwap;
-use serde::Serialize;
+use config::Loaded;
+use receive::listener::LocalAddress;
 use std::sync::Arc;
+use telemetry::source::Source;
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of requests that can queue while a reload is running.
@@ -14,44 +16,48 @@ pub type ReloadResult = Result<String, String>;
 /// The receiving end of the reload requests.
 pub type ReloadRequests = mpsc::Receiver<oneshot::Sender<ReloadResult>>;
 
-/// A reload that failed.
-#[derive(Clone, Debug, Serialize)]
-pub struct Refused {
-    pub at_ms: u64,
-    /// The error, as `gateway check` prints it.
-    pub text: String,
-}
-
 #[derive(Clone, Debug, Default)]
 pub struct ConfigStatus {
-    pub page: ConfigPage,
-    pub at_start: Vec<config::Explained>,
+    pub active: ActiveConfig,
+    pub at_start: Vec<ConfigValue>,
     /// The flags and environment variables from startup, which also apply to every reload.
     pub overrides: Vec<config::Override>,
     pub addresses: Addresses,
     /// The time at which the active configuration was loaded.
     pub loaded_ms: u64,
     /// The latest reload, if it failed.
-    pub refused: Option<Refused>,
+    pub refused: Option<FailedReload>,
     /// The keys whose new value takes effect only after a restart.
     pub needs_restart: Vec<&'static str>,
+}
+
+impl ConfigStatus {
+    /// Records that `loaded` is now active, and that `listeners` receive pushed data.
+    pub fn set_loaded(&mut self, loaded: &Loaded, listeners: &[LocalAddress]) {
+        let files = loaded.files.iter().map(|file| file.display().to_string()).collect();
+        self.active = ActiveConfig { yaml: loaded.yaml(), files, explain: loaded.explain() };
+        (self.loaded_ms, self.refused) = (telemetry::unix_ms(), None);
+        let url = |source| LocalAddress::find(listeners, source).map(|local| local.url());
+        (self.addresses.otlp_grpc, self.addresses.otlp_http) = (url(Source::OtlpGrpc), url(Source::OtlpHttp));
+        self.addresses.remote_write = url(Source::RemoteWrite).map(|base| base + receive::remote_write::PATH);
+    }
 }
 
 /// The configuration status and the sender of reload requests. It is cheap to clone.
 #[derive(Clone)]
 pub struct ReloadHandle {
-    shown: Arc<ArcSwap<ConfigStatus>>,
+    status: Arc<ArcSwap<ConfigStatus>>,
     requests: mpsc::Sender<oneshot::Sender<ReloadResult>>,
 }
 
 impl ReloadHandle {
-    pub fn new(shown: ConfigStatus) -> (ReloadHandle, ReloadRequests) {
+    pub fn new(status: ConfigStatus) -> (ReloadHandle, ReloadRequests) {
         let (requests, receiver) = mpsc::channel(QUEUE_LEN);
-        (ReloadHandle { shown: Arc::new(ArcSwap::from_pointee(shown)), requests }, receiver)
+        (ReloadHandle { status: Arc::new(ArcSwap::from_pointee(status)), requests }, receiver)
     }
 
-    pub fn shown(&self) -> Arc<ConfigStatus> {
-        self.shown.load_full()
+    pub fn status(&self) -> Arc<ConfigStatus> {
+        self.status.load_full()
     }
 
     /// Requests a reload and waits for its result.
@@ -63,8 +69,8 @@ impl ReloadHandle {
     }
 
     pub fn change(&self, change: impl FnOnce(&mut ConfigStatus)) {
-        let mut shown = ConfigStatus::clone(&self.shown.load());
-        change(&mut shown);
-        self.shown.store(Arc::new(shown));
+        let mut status = ConfigStatus::clone(&self.status.load());
+        change(&mut status);
+        self.status.store(Arc::new(status));
     }
 }

@@ -4,95 +4,95 @@
 
 use crate::AdminContext;
 use crate::summary::{given_up, summary};
-use model::signal::Signal;
-use serde::Serialize;
-use serde_json::{Map, Value, json};
-use telemetry::source::Source;
-use telemetry::{
-    Condition, DestinationStatus, DestinationTotals, LastError, LogStatus, Refusal, Rejection, StatusSnapshot,
-    Suspects, THRESHOLDS, Telemetry, memory_bytes, unix_ms,
+use api::{
+    CommitStatus, DestinationStatus, MemoryPart, MemoryStatus, NodeStatus, QuarantineStatus, Readiness, Refusal,
+    Rejection, ReloadStatus, SignalDetails, SignalStatus, SourceStatus, StatusResponse, StorageStatus, ViewStatus,
 };
+use model::signal::Signal;
+use telemetry::source::Source;
+use telemetry::{LogStatus, StatusSnapshot, THRESHOLDS, Telemetry, memory_bytes, unix_ms};
 use view::View;
 
-/// Builds the whole status. Times are Unix milliseconds.
-pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> Value {
-    let telemetry = &parts.telemetry;
-    let node = &parts.node;
-    let reloads = parts.reloads.shown();
-    let now_ms = unix_ms();
-    json!({
-        "now_ms": now_ms,
-        "node": {
-            "name": node.name,
-            "id": node.id,
-            "version": env!("CARGO_PKG_VERSION"),
-            "started_ms": telemetry.started_ms(),
-            "role": node.role,
+pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusResponse {
+    let AdminContext { telemetry, node, .. } = parts;
+    let (reloads, now_ms) = (parts.reloads.status(), unix_ms());
+    StatusResponse {
+        now_ms,
+        node: NodeStatus {
+            name: node.name.clone(),
+            id: node.id.clone(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            started_ms: telemetry.started_ms(),
+            role: node.role.into(),
         },
-        "ready": { "ok": snapshot.ready.ok(), "why": snapshot.ready.why },
-        "storage": storage(telemetry, snapshot),
-        "memory": {
-            "budget_bytes": snapshot.memory.budget_bytes,
-            "used_bytes": snapshot.memory.used_bytes,
-            "rss_bytes": memory_bytes().0,
-            "parts": snapshot.memory.parts().map(|(name, bytes)| json!({ "name": name, "bytes": bytes })),
+        ready: Readiness { ok: snapshot.ready.ok(), why: snapshot.ready.why.clone() },
+        storage: storage(telemetry, snapshot),
+        memory: MemoryStatus {
+            budget_bytes: snapshot.memory.budget_bytes,
+            used_bytes: snapshot.memory.used_bytes,
+            rss_bytes: memory_bytes().0,
+            parts: snapshot.memory.parts().map(|(name, bytes)| MemoryPart { name: name.into(), bytes }).into(),
         },
-        "signals": signals(telemetry, snapshot),
-        "sources": sources(parts, snapshot),
-        "edges": parts.telemetry.edges().peers(),
-        "destinations": snapshot.destinations.iter().map(|one| destination(one, now_ms)).collect::<Vec<_>>(),
-        "view": view(parts.view.as_ref()),
-        "damage": telemetry.damage_by_kind(),
-        "quarantine": { "records": snapshot.in_quarantine },
-        "kubernetes": snapshot.kubernetes,
-        "addresses": reloads.addresses,
-        "config": {
-            "loaded_ms": reloads.loaded_ms,
-            "refused": reloads.refused,
-            "needs_restart": reloads.needs_restart,
+        signals: Signal::ALL.map(|signal| (signal.to_string(), signal_status(signal, telemetry, snapshot))).into(),
+        sources: sources(parts, snapshot),
+        edges: telemetry.edges().peers(),
+        destinations: snapshot.destinations.iter().map(|one| destination(one, now_ms)).collect(),
+        view: parts.view.as_ref().map(view).unwrap_or_default(),
+        damage: telemetry.damage_by_kind(),
+        quarantine: QuarantineStatus { records: snapshot.in_quarantine },
+        kubernetes: snapshot.kubernetes.clone(),
+        addresses: reloads.addresses.clone(),
+        config: ReloadStatus {
+            loaded_ms: reloads.loaded_ms,
+            refused: reloads.refused.clone(),
+            needs_restart: strings(&reloads.needs_restart),
         },
-    })
+    }
 }
 
-fn storage(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Value {
+fn strings(items: &[impl ToString]) -> Vec<String> {
+    items.iter().map(ToString::to_string).collect()
+}
+
+fn storage(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> StorageStatus {
     let commits = telemetry.commit_times();
-    let measured = |ms: f64| if commits.count == 0 { Value::Null } else { ms.into() };
-    json!({
-        "path": snapshot.storage.path,
-        "max_bytes": snapshot.storage.max_bytes,
-        "bytes": snapshot.logs.iter().map(|log| log.bytes).sum::<u64>(),
-        "segments": snapshot.logs.iter().map(|log| log.segments).sum::<u64>(),
-        "state": snapshot.storage.state.name(),
-        "thresholds": THRESHOLDS,
-        "commit": { "count": commits.count, "p50_ms": measured(commits.p50_ms), "p99_ms": measured(commits.p99_ms) },
-    })
+    let measured = |ms: f64| (commits.count > 0).then_some(ms);
+    StorageStatus {
+        path: snapshot.storage.path.clone(),
+        max_bytes: snapshot.storage.max_bytes,
+        bytes: snapshot.logs.iter().map(|log| log.bytes).sum(),
+        segments: snapshot.logs.iter().map(|log| log.segments).sum(),
+        state: snapshot.storage.state.name().into(),
+        thresholds: THRESHOLDS.into(),
+        commit: CommitStatus {
+            count: commits.count,
+            p50_ms: measured(commits.p50_ms),
+            p99_ms: measured(commits.p99_ms),
+        },
+    }
 }
 
 pub(super) fn log_of(snapshot: &StatusSnapshot, signal: Signal) -> Option<&LogStatus> {
     snapshot.logs.iter().find(|log| log.name == signal.name() && log.served)
 }
 
-fn signals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Map<String, Value> {
-    let signal_status = |signal: Signal| match log_of(snapshot, signal) {
-        None => json!({ "served": false }),
-        Some(log) => json!({
-            "served": true,
-            "accepted": telemetry.accepted_items(signal),
-            "refused": telemetry.refused_by_reason(signal),
-            "dropped": telemetry.dropped_by_rule(signal, snapshot),
-            "bytes": log.bytes,
-            "segments": log.segments,
-            "guarantee_bytes": log.guarantee_bytes,
-            "capacity_bytes": log.capacity_bytes,
-            "fill": log.fill,
-            "closed": log.closed,
-        }),
-    };
-    Signal::ALL.into_iter().map(|signal| (signal.name().to_owned(), signal_status(signal))).collect()
+fn signal_status(signal: Signal, telemetry: &Telemetry, snapshot: &StatusSnapshot) -> SignalStatus {
+    let details = log_of(snapshot, signal).map(|log| SignalDetails {
+        accepted: telemetry.accepted_items(signal),
+        refused: telemetry.refused_by_reason(signal).into_iter().map(|(reason, n)| (reason.into(), n)).collect(),
+        dropped: telemetry.dropped_by_rule(signal, snapshot),
+        bytes: log.bytes,
+        segments: log.segments,
+        guarantee_bytes: log.guarantee_bytes,
+        capacity_bytes: log.capacity_bytes,
+        fill: log.fill,
+        closed: log.closed.clone(),
+    });
+    SignalStatus { served: details.is_some(), details }
 }
 
 /// Lists the configured sources of the served signals, and any other source that has received records.
-fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
+fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<SourceStatus> {
     let rows = parts.telemetry.sources().into_iter().filter(|row| {
         // A row of zeros suggests that data is expected, so a source without data is listed only if it can deliver
         // some.
@@ -101,85 +101,59 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
             Source::SelfMetrics | Source::HandOver => false,
             Source::Edge => !parts.telemetry.edges().peers().is_empty(),
             Source::Scrape => !parts.targets.loop_status.watched().is_empty(),
-            Source::RemoteWrite => parts.reloads.shown().addresses.remote_write.is_some(),
+            Source::RemoteWrite => parts.reloads.status().addresses.remote_write.is_some(),
             Source::OtlpGrpc | Source::OtlpHttp | Source::Journal | Source::Host => true,
         };
         let listener = is_configured && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();
         listener || row.accepted + row.refused > 0
     });
-    rows.map(|row| {
-        json!({
-            "name": row.source.name(),
-            "title": row.source.title(),
-            "signal": row.signal.name(),
-            "accepted": row.accepted,
-            "refused": row.refused,
-            "bytes": row.bytes,
-        })
+    rows.map(|row| SourceStatus {
+        name: row.source.name().into(),
+        title: row.source.title().into(),
+        signal: row.signal.to_string(),
+        accepted: row.accepted,
+        refused: row.refused,
+        bytes: row.bytes,
     })
     .collect()
 }
 
-/// An element of `destinations`. It must match `DestinationStatus` in `ui/src/api/types.ts`.
-#[derive(Serialize)]
-struct DestinationRow<'a> {
-    kind: &'a str,
-    name: &'a str,
-    signals: Vec<&'static str>,
-    configured: bool,
-    url: &'a str,
-    state: &'static str,
-    #[serde(flatten)]
-    totals: DestinationTotals,
-    last_error: Option<&'a LastError>,
-    next_try_ms: Option<u64>,
-    summary: String,
-    rejections: Vec<Value>,
-    suspects: Option<&'a Suspects>,
-    limited: &'a [String],
-    given_up: u64,
-    refusal: Option<Value>,
-    quarantine_full: bool,
-}
-
-fn destination(status: &DestinationStatus, now_ms: u64) -> DestinationRow<'_> {
-    DestinationRow {
-        kind: &status.info.kind,
-        name: &status.info.name,
-        signals: status.info.signals.iter().map(|signal| signal.name()).collect(),
+fn destination(status: &telemetry::DestinationStatus, now_ms: u64) -> DestinationStatus {
+    let condition = status.condition.clone();
+    let rejection = |(reason, telemetry::Rejection { records, at_ms, text, from })| Rejection {
+        reason,
+        records,
+        text,
+        from,
+        at_ms,
+    };
+    let refusal = |telemetry::Refusal { signals, since_ms, status, text }| Refusal {
+        signals: strings(&signals),
+        since_ms,
+        status,
+        text,
+    };
+    DestinationStatus {
+        kind: status.info.kind.clone(),
+        name: status.info.name.clone(),
+        signals: strings(&status.info.signals),
         configured: status.configured,
-        url: &status.info.url,
-        state: status.state.name(),
+        url: status.info.url.clone(),
+        state: status.state.name().into(),
         totals: status.totals(),
-        last_error: status.last_error.as_ref(),
+        last_error: status.last_error.clone(),
         next_try_ms: status.next_try_ms,
         summary: summary(status, now_ms),
-        rejections: rejections(&status.condition),
-        suspects: status.condition.suspects.as_ref(),
-        limited: &status.condition.limited,
+        rejections: condition.rejections.into_iter().map(rejection).collect(),
+        suspects: condition.suspects,
+        limited: condition.limited,
         given_up: given_up(status),
-        refusal: status.condition.refusal.as_ref().map(refusal),
-        quarantine_full: status.condition.is_quarantine_full,
+        refusal: condition.refusal.map(refusal),
+        quarantine_full: condition.is_quarantine_full,
     }
 }
 
-fn refusal(Refusal { signals, since_ms, status, text }: &Refusal) -> Value {
-    let signals: Vec<&str> = signals.iter().map(|signal| signal.name()).collect();
-    json!({ "signals": signals, "since_ms": since_ms, "status": status, "text": text })
-}
-
-fn rejections(condition: &Condition) -> Vec<Value> {
-    let row = |(reason, rejection): (&String, &Rejection)| {
-        let Rejection { records, at_ms, text, from } = rejection;
-        json!({ "reason": reason, "records": records, "text": text, "from": from, "at_ms": at_ms })
-    };
-    condition.rejections.iter().map(row).collect()
-}
-
-fn view(view: Option<&View>) -> Value {
-    let Some(view) = view else {
-        return json!({ "enabled": false, "bytes": 0, "max_bytes": 0, "covers": null });
-    };
+fn view(view: &View) -> ViewStatus {
     let stats = view.stats();
-    json!({ "enabled": true, "bytes": stats.bytes, "max_bytes": stats.max_bytes, "covers": stats.covers })
+    ViewStatus { enabled: true, bytes: stats.bytes, max_bytes: stats.max_bytes, covers: stats.covers }
 }

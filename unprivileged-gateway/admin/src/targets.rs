@@ -7,6 +7,9 @@
 use crate::api_error::{ApiError, json};
 use crate::query_string::Query;
 use crate::{App, blocking};
+use api::{
+    DroppedTarget, RelabelingResponse, RelabelingStep, ScrapeJob, Target, TargetResponse, TargetsData, TargetsResponse,
+};
 use axum::extract::State;
 use axum::response::Response;
 use config::{MASK, PARAMETER_LABEL_PREFIX, SecretMask};
@@ -23,81 +26,11 @@ use std::time::Duration;
 /// The default and maximum of `limit`.
 const ROWS_MAX: usize = 100_000;
 
-#[derive(serde::Serialize)]
-struct TargetsResponse {
-    status: &'static str,
-    data: TargetsData,
-}
-
-#[derive(serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct TargetsData {
-    active_targets: Vec<TargetRow>,
-    dropped_targets: Vec<DroppedTarget>,
-    /// The number of dropped targets per job, which may exceed the number that is listed.
-    dropped_target_counts: BTreeMap<Arc<str>, usize>,
-    /// The number of active targets that match, before `offset` and `limit` apply.
-    total: usize,
-    jobs: Vec<JobSummary>,
-}
-
-#[derive(serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct TargetRow {
-    discovered_labels: LabelsJson,
-    labels: LabelsJson,
-    scrape_pool: Arc<str>,
-    scrape_url: String,
-    global_url: String,
-    last_error: Arc<str>,
-    /// Why scrapes were skipped since the last one. It is empty if none were.
-    last_skipped: Arc<str>,
-    /// Describes the samples that the last scrape discarded. It is empty if there were none.
-    last_warning: Arc<str>,
-    last_scrape: String,
-    down_since_ms: Option<i64>,
-    /// Identifies the target within its job.
-    key: String,
-    /// The duration in seconds.
-    last_scrape_duration: f64,
-    health: &'static str,
-    scrape_interval: String,
-    scrape_timeout: String,
-    /// The node that scrapes the target.
-    owner: Arc<str>,
-}
-
-#[derive(serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct DroppedTarget {
-    discovered_labels: LabelsJson,
-    scrape_pool: Arc<str>,
-}
-
-/// The totals of one job. Filters do not affect them.
-#[derive(Default, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-struct JobSummary {
-    id: Arc<str>,
-    /// Why the job, or a part of it, cannot be scraped.
-    problem: Option<String>,
-    /// Describes settings that are not applied as written.
-    notice: Option<String>,
-    /// The discovery step that found nothing, if the job has no targets and no problem.
-    empty_reason: Option<String>,
-    scrape_interval: String,
-    up: usize,
-    down: usize,
-    unknown: usize,
-    /// The number of discovered targets that another node scrapes.
-    elsewhere: usize,
-    dropped: usize,
-}
-
 /// A label set as a JSON object, with the parameters of the target's URL and the secret parts of URLs masked.
-struct LabelsJson(Labels);
+#[derive(Default)]
+struct MaskedLabels(Labels);
 
-impl Serialize for LabelsJson {
+impl Serialize for MaskedLabels {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(name, value)| (name, shown_value(name, value))))
     }
@@ -145,7 +78,10 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
     };
     let (targets, node) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
     blocking(move || {
-        json(StatusCode::OK, &TargetsResponse { status: "success", data: list_targets(&targets, &filter, &node) })
+        json(
+            StatusCode::OK,
+            &TargetsResponse { status: "success".into(), data: list_targets(&targets, &filter, &node) },
+        )
     })
     .await
 }
@@ -164,10 +100,9 @@ fn find_target(app: &App, uri: &Uri) -> Result<Arc<ActiveTarget>, ApiError> {
 pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let target = &find_target(&app, &uri)?.target;
     let steps = target.rules.actions().zip(target.rules.steps(&target.discovered.labels()));
-    let steps: Vec<_> = steps
-        .map(|(action, labels)| serde_json::json!({ "action": action.name(), "labels": labels.map(LabelsJson) }))
-        .collect();
-    Ok(json(StatusCode::OK, &serde_json::json!({ "steps": steps })))
+    let steps =
+        steps.map(|(action, labels)| RelabelingStep { action: action.name(), labels: labels.map(MaskedLabels) });
+    Ok(json(StatusCode::OK, &RelabelingResponse { steps: steps.collect() }))
 }
 
 /// Fetches a target and returns the start of its response.
@@ -177,15 +112,8 @@ pub(super) async fn response(State(app): State<Arc<App>>, uri: Uri) -> Result<Re
     let (response, secrets) = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why))?;
     let bytes = response.body.len();
     let text = secrets.apply(&String::from_utf8_lossy(&response.body[..bytes.min(SHOWN_BYTES)]));
-    Ok(json(
-        StatusCode::OK,
-        &serde_json::json!({
-            "content_type": response.content_type,
-            "bytes": bytes,
-            "is_cut": bytes > SHOWN_BYTES,
-            "text": text,
-        }),
-    ))
+    let (content_type, is_cut) = (response.content_type, bytes > SHOWN_BYTES);
+    Ok(json(StatusCode::OK, &TargetResponse { content_type, bytes, is_cut, text }))
 }
 
 fn health(last: &LastScrape) -> &'static str {
@@ -196,9 +124,9 @@ fn health(last: &LastScrape) -> &'static str {
     }
 }
 
-fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> TargetsData {
+fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> TargetsData<MaskedLabels> {
     let jobs = targets.registry.jobs();
-    let mut summaries: BTreeMap<Arc<str>, JobSummary> =
+    let mut summaries: BTreeMap<Arc<str>, ScrapeJob> =
         jobs.values().map(|job| (job.id.clone(), summary(job))).collect();
     let (mut active, mut total) = (Vec::new(), 0);
     for watched in targets.loop_status.watched().iter() {
@@ -245,20 +173,20 @@ fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> Ta
     }
 }
 
-fn summary(job: &Arc<Job>) -> JobSummary {
-    JobSummary {
+fn summary(job: &Arc<Job>) -> ScrapeJob {
+    ScrapeJob {
         id: job.id.clone(),
         problem: job.problem.clone(),
         notice: job.notice.clone(),
         empty_reason: job.empty_reason.clone(),
         scrape_interval: print(job.settings.interval),
         dropped: job.dropped_total,
-        ..JobSummary::default()
+        ..ScrapeJob::default()
     }
 }
 
-fn dropped_row(job: &Arc<str>, dropped: &Dropped) -> DroppedTarget {
-    DroppedTarget { discovered_labels: LabelsJson(dropped.discovered.labels()), scrape_pool: job.clone() }
+fn dropped_row(job: &Arc<str>, dropped: &Dropped) -> DroppedTarget<MaskedLabels> {
+    DroppedTarget { discovered_labels: MaskedLabels(dropped.discovered.labels()), scrape_pool: job.clone() }
 }
 
 fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool {
@@ -279,12 +207,12 @@ fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool 
     })
 }
 
-fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &Arc<str>) -> TargetRow {
+fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &Arc<str>) -> Target<MaskedLabels> {
     let target = &watched.target;
     let at = last.begun_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    TargetRow {
-        discovered_labels: LabelsJson(target.discovered.labels()),
-        labels: LabelsJson(target.labels.clone()),
+    Target {
+        discovered_labels: MaskedLabels(target.discovered.labels()),
+        labels: MaskedLabels(target.labels.clone()),
         scrape_pool: watched.job.clone(),
         scrape_url: target.masked_url(),
         global_url: target.masked_url(),
@@ -295,7 +223,7 @@ fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &A
         last_warning: last.warning.unwrap_or_default(),
         last_scrape: at.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |at| at.to_string()),
         last_scrape_duration: last.took.as_secs_f64(),
-        health,
+        health: health.into(),
         scrape_interval: print(target.interval),
         scrape_timeout: print(target.timeout),
         owner: owner.clone(),

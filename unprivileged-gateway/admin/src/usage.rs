@@ -7,17 +7,9 @@ use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
 use std::sync::Arc;
-use telemetry::usage::{DIMENSIONS, UsageRow};
+use telemetry::usage::DIMENSIONS;
 
 const MONTH_S: f64 = 30.0 * 86_400.0;
-
-#[derive(serde::Serialize)]
-struct PricedRow {
-    /// The cost of 30 days at the current rate.
-    cost_per_month: Option<f64>,
-    #[serde(flatten)]
-    row: UsageRow,
-}
 
 pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let dimension = match Query::parse(uri.query()).text("by") {
@@ -29,9 +21,9 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
     };
     let price = app.parts.wal.store()?.1.usage.as_ref().map(|usage| usage.price_per_gb);
     let since_ms = app.parts.telemetry.started_ms();
-    let priced =
-        |row: UsageRow| PricedRow { cost_per_month: price.map(|price| price * row.bytes_per_s * MONTH_S / 1e9), row };
-    let rows: Vec<_> =
-        app.parts.telemetry.usage().rows(dimension, since_ms, telemetry::unix_ms()).into_iter().map(priced).collect();
-    Ok(json(StatusCode::OK, &serde_json::json!({ "since_ms": since_ms, "rows": rows })))
+    let mut rows = app.parts.telemetry.usage().rows(dimension, since_ms, telemetry::unix_ms());
+    for row in &mut rows {
+        row.cost_per_month = price.map(|price| price * row.bytes_per_s * MONTH_S / 1e9);
+    }
+    Ok(json(StatusCode::OK, &api::UsageResponse { since_ms, rows }))
 }

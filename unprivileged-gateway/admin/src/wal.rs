@@ -3,14 +3,19 @@
 //! [`WalAdmin`] does the work, on a blocking thread because it reads from disk.
 
 use crate::api_error::{ApiError, json};
-use crate::query_string::{Query, decode};
+use crate::query_string::Query;
 use crate::{App, blocking};
+use api::{
+    ExportResponse, ForgetResponse, PurgeResponse, QuarantineItemResponse, QuarantineReplayResponse,
+    QuarantineResponse, ReplayResponse, SetAsideResponse, VerifyResponse, WalStatsResponse,
+};
 use axum::extract::State;
 use axum::response::Response;
 use deliver::replay::retained::TimeRange;
 use http::{StatusCode, Uri};
 use model::signal::Signal;
-use serde_json::Value;
+use percent_encoding::percent_decode_str;
+use serde::Serialize;
 use std::sync::Arc;
 use store::quarantine::Selection;
 use telemetry::now_ns;
@@ -23,45 +28,50 @@ const ROWS_MAX: usize = 1000;
 /// The operator's commands on the WALs. The methods are called on a blocking thread.
 pub trait WalAdmin: Send + Sync + 'static {
     /// Returns the size, segments and cursors of every WAL.
-    fn stats(&self) -> Result<Value, ApiError>;
+    fn stats(&self) -> Result<WalStatsResponse, ApiError> {
+        Err(no_wal())
+    }
     /// Returns at most `limit` quarantined items, newest first, and only those older than `before` if it is given.
-    fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<Value, ApiError>;
+    fn quarantine(&self, _limit: usize, _before: Option<u64>) -> Result<QuarantineResponse, ApiError> {
+        Err(no_wal())
+    }
     /// Returns one quarantined item with its payload. Fails with 404 if it does not exist.
-    fn quarantined(&self, id: u64) -> Result<Value, ApiError>;
+    fn quarantined(&self, _id: u64) -> Result<QuarantineItemResponse, ApiError> {
+        Err(no_wal())
+    }
     /// Deletes the backlog of a destination. Fails with 404 if it is unknown, and with 409 if it is still configured.
-    fn forget(&self, kind: &str, name: &str) -> Result<Value, ApiError>;
+    fn forget(&self, _kind: &str, _name: &str) -> Result<ForgetResponse, ApiError> {
+        Err(no_wal())
+    }
     /// Quarantines the records that a destination keeps failing on. Fails with 404 if the destination is unknown, and
     /// with 409 if there are no such records.
-    fn set_aside(&self, destination: &DestinationId) -> Result<Value, ApiError> {
-        let _ = destination;
+    fn set_aside(&self, _destination: &DestinationId) -> Result<SetAsideResponse, ApiError> {
         Err(no_wal())
     }
     /// Sends retained records to a destination again, which can be slow. Fails with 404 if the destination is unknown,
     /// and with 409 during another replay or a purge.
     fn replay(
         &self,
-        destination: &DestinationId,
-        only_signal: Option<Signal>,
-        range: TimeRange,
-    ) -> Result<Value, ApiError> {
-        let _ = (destination, only_signal, range);
+        _destination: &DestinationId,
+        _only_signal: Option<Signal>,
+        _range: TimeRange,
+    ) -> Result<ReplayResponse, ApiError> {
         Err(no_wal())
     }
     /// Sends quarantined items again, which can be slow. Fails with 409 during another replay or a purge.
-    fn replay_quarantine(&self, selection: &Selection) -> Result<Value, ApiError> {
-        let _ = selection;
+    fn replay_quarantine(&self, _selection: &Selection) -> Result<QuarantineReplayResponse, ApiError> {
         Err(no_wal())
     }
     /// Lists quarantined items and deletes them if `is_confirmed`. Fails with 409 during a replay or another purge.
-    fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<Value, ApiError> {
-        let _ = (selection, is_confirmed);
+    fn purge_quarantine(&self, _selection: &Selection, _is_confirmed: bool) -> Result<PurgeResponse, ApiError> {
         Err(no_wal())
     }
     /// Reads every record of every WAL, which can be slow.
-    fn verify(&self) -> Result<Value, ApiError>;
+    fn verify(&self) -> Result<VerifyResponse, ApiError> {
+        Err(no_wal())
+    }
     /// Returns one page of a WAL's frames, starting at sequence number `from`. Fails with 404 if the WAL is unknown.
-    fn export(&self, log: &str, from: u64) -> Result<Value, ApiError> {
-        let _ = (log, from);
+    fn export(&self, _log: &str, _from: u64) -> Result<ExportResponse, ApiError> {
         Err(no_wal())
     }
 
@@ -73,9 +83,9 @@ pub trait WalAdmin: Send + Sync + 'static {
 
 type ApiResult = Result<Response, ApiError>;
 
-async fn run_blocking(
+async fn run_blocking<T: Serialize + Send + 'static>(
     app: &App,
-    work: impl FnOnce(&dyn WalAdmin) -> Result<Value, ApiError> + Send + 'static,
+    work: impl FnOnce(&dyn WalAdmin) -> Result<T, ApiError> + Send + 'static,
 ) -> ApiResult {
     let service = app.parts.wal.clone();
     let value = blocking(move || work(&*service)).await??;
@@ -150,7 +160,7 @@ fn selection(query: &Query) -> Result<Selection, ApiError> {
 
 /// Returns a segment of the path, counted from the end.
 fn path_segment(uri: &Uri, from_end: usize) -> String {
-    decode(uri.path().rsplit('/').nth(from_end).unwrap_or_default())
+    percent_decode_str(uri.path().rsplit('/').nth(from_end).unwrap_or_default()).decode_utf8_lossy().into_owned()
 }
 
 fn last_segment(uri: &Uri) -> String {
@@ -170,23 +180,7 @@ pub(super) async fn verify(State(app): State<Arc<App>>) -> ApiResult {
 /// A [`WalAdmin`] without any WAL, for tests.
 pub struct NoWalAdmin;
 
-impl WalAdmin for NoWalAdmin {
-    fn stats(&self) -> Result<Value, ApiError> {
-        Err(no_wal())
-    }
-    fn quarantine(&self, _: usize, _: Option<u64>) -> Result<Value, ApiError> {
-        Err(no_wal())
-    }
-    fn quarantined(&self, _: u64) -> Result<Value, ApiError> {
-        Err(no_wal())
-    }
-    fn forget(&self, _: &str, _: &str) -> Result<Value, ApiError> {
-        Err(no_wal())
-    }
-    fn verify(&self) -> Result<Value, ApiError> {
-        Err(no_wal())
-    }
-}
+impl WalAdmin for NoWalAdmin {}
 
 fn no_wal() -> ApiError {
     ApiError::missing("this gateway has no WAL")

@@ -1,16 +1,19 @@
 //! Serves `/api/v1/wal/*` from the running store. One replay or purge runs at a time.
 
 use crate::{ApiError, WalAdmin};
+use api::{
+    DestinationReplay, ExportResponse, ForgetResponse, PurgeResponse, QuarantineItemResponse, QuarantineReplayResponse,
+    QuarantineResponse, ReplayResponse, SetAsideRecords, SetAsideResponse, VerifyResponse, WalStatsResponse,
+};
 use arc_swap::ArcSwap;
 use config::Config;
-use deliver::replay::quarantine::{Row, replay};
+use deliver::replay::quarantine::replay;
 use deliver::replay::retained::{self, TimeRange};
 use http::StatusCode;
 use model::signal::Signal;
-use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard};
 use store::Store;
-use store::operations::{FORGET_RULE, ForgetError, LookError, given, listed, signal_of};
+use store::operations::{FORGET_RULE, ForgetError, ReadError, listed, signal_of};
 use store::quarantine::{Selection, preview_purge};
 use telemetry::{Suspects, Telemetry};
 use wal::DestinationId;
@@ -19,7 +22,7 @@ use wal::inspect::LogView;
 /// Allows one replay or purge at a time, because two concurrent replays would send every item twice.
 type ReplayLock = Mutex<()>;
 
-fn failed(e: LookError) -> ApiError {
+fn failed(e: ReadError) -> ApiError {
     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string())
 }
 
@@ -53,20 +56,20 @@ impl WalAdmin for StoreAdmin {
         Ok((self.store.clone(), self.config.load_full()))
     }
 
-    fn stats(&self) -> Result<Value, ApiError> {
+    fn stats(&self) -> Result<WalStatsResponse, ApiError> {
         self.store.wal_stats().map_err(failed)
     }
 
-    fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<Value, ApiError> {
+    fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<QuarantineResponse, ApiError> {
         self.store.quarantine_list(limit, before).map_err(failed)
     }
 
-    fn quarantined(&self, id: u64) -> Result<Value, ApiError> {
+    fn quarantined(&self, id: u64) -> Result<QuarantineItemResponse, ApiError> {
         let item = self.store.quarantine_show(id).map_err(failed)?;
         item.ok_or_else(|| ApiError::missing(format!("no quarantined item has the ID {id}")))
     }
 
-    fn forget(&self, kind: &str, name: &str) -> Result<Value, ApiError> {
+    fn forget(&self, kind: &str, name: &str) -> Result<ForgetResponse, ApiError> {
         let id = DestinationId::new(kind, name);
         let dropped = self.store.forget(&id, &self.config.load()).map_err(|e| {
             let status = match e {
@@ -85,10 +88,10 @@ impl WalAdmin for StoreAdmin {
                 self.telemetry.dropped(signal, FORGET_RULE, backlog.records);
             }
         }
-        Ok(given(id.as_str(), &dropped))
+        Ok(ForgetResponse::new(id.as_str(), dropped))
     }
 
-    fn set_aside(&self, destination: &DestinationId) -> Result<Value, ApiError> {
+    fn set_aside(&self, destination: &DestinationId) -> Result<SetAsideResponse, ApiError> {
         let ledgers: Vec<_> = self.store.logs().filter_map(|log| log.ledger(destination)).collect();
         if ledgers.is_empty() {
             let known = self
@@ -102,7 +105,7 @@ impl WalAdmin for StoreAdmin {
         for ledger in ledgers {
             let Some(suspects) = ledger.health().suspects else { continue };
             ledger.set_aside();
-            let (signal, Suspects { records, from, text, .. }) = (ledger.signal, &suspects);
+            let (signal, Suspects { records, from, text, .. }) = (ledger.signal, suspects);
             tracing::warn!(
                 %destination,
                 %signal,
@@ -111,13 +114,13 @@ impl WalAdmin for StoreAdmin {
                 error = text,
                 "records set aside by `wal set-aside`; they will be quarantined"
             );
-            rows.push(json!({ "signal": signal.name(), "records": records, "from": from, "text": text }));
+            rows.push(SetAsideRecords { signal: signal.to_string(), records, from, text });
         }
         if rows.is_empty() {
             let text = format!("{destination} is not blocked by individual records, so there is nothing to set aside");
             return Err(ApiError::new(StatusCode::CONFLICT, text));
         }
-        Ok(json!({ "destination": destination.as_str(), "set_aside": rows }))
+        Ok(SetAsideResponse { destination: destination.to_string(), set_aside: rows })
     }
 
     fn replay(
@@ -125,7 +128,7 @@ impl WalAdmin for StoreAdmin {
         destination: &DestinationId,
         only_signal: Option<Signal>,
         range: TimeRange,
-    ) -> Result<Value, ApiError> {
+    ) -> Result<ReplayResponse, ApiError> {
         let _guard = self.lock_replay()?;
         let config = self.config.load_full();
         let mut rows = Vec::new();
@@ -139,10 +142,10 @@ impl WalAdmin for StoreAdmin {
             tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "replayed retained records");
             rows.push(row);
         }
-        Ok(json!({ "destination": destination.as_str(), "signals": rows }))
+        Ok(ReplayResponse { destination: destination.to_string(), signals: rows })
     }
 
-    fn replay_quarantine(&self, selection: &Selection) -> Result<Value, ApiError> {
+    fn replay_quarantine(&self, selection: &Selection) -> Result<QuarantineReplayResponse, ApiError> {
         let _guard = self.lock_replay()?;
         let config = self.config.load_full();
         let view = self.renamed_quarantine(&config)?;
@@ -151,13 +154,13 @@ impl WalAdmin for StoreAdmin {
             let text = format!("{e}; items that were sent but not yet marked as delivered will be sent again");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
         })?;
-        for Row { destination, sent, records, refused, left, .. } in &rows {
+        for DestinationReplay { destination, sent, records, refused, left, .. } in &rows {
             tracing::info!(destination, sent, records, refused, left, "replayed quarantined items");
         }
-        Ok(json!({ "destinations": rows }))
+        Ok(QuarantineReplayResponse { destinations: rows })
     }
 
-    fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<Value, ApiError> {
+    fn purge_quarantine(&self, selection: &Selection, is_confirmed: bool) -> Result<PurgeResponse, ApiError> {
         let _guard = self.lock_replay()?;
         let view = self.renamed_quarantine(&self.config.load_full())?;
         if !is_confirmed {
@@ -167,11 +170,11 @@ impl WalAdmin for StoreAdmin {
         purged.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("the purge is incomplete: {e}")))
     }
 
-    fn verify(&self) -> Result<Value, ApiError> {
+    fn verify(&self) -> Result<VerifyResponse, ApiError> {
         self.store.wal_verify().map_err(failed)
     }
 
-    fn export(&self, log: &str, from: u64) -> Result<Value, ApiError> {
+    fn export(&self, log: &str, from: u64) -> Result<ExportResponse, ApiError> {
         let page = self.store.wal_export(log, from).map_err(failed)?;
         page.ok_or_else(|| ApiError::missing(format!("the storage directory has no WAL named {log}")))
     }

@@ -76,7 +76,6 @@ pub use local_sources::{
 pub use mask::secret_like;
 pub use model::pod_metadata::MetadataTarget;
 pub use pod_metadata::PodMetadata;
-pub use print::Explained;
 pub use process::{Records, Stage};
 pub use proxy_url::{ProxyProtocol, ProxyUrl};
 pub use strict_yaml::{SemanticError, StrictYaml};

@@ -6,22 +6,9 @@ use crate::load::Loaded;
 use crate::source::{Layer, Place};
 use crate::validate::join;
 use crate::yaml_tree::{Node, Value};
-use serde::Serialize;
+use api::ConfigValue;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
-
-/// One value and its origin. These are the rows of `config print --explain` and of `/api/v1/config`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Explained {
-    pub path: String,
-    pub value: String,
-    /// One of `default`, `file`, `env` and `flag`.
-    pub layer: &'static str,
-    /// The origin, such as `gateway.yaml:3`, `BULKHEAD_HTTP` or `--http`. For a default, it names what determined the
-    /// value, or is empty.
-    #[serde(rename = "where")]
-    pub place: String,
-}
 
 impl Loaded {
     /// Returns the whole configuration as YAML, with defaults included and secrets masked.
@@ -35,7 +22,7 @@ impl Loaded {
     }
 
     /// Returns every value with its origin, sorted by path.
-    pub fn explain(&self) -> Vec<Explained> {
+    pub fn explain(&self) -> Vec<ConfigValue> {
         let mut rows = Vec::new();
         self.collect(&self.json(), None, Some(&self.tree), String::new(), &mut rows);
         rows
@@ -48,7 +35,7 @@ impl Loaded {
         key_place: Option<Place>,
         node: Option<&Node>,
         path: String,
-        rows: &mut Vec<Explained>,
+        rows: &mut Vec<ConfigValue>,
     ) {
         let entries = node.and_then(|node| if let Value::Map(entries) = &node.value { Some(entries) } else { None });
         match value {
@@ -67,7 +54,7 @@ impl Loaded {
                     None => (Layer::Default, String::new()),
                 };
                 let place = if place == "default" { String::new() } else { place };
-                rows.push(Explained { path, value: shown, layer: layer.name(), place });
+                rows.push(ConfigValue { path, value: shown, layer: layer.name(), place });
             }
         }
     }
@@ -75,9 +62,9 @@ impl Loaded {
     /// Formats the rows of [`Loaded::explain`] as a table for a terminal.
     pub fn explained_text(&self) -> String {
         let rows = self.explain();
-        let width = |text: fn(&Explained) -> usize| rows.iter().map(text).max().unwrap_or(0).min(48);
+        let width = |text: fn(&ConfigValue) -> usize| rows.iter().map(text).max().unwrap_or(0).min(48);
         let (paths, values) = (width(|row| row.path.chars().count()), width(|row| row.value.chars().count()));
-        let line = |row: &Explained| {
+        let line = |row: &ConfigValue| {
             let text = format!("{:paths$}  {:values$}  {:7}  {}", row.path, row.value, row.layer, row.place);
             format!("{}\n", text.trim_end())
         };

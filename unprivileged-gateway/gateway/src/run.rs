@@ -13,7 +13,7 @@ use crate::status::{Phase, Status};
 use crate::systemd::Systemd;
 use admin::reloads::{ReloadHandle, ReloadRequests};
 use admin::wal_service::StoreAdmin;
-use admin::{Admin, ConfigPage, NodeInfo};
+use admin::{Admin, NodeInfo};
 use arc_swap::ArcSwap;
 use config::{Config, Loaded, Request};
 use discovery::kubernetes;
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Budget;
 use store::{Store, StoreError};
-use telemetry::{Telemetry, unix_ms};
+use telemetry::Telemetry;
 use tokio::net::TcpListener;
 use tokio::signal;
 use tokio::signal::unix::SignalKind;
@@ -394,13 +394,12 @@ fn storage(e: StoreError) -> Failure {
 /// Creates the shared configuration status and the channel for reload requests.
 fn reloads(loaded: &Loaded, request: &Request, listeners: &[LocalAddress]) -> (ReloadHandle, ReloadRequests) {
     let mut config_status = admin::reloads::ConfigStatus {
-        page: ConfigPage::of(loaded),
         at_start: loaded.explain(),
         overrides: request.overrides.clone(),
-        loaded_ms: unix_ms(),
+
         ..Default::default()
     };
-    config_status.addresses.take(listeners);
+    config_status.set_loaded(loaded, listeners);
     ReloadHandle::new(config_status)
 }
 

@@ -35,7 +35,7 @@ fn pure_crates_do_not_depend_on_runtime_network_or_clock_crates() {
         "jiff",
         "quinn",
     ];
-    for package in ["model", "wal", "cluster", "convert", "retry", "ipc"] {
+    for package in ["model", "wal", "cluster", "convert", "retry", "api", "ipc"] {
         let found = tree(package);
         let forbidden: Vec<_> = FORBIDDEN.iter().filter(|s| found.contains(**s)).collect();
         assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
@@ -52,7 +52,7 @@ fn a_crate_uses_only_lower_layers() {
         &["store", "discovery"],
         &["net"],
         &["config", "telemetry", "pods"],
-        &["model", "wal", "cluster", "convert", "retry"],
+        &["model", "wal", "cluster", "convert", "retry", "api"],
         &["ipc", "ebpf-abi"],
     ];
     for (depth, layer) in LAYERS.iter().enumerate() {

@@ -20,7 +20,6 @@ pub mod labels;
 pub mod loki;
 pub mod metric_names;
 pub mod names;
-pub mod node_report;
 pub mod otlp;
 mod passthrough_hasher;
 pub mod pod_metadata;

@@ -2,11 +2,11 @@
 //!
 //! A report is not retried, since the next one replaces it. No proxy is used.
 
+use api::{NODE_REPORT_INTERVAL, NodeReport};
 use arc_swap::ArcSwap;
 use config::{Config, Fleet};
 use futures_util::future::join_all;
 use http::{HeaderMap, header};
-use model::node_report::{NodeReport, REPORT_INTERVAL};
 use net::connect::ConnectSettings;
 use net::dns::DnsResolver;
 use net::http::{ClientOptions, HttpClient};
@@ -38,7 +38,7 @@ pub async fn report(config: Arc<ArcSwap<Config>>, node: NodeId, telemetry: Telem
             }
             is_failing = result.is_err();
         }
-        tokio::time::sleep(REPORT_INTERVAL).await;
+        tokio::time::sleep(NODE_REPORT_INTERVAL).await;
     }
 }
 

@@ -1,18 +1,19 @@
-//! Describes a WAL as JSON, in the formats of docs/http-api.md.
+//! Describes a WAL in the types of the HTTP API.
 //!
-//! A running gateway and `gateway wal` on a stopped one both use this code, so their output is the same. Times are
-//! numbers in Unix milliseconds. The quarantine is listed newest first. A running gateway caches its totals
-//! ([`Summary`]); for a stopped one the whole quarantine is read.
+//! A running gateway and `gateway wal` on a stopped one both use this code, so their output is the same. The quarantine
+//! is listed newest first. A running gateway caches its totals ([`Summary`]); for a stopped one the whole quarantine is
+//! read.
 
 use crate::QuarantineLog;
-use crate::frame_json::{EpochName, ExportedFrame, Payload, QuarantinedItem};
+use crate::frame_json::{self, DecodedItem, Payload};
 use crate::quarantine::{self, Summary};
-use serde::Serialize;
-use serde_json::{Value, json};
-use std::io::{self, Write};
-use wal::inspect::{
-    DestinationView, Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable, Verified,
+use api::{
+    ExportResponse, QuarantineItem, QuarantineItemResponse, QuarantineResponse, Segment, UnreadableRange,
+    VerifiedSegment, VerifiedWal, WalBacklog, WalDestination, WalStats,
 };
+use serde_json::Value;
+use std::io::{self, Write};
+use wal::inspect::{DestinationView, Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable};
 use wal::{DestinationId, Frame, OnRemove, QUARANTINE, StateFound};
 
 /// The maximum number of segments listed per WAL. The newest are listed, and all are counted.
@@ -32,37 +33,39 @@ fn ms(ns: u64) -> u64 {
 
 /// Describes the size, segments and destinations of a WAL. `configured` returns whether a destination is in the
 /// configuration, if that is known.
-pub fn stats(view: &LogView, now_ns: u64, configured: &dyn Fn(&DestinationId) -> Option<bool>) -> Value {
+pub fn stats(view: &LogView, now_ns: u64, configured: &dyn Fn(&DestinationId) -> Option<bool>) -> WalStats {
     let segments: Vec<&SegmentInfo> = view.segments().collect();
     let shown = &segments[segments.len().saturating_sub(SEGMENTS_SHOWN_MAX)..];
-    let destination = |d: DestinationView| {
-        json!({
-            "destination": d.id.as_str(),
-            "configured": configured(&d.id),
-            "registered_ms": ms(d.registered_at),
-            "on_remove": match d.on_remove { OnRemove::Keep => "keep", OnRemove::Discard => "discard" },
-            "next_seq": d.cursor.seq,
-            "waiting": {
-                "records": d.waiting.items,
-                "bytes": d.waiting.bytes,
-                "oldest_ms": d.waiting.oldest_appended_at.map(ms),
-                "oldest_age_s": d.waiting.oldest_appended_at.map(|at| now_ns.saturating_sub(at) as f64 / 1e9),
-            },
-        })
+    let destination = |d: DestinationView| WalDestination {
+        destination: d.id.to_string(),
+        configured: configured(&d.id),
+        registered_ms: ms(d.registered_at),
+        on_remove: match d.on_remove {
+            OnRemove::Keep => "keep".into(),
+            OnRemove::Discard => "discard".into(),
+        },
+        next_seq: d.cursor.seq,
+        waiting: WalBacklog {
+            records: d.waiting.items,
+            bytes: d.waiting.bytes,
+            oldest_ms: d.waiting.oldest_appended_at.map(ms),
+            oldest_age_s: d.waiting.oldest_appended_at.map(|at| now_ns.saturating_sub(at) as f64 / 1e9),
+        },
     };
-    json!({
-        "name": view.name,
-        "bytes": segments.iter().map(|s| s.bytes).sum::<u64>(),
-        "segments": segments.len(),
-        "records_ever": view.items,
-        "next_seq": view.next_seq,
-        "oldest_seq": segments.first().map_or(view.next_seq, |s| s.first_seq),
-        "state": state(view.state),
-        "closed": view.frozen,
-        "left_over": view.stale_segments,
-        "files": shown.iter().map(|s| segment(s)).collect::<Vec<_>>(),
-        "destinations": view.destinations().into_iter().map(destination).collect::<Vec<_>>(),
-    })
+    WalStats {
+        name: view.name.clone(),
+        bytes: segments.iter().map(|s| s.bytes).sum(),
+        segments: segments.len(),
+        records_ever: view.items,
+        next_seq: view.next_seq,
+        oldest_seq: segments.first().map_or(view.next_seq, |s| s.first_seq),
+        state: state(view.state).into(),
+        closed: view.frozen.clone(),
+        left_over: view.stale_segments.clone(),
+        files: shown.iter().map(|s| segment(s)).collect(),
+        destinations: view.destinations().into_iter().map(destination).collect(),
+        ..WalStats::default()
+    }
 }
 
 fn state(found: StateFound) -> &'static str {
@@ -74,61 +77,62 @@ fn state(found: StateFound) -> &'static str {
     }
 }
 
-fn segment(s: &SegmentInfo) -> Value {
-    json!({
-        "file": s.file,
-        "bytes": s.bytes,
-        "end": s.end,
-        "synced": s.synced,
-        "cover": match s.cover {
-            HeaderCondition::Whole => "whole",
-            HeaderCondition::Lost => "lost",
-            HeaderCondition::Unknown => "unknown",
-            HeaderCondition::Later => "later",
+fn segment(s: &SegmentInfo) -> Segment {
+    Segment {
+        file: s.file.clone(),
+        bytes: s.bytes,
+        end: s.end,
+        synced: s.synced,
+        cover: match s.cover {
+            HeaderCondition::Whole => "whole".into(),
+            HeaderCondition::Lost => "lost".into(),
+            HeaderCondition::Unknown => "unknown".into(),
+            HeaderCondition::Later => "later".into(),
         },
-        "epoch": s.epoch.map(EpochName::from),
-        "first_seq": s.first_seq,
-        "first_ms": ms(s.first_time),
-        "records_before": s.items_before,
-    })
+        epoch: s.epoch.map(frame_json::epoch),
+        first_seq: s.first_seq,
+        first_ms: ms(s.first_time),
+        records_before: s.items_before,
+    }
 }
 
-/// Describes the result of verifying a WAL.
-pub fn verified(name: &str, v: &Verified) -> Value {
+/// Reads every record of a WAL and describes the result.
+pub fn verify(view: &LogView) -> VerifiedWal {
+    let v = view.verify();
     let shown = &v.segments[v.segments.len().saturating_sub(SEGMENTS_SHOWN_MAX)..];
-    let one = |s: &wal::inspect::SegmentCheck| {
-        let mut value = segment(&s.info);
-        value["frames"] = s.frames.into();
-        value["records"] = s.items.into();
-        value["unreadable_bytes"] = s.unreadable_bytes.into();
-        value
+    let file = |s: &wal::inspect::SegmentCheck| VerifiedSegment {
+        segment: segment(&s.info),
+        frames: s.frames,
+        records: s.items,
+        unreadable_bytes: s.unreadable_bytes,
     };
-    json!({
-        "name": name,
-        "ok": v.is_whole(),
-        "segments": v.segments.len(),
-        "frames": v.frames,
-        "records": v.items,
-        "payload_bytes": v.payload_bytes,
-        "state_records": v.state_records,
-        "unknown_records": v.unknown_records,
-        "repeated_frames": v.repeated,
-        "first_seq": v.seqs.map(|(first, _)| first),
-        "last_seq": v.seqs.map(|(_, last)| last),
-        "first_ms": v.times.map(|(first, _)| ms(first)),
-        "last_ms": v.times.map(|(_, last)| ms(last)),
-        "lost_records": v.lost_items,
-        "damaged_bytes": v.damaged_bytes,
-        "torn_bytes": v.torn_bytes,
-        "stretches_found": v.stretches_found,
-        "stretches": v.stretches.iter().map(|u| unreadable(name, u)).collect::<Vec<_>>(),
-        "files": shown.iter().map(one).collect::<Vec<_>>(),
-    })
+    VerifiedWal {
+        name: view.name.clone(),
+        ok: v.is_whole(),
+        segments: v.segments.len(),
+        frames: v.frames,
+        records: v.items,
+        payload_bytes: v.payload_bytes,
+        state_records: v.state_records,
+        unknown_records: v.unknown_records,
+        repeated_frames: v.repeated,
+        first_seq: v.seqs.map(|(first, _)| first),
+        last_seq: v.seqs.map(|(_, last)| last),
+        first_ms: v.times.map(|(first, _)| ms(first)),
+        last_ms: v.times.map(|(_, last)| ms(last)),
+        lost_records: v.lost_items,
+        damaged_bytes: v.damaged_bytes,
+        torn_bytes: v.torn_bytes,
+        stretches_found: v.stretches_found,
+        stretches: v.stretches.iter().map(|u| unreadable(&view.name, u)).collect(),
+        files: shown.iter().map(file).collect(),
+    }
 }
 
 /// Describes an unreadable byte range.
-pub fn unreadable(log: &str, u: &Unreadable) -> Value {
-    json!({"file": format!("{log}/{}", u.file), "from": u.from, "to": u.to, "was_synced": u.was_synced, "why": u.why})
+pub fn unreadable(log: &str, u: &Unreadable) -> UnreadableRange {
+    let file = format!("{log}/{}", u.file);
+    UnreadableRange { file, from: u.from, to: u.to, was_synced: u.was_synced, why: u.why.clone() }
 }
 
 /// Returns the first sequence number of the quarantine. All items below it are resolved.
@@ -137,7 +141,7 @@ pub fn quarantine_start(view: &LogView) -> u64 {
 }
 
 /// Lists up to `limit` quarantined items older than `before`, newest first. It updates `summary`.
-pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, before: Option<u64>) -> Value {
+pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, before: Option<u64>) -> QuarantineResponse {
     summary.update(view);
     let start = quarantine_start(view);
     let mut end = before.unwrap_or(u64::MAX).min(view.next_seq);
@@ -146,7 +150,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     while rows.len() < limit && end > start {
         let from = end.saturating_sub(width).max(start);
         let items = frames(view, from).take_while(|frame| frame.seq < end);
-        let mut older: Vec<Value> =
+        let mut older: Vec<_> =
             items.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame, summary)).collect();
         older.reverse();
         rows.append(&mut older);
@@ -154,7 +158,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     }
     rows.truncate(limit);
     let total = summary.total();
-    json!({"total": total.pieces, "bytes": total.bytes, "records": total.records, "items": rows})
+    QuarantineResponse { total: total.pieces, bytes: total.bytes, records: total.records, items: rows }
 }
 
 /// Returns the frames from sequence number `from` on, both items and markers.
@@ -165,40 +169,42 @@ pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
     })
 }
 
-fn row(frame: &Frame, summary: &Summary) -> Option<Value> {
+fn row(frame: &Frame, summary: &Summary) -> Option<QuarantineItem> {
     let (header, bytes) = quarantine::open(&frame.payload)?;
     let header = summary.markers().renamed(frame.seq, header);
-    Some(head(frame.seq, &header, bytes.len() as u64, ROW_TEXT_BYTES_MAX))
+    Some(describe(frame.seq, &header, bytes.len() as u64, ROW_TEXT_BYTES_MAX))
 }
 
-fn head(id: u64, h: &quarantine::Header, bytes: u64, text_max: usize) -> Value {
+fn describe(id: u64, h: &quarantine::Header, bytes: u64, text_max: usize) -> QuarantineItem {
     let truncated = |text: &str| text[..text.floor_char_boundary(text_max)].to_owned();
-    json!({
-        "id": id,
-        "at_ms": ms(h.at),
-        "destination": h.destination,
-        "signal": h.signal,
-        "node": h.node,
-        "seq": h.seq,
-        "reason": h.reason,
-        "text": truncated(&h.text),
-        "labels": truncated(&h.labels),
-        "records": h.items,
-        "format": h.format,
-        "bytes": bytes,
-    })
+    QuarantineItem {
+        id,
+        at_ms: ms(h.at),
+        destination: h.destination.clone(),
+        signal: h.signal.clone(),
+        node: h.node.clone(),
+        seq: h.seq,
+        reason: h.reason.clone(),
+        text: truncated(&h.text),
+        labels: truncated(&h.labels),
+        records: h.items,
+        format: h.format.clone(),
+        bytes,
+    }
 }
 
 /// Describes a quarantined item with its payload, or returns `None` if it does not exist. It updates `summary`.
-pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option<Value> {
+pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option<QuarantineItemResponse> {
     summary.update(view);
     let frame = frames(view, id.max(quarantine_start(view))).next();
     let frame = frame.filter(|frame| frame.seq == id && !summary.is_handled(frame))?;
-    let frame = ExportedFrame::new(QUARANTINE, frame);
-    let fits = |item: &QuarantinedItem| serde_json::to_writer(TreeSize::default(), &item.payload).is_ok();
-    let mut item = frame.quarantined(DECODED_BYTES_MAX).filter(fits).or_else(|| frame.quarantined(0))?;
+    let frame = frame_json::exported(QUARANTINE, frame);
+    let fits = |item: &DecodedItem| serde_json::to_writer(TreeSize::default(), &item.payload).is_ok();
+    let decode = |limit| frame_json::quarantined(&frame, limit);
+    let mut item = decode(DECODED_BYTES_MAX).filter(fits).or_else(|| decode(0))?;
     item.header = summary.markers().renamed(id, item.header);
-    serde_json::to_value(piece(&item)).ok()
+    let QuarantineItemResponse { item, payload } = with_payload(&item);
+    Some(QuarantineItemResponse { item, payload: serde_json::to_value(payload).ok()? })
 }
 
 /// Estimates the size of the [`Value`] of the JSON that is written to it, and fails beyond [`TREE_BYTES_MAX`].
@@ -229,40 +235,32 @@ impl Write for TreeSize {
     }
 }
 
-/// A quarantined item with its payload, which is decoded while it is written.
-#[derive(Serialize)]
-pub struct Piece<'a> {
-    #[serde(flatten)]
-    head: Value,
-    payload: &'a Payload,
-}
-
-/// Returns the JSON form of a whole quarantined item.
-pub fn piece(piece: &QuarantinedItem) -> Piece<'_> {
-    Piece { head: head(piece.id, &piece.header, piece.bytes, usize::MAX), payload: &piece.payload }
+/// Describes a quarantined item with its payload, which is decoded while it is written.
+pub fn with_payload(item: &DecodedItem) -> QuarantineItemResponse<&Payload> {
+    QuarantineItemResponse { item: describe(item.id, &item.header, item.bytes, usize::MAX), payload: &item.payload }
 }
 
 /// Returns one page of an export: at least one stored frame from `from` on, and about `space` bytes. `next` is null on
 /// the last page.
-pub fn export_page(view: &LogView, from: u64, mut space: usize) -> Value {
-    let (mut lines, mut unreadable_ranges, mut next) = (Vec::new(), Vec::new(), None);
+pub fn export_page(view: &LogView, from: u64, mut space: usize) -> ExportResponse {
+    let mut page = ExportResponse::default();
     for found in view.walk(from) {
         match found {
-            Found::Unreadable(u) if unreadable_ranges.len() < wal::inspect::STRETCHES_MAX => {
-                unreadable_ranges.push(unreadable(&view.name, &u))
+            Found::Unreadable(u) if page.unreadable.len() < wal::inspect::STRETCHES_MAX => {
+                page.unreadable.push(unreadable(&view.name, &u))
             }
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
                 if space == 0 {
-                    next = Some(frame.seq);
+                    page.next = Some(frame.seq);
                     break;
                 }
                 space = space.saturating_sub(frame.payload.len().max(1));
-                lines.push(serde_json::to_value(ExportedFrame::new(&view.name, *frame)).unwrap_or_default());
+                page.frames.push(frame_json::exported(&view.name, *frame));
             }
             _ => {}
         }
     }
-    json!({"frames": lines, "unreadable": unreadable_ranges, "next": next})
+    page
 }
 
 #[cfg(test)]
@@ -287,7 +285,7 @@ mod tests {
             store.quarantine().store(&item.with_payload(request.encode_to_vec().into(), 1)).await.unwrap();
             let view = LogView::live(store.quarantine().log()).unwrap();
             let shown = quarantine_show(&view, &mut Summary::default(), frames(&view, 0).last().unwrap().seq).unwrap();
-            assert_eq!(shown["payload"]["encoding"], encoding);
+            assert_eq!(shown.payload["encoding"], encoding);
         }
         store.close();
     }

@@ -3,9 +3,12 @@
 //! WALs that are not served are shown but never changed. Verification competes with delivery for the disk.
 
 use crate::{QuarantineLog, Store, destinations_of, log_json};
+use api::{
+    DroppedBacklog, ExportResponse, QuarantineItemResponse, QuarantineResponse, StorageInfo, VerifyResponse, WalStats,
+    WalStatsResponse,
+};
 use config::Config;
 use model::signal::Signal;
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use telemetry::now_ns;
 use wal::inspect::{InspectError, Inspection, LogView};
@@ -16,7 +19,7 @@ pub const FORGET_RULE: &str = "forget";
 
 /// Why a WAL could not be inspected.
 #[derive(Debug, thiserror::Error)]
-pub enum LookError {
+pub enum ReadError {
     #[error(transparent)]
     Folder(#[from] InspectError),
     #[error("cannot read the {log} WAL: {source}")]
@@ -39,26 +42,6 @@ pub enum ForgetError {
     Failed(String),
 }
 
-/// The backlog that was dropped from one WAL together with its destination.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DroppedBacklog {
-    pub log: String,
-    pub records: u64,
-    pub bytes: u64,
-}
-
-/// Returns the JSON response of `forget`.
-pub fn given(destination: &str, dropped: &[DroppedBacklog]) -> Value {
-    let row =
-        |backlog: &DroppedBacklog| json!({"log": backlog.log, "records": backlog.records, "bytes": backlog.bytes});
-    json!({
-        "destination": destination,
-        "records": dropped.iter().map(|backlog| backlog.records).sum::<u64>(),
-        "bytes": dropped.iter().map(|backlog| backlog.bytes).sum::<u64>(),
-        "logs": dropped.iter().map(row).collect::<Vec<_>>(),
-    })
-}
-
 /// Returns the signal of the WAL named `log`, or `None` for the quarantine.
 pub fn signal_of(log: &str) -> Option<Signal> {
     Signal::ALL.into_iter().find(|signal| signal.name() == wal::split_shard_name(log).0)
@@ -78,10 +61,10 @@ impl Store {
     }
 
     /// Returns every WAL in the storage directory, with those that are not served last.
-    fn views(&self) -> Result<Vec<(LogView, Option<&Log>)>, LookError> {
+    fn views(&self) -> Result<Vec<(LogView, Option<&Log>)>, ReadError> {
         let mut views = Vec::new();
         for log in self.open_logs() {
-            let view = LogView::live(log).map_err(|source| LookError::Log { log: log.name().to_owned(), source })?;
+            let view = LogView::live(log).map_err(|source| ReadError::Log { log: log.name().to_owned(), source })?;
             views.push((view, Some(log)));
         }
         let seen = Inspection::of_open_folder(self.folder())?;
@@ -93,7 +76,7 @@ impl Store {
     }
 
     /// Describes the size, segments and destinations of every WAL.
-    pub fn wal_stats(&self) -> Result<Value, LookError> {
+    pub fn wal_stats(&self) -> Result<WalStatsResponse, ReadError> {
         let mut logs = Vec::new();
         for (view, open) in self.views()? {
             let stats = open.map(Log::stats);
@@ -101,52 +84,48 @@ impl Store {
                 let known = stats.iter().flat_map(|s| &s.destinations).find(|d| d.id == *id);
                 Some(known.is_some_and(|d| d.configured))
             };
-            let mut value = log_json::stats(&view, now_ns(), &configured);
-            value["served"] = stats.is_some().into();
-            if let Some(stats) = &stats {
-                value["fill"] = stats.pressure.fraction.into();
-                value["damage"] = json!(stats.damage);
-            }
-            logs.push(value);
+            logs.push(WalStats {
+                served: Some(stats.is_some()),
+                fill: stats.as_ref().map(|stats| stats.pressure.fraction),
+                damage: stats
+                    .as_ref()
+                    .map(|stats| stats.damage.iter().map(|(kind, n)| (kind.to_string(), *n)).collect()),
+                ..log_json::stats(&view, now_ns(), &configured)
+            });
         }
-        Ok(self.with_node_info(json!({"max_bytes": self.space().max()}), logs))
+        Ok(WalStatsResponse { storage: self.storage_info(), max_bytes: self.space().max(), logs })
     }
 
     /// Verifies every record of every WAL.
-    pub fn wal_verify(&self) -> Result<Value, LookError> {
-        let logs: Vec<Value> =
-            self.views()?.iter().map(|(view, _)| log_json::verified(&view.name, &view.verify())).collect();
-        let ok = logs.iter().all(|log| log["ok"] == true);
-        Ok(self.with_node_info(json!({"ok": ok}), logs))
+    pub fn wal_verify(&self) -> Result<VerifyResponse, ReadError> {
+        let logs: Vec<_> = self.views()?.iter().map(|(view, _)| log_json::verify(view)).collect();
+        Ok(VerifyResponse { ok: logs.iter().all(|log| log.ok), storage: self.storage_info(), logs })
     }
 
-    fn with_node_info(&self, mut value: Value, logs: Vec<Value>) -> Value {
-        value["path"] = self.folder().path().display().to_string().into();
-        value["pid"] = std::process::id().into();
-        value["node"] = self.folder().node().to_string().into();
-        value["logs"] = logs.into();
-        value
+    fn storage_info(&self) -> StorageInfo {
+        let (path, node) = (self.folder().path().display().to_string(), self.folder().node().to_string());
+        StorageInfo { path, pid: Some(std::process::id()), node: Some(node), problems: None }
     }
 
-    pub fn quarantine_view(&self) -> Result<LogView, LookError> {
-        let source = |source| LookError::Log { log: QUARANTINE.to_owned(), source };
+    pub fn quarantine_view(&self) -> Result<LogView, ReadError> {
+        let source = |source| ReadError::Log { log: QUARANTINE.to_owned(), source };
         LogView::live(self.quarantine().log()).map_err(source)
     }
 
     /// Lists up to `limit` quarantined items older than `before`, newest first.
-    pub fn quarantine_list(&self, limit: usize, before: Option<u64>) -> Result<Value, LookError> {
+    pub fn quarantine_list(&self, limit: usize, before: Option<u64>) -> Result<QuarantineResponse, ReadError> {
         let mut summary = self.quarantine().summary();
         Ok(log_json::quarantine_list(&self.quarantine_view()?, &mut summary, limit, before))
     }
 
     /// Describes one quarantined item with its payload.
-    pub fn quarantine_show(&self, id: u64) -> Result<Option<Value>, LookError> {
+    pub fn quarantine_show(&self, id: u64) -> Result<Option<QuarantineItemResponse>, ReadError> {
         let mut summary = self.quarantine().summary();
         Ok(log_json::quarantine_show(&self.quarantine_view()?, &mut summary, id))
     }
 
     /// Returns one page of a WAL's frames from `from` on, or `None` if there is no such WAL.
-    pub fn wal_export(&self, log: &str, from: u64) -> Result<Option<Value>, LookError> {
+    pub fn wal_export(&self, log: &str, from: u64) -> Result<Option<ExportResponse>, ReadError> {
         let view = self.views()?.into_iter().map(|(view, _)| view).find(|view| view.name == log);
         let start = |view: &LogView| if log == QUARANTINE { log_json::quarantine_start(view).max(from) } else { from };
         Ok(view.map(|view| log_json::export_page(&view, start(&view), log_json::PAGE_BYTES)))

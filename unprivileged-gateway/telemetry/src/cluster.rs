@@ -3,8 +3,8 @@
 use crate::StatusSnapshot;
 use crate::exposition::Family;
 use ::cluster::{Counters, MemberState};
+use api::OrphanedLog;
 use prometheus_client::metrics::histogram::Histogram;
-use serde::{Deserialize, Serialize};
 
 /// `targets` holds the number of clustered targets, and the number of those that this member scrapes.
 pub(super) fn families(snapshot: &StatusSnapshot, targets: [u64; 2]) -> Vec<Family> {
@@ -173,15 +173,4 @@ impl ClusterSnapshot {
             orphans: vec![OrphanedLog { node: "gateway-4".to_owned(), records: 7, bytes: 900, since_ms: 1 }],
         }
     }
-}
-
-/// Undelivered data on a volume that no member has mounted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OrphanedLog {
-    /// The name of the member that left.
-    pub node: String,
-    pub records: u64,
-    pub bytes: u64,
-    /// The time at which the member left.
-    pub since_ms: u64,
 }

@@ -3,30 +3,19 @@
 //! An edge is listed with the name that it reports and with the names in its certificate.
 
 use crate::exposition::Family;
+use api::ConnectedEdge;
 use model::signal::Signal;
 use parking_lot::Mutex;
-use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// These reasons are initialised to zero. Others appear when they are first counted.
 const REFUSED: [&str; 5] = ["handshake", "name", "in_use", "crowded", "order"];
 const CAUSES: [&str; 4] = ["damaged", "unused", "excluded", "quarantined"];
 
-/// A gateway that is connected to this one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Peer {
-    /// The name that it reports.
-    pub name: String,
-    /// The names in its certificate.
-    pub certificate: Vec<String>,
-    pub address: String,
-    pub since_ms: u64,
-}
-
 #[derive(Default)]
 struct State {
     /// The connected edges, by node ID.
-    peers: BTreeMap<String, Peer>,
+    peers: BTreeMap<String, ConnectedEdge>,
     refused: BTreeMap<&'static str, u64>,
     missing: BTreeMap<(Signal, &'static str), u64>,
     moves: BTreeMap<String, u64>,
@@ -39,7 +28,7 @@ struct State {
 pub struct Edges(Mutex<State>);
 
 impl Edges {
-    pub fn arrived(&self, node: String, peer: Peer) {
+    pub fn arrived(&self, node: String, peer: ConnectedEdge) {
         self.0.lock().peers.insert(node, peer);
     }
 
@@ -48,7 +37,7 @@ impl Edges {
     }
 
     /// Returns the connected edges, by node ID.
-    pub fn peers(&self) -> BTreeMap<String, Peer> {
+    pub fn peers(&self) -> BTreeMap<String, ConnectedEdge> {
         self.0.lock().peers.clone()
     }
 

@@ -2,9 +2,8 @@
 //!
 //! Memory is bounded by [`NODES_MAX`] nodes with three strings of [`TEXT_BYTES_MAX`] each.
 
-use model::node_report::NodeReport;
+use api::{FleetNode, NodeReport, NodeState};
 use parking_lot::Mutex;
-use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,26 +15,6 @@ const SILENT_AFTER: Duration = Duration::from_secs(35);
 const REMOVE_AFTER: Duration = Duration::from_secs(3_600);
 /// A smaller lag is normal batching, and an older error is considered resolved.
 pub const NOTABLE_MS: u64 = 30_000;
-
-/// The states of a node, in order of increasing urgency.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NodeState {
-    Ok,
-    Behind,
-    Silent,
-    Failing,
-}
-
-/// A row of `/api/v1/fleet`.
-#[derive(Clone, Debug, Serialize)]
-pub struct FleetNode {
-    pub id: String,
-    pub state: NodeState,
-    pub report_age_ms: u64,
-    #[serde(flatten)]
-    pub report: NodeReport,
-}
 
 #[derive(Default)]
 pub struct Fleet {

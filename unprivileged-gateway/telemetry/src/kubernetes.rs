@@ -2,8 +2,8 @@
 
 use crate::StatusSnapshot;
 use crate::exposition::Family;
-use serde::Serialize;
-use std::collections::BTreeMap;
+
+pub use api::{ApiState, KubernetesSnapshot, RejectedMonitor, WatchedKind};
 
 pub(super) fn families(snapshot: &StatusSnapshot) -> Vec<Family> {
     let state = &snapshot.kubernetes;
@@ -32,55 +32,3 @@ pub(super) fn families(snapshot: &StatusSnapshot) -> Vec<Family> {
 
 /// The values of the `event` label of `prometheus_sd_kubernetes_events_total`.
 pub const EVENTS: [&str; 3] = ["add", "update", "delete"];
-
-/// The state of the connection to the API server.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case", tag = "state", content = "why")]
-pub enum ApiState {
-    /// Kubernetes is not configured, or no API server was found.
-    #[default]
-    Off,
-    Connecting,
-    Reachable,
-    Unreachable(String),
-}
-
-/// The state of the watch of one kind.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Watched {
-    /// The kind, such as `Pod`.
-    pub kind: &'static str,
-    /// The number of objects that are currently known.
-    pub objects: usize,
-    /// Whether the initial list has been received.
-    pub listed: bool,
-    /// The current error, if any.
-    pub trouble: Option<String>,
-    /// The number of events since startup, in the order of [`EVENTS`].
-    #[serde(skip)]
-    pub events: [u64; 3],
-}
-
-/// A monitor that is not scraped, or is only partly scraped.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Rejected {
-    /// An ID such as `serviceMonitor/NAMESPACE/NAME/INDEX`.
-    pub id: String,
-    pub why: String,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct KubernetesSnapshot {
-    #[serde(flatten)]
-    pub reach: ApiState,
-    /// The URL of the API server. It is empty if there is none.
-    pub server: String,
-    /// The watches, by the plural name of their kind.
-    pub kinds: BTreeMap<&'static str, Watched>,
-    /// The number of ServiceMonitors and PodMonitors in use.
-    pub monitors: usize,
-    pub rejected: Vec<Rejected>,
-    /// The number of failed lists and watches since startup.
-    #[serde(skip)]
-    pub failures: u64,
-}

@@ -25,17 +25,18 @@ mod spans;
 pub mod usage;
 
 pub use alloy::memory_bytes;
+pub use api::{LastError, Suspects, Waiting};
 pub use destination::{Destination, DestinationInfo, ExportProtocol, FinishedRecords, Pace, Request};
-pub use edge::{Edges, Peer};
+pub use edge::Edges;
 pub use exposition::{Format, negotiate};
 pub use listeners::Listeners;
 pub use probe::{FileFault, Probe, ProbeGap};
 pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
 pub use snapshot::{
-    BacklogTotals, Condition, DestinationState, DestinationStatus, DestinationTotals, LastError, LedgerSnapshot,
-    LogStatus, MemoryStatus, QUARANTINE, Ready, RecordsAndBytes, Refusal, Rejection, StatusSnapshot, StatusSource,
-    StorageState, StorageStatus, Suspects, THRESHOLDS, Waiting, is_recent,
+    BacklogTotals, Condition, DestinationState, DestinationStatus, LedgerSnapshot, LogStatus, MemoryStatus, QUARANTINE,
+    Ready, RecordsAndBytes, Refusal, Rejection, StatusSnapshot, StatusSource, StorageState, StorageStatus, THRESHOLDS,
+    is_recent,
 };
 
 pub use spans::{Commit, SERVICE as OWN_SERVICE};

@@ -1,9 +1,8 @@
 //! A consistent snapshot of the WALs and destinations, from which the metrics, the status and the web UI are built.
 
 use crate::destination::{DestinationInfo, Pace, RECENT_S};
-use crate::kubernetes::KubernetesSnapshot;
+use api::{DestinationTotals, KubernetesSnapshot, LastError, Suspects, Waiting};
 use model::signal::Signal;
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -183,12 +182,6 @@ impl DestinationState {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct LastError {
-    pub at_ms: u64,
-    pub text: String,
-}
-
 /// The response with which a destination refuses every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
@@ -249,19 +242,6 @@ pub struct DestinationStatus {
     pub condition: Condition,
 }
 
-/// A destination's totals over all its signals. The field names are those of `/api/v1/status`.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct DestinationTotals {
-    pub accepted: u64,
-    pub sent: u64,
-    pub waiting: Waiting,
-    pub quarantined: u64,
-    pub dropped: u64,
-    pub damaged: u64,
-    pub sent_bytes: u64,
-    pub retries: u64,
-}
-
 impl DestinationStatus {
     pub fn totals(&self) -> DestinationTotals {
         let sum = |of: fn(&LedgerSnapshot) -> u64| self.ledgers.iter().map(of).sum();
@@ -280,15 +260,6 @@ impl DestinationStatus {
             retries: sum(|ledger| ledger.retries),
         }
     }
-}
-
-/// The backlog between a destination's cursor and the synced end of a WAL.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Waiting {
-    pub records: u64,
-    pub bytes: u64,
-    /// The time since the oldest record was appended, or 0 if the backlog is empty.
-    pub oldest_age_s: f64,
 }
 
 /// The WAL's side of a destination's ledger. After a restart, `accepted` starts at the size of the recovered backlog.
@@ -372,17 +343,4 @@ pub struct Rejection {
     pub text: String,
     /// The stream labels or `service.name` of the latest rejected record. It is empty if they are unknown.
     pub from: String,
-}
-
-/// The push that a destination keeps failing on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Suspects {
-    /// The number of records that it blocks.
-    pub records: u64,
-    /// The source of the records, as in [`Rejection::from`].
-    pub from: String,
-    pub text: String,
-    pub since_ms: u64,
-    /// Whether the destination has accepted other records since the first failure.
-    pub others_accepted: bool,
 }

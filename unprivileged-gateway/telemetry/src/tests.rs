@@ -1,5 +1,5 @@
 use super::*;
-use crate::kubernetes::{KubernetesSnapshot, Watched};
+use crate::kubernetes::{KubernetesSnapshot, WatchedKind};
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -136,7 +136,7 @@ fn populated() -> (Telemetry, StatusSnapshot) {
         closed: None,
     };
     let logs = vec![log("logs"), log("traces"), log(QUARANTINE)];
-    let pods = Watched { kind: "Pod", ..Watched::default() };
+    let pods = WatchedKind { kind: "Pod", ..WatchedKind::default() };
     let kubernetes = KubernetesSnapshot {
         server: "https://10.0.0.1".to_owned(),
         kinds: [("pods", pods)].into(),

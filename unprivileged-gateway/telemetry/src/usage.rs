@@ -5,9 +5,9 @@
 //! no counter ever decreases.
 
 use crate::exposition::Family;
+use api::SenderUsage;
 use model::signal::Signal;
 use parking_lot::Mutex;
-use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 
@@ -20,7 +20,7 @@ const SILENT_MINUTES: u64 = 60;
 pub const DIMENSIONS: [&str; 3] = ["service", "namespace", "app"];
 const OTHER: [&str; 3] = ["other"; 3];
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
     pub bytes: u64,
     pub records: u64,
@@ -30,18 +30,6 @@ impl std::ops::AddAssign for Amount {
     fn add_assign(&mut self, more: Amount) {
         *self = Amount { bytes: self.bytes + more.bytes, records: self.records + more.records };
     }
-}
-
-#[derive(Debug, Default, Serialize)]
-pub struct UsageRow {
-    pub name: String,
-    pub signal: &'static str,
-    pub first_ms: u64,
-    #[serde(flatten)]
-    pub total: Amount,
-    /// The rate over the current and the previous minute.
-    pub bytes_per_s: f64,
-    pub records_per_s: f64,
 }
 
 struct Sender {
@@ -106,24 +94,25 @@ impl Usage {
     }
 
     /// Returns the totals by signal and one of the [`DIMENSIONS`], highest rate first.
-    pub fn rows(&self, dimension: usize, started_ms: u64, now_ms: u64) -> Vec<UsageRow> {
+    pub fn rows(&self, dimension: usize, started_ms: u64, now_ms: u64) -> Vec<SenderUsage> {
         let seconds = now_ms.saturating_sub(started_ms).clamp(1000, MINUTE_MS + now_ms % MINUTE_MS) as f64 / 1000.0;
         let (senders, mut rows) = (self.senders.lock(), BTreeMap::new());
         for sender in senders.by_hash.values() {
             let (name, signal, recent) = (&sender.names[dimension], sender.signal.name(), sender.recent(now_ms));
-            let row = rows.entry((name, signal)).or_insert_with(|| UsageRow {
+            let row = rows.entry((name, signal)).or_insert_with(|| SenderUsage {
                 name: name.clone(),
-                signal,
+                signal: signal.to_owned(),
                 first_ms: now_ms,
-                ..UsageRow::default()
+                ..SenderUsage::default()
             });
             row.first_ms = row.first_ms.min(sender.first_ms);
-            row.total += sender.total;
+            row.bytes += sender.total.bytes;
+            row.records += sender.total.records;
             row.bytes_per_s += recent.bytes as f64 / seconds;
             row.records_per_s += recent.records as f64 / seconds;
         }
-        let mut rows: Vec<UsageRow> = rows.into_values().collect();
-        rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.total.bytes.cmp(&a.total.bytes)));
+        let mut rows: Vec<SenderUsage> = rows.into_values().collect();
+        rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
         rows
     }
 
@@ -172,11 +161,8 @@ mod tests {
         let add =
             |service: &str, bytes| usage.add(Signal::Logs, [service, "shop", ""], Amount { bytes, records: 1 }, 90_000);
         (0..5000).for_each(|number| add(&number.to_string(), 9));
-        let rows: Vec<_> = usage
-            .rows(1, 0, 90_000)
-            .into_iter()
-            .map(|row| (row.name, row.total.records, row.bytes_per_s.round()))
-            .collect();
+        let rows: Vec<_> =
+            usage.rows(1, 0, 90_000).into_iter().map(|row| (row.name, row.records, row.bytes_per_s.round())).collect();
         assert_eq!(rows, [("shop".into(), 4096, 410.0), ("other".into(), 904, 90.0)]);
         add("300", 1000);
         assert_eq!(usage.exposed()[EXPOSED_MAX].2.records, 4801);

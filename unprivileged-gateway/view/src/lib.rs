@@ -21,20 +21,16 @@ mod text_search;
 mod traces;
 mod value;
 
-pub use logs::{Facets, Histogram, LINES_MAX, LineId, LogFilter, LogQuery, LogsAnswer, ShownLine};
-pub use metrics::{
-    BadSelector, NAMES_MAX, NameRow, NamesAnswer, POINTS_MAX, RangeAnswer, RangeQuery, RangeRow, SERIES_ANSWERED_MAX,
-    Selector,
-};
-pub use patterns::PatternsAnswer;
-pub use profiles::{
-    ExportError, GROUPS_MAX, Group, MergedProfile, NODES_MAX, PROCESSES_MAX, ProcessRow, ProcessesAnswer,
-    ProfileAnswer, ProfileQuery, Timeline,
-};
-pub use services::{Instance, ServicesAnswer};
-pub use tail::{Tail, Tailed};
-pub use traces::{SPANS_MAX, ShownSpan, TRACES_MAX, TraceDetail, TraceOrder, TraceQuery, TraceRow, TracesAnswer};
+pub use logs::{LINES_MAX, LineId, LogFilter, LogQuery};
+pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, RangeQuery, Selector};
+pub use profiles::{ExportError, GROUPS_MAX, MergedProfile, NODES_MAX, PROCESSES_MAX, ProfileQuery};
+pub use tail::Tail;
+pub use traces::{SPANS_MAX, TRACES_MAX, TraceOrder, TraceQuery};
 
+use api::{
+    CoveredRange, Instance, LogsResponse, PatternsResponse, ProcessesResponse, RangeResponse, SeriesResponse,
+    ServicesResponse, TraceResponse, TracesResponse,
+};
 use log_line::Chunk;
 use logs::{CompiledFilter, Logs};
 use metrics::Metrics;
@@ -43,7 +39,6 @@ use model::envelope::IntakeMetadata;
 use model::translate::{ResumePoint, TranslateOptions, Translator};
 use parking_lot::{Mutex, MutexGuard};
 use profiles::Profiles;
-use serde::Serialize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::broadcast;
@@ -54,15 +49,6 @@ pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
 const TRANSLATOR_BYTES: usize = 4 << 20;
 /// The number of chunks that a tail may fall behind before it misses lines.
 const TAIL_CHUNKS: usize = 1024;
-
-/// The range of receive times that the view covers. Both ends are zero while it is empty.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct CoveredRange {
-    pub from_ms: u64,
-    pub to_ms: u64,
-    /// The lines, spans or samples that were evicted for space. Expired ones are not counted.
-    pub evicted: u64,
-}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ViewStats {
@@ -86,7 +72,7 @@ pub struct ViewStats {
 /// A frame could not be decoded. Frames are validated before they are stored, so this indicates damage or a bug.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot decode frame {seq} of {signal}: {source}")]
-pub struct NotShown {
+pub struct FrameError {
     pub seq: u64,
     pub signal: &'static str,
     pub source: Box<dyn std::error::Error + Send + Sync>,
@@ -136,7 +122,7 @@ impl View {
 
     /// Adds one frame of OTLP logs and returns its number of lines, or 0 if `seq` was already added. After an error,
     /// the lines before the damage may remain.
-    pub fn logs(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn logs(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         let seen = {
             let logs = &self.buffers().logs;
             if logs.last_seq.is_some_and(|last| seq <= last) {
@@ -148,7 +134,7 @@ impl View {
             self.add_chunks(seq, intake_meta.received_at, [chunk]);
             true
         });
-        lines.map(u64::from).map_err(|e| NotShown { seq, signal: "logs", source: e.into() })
+        lines.map(u64::from).map_err(|e| FrameError { seq, signal: "logs", source: e.into() })
     }
 
     /// Adds lines that a frame of file data has completed; `first` of its lines were added earlier. Returns their
@@ -193,7 +179,7 @@ impl View {
     }
 
     /// Adds one frame of traces like [`View::logs`], and returns its number of spans.
-    pub fn traces(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn traces(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         if self.buffers().traces.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
@@ -201,7 +187,7 @@ impl View {
             self.add_spans(seq, intake_meta, spans);
             true
         };
-        span::decode(intake_meta, raw, &mut take).map_err(|e| NotShown { seq, signal: "traces", source: e.into() })
+        span::decode(intake_meta, raw, &mut take).map_err(|e| FrameError { seq, signal: "traces", source: e.into() })
     }
 
     fn add_spans(&self, seq: u64, intake_meta: &IntakeMetadata, spans: Vec<span::HeldSpan>) {
@@ -223,18 +209,18 @@ impl View {
     }
 
     /// Adds the gateway's own spans, which are in no WAL.
-    pub fn own_traces(&self, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn own_traces(&self, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         let mut take = |spans| {
             let mut buffers = self.buffers();
             buffers.traces.push(spans, intake_meta.received_at);
             buffers.make_space(self.0.max);
             true
         };
-        span::decode(intake_meta, raw, &mut take).map_err(|e| NotShown { seq: 0, signal: "traces", source: e.into() })
+        span::decode(intake_meta, raw, &mut take).map_err(|e| FrameError { seq: 0, signal: "traces", source: e.into() })
     }
 
     /// Adds one frame of series like [`View::logs`], and returns its number of samples.
-    pub fn series(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn series(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         let mut buffers = self.buffers();
         if buffers.metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
@@ -243,16 +229,16 @@ impl View {
         let samples = buffers.metrics.push(raw, intake_meta.received_at, self.0.max);
         buffers.make_space(self.0.max);
         buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
-        samples.map_err(|e| NotShown { seq, signal: "metrics", source: e.into() })
+        samples.map_err(|e| FrameError { seq, signal: "metrics", source: e.into() })
     }
 
     /// Adds one frame of profiles like [`View::logs`], and returns its number of samples.
-    pub fn profiles(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn profiles(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         if self.buffers().profiles.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
         let window = profiles::Window::read(intake_meta, raw);
-        let window = window.map_err(|e| NotShown { seq, signal: "profiles", source: e.into() })?;
+        let window = window.map_err(|e| FrameError { seq, signal: "profiles", source: e.into() })?;
         let samples = window.samples();
         let mut buffers = self.buffers();
         buffers.profiles.last_seq = Some(seq);
@@ -270,18 +256,18 @@ impl View {
     }
 
     /// Scans all lines outside the lock. It takes milliseconds per MiB, so call it where blocking is allowed.
-    pub fn search(&self, query: &LogQuery) -> LogsAnswer {
+    pub fn search(&self, query: &LogQuery) -> LogsResponse {
         let (chunks, covers) = self.buffers().logs.snapshot();
         logs::search(&chunks, covers, query)
     }
 
     /// Groups the matching lines by pattern. It takes about twice as long as a search.
-    pub fn patterns(&self, filter: &LogFilter) -> PatternsAnswer {
+    pub fn patterns(&self, filter: &LogFilter) -> PatternsResponse {
         let (chunks, covers) = self.buffers().logs.snapshot();
         patterns::patterns(&chunks, covers, &CompiledFilter::new(filter))
     }
 
-    pub fn services(&self, now_ms: u64) -> ServicesAnswer {
+    pub fn services(&self, now_ms: u64) -> ServicesResponse {
         let mut response = self.buffers().services.list(now_ms);
         let (windows, _) =
             self.windows(&ProfileQuery { from_ms: Some(now_ms.saturating_sub(60_000)), ..ProfileQuery::default() });
@@ -306,12 +292,12 @@ impl View {
         self.buffers().metrics.each_series(&mut each);
     }
 
-    pub fn list_traces(&self, query: &TraceQuery) -> TracesAnswer {
+    pub fn list_traces(&self, query: &TraceQuery) -> TracesResponse {
         self.buffers().traces.list(query)
     }
 
     /// Returns the trace with the hexadecimal `id`, or `None` if the id is invalid or the trace is not in the view.
-    pub fn trace(&self, id: &str) -> Option<TraceDetail> {
+    pub fn trace(&self, id: &str) -> Option<TraceResponse> {
         let id = text_search::trace_id(id)?;
         let (detail, chunks) = {
             let buffers = self.buffers();
@@ -319,23 +305,23 @@ impl View {
         };
         let lines = chunks.iter().flat_map(|chunk| chunk.lines.iter());
         let logs = lines.filter(|line| line.trace_id == id).count() as u64;
-        detail.map(|detail| TraceDetail { logs, ..detail })
+        detail.map(|detail| TraceResponse { logs, ..detail })
     }
 
     /// Adds one frame of OTLP metrics like [`View::logs`], and returns its number of samples.
-    pub fn otlp_metrics(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn otlp_metrics(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, FrameError> {
         if self.buffers().metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
-        let not_shown = |e: model::Malformed| NotShown { seq, signal: "metrics", source: e.into() };
+        let frame_error = |e: model::Malformed| FrameError { seq, signal: "metrics", source: e.into() };
         let mut translator = self.0.translator.lock();
         let (mut from, mut round, mut samples) = (Some(ResumePoint::default()), Vec::new(), 0);
         while let Some(position) = from {
             round.clear();
-            from = translator.request(raw, intake_meta, position, &mut round).map_err(not_shown)?.next;
+            from = translator.request(raw, intake_meta, position, &mut round).map_err(frame_error)?.next;
             let mut buffers = self.buffers();
             buffers.metrics.last_seq = Some(seq);
-            samples += buffers.metrics.push(&round, intake_meta.received_at, self.0.max).map_err(not_shown)?;
+            samples += buffers.metrics.push(&round, intake_meta.received_at, self.0.max).map_err(frame_error)?;
             buffers.make_space(self.0.max);
             buffers.expire(intake_meta.received_at.saturating_sub(self.0.window));
         }
@@ -343,16 +329,16 @@ impl View {
     }
 
     /// Returns the metrics whose name or help contains `q`, up to `limit` and [`NAMES_MAX`].
-    pub fn series_names(&self, q: &str, limit: usize) -> NamesAnswer {
+    pub fn series_names(&self, q: &str, limit: usize) -> SeriesResponse {
         self.buffers().metrics.list(q, limit)
     }
 
-    pub fn range(&self, query: &RangeQuery) -> RangeAnswer {
+    pub fn range(&self, query: &RangeQuery) -> RangeResponse {
         self.buffers().metrics.range(query)
     }
 
     /// Returns the CPU time by process.
-    pub fn processes(&self, query: &ProfileQuery) -> ProcessesAnswer {
+    pub fn processes(&self, query: &ProfileQuery) -> ProcessesResponse {
         let (windows, covers) = self.windows(query);
         let services =
             self.buffers().services.instances().map(|(instance, name)| (instance.clone(), name.to_owned())).collect();

@@ -3,8 +3,9 @@
 //! Lines of one resource and scope share their labels and common metadata. A line is truncated at [`LINE_BYTES_MAX`].
 
 use crate::records::{DecodeError, Encoded};
-use crate::services::{Instance, is_loopback};
+use crate::services::{instance_of, is_loopback};
 use crate::value::{VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
+use api::Instance;
 use model::ansi;
 use model::chunk::{FileLabels, join};
 use model::envelope::IntakeMetadata;
@@ -46,7 +47,7 @@ impl Group {
             .metadata
             .get("process_pid")
             .filter(|_| is_loopback(peer) && !self.metadata.contains_key("container_id"));
-        Group { instance: Instance::of(label("namespace"), label("pod"), pid.and_then(|pid| pid.parse().ok())), ..self }
+        Group { instance: instance_of(label("namespace"), label("pod"), pid.and_then(|pid| pid.parse().ok())), ..self }
     }
 }
 

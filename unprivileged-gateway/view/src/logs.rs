@@ -2,11 +2,10 @@
 //!
 //! A query scans a snapshot without an index, which takes tens of milliseconds for 64 MiB.
 
-use crate::CoveredRange;
 use crate::log_line::{Chunk, Group, Line, shown_bytes};
 use crate::search::{Search, Searchable};
 use crate::value::metadata_name;
-use serde::Serialize;
+use api::{CoveredRange, LogFacets, LogHistogram, LogLine, LogsResponse};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -71,47 +70,6 @@ impl LineId {
     fn to_text(self) -> String {
         format!("{:016x}{:08x}", self.seq, self.index)
     }
-}
-
-#[derive(Clone, Debug, Serialize, PartialEq)]
-pub struct ShownLine {
-    pub id: String,
-    pub ts_ns: String,
-    pub level: String,
-    pub service: String,
-    pub line: String,
-    pub labels: BTreeMap<String, String>,
-    pub metadata: BTreeMap<String, String>,
-    pub trace_id: String,
-    pub span_id: String,
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub struct LogsAnswer {
-    pub covers: CoveredRange,
-    /// The number of lines in the requested time range.
-    pub total: u64,
-    /// The number of lines that match the whole filter.
-    pub matched: u64,
-    pub facets: Facets,
-    pub histogram: Histogram,
-    /// The lines, most recently received first.
-    pub lines: Vec<ShownLine>,
-}
-
-/// Line counts by value. Each facet applies all filters but its own, so that the other choices stay visible.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Facets {
-    pub level: BTreeMap<String, u64>,
-    pub service: BTreeMap<String, u64>,
-}
-
-/// Matched lines by level over time.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Histogram {
-    pub t0_ms: u64,
-    pub step_ms: u64,
-    pub levels: BTreeMap<String, Vec<u64>>,
 }
 
 #[derive(Default)]
@@ -232,11 +190,11 @@ impl Searchable for (&Group, &Line) {
     }
 }
 
-pub(super) fn shown(chunk: &Chunk, index: usize) -> Option<ShownLine> {
+pub(super) fn shown(chunk: &Chunk, index: usize) -> Option<LogLine> {
     let line = chunk.lines.get(index)?;
     let mut metadata = chunk.group.metadata.clone();
     metadata.extend(line.metadata.iter().cloned());
-    Some(ShownLine {
+    Some(LogLine {
         id: id_of(chunk, index).to_text(),
         ts_ns: line.at.to_string(),
         level: line.level.to_string(),
@@ -255,13 +213,13 @@ fn id_of(chunk: &Chunk, index: usize) -> LineId {
 }
 
 /// Searches a snapshot of the buffer. It takes milliseconds per MiB, so call it where blocking is allowed.
-pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query: &LogQuery) -> LogsAnswer {
+pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query: &LogQuery) -> LogsResponse {
     let compiled = CompiledFilter::new(&query.filter);
-    let mut response = LogsAnswer {
+    let mut response = LogsResponse {
         covers,
         total: 0,
         matched: 0,
-        facets: Facets::default(),
+        facets: LogFacets::default(),
         histogram: empty_histogram(chunks, &query.filter, covers),
         lines: Vec::new(),
     };
@@ -287,7 +245,7 @@ pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query:
                 continue;
             }
             response.matched += 1;
-            response.histogram.add(line.level, line.at);
+            add_line(&mut response.histogram, line.level, line.at);
             let wanted = query.before.is_none_or(|before| id_of(chunk, index) < before);
             if wanted && response.lines.len() < query.limit.min(LINES_MAX) && bytes < RESPONSE_BYTES_MAX {
                 bytes += shown_bytes(&chunk.group, line);
@@ -307,32 +265,30 @@ fn count(facet: &mut BTreeMap<String, u64>, value: &str) {
 }
 
 /// Returns an empty histogram over the requested time range, which defaults to the range of the view.
-fn empty_histogram(chunks: &VecDeque<Arc<Chunk>>, filter: &LogFilter, covers: CoveredRange) -> Histogram {
+fn empty_histogram(chunks: &VecDeque<Arc<Chunk>>, filter: &LogFilter, covers: CoveredRange) -> LogHistogram {
     if chunks.is_empty() {
-        return Histogram { step_ms: 1000, ..Histogram::default() };
+        return LogHistogram { step_ms: 1000, ..LogHistogram::default() };
     }
     let from = filter.from_ms.unwrap_or(covers.from_ms).max(covers.from_ms.saturating_sub(crate::DAY_MS));
     let to = filter.to_ms.unwrap_or(covers.to_ms).min(covers.to_ms.saturating_add(crate::DAY_MS)).max(from);
     const STEPS_MS: [u64; 9] = [1_000, 2_000, 5_000, 10_000, 30_000, 60_000, 300_000, 900_000, 3_600_000];
     let step_ms = STEPS_MS.into_iter().find(|step| (to - from) / step < COLUMNS).unwrap_or(STEPS_MS[8]);
-    Histogram { t0_ms: from / step_ms * step_ms, step_ms, levels: BTreeMap::new() }
+    LogHistogram { t0_ms: from / step_ms * step_ms, step_ms, levels: BTreeMap::new() }
 }
 
-impl Histogram {
-    fn add(&mut self, level: &str, at: u64) {
-        let Some(since) = (at / 1_000_000).checked_sub(self.t0_ms) else { return };
-        let column = since / self.step_ms.max(1);
-        if column > COLUMNS {
+fn add_line(histogram: &mut LogHistogram, level: &str, at: u64) {
+    let Some(since) = (at / 1_000_000).checked_sub(histogram.t0_ms) else { return };
+    let column = since / histogram.step_ms.max(1);
+    if column > COLUMNS {
+        return;
+    }
+    if !histogram.levels.contains_key(level) {
+        if histogram.levels.len() >= FACET_VALUES_MAX {
             return;
         }
-        if !self.levels.contains_key(level) {
-            if self.levels.len() >= FACET_VALUES_MAX {
-                return;
-            }
-            self.levels.insert(level.to_owned(), vec![0; COLUMNS as usize + 1]);
-        }
-        if let Some(count) = self.levels.get_mut(level).and_then(|counts| counts.get_mut(column as usize)) {
-            *count += 1;
-        }
+        histogram.levels.insert(level.to_owned(), vec![0; COLUMNS as usize + 1]);
+    }
+    if let Some(count) = histogram.levels.get_mut(level).and_then(|counts| counts.get_mut(column as usize)) {
+        *count += 1;
     }
 }

@@ -5,10 +5,9 @@
 //! level is sampled separately, to about [`SAMPLE_MAX`] lines, so that rare errors are counted exactly among many other
 //! lines.
 
-use crate::CoveredRange;
 use crate::log_line::Chunk;
 use crate::logs::CompiledFilter;
-use serde::Serialize;
+use api::{CoveredRange, LogPattern, PatternsResponse};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -18,30 +17,6 @@ const WORDS_MAX: usize = 48;
 const LINE_BYTES_MAX: usize = 1024;
 const TREND_POINTS: usize = 24;
 const VARIABLE: &str = "<*>";
-
-#[derive(Debug, Default, Serialize)]
-pub struct PatternsAnswer {
-    pub covers: CoveredRange,
-    pub matched: u64,
-    /// Whether lines were sampled, which makes the counts estimates.
-    pub sampled: bool,
-    /// The number of lines that did not fit into the maximum number of patterns.
-    pub other: u64,
-    /// The patterns, most frequent first.
-    pub patterns: Vec<Pattern>,
-}
-
-#[derive(Debug, Default, Serialize)]
-pub struct Pattern {
-    pub pattern: String,
-    pub service: String,
-    pub level: &'static str,
-    pub count: u64,
-    /// The receive time of the pattern's first line in the view.
-    pub first_ms: u64,
-    /// The number of lines in each equal part of the covered time range.
-    pub trend: [u64; TREND_POINTS],
-}
 
 /// Each word with the delimiter that follows it.
 type Words<'a> = Vec<(&'a str, &'a str)>;
@@ -63,13 +38,17 @@ fn similarity(pattern: &Words<'_>, line: &Words<'_>) -> Option<usize> {
     (pattern == line || 2 * equal > constant.count()).then_some(equal)
 }
 
-pub(super) fn patterns(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, filter: &CompiledFilter) -> PatternsAnswer {
+pub(super) fn patterns(
+    chunks: &VecDeque<Arc<Chunk>>,
+    covers: CoveredRange,
+    filter: &CompiledFilter,
+) -> PatternsResponse {
     let lines = chunks.iter().flat_map(|chunk| chunk.lines.iter().map(move |line| (chunk, line)));
     let lines = lines.filter(|(chunk, line)| filter.passes(&chunk.group, line));
     let mut by_level: HashMap<&str, u64> = HashMap::new();
     lines.clone().for_each(|(_, line)| *by_level.entry(line.level).or_default() += 1);
-    let mut response = PatternsAnswer { covers, matched: by_level.values().sum(), ..PatternsAnswer::default() };
-    let (mut groups, mut found) = (HashMap::<_, Vec<(Words<'_>, Pattern)>>::new(), 0);
+    let mut response = PatternsResponse { covers, matched: by_level.values().sum(), ..PatternsResponse::default() };
+    let (mut groups, mut found) = (HashMap::<_, Vec<(Words<'_>, LogPattern)>>::new(), 0);
     // Sampling is random because programs log in cycles, which would bias every Nth line.
     let mut random = fastrand::Rng::with_seed(1);
     for (chunk, line) in lines {
@@ -86,7 +65,13 @@ pub(super) fn patterns(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, filt
             found += 1;
             group.push((
                 words.clone(),
-                Pattern { service: service.clone(), level: line.level, first_ms: at_ms, ..Pattern::default() },
+                LogPattern {
+                    service: service.clone(),
+                    level: line.level.to_owned(),
+                    first_ms: at_ms,
+                    trend: vec![0; TREND_POINTS],
+                    ..LogPattern::default()
+                },
             ));
         }
         let Some((known, pattern)) = group.get_mut(at) else {
@@ -103,7 +88,7 @@ pub(super) fn patterns(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, filt
         pattern.trend[(point as usize).min(TREND_POINTS - 1)] += weight;
         pattern.count += weight;
     }
-    let named = |(words, pattern): (Words<'_>, Pattern)| Pattern {
+    let named = |(words, pattern): (Words<'_>, LogPattern)| LogPattern {
         pattern: words.into_iter().flat_map(<[&str; 2]>::from).collect(),
         ..pattern
     };

@@ -4,8 +4,8 @@
 //! server or consumer span. "Now" is this minute and the previous one; it is compared with the rest of the last
 //! [`MINUTES`]. Percentiles are accurate to 5 %.
 
-use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use api::{Instance, ServiceChange, ServiceSummary, ServicesResponse};
+use std::collections::{BTreeMap, VecDeque};
 
 const SERVICES_MAX: usize = 500;
 const NAME_BYTES_MAX: usize = 256;
@@ -16,68 +16,15 @@ const BUCKETS_PER_DOUBLING: f64 = 8.0;
 /// Fewer records are not enough to detect a change of latency or rate.
 const RECORDS_MIN: u64 = 10;
 
-/// A pod or process, which links records to CPU profiles.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(untagged)]
-pub enum Instance {
-    Pod {
-        namespace: String,
-        pod: String,
-    },
-    /// A process on this machine that is not in a container.
-    Process {
-        pid: u32,
-    },
-}
-
-impl Instance {
-    /// `local_pid` is the `process.pid` of a loopback sender outside containers. Other pids are meaningless here.
-    pub(super) fn of(namespace: Option<&str>, pod: Option<&str>, local_pid: Option<u32>) -> Option<Instance> {
-        let pod = namespace.zip(pod).filter(|(namespace, pod)| namespace.len().max(pod.len()) <= NAME_BYTES_MAX);
-        pod.map(|(namespace, pod)| Instance::Pod { namespace: namespace.into(), pod: pod.into() })
-            .or(local_pid.map(|pid| Instance::Process { pid }))
-    }
+/// `local_pid` is the `process.pid` of a loopback sender outside containers. Other pids are meaningless here.
+pub(super) fn instance_of(namespace: Option<&str>, pod: Option<&str>, local_pid: Option<u32>) -> Option<Instance> {
+    let pod = namespace.zip(pod).filter(|(namespace, pod)| namespace.len().max(pod.len()) <= NAME_BYTES_MAX);
+    pod.map(|(namespace, pod)| Instance::Pod { namespace: namespace.into(), pod: pod.into() })
+        .or(local_pid.map(|pid| Instance::Process { pid }))
 }
 
 pub(super) fn is_loopback(peer: &str) -> bool {
     peer.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
-}
-
-/// A notable change in a service. The list is sorted in the order of these variants.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Change {
-    MoreErrors,
-    Slower,
-    Silent,
-    New,
-    #[default]
-    None,
-}
-
-#[derive(Debug, Default, Serialize)]
-pub struct ServiceRow {
-    pub name: String,
-    pub change: Change,
-    pub requests_per_s: f64,
-    pub errors_per_s: f64,
-    pub p95_ms: Option<f64>,
-    pub lines_per_s: f64,
-    pub error_lines_per_s: f64,
-    /// The first error since the last whole minute without one.
-    pub errors_since_ms: Option<u64>,
-    /// The CPU cores in use, or `None` if no instance is profiled on this node.
-    pub cores: Option<f64>,
-    pub instances: BTreeSet<Instance>,
-    /// Failed requests and error lines of each minute.
-    pub error_trend: [u64; MINUTES as usize],
-}
-
-#[derive(Debug, Serialize)]
-pub struct ServicesAnswer {
-    pub services: Vec<ServiceRow>,
-    /// Whether services were omitted because there are too many or a name is too long.
-    pub is_cut: bool,
 }
 
 #[derive(Default)]
@@ -191,17 +138,17 @@ impl Services {
             .flat_map(|(name, service)| service.instances.keys().map(move |instance| (instance, &**name)))
     }
 
-    pub(super) fn list(&self, now_ms: u64) -> ServicesAnswer {
+    pub(super) fn list(&self, now_ms: u64) -> ServicesResponse {
         let oldest_ms = self.by_name.values().map(|service| service.first_ms).min().unwrap_or(0);
-        let mut services: Vec<ServiceRow> =
+        let mut services: Vec<ServiceSummary> =
             self.by_name.iter().map(|(name, service)| service.row(name, oldest_ms, now_ms)).collect();
         services.sort_by_key(|row| (row.change, row.errors_since_ms.is_none(), row.p95_ms.is_none()));
-        ServicesAnswer { services, is_cut: self.is_cut }
+        ServicesResponse { services, is_cut: self.is_cut }
     }
 }
 
 impl Service {
-    fn row(&self, name: &str, oldest_ms: u64, now_ms: u64) -> ServiceRow {
+    fn row(&self, name: &str, oldest_ms: u64, now_ms: u64) -> ServiceSummary {
         /// SDKs send a batch every 5 s, so rates over shorter times would be inflated.
         const MEASURED_MS_MIN: u64 = 5_000;
         let first_minute = (now_ms / MINUTE_MS).saturating_sub(1);
@@ -217,15 +164,17 @@ impl Service {
         };
         let failed = |counts: &Counts| counts.failures() as f64 / counts.records().max(1) as f64;
         let change = match () {
-            () if failed(&now) > 2.0 * failed(&before) => Change::MoreErrors,
+            () if failed(&now) > 2.0 * failed(&before) => ServiceChange::MoreErrors,
             () if now.requests.min(before.requests) >= RECORDS_MIN
                 && now.p95_ms() > before.p95_ms().map(|ms| 2.0 * ms) =>
             {
-                Change::Slower
+                ServiceChange::Slower
             }
-            () if now.records() == 0 && before.records() >= RECORDS_MIN && self.minutes.len() > 2 => Change::Silent,
-            () if before.records() == 0 && oldest_ms + MINUTE_MS < self.first_ms => Change::New,
-            () => Change::None,
+            () if now.records() == 0 && before.records() >= RECORDS_MIN && self.minutes.len() > 2 => {
+                ServiceChange::Silent
+            }
+            () if before.records() == 0 && oldest_ms + MINUTE_MS < self.first_ms => ServiceChange::New,
+            () => ServiceChange::None,
         };
         let failures_of = |at: usize| {
             self.minutes
@@ -233,7 +182,7 @@ impl Service {
                 .find(|(minute, _)| minute + MINUTES == now_ms / MINUTE_MS + at as u64 + 1)
                 .map_or(0, |(_, counts)| counts.failures())
         };
-        ServiceRow {
+        ServiceSummary {
             name: name.to_owned(),
             change,
             requests_per_s: rate(now.requests),
@@ -249,7 +198,7 @@ impl Service {
                 .filter(|(_, minute)| **minute >= first_minute)
                 .map(|(instance, _)| instance.clone())
                 .collect(),
-            error_trend: std::array::from_fn(failures_of),
+            error_trend: (0..MINUTES as usize).map(failures_of).collect(),
         }
     }
 }
@@ -276,11 +225,11 @@ mod tests {
         assert_eq!(
             order,
             [
-                ("web", Change::MoreErrors),
-                ("slow", Change::Slower),
-                ("gone", Change::Silent),
-                ("fresh", Change::New),
-                ("even", Change::None)
+                ("web", ServiceChange::MoreErrors),
+                ("slow", ServiceChange::Slower),
+                ("gone", ServiceChange::Silent),
+                ("fresh", ServiceChange::New),
+                ("even", ServiceChange::None)
             ]
         );
         assert_eq!((rows[0].errors_since_ms, rows[0].error_trend[13]), (Some(550_000), 50));

@@ -6,8 +6,9 @@
 use crate::log_line::ALLOCATION_BYTES;
 use crate::records::{DecodeError, Encoded};
 use crate::search::Searchable;
-use crate::services::{Instance, is_loopback};
+use crate::services::{instance_of, is_loopback};
 use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object};
+use api::{Instance, SpanEvent};
 use model::envelope::IntakeMetadata;
 use model::otlp::RequestKind;
 use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
@@ -104,7 +105,7 @@ pub(super) fn shown_bytes(span: &HeldSpan) -> usize {
     span.bytes() + origin_bytes(&span.origin)
 }
 
-fn raw(value: Value) -> Box<RawValue> {
+fn raw(value: impl serde::Serialize) -> Box<RawValue> {
     to_raw_value(&value).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }
 
@@ -152,8 +153,8 @@ fn origin<'a>(attributes: &[KeyValue], known: impl Iterator<Item = (&'a str, &'a
     let text = |name| all.get(name).and_then(Value::as_str);
     let pid = all.get("process.pid").filter(|_| is_loopback(peer) && !all.contains_key("container.id"));
     let instance =
-        Instance::of(text("k8s.namespace.name"), text("k8s.pod.name"), pid.and_then(|pid| plain(pid).parse().ok()));
-    Origin { service, instance, resource: raw(Value::Object(all)).into() }
+        instance_of(text("k8s.namespace.name"), text("k8s.pod.name"), pid.and_then(|pid| plain(pid).parse().ok()));
+    Origin { service, instance, resource: raw(all).into() }
 }
 
 fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<Origin>) -> Option<HeldSpan> {
@@ -177,18 +178,18 @@ fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<Origin>) -> Option<Held
         },
         status_message: status.map(|status| cut(&status.message, VALUE_BYTES_MAX)).unwrap_or_default().into(),
         scope: scope.clone(),
-        attributes: raw(Value::Object(object(&span.attributes, 0))),
-        events: raw(span.events.iter().take(EVENTS_MAX).map(event).collect()),
+        attributes: raw(object(&span.attributes, 0)),
+        events: raw(span.events.iter().take(EVENTS_MAX).map(event).collect::<Vec<_>>()),
         origin: origin.clone(),
     })
 }
 
-fn event(event: &span::Event) -> Value {
-    serde_json::json!({
-        "ts_ns": event.time_unix_nano.to_string(),
-        "name": cut(&event.name, VALUE_BYTES_MAX),
-        "attributes": object(&event.attributes, 0),
-    })
+fn event(event: &span::Event) -> SpanEvent {
+    SpanEvent {
+        ts_ns: event.time_unix_nano.to_string(),
+        name: cut(&event.name, VALUE_BYTES_MAX),
+        attributes: object(&event.attributes, 0),
+    }
 }
 
 fn kind(kind: i32) -> &'static str {

@@ -9,12 +9,10 @@ use crate::logs::{self, CompiledFilter};
 use crate::profiles::Window;
 use crate::reader::{first_since, is_time_profile};
 use crate::search::Search;
-use crate::{
-    LogFilter, MergedProfile, ProfileQuery, ShownLine, ShownSpan, TraceQuery, log_line, span, text_search, traces,
-};
+use crate::{LogFilter, MergedProfile, ProfileQuery, TraceQuery, log_line, span, text_search, traces};
+use api::{LogLine, StoredPage};
 use config::Config;
 use model::envelope::Kind;
-use serde::Serialize;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk};
@@ -29,8 +27,7 @@ const READ_BYTES: u64 = 128 << 20;
 pub type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Where a query continues, in each shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(into = "String")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cursor(Vec<Position>);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,26 +58,25 @@ impl std::str::FromStr for Cursor {
     }
 }
 
-#[derive(Debug, Serialize)]
-pub struct Page<T> {
-    pub records: Vec<T>,
-    pub next: Cursor,
-    /// If this is false, `next` returns only records that arrive later.
-    pub has_more: bool,
-    /// Records that were deleted during the query, or are damaged.
-    pub unreadable: u64,
-    /// The time of the oldest retained record. It is set on the first page if the requested range begins earlier.
-    pub held_since_ms: Option<u64>,
-    #[serde(skip)]
+/// A page that is being filled. The first five fields become a [`StoredPage`].
+struct Page<T> {
+    records: Vec<T>,
+    next: Cursor,
+    has_more: bool,
+    unreadable: u64,
+    held_since_ms: Option<u64>,
     bytes: usize,
     /// The shard of the current frame.
-    #[serde(skip)]
     shard: usize,
-    #[serde(skip)]
     matches: u64,
 }
 
-impl<T> Page<T> {
+impl<T: Default> Page<T> {
+    fn finish(self) -> StoredPage<T> {
+        let Page { records, next, has_more, unreadable, held_since_ms, .. } = self;
+        StoredPage { records, next: next.into(), has_more, unreadable, held_since_ms }
+    }
+
     fn offer(&mut self, seq: u64, bytes: impl FnOnce() -> usize, record: impl FnOnce() -> Option<T>) {
         self.matches += 1;
         let next = &mut self.next.0[self.shard];
@@ -169,7 +165,7 @@ pub fn lines(
     config: &Config,
     filter: &LogFilter,
     cursor: Option<Cursor>,
-) -> Result<Page<ShownLine>, ReadError> {
+) -> Result<StoredPage<LogLine>, ReadError> {
     let (compiled, labels) = (CompiledFilter::new(filter), file_lines::labels(config));
     let mut assembler = file_lines::joiner(config, log_line::LINE_BYTES_MAX);
     let mut page = Page::read(shards, (filter.from_ms, filter.to_ms), cursor, |frame, page| {
@@ -204,7 +200,7 @@ pub fn lines(
         Ok(assembler.first_needed_frame().filter(|_| has_files))
     })?;
     page.records.sort_by_cached_key(|line| line.ts_ns.parse::<u64>().ok());
-    Ok(page)
+    Ok(page.finish())
 }
 
 /// Returns one page of the spans of `trace_id`. Without an id, it returns the spans that match the search or have
@@ -214,7 +210,7 @@ pub fn spans(
     query: &TraceQuery,
     trace_id: &str,
     cursor: Option<Cursor>,
-) -> Result<Page<ShownSpan>, ReadError> {
+) -> Result<StoredPage<api::Span>, ReadError> {
     let (search, id) = (Search::new(&query.q), text_search::trace_id(trace_id));
     let is_listed = |span: &span::HeldSpan| {
         let is_first = if query.service.is_empty() { span.parent_id.is_empty() } else { span.is_request() };
@@ -238,6 +234,7 @@ pub fn spans(
         }
         Ok(None)
     })
+    .map(Page::finish)
 }
 
 pub fn profile(shards: &[Log], query: &ProfileQuery) -> Result<MergedProfile, ReadError> {

@@ -1,7 +1,8 @@
 //! Follows the lines that arrive in the view. Lines that a reader misses are counted.
 
 use crate::log_line::{Chunk, shown_bytes};
-use crate::logs::{self, CompiledFilter, ShownLine};
+use crate::logs::{self, CompiledFilter};
+use api::LogsEvent;
 use std::sync::Weak;
 use tokio::sync::broadcast;
 
@@ -16,18 +17,9 @@ pub struct Tail {
     pub(super) filter: CompiledFilter,
 }
 
-/// The lines since the last call.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Tailed {
-    /// The lines, oldest first.
-    pub lines: Vec<ShownLine>,
-    /// The number of lines that the reader missed, whether or not they match the filter.
-    pub skipped: u64,
-}
-
 impl Tail {
     /// Waits for the next chunk and returns its matching lines, if any. Returns `None` once the view is dropped.
-    pub async fn next(&mut self) -> Option<Tailed> {
+    pub async fn next(&mut self) -> Option<LogsEvent> {
         loop {
             match self.chunks.recv().await {
                 Ok(chunk) => {
@@ -42,7 +34,7 @@ impl Tail {
         }
     }
 
-    fn take(&mut self, chunk: &Chunk) -> Tailed {
+    fn take(&mut self, chunk: &Chunk) -> LogsEvent {
         let mut skipped = chunk.first_number.saturating_sub(self.next);
         self.next = chunk.first_number + chunk.lines.len() as u64;
         let (mut lines, mut bytes) = (Vec::new(), 0);
@@ -55,6 +47,6 @@ impl Tail {
                 skipped += 1;
             }
         }
-        Tailed { lines, skipped }
+        LogsEvent { lines, skipped }
     }
 }

@@ -3,12 +3,10 @@
 //! Each trace's summary (root, duration, errors) is updated on arrival. The oldest trace is evicted first; its later
 //! spans begin a new one.
 
-use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
 use crate::search::Search;
 use crate::span::{HeldSpan, Origin, origin_bytes, shown_bytes};
-use serde::Serialize;
-use serde_json::value::RawValue;
+use api::{CoveredRange, TraceResponse, TraceSummary, TracesResponse};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -55,57 +53,6 @@ impl TraceQuery {
         self.from_ms.is_none_or(|from| from <= end_ns / 1_000_000)
             && self.to_ms.is_none_or(|to| start_ns / 1_000_000 <= to)
     }
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub struct TracesAnswer {
-    pub covers: CoveredRange,
-    /// The number of traces in the view, before filtering.
-    pub total: u64,
-    pub matched: u64,
-    pub services: Vec<Arc<str>>,
-    pub traces: Vec<TraceRow>,
-}
-
-#[derive(Clone, Debug, Serialize, PartialEq)]
-pub struct TraceRow {
-    pub trace_id: String,
-    pub service: Arc<str>,
-    pub name: String,
-    pub start_ms: f64,
-    pub duration_ms: f64,
-    pub spans: usize,
-    pub errors: usize,
-    pub services: Vec<Arc<str>>,
-}
-
-#[derive(Debug, Serialize)]
-pub struct TraceDetail {
-    pub trace_id: String,
-    /// The spans, sorted by start time.
-    pub spans: Vec<ShownSpan>,
-    /// The number of log lines in the view that have this trace id.
-    pub logs: u64,
-}
-
-#[derive(Debug, Serialize)]
-pub struct ShownSpan {
-    pub trace_id: String,
-    /// The pod or process by which the span's CPU profile is found.
-    pub instance: Option<crate::Instance>,
-    pub span_id: Box<str>,
-    pub parent_id: Box<str>,
-    pub service: Arc<str>,
-    pub name: Box<str>,
-    pub kind: &'static str,
-    pub start_ns: String,
-    pub end_ns: String,
-    pub status: &'static str,
-    pub status_message: Box<str>,
-    pub scope: Arc<str>,
-    pub attributes: Box<RawValue>,
-    pub resource: Arc<RawValue>,
-    pub events: Box<RawValue>,
 }
 
 struct Trace {
@@ -194,7 +141,7 @@ impl Traces {
         CoveredRange { from_ms: self.oldest().unwrap_or(0) / 1_000_000, to_ms, evicted: self.evicted }
     }
 
-    pub(super) fn list(&self, query: &TraceQuery) -> TracesAnswer {
+    pub(super) fn list(&self, query: &TraceQuery) -> TracesResponse {
         let search = Search::new(&query.q);
         let mut services = BTreeSet::new();
         let mut rows = Vec::new();
@@ -213,7 +160,7 @@ impl Traces {
         }
         let matched = rows.len() as u64;
         let limit = query.limit.min(TRACES_MAX);
-        TracesAnswer {
+        TracesResponse {
             covers: self.covers(),
             total: self.by_id.len() as u64,
             matched,
@@ -223,12 +170,12 @@ impl Traces {
     }
 
     /// Returns the spans of one trace by start time, with `logs` set to 0.
-    pub(super) fn detail(&self, id: &[u8; 16]) -> Option<TraceDetail> {
+    pub(super) fn detail(&self, id: &[u8; 16]) -> Option<TraceResponse> {
         let trace = self.by_id.get(id)?;
         let mut spans: Vec<&HeldSpan> = trace.spans.iter().collect();
         spans.sort_by_key(|span| (span.start, std::cmp::Reverse(span.end)));
         let spans = spans.into_iter().map(shown).collect();
-        Some(TraceDetail { trace_id: crate::value::hex(id), spans, logs: 0 })
+        Some(TraceResponse { trace_id: crate::value::hex(id), spans, logs: 0 })
     }
 }
 
@@ -293,9 +240,9 @@ impl Trace {
             && text()
     }
 
-    fn row(&self, id: &[u8; 16]) -> TraceRow {
+    fn row(&self, id: &[u8; 16]) -> TraceSummary {
         let (name, service) = self.root();
-        TraceRow {
+        TraceSummary {
             trace_id: crate::value::hex(id),
             service,
             name: name.to_owned(),
@@ -308,22 +255,22 @@ impl Trace {
     }
 }
 
-pub(super) fn shown(span: &HeldSpan) -> ShownSpan {
-    ShownSpan {
+pub(super) fn shown(span: &HeldSpan) -> api::Span {
+    api::Span {
         trace_id: crate::value::hex(&span.trace_id),
         instance: span.origin.instance.clone(),
         span_id: span.span_id.clone(),
         parent_id: span.parent_id.clone(),
         service: span.origin.service.clone(),
         name: span.name.clone(),
-        kind: span.kind,
+        kind: span.kind.to_owned(),
         start_ns: span.start.to_string(),
         end_ns: span.end.to_string(),
-        status: span.status,
+        status: span.status.to_owned(),
         status_message: span.status_message.clone(),
         scope: span.scope.clone(),
         attributes: span.attributes.clone(),
-        resource: span.origin.resource.clone(),
+        resource: Some(span.origin.resource.clone()),
         events: span.events.clone(),
     }
 }

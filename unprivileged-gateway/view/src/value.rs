@@ -24,11 +24,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 
 /// Returns the longest prefix of `text` that has at most `bytes_max` bytes and ends at a character boundary.
 pub(super) fn head(text: &str, bytes_max: usize) -> &str {
-    let mut end = text.len().min(bytes_max);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 /// Truncates `text` to `bytes_max` bytes and appends its full length, if it is longer.

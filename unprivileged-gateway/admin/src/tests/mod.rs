@@ -1,9 +1,9 @@
 //! The admin server on a loopback socket, with a fake store.
 
-mod answers;
 mod authorization;
 mod members;
 mod profiles;
+mod responses;
 mod streams;
 mod targets;
 
@@ -66,8 +66,8 @@ struct TestAdmin {
 }
 
 fn config_status() -> crate::reloads::ConfigStatus {
-    let page = ConfigPage { yaml: "node: {}\n".to_owned(), ..ConfigPage::default() };
-    crate::reloads::ConfigStatus { page, ..Default::default() }
+    let active = api::ActiveConfig { yaml: "node: {}\n".to_owned(), ..Default::default() };
+    ConfigStatus { active, ..Default::default() }
 }
 
 async fn fixture() -> TestAdmin {

@@ -1,6 +1,6 @@
 //! Tests of the event stream and the history.
 
-use super::answers::{intake_meta, request};
+use super::responses::{intake_meta, request};
 use super::*;
 
 /// One open event stream, read event by event.

@@ -3,31 +3,16 @@
 //! Accepted items are resolved, and the others stay in the quarantine. Ledgers do not change.
 
 use crate::replay_sender::{Outcome, ReplaySender};
+use api::DestinationReplay;
 use bytes::Bytes;
 use config::Config;
 use model::signal::Signal;
-use serde::Serialize;
 use std::collections::BTreeMap;
 use store::Store;
 use store::intake::Refusal;
 use store::quarantine::{Header, Resolver, Selection, unresolved};
 use wal::DestinationId;
 use wal::inspect::LogView;
-
-/// The result of a replay for one destination.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Row {
-    pub destination: String,
-    /// The number of accepted items. `records` is the number of records in them.
-    pub sent: u64,
-    pub records: u64,
-    /// The number of items that were rejected again.
-    pub refused: u64,
-    /// The number of items that were not sent or got no response.
-    pub left: u64,
-    /// The reason why the first remaining item was not delivered.
-    pub why: Option<String>,
-}
 
 /// A destination and signal during a replay.
 enum ReplayDestination {
@@ -39,7 +24,7 @@ struct Replay<'a> {
     store: &'a Store,
     config: &'a Config,
     destinations: BTreeMap<(String, String), ReplayDestination>,
-    rows: BTreeMap<String, Row>,
+    rows: BTreeMap<String, DestinationReplay>,
 }
 
 /// Sends every selected item once. It blocks on the disk, and fails if delivered items cannot be marked as resolved.
@@ -48,7 +33,7 @@ pub async fn replay(
     config: &Config,
     view: &LogView,
     selection: &Selection,
-) -> Result<Vec<Row>, Refusal> {
+) -> Result<Vec<DestinationReplay>, Refusal> {
     let mut state = Replay { store, config, destinations: BTreeMap::new(), rows: BTreeMap::new() };
     let mut resolver = Resolver::new(store.quarantine());
     for item in unresolved(view) {

@@ -5,9 +5,9 @@
 //! back a replay can go. Loki discards duplicates; Tempo and Pyroscope store them.
 
 use crate::replay_sender::{ReplayCounts, ReplaySender};
+use api::SignalReplay;
 use config::{Config, DestinationKind};
 use model::signal::Signal;
-use serde::Serialize;
 use std::time::Duration;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::{Store, VIEW, destinations_of};
@@ -28,22 +28,6 @@ impl TimeRange {
     fn contains(self, at: u64) -> bool {
         (self.from..self.to).contains(&at)
     }
-}
-
-/// The result for one signal. Times are in Unix milliseconds, as in the web UI.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Row {
-    pub signal: String,
-    /// Records that the backend accepted.
-    pub sent: u64,
-    /// Records that the backend rejected.
-    pub refused: u64,
-    /// The reason for the first rejection.
-    pub why: Option<String>,
-    /// The time since which the WAL is complete. Older records may have been deleted.
-    pub held_since_ms: u64,
-    /// If the backend became unavailable, the receive time of the first record that may not have been sent.
-    pub stopped_at_ms: Option<u64>,
 }
 
 /// Returns the signals that can be replayed to a destination, or the reason why there are none.
@@ -68,7 +52,7 @@ pub async fn replay(
     id: &DestinationId,
     signal: Signal,
     range: TimeRange,
-) -> Result<Row, String> {
+) -> Result<SignalReplay, String> {
     let mut to = ReplaySender::new(config, store, id, signal).map_err(|e| e.to_string())?;
     let (mut readers, mut held_since) = (Vec::new(), 0);
     for shard in store.shards(signal) {
@@ -80,7 +64,11 @@ pub async fn replay(
         }
         readers.push(shard.log.reader(first));
     }
-    let mut row = Row { signal: signal.name().to_owned(), held_since_ms: held_since / 1_000_000, ..Row::default() };
+    let mut row = SignalReplay {
+        signal: signal.name().to_owned(),
+        held_since_ms: held_since / 1_000_000,
+        ..SignalReplay::default()
+    };
     let mut reader: MergedReader = readers.into_iter().collect();
     loop {
         let items = reader.read(BATCH_BYTES).map_err(|e| format!("cannot read the WAL: {e}"))?;

@@ -14,7 +14,7 @@ use kube::Client;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use telemetry::kubernetes::Rejected;
+use telemetry::kubernetes::RejectedMonitor;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -124,7 +124,7 @@ impl JobPublisher {
         self.pause_until = Instant::now() + build_time.saturating_mul(9).min(Duration::from_secs(60));
         let rejected = jobs.values().filter_map(|job| {
             let why = job.problem.clone()?;
-            Some(Rejected { id: job.id.to_string(), why })
+            Some(RejectedMonitor { id: job.id.to_string(), why })
         });
         self.outputs.status.monitors(jobs.len(), rejected.collect());
         let pair = |(old, new): (&Arc<Job>, &Arc<Job>)| Arc::ptr_eq(old, new);

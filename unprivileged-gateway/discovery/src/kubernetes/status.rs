@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use telemetry::kubernetes::{ApiState, KubernetesSnapshot, Rejected};
+use telemetry::kubernetes::{ApiState, KubernetesSnapshot, RejectedMonitor};
 
 /// How long `/-/ready` waits for the first list of pods.
 const FIRST_LIST_MAX: Duration = Duration::from_secs(10);
@@ -188,7 +188,7 @@ impl Status {
     }
 
     /// Records how many monitors are served, and which were rejected.
-    pub(super) fn monitors(&self, served: usize, rejected: Vec<Rejected>) {
+    pub(super) fn monitors(&self, served: usize, rejected: Vec<RejectedMonitor>) {
         let mut inner = self.0.lock();
         for new in rejected.iter().filter(|new| !inner.snapshot.rejected.contains(new)) {
             tracing::warn!("some or all targets of {} are not scraped: {}", new.id, new.why);

@@ -3,13 +3,19 @@
 //! It authenticates as `http.auth` requires, by default with the token file. With `http.tls` it accepts only the
 //! certificate in `cert_file`. It has no client certificate, so `auth: mtls` is not supported.
 
+use crate::cli::Exit;
 use admin::TOKEN_FILE;
+use api::ErrorResponse;
 use config::{Auth, Config, Secret};
 use http::{HeaderValue, Method, Request, header};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper_util::rt::TokioIo;
 use net::client_tls::{Alpn, TlsClient, TlsSettings};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,6 +36,39 @@ pub enum ClientError {
     Unreachable { address: SocketAddr, why: String },
     #[error("the gateway at {address} returned HTTP {status}: {message}")]
     Refused { address: SocketAddr, status: u16, message: String },
+}
+
+impl ClientError {
+    /// Prints the error and returns its exit code.
+    pub(crate) fn report(&self, err: &mut dyn Write) -> io::Result<Exit> {
+        writeln!(err, "error: {self}")?;
+        Ok(if matches!(self, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
+    }
+}
+
+/// A response, or a part of one, with its JSON. `--format json` prints that, so it includes a newer gateway's fields.
+#[derive(Default)]
+pub(crate) struct WithJson<T> {
+    pub(crate) body: T,
+    pub(crate) json: Value,
+}
+
+impl<T: Serialize> WithJson<T> {
+    pub(crate) fn new(body: T) -> WithJson<T> {
+        WithJson { json: serde_json::to_value(&body).unwrap_or_default(), body }
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for WithJson<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<WithJson<T>, D::Error> {
+        let json = Value::deserialize(deserializer)?;
+        Ok(WithJson { body: T::deserialize(&json).map_err(D::Error::custom)?, json })
+    }
+}
+
+/// Percent-encodes a path segment or a query value.
+pub(crate) fn encode(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
 pub struct Client {
@@ -65,23 +104,14 @@ impl Client {
         self.address
     }
 
-    /// Sends a GET request. `path` is relative to `/api/v1/wal/`.
-    pub(crate) fn get(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::GET, &format!("wal/{path}"), time_limit)
-    }
-
-    pub(crate) fn post(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::POST, &format!("wal/{path}"), time_limit)
-    }
-
     /// Sends a GET request. `path` is relative to `/api/v1/` and may have a query string.
-    pub(crate) fn api(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::GET, path, time_limit)
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str, time_limit: Duration) -> Result<T, ClientError> {
+        self.parse(&self.fetch(Method::GET, &format!("/api/v1/{path}"), String::new(), time_limit)?)
     }
 
-    /// Sends a POST request. `path` is relative to `/api/v1/`.
-    pub(crate) fn post_command(&self, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
-        self.send_request(Method::POST, path, time_limit)
+    /// Sends a POST request without a body. `path` is relative to `/api/v1/`.
+    pub(crate) fn post<T: DeserializeOwned>(&self, path: &str, time_limit: Duration) -> Result<T, ClientError> {
+        self.parse(&self.fetch(Method::POST, &format!("/api/v1/{path}"), String::new(), time_limit)?)
     }
 
     /// Returns the response to a GET request as text. `path` is absolute.
@@ -89,10 +119,11 @@ impl Client {
         self.fetch(Method::GET, path, String::new(), time_limit).map(|text| String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn send_request(&self, method: Method, path: &str, time_limit: Duration) -> Result<Value, ClientError> {
-        let text = self.fetch(method, &format!("/api/v1/{path}"), String::new(), time_limit)?;
-        serde_json::from_slice(&text)
-            .map_err(|_| self.unreachable("the response is not JSON, so another program may be using the port"))
+    /// Parses a response. It goes through a [`Value`], so that only one deserialiser is compiled for each type.
+    pub(crate) fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ClientError> {
+        let json: Value = serde_json::from_slice(body)
+            .map_err(|_| self.unreachable("the response is not JSON, so another program may be using the port"))?;
+        T::deserialize(&json).map_err(|e| self.unreachable(format!("the response has an unexpected format ({e})")))
     }
 
     pub(crate) fn fetch(
@@ -160,8 +191,8 @@ impl Client {
         if status.is_success() {
             return Ok(body);
         }
-        let value: Option<Value> = serde_json::from_slice(&body).ok();
-        let reported = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("no error message");
+        let reported = self.parse::<ErrorResponse>(&body).unwrap_or_default().error;
+        let reported = if reported.is_empty() { "no error message" } else { &reported };
         let help = if status == 401 {
             "; pass its configuration with -c, or its storage directory, such as --storage /var/lib/bulkhead"
         } else {
@@ -229,4 +260,17 @@ fn tls(config: &Config) -> Result<Option<PinnedTls>, ClientError> {
 struct PinnedTls {
     client: TlsClient,
     certificate: Vec<u8>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::{ServiceChange, ServicesResponse};
+
+    #[test]
+    fn a_response_of_another_version_is_read_and_its_json_is_kept() {
+        let sent = serde_json::json!({ "services": [{ "name": "cart", "change": "flapping", "added": 1 }] });
+        let WithJson::<ServicesResponse> { body, json } = serde_json::from_value(sent.clone()).unwrap();
+        assert_eq!((&*body.services[0].name, body.services[0].change, json), ("cart", ServiceChange::None, sent));
+    }
 }

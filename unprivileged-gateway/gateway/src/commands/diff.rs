@@ -4,9 +4,9 @@ use crate::cli::{Exit, Format};
 use crate::commands::client::Client;
 use crate::commands::locate;
 use crate::commands::query::{Failure, TIMEOUT, finish};
-use crate::commands::text::{each, printable};
+use crate::commands::text::{print, printable};
+use api::{DiffRequest, DiffResponse};
 use config::{Loaded, Request, SystemEnvironment};
-use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -40,40 +40,36 @@ fn show(running: &Loaded, new: &Loaded, format: Format, out: &mut dyn Write) -> 
         .iter()
         .flat_map(|(_, text)| text.split("${").skip(1))
         .filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
-    let variables: Map<_, _> =
-        names.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?.into()))).collect();
-    let body = json!({ "files": files, "variables": variables }).to_string();
-    let response = Client::new(&running.config)?.fetch(http::Method::POST, "/api/v1/config/diff", body, TIMEOUT)?;
-    let response: Value = serde_json::from_slice(&response).map_err(io::Error::from)?;
-    Ok(match format {
-        Format::Json => writeln!(out, "{response:#}"),
-        Format::Text => text(&response, out),
-    }?)
+    let variables = names.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?))).collect();
+    let body = serde_json::to_string(&DiffRequest { files, variables }).map_err(io::Error::from)?;
+    let client = Client::new(&running.config)?;
+    let response = client.parse(&client.fetch(http::Method::POST, "/api/v1/config/diff", body, TIMEOUT)?)?;
+    Ok(print(&response, format, text, out)?)
 }
 
-fn text(response: &Value, out: &mut dyn Write) -> io::Result<()> {
-    let shown = |value: &Value| printable(value, 300);
-    if response["is_same"] == true {
+fn text(response: &DiffResponse, out: &mut dyn Write) -> io::Result<()> {
+    let shown = |text: &str| printable(text, 300);
+    if response.is_same {
         return writeln!(out, "no changes");
     }
-    if each(&response["changes"]).next().is_none() {
+    if response.changes.is_empty() {
         writeln!(out, "only secrets, defaults or values that need a restart differ")?;
     }
-    for change in each(&response["changes"]) {
-        match (shown(&change["path"]), &change["old"], &change["new"]) {
-            (path, Value::Null, new) => writeln!(out, "+ {path}: {}", shown(new)),
-            (path, old, Value::Null) => writeln!(out, "- {path}: {}", shown(old)),
-            (path, old, new) => writeln!(out, "~ {path}: {} -> {}", shown(old), shown(new)),
+    for change in &response.changes {
+        match (shown(&change.path), change.old.as_deref().map(shown), change.new.as_deref().map(shown)) {
+            (path, None, new) => writeln!(out, "+ {path}: {}", new.unwrap_or_default()),
+            (path, Some(old), None) => writeln!(out, "- {path}: {old}"),
+            (path, Some(old), Some(new)) => writeln!(out, "~ {path}: {old} -> {new}"),
         }?;
     }
-    for (key, label) in [
-        ("needs_restart", "needs a restart"),
-        ("targets_won", "new target"),
-        ("targets_lost", "lost target"),
-        ("notes", "note"),
+    for (values, label) in [
+        (&response.needs_restart, "needs a restart"),
+        (&response.targets_won, "new target"),
+        (&response.targets_lost, "lost target"),
+        (&response.notes, "note"),
     ] {
-        each(&response[key]).try_for_each(|value| writeln!(out, "{label}: {}", shown(value)))?;
+        values.iter().try_for_each(|value| writeln!(out, "{label}: {}", shown(value)))?;
     }
-    each(&response["drops"])
-        .try_for_each(|drop| writeln!(out, "{}: would drop {} of {}", shown(&drop["by"]), drop["dropped"], drop["of"]))
+    let mut drops = response.drops.iter();
+    drops.try_for_each(|drop| writeln!(out, "{}: would drop {} of {}", shown(&drop.by), drop.dropped, drop.of))
 }

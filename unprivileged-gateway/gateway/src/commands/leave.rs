@@ -2,6 +2,7 @@
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
+use api::LeaveResponse;
 use config::Config;
 use peers::leave::GRACE;
 use std::io::{self, Write};
@@ -15,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Exits with 0 when the gateway has stopped, with 1 if it refuses or keeps running, and with 69 if it is unreachable.
 pub fn run(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let requested =
-        Client::new(config).and_then(|client| client.post_command("leave", TIMEOUT).map(|_| client.address()));
+        Client::new(config).and_then(|client| client.post::<LeaveResponse>("leave", TIMEOUT).map(|_| client.address()));
     let address = match requested {
         Ok(address) => address,
         Err(error) => {

@@ -4,6 +4,7 @@
 //! could send the command to another user's port.
 
 use crate::commands::client::Client;
+use api::ProcessLogResponse;
 use config::{Layer, Loaded, Override, OverrideValue, Request, SystemEnvironment};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether a gateway responds at the configuration's address and accepts its credentials.
 pub fn is_running(loaded: &Loaded) -> bool {
-    Client::new(&loaded.config).and_then(|client| client.api("log", TIMEOUT)).is_ok()
+    Client::new(&loaded.config).and_then(|client| client.get::<ProcessLogResponse>("log", TIMEOUT)).is_ok()
 }
 
 /// Returns the configuration of the system-wide gateway, if it is running and `request` specifies no other.

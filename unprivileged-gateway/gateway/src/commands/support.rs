@@ -5,9 +5,11 @@
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
+use api::ProcessLogResponse;
 use config::{Loaded, SecretMask};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use serde::Deserialize;
 use serde_json::Value;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
@@ -102,7 +104,9 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
 /// Masks the secrets in a response, indents JSON, and unwraps the process log from its JSON object.
 fn readable(name: &str, text: &str, secrets: &SecretMask) -> String {
     match serde_json::from_str::<Value>(text) {
-        Ok(value) if name == "log.txt" => secrets.apply(value["lines"].as_str().unwrap_or_default()),
+        Ok(value) if name == "log.txt" => {
+            secrets.apply(&ProcessLogResponse::deserialize(&value).unwrap_or_default().lines)
+        }
         Ok(mut value) => {
             mask_strings(&mut value, secrets);
             format!("{value:#}\n")

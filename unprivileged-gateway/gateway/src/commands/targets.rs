@@ -1,10 +1,10 @@
 //! `gateway targets`: lists the scrape jobs and targets of the running gateway.
 
 use crate::cli::{Exit, Format, ShownTargets};
-use crate::commands::client::{Client, ClientError};
-use crate::commands::text::{Alignment, each, escape, number, printable, table};
+use crate::commands::client::{Client, WithJson, encode};
+use crate::commands::text::{Alignment, printable, table};
+use api::{ClusterResponse, ScrapeJob, Target, TargetsData, TargetsResponse};
 use config::Config;
-use serde_json::Value;
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -20,41 +20,38 @@ const NOTE_CHARS: usize = 1_000;
 /// members are only counted, because their state is not known here.
 pub fn run(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let health = shown.health.as_deref().unwrap_or_default();
-    let search = shown.search.as_deref().map(escape).unwrap_or_default();
+    let search = shown.search.as_deref().map(encode).unwrap_or_default();
     let path = format!("targets?state=active&health={health}&search={search}");
-    let response = match Client::new(config).and_then(|client| client.api(&path, TIMEOUT)) {
-        Ok(response) => response,
-        Err(error) => {
-            writeln!(err, "error: {error}")?;
-            return Ok(if matches!(error, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
-        }
-    };
-    let data = &response["data"];
+    let response: TargetsResponse<WithJson<TargetsData>> =
+        match Client::new(config).and_then(|client| client.get(&path, TIMEOUT)) {
+            Ok(response) => response,
+            Err(error) => return error.report(err),
+        };
+    let WithJson { body: data, json } = &response.data;
     match shown.format {
-        Format::Json => writeln!(out, "{data:#}")?,
+        Format::Json => writeln!(out, "{json:#}")?,
         Format::Text => {
             text(data, out)?;
             if count_elsewhere(data) > 0 {
-                let cluster = Client::new(config).and_then(|client| client.api("cluster", TIMEOUT)).unwrap_or_default();
+                let cluster = Client::new(config).and_then(|client| client.get("cluster", TIMEOUT)).unwrap_or_default();
                 writeln!(out, "\n{}", other_members(&cluster))?;
             }
         }
     }
-    let has_problem = each(&data["jobs"]).any(|job| number(&job["down"]) > 0 || !job["problem"].is_null());
+    let has_problem = data.jobs.iter().any(|job| job.down > 0 || job.problem.is_some());
     Ok(if has_problem { Exit::Failed } else { Exit::Success })
 }
 
 /// Counts the targets that this gateway has discovered but does not scrape.
-fn count_elsewhere(data: &Value) -> u64 {
-    each(&data["jobs"]).map(|job| number(&job["elsewhere"])).sum()
+fn count_elsewhere(data: &TargetsData) -> usize {
+    data.jobs.iter().map(|job| job.elsewhere).sum()
 }
 
-/// Explains which members scrape the targets in the ELSEWHERE column. `cluster` is the response of `/api/v1/cluster`,
-/// or null.
-fn other_members(cluster: &Value) -> String {
-    let owners = each(&cluster["peers"]).filter(|peer| peer["isSelf"] == false && number(&peer["owned_targets"]) > 0);
+/// Explains which members scrape the targets in the ELSEWHERE column.
+fn other_members(cluster: &ClusterResponse) -> String {
+    let owners = cluster.peers.iter().filter(|member| !member.peer.is_self && member.owned_targets > 0);
     let owners: Vec<String> =
-        owners.map(|peer| format!("{} ({})", printable(&peer["name"], 128), number(&peer["owned_targets"]))).collect();
+        owners.map(|member| format!("{} ({})", printable(&member.peer.name, 128), member.owned_targets)).collect();
     match owners.is_empty() {
         true => {
             "ELSEWHERE counts targets that this gateway does not scrape now; see `gateway cluster peers`".to_owned()
@@ -66,52 +63,45 @@ fn other_members(cluster: &Value) -> String {
     }
 }
 
-fn text(data: &Value, out: &mut dyn Write) -> io::Result<()> {
-    if each(&data["jobs"]).next().is_none() {
+fn text(data: &TargetsData, out: &mut dyn Write) -> io::Result<()> {
+    if data.jobs.is_empty() {
         return writeln!(out, "no scrape jobs are configured; add targets to scrape.static or scrape.files");
     }
     let is_shared = count_elsewhere(data) > 0;
-    let jobs: Vec<Vec<String>> = each(&data["jobs"])
-        .map(|job| {
-            let count = |key: &str| number(&job[key]).to_string();
-            let problem =
-                if job["problem"].is_null() { String::new() } else { printable(&job["problem"], ERROR_CHARS) };
-            let mut row = vec![printable(&job["id"], 80), count("up"), count("down"), count("unknown")];
-            row.extend(is_shared.then(|| count("elsewhere")));
-            row.extend([count("dropped"), problem]);
-            row
-        })
-        .collect();
+    let job_row = |job: &ScrapeJob| {
+        let mut row = vec![printable(&job.id, 80), job.up.to_string(), job.down.to_string(), job.unknown.to_string()];
+        row.extend(is_shared.then(|| job.elsewhere.to_string()));
+        row.extend([job.dropped.to_string(), printable(job.problem.as_deref().unwrap_or_default(), ERROR_CHARS)]);
+        row
+    };
     let (left, right) = (Alignment::Left, Alignment::Right);
     let mut headers = vec![("JOB", left), ("UP", right), ("DOWN", right), ("UNKNOWN", right)];
     headers.extend(is_shared.then_some(("ELSEWHERE", right)));
     headers.extend([("DROPPED", right), ("PROBLEM", left)]);
-    table(&headers, &jobs, out)?;
-    for job in each(&data["jobs"]) {
-        for (key, title) in [("emptyReason", "has no targets"), ("notice", "has a notice")] {
-            if job[key].is_string() {
-                writeln!(out, "{} {title}: {}", printable(&job["id"], 200), printable(&job[key], NOTE_CHARS))?;
+    table(&headers, &data.jobs.iter().map(job_row).collect::<Vec<_>>(), out)?;
+    for job in &data.jobs {
+        for (note, title) in [(&job.empty_reason, "has no targets"), (&job.notice, "has a notice")] {
+            if let Some(note) = note {
+                writeln!(out, "{} {title}: {}", printable(&job.id, 200), printable(note, NOTE_CHARS))?;
             }
         }
     }
     writeln!(out)?;
-    let targets: Vec<Vec<String>> = each(&data["activeTargets"])
-        .map(|target| {
-            let seconds = target["lastScrapeDuration"].as_f64().unwrap_or_default();
-            let is_set = |key: &str| !matches!(target[key].as_str(), Some("") | None);
-            let last = match (is_set("lastError"), is_set("lastSkipped")) {
-                (true, _) => printable(&target["lastError"], ERROR_CHARS),
-                (_, true) => format!("skipped: {}", printable(&target["lastSkipped"], ERROR_CHARS)),
-                _ if is_set("lastWarning") => printable(&target["lastWarning"], ERROR_CHARS),
-                _ => format!("{:.0} ms", seconds * 1000.0),
-            };
-            let mut url = printable(&target["scrapeUrl"], 200);
-            // The targets of an exporter such as blackbox differ only in their masked parameters.
-            if url.contains(config::MASK) {
-                url = format!("{url} for {}", printable(&target["labels"]["instance"], 200));
-            }
-            vec![printable(&target["health"], 8), url, printable(&target["scrapePool"], 80), last]
-        })
-        .collect();
+    let targets: Vec<_> = data.active_targets.iter().map(target_row).collect();
     table(&[("STATE", left), ("TARGET", left), ("JOB", left), ("LAST SCRAPE", left)], &targets, out)
+}
+
+fn target_row(target: &Target) -> Vec<String> {
+    let last = match (&*target.last_error, &*target.last_skipped, &*target.last_warning) {
+        ("", "", "") => format!("{:.0} ms", target.last_scrape_duration * 1000.0),
+        ("", "", warning) => printable(warning, ERROR_CHARS),
+        ("", skipped, _) => format!("skipped: {}", printable(skipped, ERROR_CHARS)),
+        (error, ..) => printable(error, ERROR_CHARS),
+    };
+    let mut url = printable(&target.scrape_url, 200);
+    // The targets of an exporter such as blackbox differ only in their masked parameters.
+    if url.contains(config::MASK) {
+        url = format!("{url} for {}", printable(target.labels.get("instance").map_or("-", String::as_str), 200));
+    }
+    vec![printable(&target.health, 8), url, printable(&target.scrape_pool, 80), last]
 }

@@ -8,12 +8,12 @@ mod files;
 mod listeners;
 mod supervisor;
 
-use admin::reloads::{Refused, ReloadHandle, ReloadRequests, ReloadResult};
+use admin::reloads::{ReloadHandle, ReloadRequests, ReloadResult};
 pub use listeners::BoundListeners;
 pub use supervisor::{SharedServices, Supervisor};
 
 use crate::systemd::Systemd;
-use admin::{Admin, ConfigPage};
+use admin::Admin;
 use arc_swap::ArcSwap;
 use config::{Config, Loaded, Request, SystemEnvironment};
 use files::Watch;
@@ -87,13 +87,11 @@ impl Reloader {
             Ok(change) => change,
             Err(why) => return Err(self.refuse(trigger, format!("error: {why}\nconfiguration not loaded"))),
         };
-        self.admin.follow(&config.http);
+        self.admin.set_authorization(&config.http);
         self.config.store(Arc::new(config));
         self.telemetry.config_loaded(&fingerprint(&loaded));
         self.reloads.change(|status| {
-            status.addresses.take(&change.addresses);
-            status.page = ConfigPage::of(&loaded);
-            (status.loaded_ms, status.refused) = (unix_ms(), None);
+            status.set_loaded(&loaded, &change.addresses);
             status.needs_restart = needs_restart.clone();
         });
         let text = describe_change(&loaded, &change, &needs_restart);
@@ -107,7 +105,7 @@ impl Reloader {
     fn refuse(&self, trigger: &str, text: String) -> String {
         tracing::error!(asked_by = trigger, "reload failed; keeping the previous configuration:\n{text}");
         self.telemetry.config_refused();
-        self.reloads.change(|status| status.refused = Some(Refused { at_ms: unix_ms(), text: text.clone() }));
+        self.reloads.change(|status| status.refused = Some(api::FailedReload { at_ms: unix_ms(), text: text.clone() }));
         text
     }
 }

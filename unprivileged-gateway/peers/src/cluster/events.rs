@@ -3,23 +3,13 @@
 //! A member that disappears after announcing its departure is recorded as having left.
 
 use ::cluster::{Member, MemberState, Name};
-use serde::Serialize;
+use api::ClusterEvent;
 use std::collections::{BTreeMap, VecDeque};
 
 const EVENTS_MAX: usize = 200;
 
-/// One change of membership.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Event {
-    /// The time at which this gateway learnt of the change, in Unix milliseconds.
-    pub at_ms: u64,
-    pub member: Name,
-    /// The change is `joined`, `left`, `lost`, or the member's new state.
-    pub what: &'static str,
-}
-
 #[derive(Default)]
-pub(super) struct EventLog(VecDeque<Event>);
+pub(super) struct EventLog(VecDeque<ClusterEvent>);
 
 impl EventLog {
     pub(super) fn compare(&mut self, before: &[Member], after: &[Member], now_ms: u64) {
@@ -49,11 +39,11 @@ impl EventLog {
         if self.0.len() == EVENTS_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Event { at_ms, member: member.clone(), what });
+        self.0.push_back(ClusterEvent { at_ms, member: member.clone(), what: what.to_owned() });
     }
 
     /// Returns the events, newest first.
-    pub(super) fn events(&self) -> Vec<Event> {
+    pub(super) fn events(&self) -> Vec<ClusterEvent> {
         self.0.iter().rev().cloned().collect()
     }
 }

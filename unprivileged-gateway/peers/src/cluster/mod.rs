@@ -18,7 +18,6 @@ mod transport;
 mod watchdog;
 
 pub use engine::Engine;
-pub use status::{ClusterStatus, Owners, Peer, PeerViewDiff};
 pub use transport::{EXCHANGE_PATH, PACKET_PATH};
 
 use crate::leave::OrphanedLogs;

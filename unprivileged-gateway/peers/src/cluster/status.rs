@@ -2,18 +2,16 @@
 //!
 //! It is computed on request, which takes milliseconds with ten thousand targets.
 
-use super::events::Event;
 use super::{Cluster, InactiveReason, Membership};
 use ::cluster::{Member, MemberState, Name};
+use api::{ClusterMember, ClusterResponse, HashRing, OrphanedLog, OwnersResponse, Peer, PeerViewDiff, TargetOwner};
 use discovery::{Job, Target};
 use model::labels::Labels;
-use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use telemetry::cluster::{ClusterSnapshot, OrphanedLog};
+use telemetry::cluster::ClusterSnapshot;
 use tokio::time::{Instant, timeout_at};
 
 /// The timeout for fetching the other members' views.
@@ -23,99 +21,14 @@ const MATCHES_MAX: usize = 100;
 /// The maximum number of orphaned WALs that the notice lists.
 const ORPHANS_NAMED_MAX: usize = 10;
 
-/// A member in the format of Alloy's API.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Peer {
-    pub name: Name,
-    pub addr: SocketAddr,
-    #[serde(rename = "isSelf")]
-    pub is_self: bool,
-    pub state: &'static str,
-}
-
-/// A member with all its details.
-#[derive(Clone, Debug, Serialize)]
-pub struct Row {
-    #[serde(flatten)]
-    pub peer: Peer,
-    /// The address of the member's web UI.
-    pub http: SocketAddr,
-    pub rtt_ms: Option<f64>,
-    pub incarnation: u64,
-    /// The number of clustered targets that the member owns, among those that this node knows.
-    pub owned_targets: usize,
-    /// The member's share of the hash ring, from 0 to 1.
-    pub share: f64,
-    /// Whether the member's scrape configuration equals this node's.
-    pub same_work: bool,
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub struct RingInfo {
-    pub tokens: usize,
-    /// A hash of 16 hex digits, which is equal on members that see the same participants.
-    pub version_hash: String,
-}
-
-/// The response of `/api/v0/web/cluster`.
-#[derive(Clone, Debug, Serialize)]
-pub struct ClusterStatus {
-    pub peers: Vec<Row>,
-    pub ring: RingInfo,
-    #[serde(rename = "self")]
-    pub me: Name,
-    /// The number of clustered targets that this node knows.
-    pub targets: usize,
-    /// This is false on a standalone gateway.
-    pub enabled: bool,
-    /// The value of `cluster.name`.
-    pub name: String,
-    /// A warning for the operator.
-    pub notice: Option<String>,
-    /// The recent changes of membership, newest first.
-    pub events: Vec<Event>,
-    /// The orphaned WALs that this member knows about.
-    pub orphans: Vec<OrphanedLog>,
-}
-
-/// One member's view, compared with this node's.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct PeerViewDiff {
-    pub of: Name,
-    /// Whether the member responded in time. If not, the lists are empty.
-    pub answered: bool,
-    /// The members that only this node knows.
-    pub misses: Vec<Name>,
-    /// The members that only the other member knows.
-    pub adds: Vec<Name>,
-    /// The members on whose state the two disagree, each with its name, the state in the other view and the state in
-    /// ours.
-    pub differs: Vec<(Name, &'static str, &'static str)>,
-}
-
-/// The owners of the targets that match a set of labels.
-#[derive(Clone, Debug, Serialize)]
-pub struct Owners {
-    pub matches: Vec<Match>,
-    /// The number of all matches, including those that are not listed.
-    pub total: usize,
-    /// If nothing matches, the member that would own a target with exactly these labels, including `__address__`.
-    pub would: Option<Name>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub struct Match {
-    /// This is `None` if every member scrapes the target, or if none currently does.
-    pub owner: Option<Name>,
-    pub clustered: bool,
-    pub job: Arc<str>,
-    pub url: String,
-    pub labels: String,
-}
-
 fn peer(member: &Member) -> Peer {
     let info = &member.info;
-    Peer { name: info.name.clone(), addr: info.addr, is_self: member.is_self, state: info.state.as_str() }
+    Peer {
+        name: info.name.clone(),
+        addr: info.addr.to_string(),
+        is_self: member.is_self,
+        state: info.state.as_str().to_owned(),
+    }
 }
 
 impl Cluster {
@@ -155,7 +68,7 @@ impl Cluster {
     }
 
     /// Iterates over all known targets, so it must be called where blocking is allowed.
-    pub fn shown(&self) -> ClusterStatus {
+    pub fn shown(&self) -> ClusterResponse {
         let table = self.0.table.load_full();
         let (members, ring) = (self.members(), &*table.ring);
         let (mut owned, mut targets) = (HashMap::<&str, usize>::new(), 0);
@@ -168,18 +81,18 @@ impl Cluster {
             }
         });
         let work = members.iter().find(|member| member.is_self).map(|me| me.info.config_hash);
-        let row = |member: &Member| Row {
+        let row = |member: &Member| ClusterMember {
             peer: peer(member),
-            http: member.info.http,
+            http: member.info.http.to_string(),
             rtt_ms: member.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
             incarnation: member.info.incarnation,
             owned_targets: owned.get(&*member.info.name).copied().unwrap_or_default(),
             share: ring.share(&member.info.name),
             same_work: Some(member.info.config_hash) == work,
         };
-        ClusterStatus {
+        ClusterResponse {
             peers: members.iter().map(row).collect(),
-            ring: RingInfo { tokens: ring.tokens(), version_hash: format!("{:016x}", ring.version_hash()) },
+            ring: HashRing { tokens: ring.tokens(), version_hash: format!("{:016x}", ring.version_hash()) },
             me: self.0.me.clone(),
             targets,
             enabled: self.0.membership.is_some(),
@@ -264,7 +177,7 @@ impl Cluster {
     }
 
     /// Returns the owners of the targets that have at least these labels.
-    pub fn owners(&self, labels: &Labels) -> Owners {
+    pub fn owners(&self, labels: &Labels) -> OwnersResponse {
         let table = self.0.table.load_full();
         let owner = |key| table.ring.owner(key).map(Name::from);
         let (mut matches, mut total) = (Vec::new(), 0);
@@ -280,12 +193,12 @@ impl Cluster {
                     let (url, labels) =
                         (target.masked_url(), config::SecretMask::default().apply(&target.labels.to_string()));
                     let owner = if clustered { owner(target.key) } else { None };
-                    matches.push(Match { owner, clustered, job: job.id.clone(), url, labels });
+                    matches.push(TargetOwner { owner, clustered, job: job.id.clone(), url, labels });
                 }
             }
         });
         let would = if total == 0 { owner(labels.hash_of(|name| !name.starts_with("__meta_"))) } else { None };
-        Owners { matches, total, would }
+        OwnersResponse { matches, total, would }
     }
 
     /// Queries the views of all members concurrently, and waits for at most [`COMPARE_MAX`].

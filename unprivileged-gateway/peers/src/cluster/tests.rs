@@ -54,7 +54,7 @@ fn start_member(name: &str, join: &[&TestMember], more: &str) -> TestMember {
 
 impl TestMember {
     fn address(&self) -> SocketAddr {
-        self.cluster.peers().iter().find(|peer| peer.is_self).unwrap().addr
+        self.cluster.peers().iter().find(|peer| peer.is_self).unwrap().addr.parse().unwrap()
     }
 
     /// Waits until this member sees the given number of participants.

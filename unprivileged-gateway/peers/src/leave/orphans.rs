@@ -4,12 +4,12 @@
 
 use crate::edge::wire::UndeliveredRest;
 use ::cluster::{BacklogReport, KnownBacklog, Member};
+use api::OrphanedLog;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use telemetry::cluster::OrphanedLog;
 use telemetry::unix_ms;
 
 /// The name of the file in `storage.path`.

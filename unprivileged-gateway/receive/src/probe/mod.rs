@@ -18,4 +18,4 @@ mod window_check;
 mod tests;
 
 pub use client::{Setup, start};
-pub use status::{ProbeReport, ProbeState, Rates};
+pub use status::ProbeState;

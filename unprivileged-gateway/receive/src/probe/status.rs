@@ -1,10 +1,9 @@
 //! The probe's connection, last status and last error, for the web UI. Rates cover its last [`RATE_WINDOW`] status
 //! messages.
 
+use api::{CpuRate, ProbeHello, ProbeRates, ProbeResponse};
 use ipc::{Hello, Status};
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
@@ -35,51 +34,6 @@ struct State {
     hello: Option<Hello>,
     /// The latest status messages since the probe started, oldest first.
     recent_status: VecDeque<Status>,
-}
-
-/// The response of `/api/v1/probe`.
-#[derive(Clone, Debug, Serialize)]
-pub struct ProbeReport {
-    pub configured: bool,
-    pub connected: bool,
-    pub socket: String,
-    pub since_ms: u64,
-    pub last_error: Option<Value>,
-    pub hello: Option<Value>,
-    pub status: Option<Value>,
-    pub rates: Rates,
-}
-
-/// Rates per second over the latest status messages.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Rates {
-    pub cpus: Vec<CpuRate>,
-    pub lost_per_s: f64,
-    pub log_bytes_per_s: f64,
-    /// The probe's usage as a percentage of one CPU. It includes the BPF programs if the kernel accounts for them.
-    pub probe_cpu_percent: f64,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct CpuRate {
-    pub cpu: u32,
-    pub per_s: f64,
-}
-
-impl ProbeReport {
-    /// Returns the report of a gateway without a configured probe.
-    pub fn unconfigured() -> ProbeReport {
-        ProbeReport {
-            configured: false,
-            connected: false,
-            socket: String::new(),
-            since_ms: 0,
-            last_error: None,
-            hello: None,
-            status: None,
-            rates: Rates::default(),
-        }
-    }
 }
 
 impl ProbeState {
@@ -152,38 +106,37 @@ impl ProbeState {
     }
 
     /// Returns a consistent snapshot.
-    pub fn shown(&self) -> ProbeReport {
+    pub fn shown(&self) -> ProbeResponse {
         let state = self.0.state.lock();
-        let hello = state.hello.as_ref().map(|h| {
-            let start: String = h.start.iter().map(|b| format!("{b:02x}")).collect();
-            json!({ "host": h.host, "kernel": h.kernel, "cpus": h.cpus, "hz": h.hz, "start": start, "boot": h.boot,
-                "version": h.version, "features": h.features })
+        let hello = state.hello.clone().map(|Hello { version, start, boot, host, kernel, cpus, hz, features }| {
+            let start = start.iter().map(|byte| format!("{byte:02x}")).collect();
+            ProbeHello { host, kernel, cpus, hz, start, boot, version, features }
         });
-        ProbeReport {
+        ProbeResponse {
             configured: true,
             connected: state.connected,
             socket: self.0.socket.clone(),
             since_ms: state.since_ms,
-            last_error: state.last_error.as_ref().map(|e| json!({ "at_ms": e.at_ms, "text": e.text })),
+            last_error: state.last_error.clone(),
             hello,
-            status: state.recent_status.back().and_then(|s| serde_json::to_value(s).ok()),
-            rates: if state.connected { rates(&state.recent_status) } else { Rates::default() },
+            status: state.recent_status.back().cloned(),
+            rates: if state.connected { rates(&state.recent_status) } else { ProbeRates::default() },
         }
     }
 }
 
-fn rates(statuses: &VecDeque<Status>) -> Rates {
-    let (Some(first), Some(last)) = (statuses.front(), statuses.back()) else { return Rates::default() };
+fn rates(statuses: &VecDeque<Status>) -> ProbeRates {
+    let (Some(first), Some(last)) = (statuses.front(), statuses.back()) else { return ProbeRates::default() };
     let seconds = last.at_ns.saturating_sub(first.at_ns) as f64 / 1e9;
     if seconds <= 0.0 {
-        return Rates::default();
+        return ProbeRates::default();
     }
     let per_s = |from: u64, to: u64| to.saturating_sub(from) as f64 / seconds;
     let lost = |s: &Status| s.lost.iter().fold(s.stacks_dropped, |sum, c| sum.saturating_add(c.value));
     let before = |cpu: u32| first.cpus.iter().find(|c| c.cpu == cpu).map_or(0, |c| c.samples);
     let cpus = last.cpus.iter().map(|c| CpuRate { cpu: c.cpu, per_s: per_s(before(c.cpu), c.samples) });
     let busy = |s: &Status| s.cpu_ns.saturating_add(s.bpf_ns);
-    Rates {
+    ProbeRates {
         cpus: cpus.collect(),
         lost_per_s: per_s(lost(first), lost(last)),
         log_bytes_per_s: per_s(first.log.read, last.log.read),

@@ -7,109 +7,78 @@ mod loki;
 mod otlp;
 
 use crate::{frame_codec, quarantine};
+use api::{Epoch, ExportedFrame};
 use bytes::Bytes;
+use model::attributes;
 use model::envelope::{self, Kind};
 use model::series::Part;
 use model::signal::Signal;
-use model::{attributes, base64};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use wal::{Codec, Frame, Origin, PAYLOAD_BYTES_MAX};
 
-/// A frame as a running gateway sends it to the export command: all fields, with the payload undecoded.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ExportedFrame {
-    /// The name of the frame's WAL.
-    pub log: String,
-    pub seq: u64,
-    pub epoch: EpochName,
-    /// The time in Unix nanoseconds. It is a string because JSON numbers lose precision above 2^53.
-    #[serde(with = "decimal")]
-    pub appended_at: u64,
-    pub items: u32,
-    pub hops: u8,
-    pub origin: Option<String>,
-    pub done: Vec<String>,
-    pub lz4: bool,
-    pub raw_len: u32,
-    #[serde(rename = "payload_base64", with = "as_base64")]
-    pub payload: Bytes,
+pub(crate) fn epoch(epoch: wal::Epoch) -> Epoch {
+    Epoch { counter: epoch.counter, random: format!("{:016x}", epoch.random) }
 }
 
-/// The epoch that assigned the sequence number.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EpochName {
-    pub counter: u64,
-    /// The random part of the epoch, as 16 hexadecimal digits.
-    pub random: String,
-}
-
-impl From<wal::Epoch> for EpochName {
-    fn from(epoch: wal::Epoch) -> EpochName {
-        EpochName { counter: epoch.counter, random: format!("{:016x}", epoch.random) }
+pub fn exported(log: &str, frame: Frame) -> ExportedFrame {
+    ExportedFrame {
+        log: log.to_owned(),
+        seq: frame.seq,
+        epoch: epoch(frame.epoch),
+        appended_at: frame.appended_at,
+        items: frame.items,
+        hops: frame.hops,
+        origin: frame.origin.as_ref().map(origin),
+        done: frame.done,
+        lz4: frame.codec == Codec::Lz4,
+        raw_len: frame.raw_len,
+        payload: frame.payload,
     }
 }
 
-impl ExportedFrame {
-    pub fn new(log: &str, frame: Frame) -> ExportedFrame {
-        ExportedFrame {
-            log: log.to_owned(),
-            seq: frame.seq,
-            epoch: frame.epoch.into(),
-            appended_at: frame.appended_at,
-            items: frame.items,
-            hops: frame.hops,
-            origin: frame.origin.as_ref().map(origin),
-            done: frame.done,
-            lz4: frame.codec == Codec::Lz4,
-            raw_len: frame.raw_len,
-            payload: frame.payload,
-        }
-    }
+/// Returns the decompressed payload, or an error message.
+fn raw(frame: &ExportedFrame) -> Result<Bytes, String> {
+    let codec = if frame.lz4 { Codec::Lz4 } else { Codec::Raw };
+    frame_codec::payload(codec, frame.raw_len, &frame.payload).map_err(|e| e.to_string())
+}
 
-    /// Returns the decompressed payload, or an error message.
-    fn raw(&self) -> Result<Bytes, String> {
-        let codec = if self.lz4 { Codec::Lz4 } else { Codec::Raw };
-        frame_codec::payload(codec, self.raw_len, &self.payload).map_err(|e| e.to_string())
-    }
+/// Returns the content hash that is stored in the WAL.
+pub fn hash(frame: &ExportedFrame) -> u128 {
+    xxhash_rust::xxh3::xxh3_128(&frame.payload)
+}
 
-    /// Returns the content hash that is stored in the WAL.
-    pub fn hash(&self) -> u128 {
-        xxhash_rust::xxh3::xxh3_128(&self.payload)
+/// Decodes the frame into one line of an export.
+pub fn line(frame: &ExportedFrame) -> Line<'_> {
+    let contents = match raw(frame) {
+        Ok(raw) => Contents::open(&raw, usize::MAX),
+        Err(problem) => Contents::undecodable(&frame.payload, problem),
+    };
+    let (signal, shard) = wal::split_shard_name(&frame.log);
+    Line {
+        signal,
+        shard: (shard > 0).then_some(shard),
+        seq: frame.seq,
+        epoch: &frame.epoch,
+        appended_at: frame.appended_at.to_string(),
+        items: frame.items,
+        hops: frame.hops,
+        origin: frame.origin.as_deref(),
+        done: &frame.done,
+        contents,
     }
+}
 
-    /// Decodes the frame into one line of an export.
-    pub fn line(&self) -> Line<'_> {
-        let contents = match self.raw() {
-            Ok(raw) => Contents::open(&raw, usize::MAX),
-            Err(problem) => Contents::undecodable(&self.payload, problem),
-        };
-        let (signal, shard) = wal::split_shard_name(&self.log);
-        Line {
-            signal,
-            shard: (shard > 0).then_some(shard),
-            seq: self.seq,
-            epoch: &self.epoch,
-            appended_at: self.appended_at.to_string(),
-            items: self.items,
-            hops: self.hops,
-            origin: self.origin.as_deref(),
-            done: &self.done,
-            contents,
-        }
-    }
-
-    /// Decodes the frame for a quarantine export. Returns `None` if it is not a quarantined item.
-    pub fn quarantined(&self, limit: usize) -> Option<QuarantinedItem> {
-        let raw = self.raw().ok()?;
-        let (header, bytes) = quarantine::open(&raw)?;
-        Some(QuarantinedItem {
-            id: self.seq,
-            bytes: bytes.len() as u64,
-            payload: quarantined_payload(&header, &raw.slice_ref(bytes), limit),
-            header,
-        })
-    }
+/// Decodes the frame for a quarantine export. Returns `None` if it is not a quarantined item.
+pub fn quarantined(frame: &ExportedFrame, limit: usize) -> Option<DecodedItem> {
+    let raw = raw(frame).ok()?;
+    let (header, bytes) = quarantine::open(&raw)?;
+    Some(DecodedItem {
+        id: frame.seq,
+        bytes: bytes.len() as u64,
+        payload: quarantined_payload(&header, &raw.slice_ref(bytes), limit),
+        header,
+    })
 }
 
 /// One line of `gateway wal export`.
@@ -119,7 +88,7 @@ pub struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     shard: Option<usize>,
     seq: u64,
-    epoch: &'a EpochName,
+    epoch: &'a Epoch,
     appended_at: String,
     items: u32,
     hops: u8,
@@ -130,11 +99,9 @@ pub struct Line<'a> {
 }
 
 /// One quarantined item, decoded.
-#[derive(Serialize)]
-pub struct QuarantinedItem {
+pub struct DecodedItem {
     /// The item's sequence number in the quarantine WAL.
     pub id: u64,
-    #[serde(flatten)]
     pub header: quarantine::Header,
     /// The size of the payload.
     pub bytes: u64,
@@ -177,7 +144,7 @@ pub enum Payload {
     Loki(loki::Push),
     Text(String),
     Frame(Box<Contents>),
-    Base64(#[serde(serialize_with = "as_base64::serialize")] Bytes),
+    Base64(#[serde(serialize_with = "api::write_base64")] Bytes),
 }
 
 /// One series with its samples. NaN and infinite values are written as null.
@@ -294,29 +261,6 @@ fn origin(origin: &Origin) -> String {
         Origin::LogBytes { file, offset, len } => format!("file {}.{}@{offset}+{len}", hex(&file.id), file.generation),
         Origin::Stack { start, seq } => format!("stack {}/{seq}", hex(start)),
         Origin::Journal { journal, seq, .. } => format!("journal {}/{seq}", hex(journal)),
-    }
-}
-
-mod decimal {
-    use super::*;
-
-    pub(super) fn serialize<S: Serializer>(number: &u64, s: S) -> Result<S::Ok, S::Error> {
-        s.collect_str(number)
-    }
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
-        String::deserialize(d)?.parse().map_err(serde::de::Error::custom)
-    }
-}
-
-mod as_base64 {
-    use super::*;
-
-    pub(super) fn serialize<S: Serializer>(bytes: &Bytes, s: S) -> Result<S::Ok, S::Error> {
-        s.serialize_str(&base64::encode(bytes))
-    }
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Bytes, D::Error> {
-        let bytes = base64::decode(&String::deserialize(d)?);
-        bytes.map(Bytes::from).ok_or_else(|| serde::de::Error::custom("invalid base64"))
     }
 }
 

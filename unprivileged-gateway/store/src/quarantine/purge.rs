@@ -2,8 +2,8 @@
 
 use super::{Header, QuarantineLog, Resolver, Selection, unresolved};
 use crate::intake::Refusal;
+use api::{PurgeResponse, PurgedItems};
 use model::signal::Signal;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use wal::inspect::LogView;
 
@@ -20,16 +20,20 @@ impl Totals {
         (*items, *records, *size) = (*items + 1, *records + header.items, *size + bytes as u64);
     }
 
-    fn response(&self, is_purged: bool) -> Value {
-        let rows = self.0.iter().map(|((destination, signal), [pieces, records, bytes])| {
-            json!({"destination": destination, "signal": signal, "pieces": pieces, "records": records, "bytes": bytes})
-        });
-        json!({"purged": is_purged, "destinations": rows.collect::<Vec<_>>()})
+    fn response(self, purged: bool) -> PurgeResponse {
+        let row = |((destination, signal), [items, records, bytes]): (_, [u64; 3])| PurgedItems {
+            destination,
+            signal,
+            items,
+            records,
+            bytes,
+        };
+        PurgeResponse { purged, destinations: self.0.into_iter().map(row).collect() }
     }
 }
 
 /// Describes what [`QuarantineLog::purge`] would delete.
-pub fn preview_purge(view: &LogView, selection: &Selection) -> Value {
+pub fn preview_purge(view: &LogView, selection: &Selection) -> PurgeResponse {
     let mut totals = Totals::default();
     for item in unresolved(view) {
         if let Some((header, bytes)) = selection.of(&item) {
@@ -41,7 +45,7 @@ pub fn preview_purge(view: &LogView, selection: &Selection) -> Value {
 
 impl QuarantineLog {
     /// Deletes the selected items of `view` and describes them. Items deleted before an error are still counted.
-    pub fn purge(&self, view: &LogView, selection: &Selection) -> Result<Value, Refusal> {
+    pub fn purge(&self, view: &LogView, selection: &Selection) -> Result<PurgeResponse, Refusal> {
         let (mut resolver, mut all, mut unsaved) = (Resolver::new(self), Totals::default(), Totals::default());
         for item in unresolved(view) {
             let selected = selection.of(&item);

@@ -3,7 +3,6 @@
 use super::*;
 use crate::{Store, log_json};
 use config::{FakeEnvironment, Request, load};
-use serde_json::json;
 
 struct Fixture {
     _dir: tempfile::TempDir,
@@ -36,8 +35,7 @@ impl Fixture {
     /// Returns the listed ids, newest first, and the total number of items.
     fn list(&self, limit: usize, before: Option<u64>) -> (Vec<u64>, u64) {
         let list = self.store.quarantine_list(limit, before).expect("failed to read the quarantine");
-        let numbers = list["items"].as_array().into_iter().flatten().filter_map(|item| item["id"].as_u64()).collect();
-        (numbers, list["total"].as_u64().expect("the total should be a number"))
+        (list.items.iter().map(|item| item.id).collect(), list.total)
     }
 }
 
@@ -83,8 +81,7 @@ async fn listing_a_few_of_many_items_reads_little() {
         quarantine.count();
         let (view, mut summary) = (fixture.view(), quarantine.summary());
         let list = log_json::quarantine_list(&view, &mut summary, 100, None);
-        assert_eq!((&list["total"], &list["items"][0]["id"]), (&json!(total), &json!(total)));
-        assert_eq!(list["bytes"], 300 * total);
+        assert_eq!((list.total, list.items[0].id, list.bytes), (total, total, 300 * total));
         assert!(log_json::quarantine_show(&view, &mut summary, total / 2).is_some());
         read.push(view.bytes_read());
     }
@@ -108,7 +105,7 @@ async fn totals_and_pages_exclude_resolved_and_released_items() {
     quarantine.store(&piece(7, 10)).await.expect("failed to append to the quarantine");
     assert_eq!(fixture.list(1, None), (vec![3_002], 1_491), "frame 3,001 is the marker");
     let reread = log_json::quarantine_list(&fixture.view(), &mut Summary::default(), 1, None);
-    assert_eq!((&reread["total"], &reread["records"]), (&json!(1_491), &json!(1_491)));
+    assert_eq!((reread.total, reread.records), (1_491, 1_491));
     quarantine.release_up_to(3_003, 3_001);
     assert_eq!(fixture.list(2, None), (vec![], 0));
 }
@@ -166,7 +163,7 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
         let purged = before - rare.len() as u64;
         assert_eq!((source_seqs(&fixture.view()), quarantine.kept()), (rare.clone(), rare.len() as u64));
         let dropped = quarantine.0.telemetry.dropped_by_rule(Signal::Logs, &Default::default());
-        assert_eq!((&response["destinations"][0]["records"], dropped[PURGED]), (&json!(purged), purged));
+        assert_eq!((response.destinations[0].records, dropped[PURGED]), (purged, purged));
         assert!(fixture.view().verify().is_whole());
         let again = fill(quarantine, bytes, 4).await;
         assert!(again * 3 >= stored * 2, "{again} items fit after the purge, and {stored} before");

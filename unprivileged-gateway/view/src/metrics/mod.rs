@@ -9,13 +9,12 @@ mod select;
 pub use points::POINTS_MAX;
 pub use select::{BadSelector, Selector};
 
-use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
 use crate::text_search::Needle;
+use api::{CoveredRange, RangeResponse, RangeSeries, SeriesName, SeriesResponse};
 use model::labels::NAME;
 use model::series::{Part, Type, parts};
 use points::Window;
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 /// The maximum number of series. Samples of further series are counted as evicted.
@@ -23,7 +22,7 @@ const SERIES_MAX: usize = 50_000;
 /// The maximum number of names in a response.
 pub const NAMES_MAX: usize = 10_000;
 /// The maximum number of series in a response, which also reports how many were omitted.
-pub const SERIES_ANSWERED_MAX: usize = 200;
+pub const RESPONSE_SERIES_MAX: usize = 200;
 /// The maximum number of values per label in a response.
 const VALUES_MAX: usize = 100;
 /// The maximum number of families whose type and help are stored, and the maximum length of name and help.
@@ -33,30 +32,6 @@ const HELP_BYTES_MAX: usize = 1024;
 const TIMESTAMPS_MAX: usize = 1000;
 /// A series grows by at least this many samples at a time.
 const GROWTH_MIN: usize = 8;
-
-/// Names of series that match a search.
-#[derive(Clone, Debug, Serialize)]
-pub struct NamesAnswer {
-    pub covers: CoveredRange,
-    /// The number of matching names, regardless of the limit.
-    pub total: u64,
-    /// The number of series of all matching names, listed or not.
-    pub series: u64,
-    pub names: Vec<NameRow>,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct NameRow {
-    pub name: String,
-    /// The type is `counter`, `gauge`, `histogram` (for buckets) or empty.
-    #[serde(rename = "type")]
-    pub kind: &'static str,
-    pub help: String,
-    /// The number of series with this name.
-    pub series: u64,
-    /// The first hundred values of each label.
-    pub labels: BTreeMap<String, BTreeSet<String>>,
-}
 
 /// A query for the points of series over time.
 #[derive(Clone, Debug, Default)]
@@ -69,27 +44,6 @@ pub struct RangeQuery {
     pub max_points: usize,
     /// Whether to return the increase per second instead of the values, as is usual for counters.
     pub rate: bool,
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub struct RangeAnswer {
-    pub covers: CoveredRange,
-    pub name: String,
-    #[serde(rename = "type")]
-    pub kind: &'static str,
-    pub rate: bool,
-    /// The step of downsampled points, or else the median time between samples. It is 0 if there are too few.
-    pub step_ms: u64,
-    /// The number of matching series that were omitted.
-    pub cut: u64,
-    pub series: Vec<RangeRow>,
-}
-
-/// One series of a response. NaN and infinite values are null.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct RangeRow {
-    pub labels: BTreeMap<String, String>,
-    pub points: Vec<(i64, Option<f64>)>,
 }
 
 /// Labels without the name, sorted.
@@ -164,8 +118,7 @@ impl Metrics {
     }
 
     fn set_metadata(&mut self, name: &str, kind: Type, help: &str) {
-        let cut = (0..=HELP_BYTES_MAX.min(help.len())).rev().find(|at| help.is_char_boundary(*at)).unwrap_or(0);
-        let help = &help[..cut];
+        let help = &help[..help.floor_char_boundary(HELP_BYTES_MAX)];
         let has_capacity = self.families.len() < FAMILIES_MAX && name.len() <= HELP_BYTES_MAX;
         match self.families.get_mut(name) {
             Some(known) if known.kind == kind && &*known.help == help => {}
@@ -278,9 +231,9 @@ impl Metrics {
     }
 
     /// Returns the metrics whose name or help contains `q`, ignoring case.
-    pub(super) fn list(&self, q: &str, limit: usize) -> NamesAnswer {
+    pub(super) fn list(&self, q: &str, limit: usize) -> SeriesResponse {
         let needle = Needle::new(q);
-        let mut response = NamesAnswer { covers: self.covers(), total: 0, series: 0, names: Vec::new() };
+        let mut response = SeriesResponse { covers: self.covers(), total: 0, series: 0, names: Vec::new() };
         for (name, by_labels) in &self.names {
             let (kind, help) = self.metadata(name);
             if !needle.is_in(name) && !needle.is_in(help) {
@@ -299,7 +252,7 @@ impl Metrics {
                 }
             }
             let (name, help, series) = (name.to_string(), help.to_owned(), by_labels.len() as u64);
-            response.names.push(NameRow { name, kind, help, series, labels });
+            response.names.push(SeriesName { name, kind, help, series, labels });
         }
         response
     }
@@ -315,7 +268,7 @@ impl Metrics {
     }
 
     /// Returns the points of the series that match a selector.
-    pub(super) fn range(&self, query: &RangeQuery) -> RangeAnswer {
+    pub(super) fn range(&self, query: &RangeQuery) -> RangeResponse {
         let covers = self.covers();
         let name = query.selector.name.as_str();
         let (kind, _) = self.metadata(name);
@@ -330,9 +283,9 @@ impl Metrics {
         });
         let mut window = Window::new(query);
         let (name, rate) = (name.to_owned(), query.rate);
-        let mut response = RangeAnswer { covers, name, kind, rate, step_ms: 0, cut: 0, series: Vec::new() };
+        let mut response = RangeResponse { covers, name, kind, rate, step_ms: 0, cut: 0, series: Vec::new() };
         for (labels, stored) in matching {
-            if response.series.len() >= SERIES_ANSWERED_MAX {
+            if response.series.len() >= RESPONSE_SERIES_MAX {
                 response.cut += 1;
                 continue;
             }
@@ -342,7 +295,7 @@ impl Metrics {
                     let timestamp = self.timestamps.get(timestamp.wrapping_sub(self.first) as usize)?;
                     Some((timestamp.at_ms, *value))
                 }));
-            response.series.push(RangeRow { labels, points });
+            response.series.push(RangeSeries { labels, points });
         }
         response.step_ms = window.step_ms();
         response

@@ -36,12 +36,12 @@ fn minute(view: &View) {
     }
 }
 
-fn query(view: &View, selector: &str, max_points: usize, rate: bool) -> RangeAnswer {
+fn query(view: &View, selector: &str, max_points: usize, rate: bool) -> RangeResponse {
     let selector = Selector::parse(selector).unwrap();
     view.range(&RangeQuery { selector, from_ms: None, to_ms: None, max_points, rate })
 }
 
-fn values(response: &RangeAnswer) -> Vec<Option<f64>> {
+fn values(response: &RangeResponse) -> Vec<Option<f64>> {
     response.series[0].points.iter().map(|(_, value)| *value).collect()
 }
 
@@ -179,7 +179,7 @@ fn the_view_stays_within_its_size_and_counts_evictions() {
     }
     let response = query(&view, "node_load1{mode=\"mode7\"}", 2000, false);
     assert!(response.covers.evicted > 0 && response.series[0].points.len() > 100, "{:?}", response.covers);
-    assert_eq!(query(&view, "node_load1", 2, false).series.len(), SERIES_ANSWERED_MAX);
+    assert_eq!(query(&view, "node_load1", 2, false).series.len(), RESPONSE_SERIES_MAX);
     view.expire(u64::MAX);
     assert_eq!((view.stats().series, view.stats().bytes), (0, 0));
 }

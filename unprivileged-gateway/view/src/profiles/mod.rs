@@ -8,12 +8,11 @@ mod tree;
 
 use crate::log_line::ALLOCATION_BYTES;
 use crate::value::head;
-use crate::{CoveredRange, Instance};
+use api::{CoveredRange, CpuTimeline, Instance, ProcessGroup, ProcessSamples, ProcessesResponse, ProfileResponse};
 use ipc::stacks::UnwindEnd;
 use model::Malformed;
 use model::envelope::IntakeMetadata;
 use model::pprof::{self, Kind, Profile};
-use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use store::profiles::inflate;
@@ -52,69 +51,6 @@ pub struct ProfileQuery {
     pub to_ms: Option<u64>,
 }
 
-#[derive(Clone, Debug, Serialize)]
-pub struct ProcessesAnswer {
-    pub covers: CoveredRange,
-    pub total_samples: u64,
-    /// The sampling period of the newest window.
-    pub period_ns: u64,
-    /// The groups, in descending order of samples.
-    pub groups: Vec<Group>,
-    /// The number of omitted groups.
-    pub cut: usize,
-    pub timeline: Timeline,
-}
-
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Group {
-    pub service: Arc<str>,
-    /// The name of the process with the most samples.
-    pub comm: Arc<str>,
-    pub container: Arc<str>,
-    pub namespace: Arc<str>,
-    pub pod: Arc<str>,
-    pub samples: u64,
-    pub cpu_ms: f64,
-    /// The processes, in descending order of samples.
-    pub processes: Vec<ProcessRow>,
-    /// The number of omitted processes.
-    pub cut: usize,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct ProcessRow {
-    pub pid: u32,
-    pub comm: Arc<str>,
-    /// The script that the process runs. It is empty if unknown, as is `service`.
-    pub script: Arc<str>,
-    pub service: String,
-    pub samples: u64,
-}
-
-/// The CPU cores used by all groups over time.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Timeline {
-    pub t0_ms: u64,
-    pub step_ms: u64,
-    pub cores: Vec<f64>,
-}
-
-/// One flame graph.
-#[derive(Clone, Debug, Serialize)]
-pub struct ProfileAnswer {
-    pub covers: CoveredRange,
-    pub samples: u64,
-    pub period_ns: u64,
-    /// Samples by the reason for which their stack ends.
-    pub ends: BTreeMap<&'static str, u64>,
-    pub names: Vec<String>,
-    pub files: Vec<String>,
-    /// Each node is parent, name, file, kind, self and total. Node 0 is the root, and parents precede their children.
-    pub nodes: Vec<[u64; 6]>,
-    /// The number of omitted nodes. The smallest are omitted first.
-    pub cut: usize,
-}
-
 /// The labels that identify a profile's source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct ProfileLabels {
@@ -141,7 +77,7 @@ pub(super) struct Window {
     period_ns: u64,
     off_cpu: bool,
     labels: ProfileLabels,
-    processes: Box<[ProcessRow]>,
+    processes: Box<[ProcessSamples]>,
     samples: u64,
     gzip: Box<[u8]>,
     bytes: usize,
@@ -184,7 +120,7 @@ impl Window {
             bytes: size_of::<Window>()
                 + raw.len()
                 + names
-                + processes.len() * size_of::<ProcessRow>()
+                + processes.len() * size_of::<ProcessSamples>()
                 + 4 * ALLOCATION_BYTES,
             processes: processes.into(),
             gzip: raw.into(),
@@ -227,21 +163,21 @@ fn script<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> 
 }
 
 /// Returns the samples of each process, in descending order.
-fn summary(profile: &Profile<'_>) -> Vec<ProcessRow> {
+fn summary(profile: &Profile<'_>) -> Vec<ProcessSamples> {
     let mut samples: BTreeMap<u32, (u64, Option<&str>)> = BTreeMap::new();
     for sample in &profile.samples {
         let (sum, file) = samples.entry(sample.pid).or_default();
         (*sum, *file) = (sum.saturating_add(sample.count), file.or_else(|| script(profile, sample)));
     }
     let names: BTreeMap<u32, &str> = profile.processes.iter().copied().collect();
-    let row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessRow {
+    let row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessSamples {
         pid,
         script: head(script.unwrap_or_default(), PROCESS_NAME_BYTES_MAX).into(),
         service: String::new(),
         comm: head(names.get(&pid).copied().unwrap_or_default(), PROCESS_NAME_BYTES_MAX).into(),
         samples,
     };
-    let mut rows: Vec<ProcessRow> = samples.into_iter().map(row).collect();
+    let mut rows: Vec<ProcessSamples> = samples.into_iter().map(row).collect();
     rows.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
     rows
 }
@@ -288,7 +224,7 @@ pub(super) fn processes(
     windows: &[Arc<Window>],
     covers: CoveredRange,
     services: &BTreeMap<Instance, String>,
-) -> ProcessesAnswer {
+) -> ProcessesResponse {
     #[derive(Default)]
     struct Sum {
         samples: u64,
@@ -317,12 +253,13 @@ pub(super) fn processes(
                 .cloned()
                 .unwrap_or_default()
         };
-        let row = |((pid, comm), (samples, script))| ProcessRow { pid, comm, script, service: service(pid), samples };
-        let mut processes: Vec<ProcessRow> = sum.processes.into_iter().map(row).collect();
+        let row =
+            |((pid, comm), (samples, script))| ProcessSamples { pid, comm, script, service: service(pid), samples };
+        let mut processes: Vec<ProcessSamples> = sum.processes.into_iter().map(row).collect();
         processes.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
         let cut = processes.len().saturating_sub(PROCESSES_MAX);
         processes.truncate(PROCESSES_MAX);
-        Group {
+        ProcessGroup {
             service: labels.service.clone(),
             comm: processes.first().map(|p| p.comm.clone()).unwrap_or_default(),
             container: labels.container.clone(),
@@ -334,11 +271,11 @@ pub(super) fn processes(
             cut,
         }
     };
-    let mut groups: Vec<Group> = sums.into_iter().map(group).collect();
+    let mut groups: Vec<ProcessGroup> = sums.into_iter().map(group).collect();
     groups.sort_by(|a, b| b.samples.cmp(&a.samples).then_with(|| a.service.cmp(&b.service)));
     let cut = groups.len().saturating_sub(GROUPS_MAX);
     groups.truncate(GROUPS_MAX);
-    ProcessesAnswer {
+    ProcessesResponse {
         covers,
         total_samples: windows.iter().map(|w| w.samples).sum(),
         period_ns: windows.last().map_or(0, |w| w.period_ns),
@@ -349,8 +286,8 @@ pub(super) fn processes(
 }
 
 /// Spreads each window's CPU time evenly over the time that it covers.
-fn timeline(windows: &[Arc<Window>]) -> Timeline {
-    let Some(first_ns) = windows.iter().map(|w| w.from_ns).min() else { return Timeline::default() };
+fn timeline(windows: &[Arc<Window>]) -> CpuTimeline {
+    let Some(first_ns) = windows.iter().map(|w| w.from_ns).min() else { return CpuTimeline::default() };
     let last_ns = windows.iter().map(|w| w.to_ns).max().unwrap_or(first_ns);
     let t0_ms = first_ns / 1_000_000;
     let duration_ms = (last_ns / 1_000_000).saturating_sub(t0_ms);
@@ -371,7 +308,7 @@ fn timeline(windows: &[Arc<Window>]) -> Timeline {
             at = upto;
         }
     }
-    Timeline { t0_ms, step_ms, cores: cores.into_iter().map(|c: f64| (c * 1000.0).round() / 1000.0).collect() }
+    CpuTimeline { t0_ms, step_ms, cores: cores.into_iter().map(|c: f64| (c * 1000.0).round() / 1000.0).collect() }
 }
 
 /// Returns the average CPU cores that the matching processes used over `windows`, or `None` if they have no samples.
@@ -412,13 +349,13 @@ impl MergedProfile {
         }
     }
 
-    pub fn flame_graph(self) -> ProfileAnswer {
+    pub fn flame_graph(self) -> ProfileResponse {
         let tree::FlameGraph { samples, names, files, nodes, cut } = self.tree.prune(NODES_MAX);
-        ProfileAnswer {
+        ProfileResponse {
             covers: self.covers,
             samples,
             period_ns: self.header.period_ns,
-            ends: self.ends,
+            ends: self.ends.into_iter().map(|(end, samples)| (end.to_owned(), samples)).collect(),
             names,
             files,
             nodes,

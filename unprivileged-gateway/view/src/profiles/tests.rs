@@ -90,7 +90,7 @@ fn processes_are_grouped_by_service_with_the_time_they_used() {
 }
 
 /// Returns the parent's name, name, kind, self count and total of each node.
-fn nodes(response: &ProfileAnswer) -> Vec<(&str, &str, u64, u64, u64)> {
+fn nodes(response: &ProfileResponse) -> Vec<(&str, &str, u64, u64, u64)> {
     let name = |i: u64| response.names[response.nodes[i as usize][1] as usize].as_str();
     let of = |(i, n): (usize, &[u64; 6])| (name(n[0]), name(i as u64), n[3], n[4], n[5]);
     response.nodes.iter().enumerate().map(of).collect()
@@ -102,7 +102,7 @@ fn stacks_with_the_same_beginning_become_one_branch() {
     let app = ProfileQuery { service: "ebpf/app".into(), ..ProfileQuery::default() };
     let response = view.profile(&app).flame_graph();
     assert_eq!((response.samples, response.cut), (440, 0));
-    assert_eq!(response.ends, [("complete", 400), ("gap", 40)].into());
+    assert_eq!(response.ends, [("complete".into(), 400), ("gap".into(), 40)].into());
     let expected = [
         ("", "", 0, 0, 440),
         ("", "main", 0, 0, 400),
@@ -116,7 +116,7 @@ fn stacks_with_the_same_beginning_become_one_branch() {
     let handler = response.nodes.last().unwrap();
     assert_eq!(response.files[handler[2] as usize], "/srv/app.py");
     let helper = view.profile(&ProfileQuery { pid: Some(8), ..ProfileQuery::default() }).flame_graph();
-    assert_eq!((helper.samples, helper.ends), (40, [("gap", 40)].into()));
+    assert_eq!((helper.samples, helper.ends), (40, [("gap".into(), 40)].into()));
     assert_eq!(
         view.profile(&ProfileQuery { service: "unknown".into(), ..app }).flame_graph().nodes.len(),
         1,

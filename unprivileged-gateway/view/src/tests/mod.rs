@@ -1,6 +1,7 @@
 mod limits;
 
 use super::*;
+use api::LogLine;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value as Any};
@@ -59,11 +60,11 @@ fn shop() -> View {
     view
 }
 
-fn query(view: &View, filter: LogFilter) -> LogsAnswer {
+fn query(view: &View, filter: LogFilter) -> LogsResponse {
     view.search(&LogQuery { filter, limit: 100, before: None })
 }
 
-fn texts(response: &LogsAnswer) -> Vec<&str> {
+fn texts(response: &LogsResponse) -> Vec<&str> {
     response.lines.iter().map(|line| line.line.as_str()).collect()
 }
 
@@ -99,7 +100,7 @@ fn severity_is_repeated_only_where_the_level_does_not_imply_it() {
     let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Notice"), texted(0, "")];
     view.logs(1, &intake_meta(T0), &request(&[], records)).unwrap();
     let response = query(&view, LogFilter::default());
-    let reported = |line: &ShownLine| {
+    let reported = |line: &LogLine| {
         let get = |name: &str| line.metadata.get(name).cloned().unwrap_or_default();
         (line.level.clone(), get("severity_text"), get("severity_number"))
     };
@@ -307,7 +308,7 @@ fn traced() -> View {
     view
 }
 
-fn ids(response: &TracesAnswer) -> Vec<&str> {
+fn ids(response: &TracesResponse) -> Vec<&str> {
     response.traces.iter().map(|row| &row.trace_id[..2]).collect()
 }
 

@@ -3,10 +3,10 @@
 use super::{Failure, TIMEOUT, each_page, nanoseconds, parameter, parameters, time};
 use crate::cli::Format;
 use crate::cli::query::{LEVELS, LogsQuery};
-use crate::commands::client::Client;
+use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
-use crate::commands::text::{counted, each, number, printable, table};
-use serde_json::Value;
+use crate::commands::text::{counted, printable, table};
+use api::{LogLine, LogPattern, PatternsResponse};
 use std::io::{self, Write};
 
 pub(super) fn show(
@@ -19,61 +19,47 @@ pub(super) fn show(
     let levels: Vec<&str> = LEVELS.into_iter().skip_while(|level| Some(*level) != query.level.as_deref()).collect();
     let filter = format!("{}&level={}", parameters(&listing.selection, &query.trace), levels.join(","));
     if query.patterns {
-        let response = client.api(&format!("patterns?{filter}&q={}", parameter(&listing.grep)), TIMEOUT)?;
+        let path = format!("patterns?{filter}&q={}", parameter(&listing.grep));
+        let response: PatternsResponse<WithJson<LogPattern>> = client.get(&path, TIMEOUT)?;
         return Ok(match listing.format {
-            Format::Json => each(&response["patterns"]).try_for_each(|pattern| writeln!(out, "{pattern}")),
+            Format::Json => response.patterns.iter().try_for_each(|pattern| writeln!(out, "{}", pattern.json)),
             Format::Text => patterns(&response, out),
         }?);
     }
     each_page(client, &format!("logs?{filter}"), listing, err, |lines| {
-        lines.into_iter().try_for_each(|line| {
-            if listing.format == Format::Json { writeln!(out, "{line}") } else { text(line, out) }
+        lines.iter().try_for_each(|WithJson { body, json }| {
+            if listing.format == Format::Json { writeln!(out, "{json}") } else { text(body, out) }
         })?;
         Ok(out.flush()?)
     })
 }
 
-fn text(line: &Value, out: &mut dyn Write) -> io::Result<()> {
-    let body = line["line"]
-        .as_str()
-        .unwrap_or_default()
-        .trim_end()
-        .replace(|c: char| model::visible::is_hidden(c) && !matches!(c, '\n' | '\t'), " ");
-    let level = if line["level"] == "unknown" { "-".to_owned() } else { printable(&line["level"], 8) };
-    write!(out, "{} {level:5} ", time(nanoseconds(&line["ts_ns"]) / 1_000_000))?;
-    if line["service"].as_str().is_some_and(|service| !service.is_empty()) {
-        write!(out, "{}: ", printable(&line["service"], 64))?;
+fn text(line: &LogLine, out: &mut dyn Write) -> io::Result<()> {
+    let body = line.line.trim_end().replace(|c: char| model::visible::is_hidden(c) && !matches!(c, '\n' | '\t'), " ");
+    let level = if line.level == "unknown" { "-".to_owned() } else { printable(&line.level, 8) };
+    write!(out, "{} {level:5} ", time(nanoseconds(&line.ts_ns) / 1_000_000))?;
+    if !line.service.is_empty() {
+        write!(out, "{}: ", printable(&line.service, 64))?;
     }
     write!(out, "{}", body.replace('\n', "\n    "))?;
-    for (name, value) in [("exception", &line["metadata"]["exception_message"]), ("trace", &line["trace_id"])] {
-        if value.as_str().is_some_and(|text| !text.is_empty()) {
+    for (name, value) in [("exception", line.metadata.get("exception_message")), ("trace", Some(&line.trace_id))] {
+        if let Some(value) = value.filter(|value| !value.is_empty()) {
             write!(out, " {name}={}", printable(value, 200))?;
         }
     }
     writeln!(out)
 }
 
-fn patterns(response: &Value, out: &mut dyn Write) -> io::Result<()> {
-    let row = |pattern: &Value| {
-        let text = |key| printable(&pattern[key], 200);
-        vec![
-            pattern["count"].to_string(),
-            time(number(&pattern["first_ms"])),
-            text("level"),
-            text("service"),
-            text("pattern"),
-        ]
+fn patterns(response: &PatternsResponse<WithJson<LogPattern>>, out: &mut dyn Write) -> io::Result<()> {
+    let row = |WithJson { body, .. }: &WithJson<LogPattern>| {
+        let [level, service, pattern] = [&body.level, &body.service, &body.pattern].map(|text| printable(text, 200));
+        vec![body.count.to_string(), time(body.first_ms), level, service, pattern]
     };
     let headers = [("LINES", Right), ("FIRST", Left), ("LEVEL", Left), ("SERVICE", Left), ("PATTERN", Left)];
-    table(&headers, &each(&response["patterns"]).map(row).collect::<Vec<_>>(), out)?;
-    let note = if response["sampled"] == true { " (estimated from a sample)" } else { "" };
-    writeln!(
-        out,
-        "\n{} since {}{note}; {} with other patterns",
-        counted(number(&response["matched"]), "line"),
-        time(number(&response["covers"]["from_ms"])),
-        response["other"]
-    )
+    table(&headers, &response.patterns.iter().map(row).collect::<Vec<_>>(), out)?;
+    let note = if response.sampled { " (estimated from a sample)" } else { "" };
+    let (lines, since) = (counted(response.matched, "line"), time(response.covers.from_ms));
+    writeln!(out, "\n{lines} since {since}{note}; {} with other patterns", response.other)
 }
 
 #[cfg(test)]
@@ -89,7 +75,8 @@ mod tests {
             ("unknown", "", "-     hello"),
         ] {
             let mut out = Vec::new();
-            text(&json!({ "ts_ns": "0", "level": level, "service": service, "line": "hello" }), &mut out).unwrap();
+            let line = json!({ "ts_ns": "0", "level": level, "service": service, "line": "hello" });
+            text(&serde_json::from_value(line).unwrap(), &mut out).unwrap();
             assert_eq!(String::from_utf8(out).unwrap(), format!("1970-01-01T00:00:00.000Z {expected}\n"));
         }
     }

@@ -10,10 +10,12 @@ mod traces;
 
 use crate::cli::Exit;
 use crate::cli::query::{Listing, Query, Selection};
-use crate::commands::client::{Client, ClientError};
-use crate::commands::text::{counted, each, escape, number};
+use crate::commands::client::{Client, ClientError, WithJson, encode};
+use crate::commands::text::counted;
+use api::StoredPage;
 use config::Config;
 use model::visible::Escaping;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::io::{self, Write};
 use std::time::Duration;
@@ -43,7 +45,7 @@ pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Wr
         Query::Profile(query) => profile::show(&client, query, &mut out.0),
         Query::Services(query) => services::services(&client, query.format, out),
         Query::Usage { by, format } => services::usage(&client, by, *format, out),
-        Query::Status => Ok(writeln!(out, "{:#}", client.api("status", TIMEOUT)?)?),
+        Query::Status => Ok(writeln!(out, "{:#}", client.get::<Value>("status", TIMEOUT)?)?),
     });
     out.flush()?;
     finish(result, err)
@@ -64,7 +66,7 @@ pub(super) fn finish(result: Result<(), Failure>, err: &mut dyn Write) -> io::Re
 }
 
 fn parameter(value: &Option<impl ToString>) -> String {
-    value.as_ref().map(|value| escape(&value.to_string())).unwrap_or_default()
+    value.as_ref().map(|value| encode(&value.to_string())).unwrap_or_default()
 }
 
 /// A search for one trace has no default time limit, because a trace ID is cheap to find.
@@ -80,31 +82,32 @@ fn parameters(selection: &Selection, trace: &Option<String>) -> String {
 }
 
 /// Calls `on_page` with the records of each page.
-fn each_page(
+fn each_page<T: DeserializeOwned + Default>(
     client: &Client,
     path: &str,
     listing: &Listing,
     err: &mut dyn Write,
-    mut on_page: impl FnMut(Vec<&Value>) -> Result<(), Failure>,
+    mut on_page: impl FnMut(&[WithJson<T>]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let (mut cursor, mut has_any) = (String::new(), false);
     loop {
-        let page = client.api(&format!("stored/{path}&q={}&cursor={cursor}", parameter(&listing.grep)), TIMEOUT)?;
-        if let Some(ms) = page["held_since_ms"].as_u64() {
+        let path = format!("stored/{path}&q={}&cursor={cursor}", parameter(&listing.grep));
+        let page: StoredPage<WithJson<T>> = client.get(&path, TIMEOUT)?;
+        if let Some(ms) = page.held_since_ms {
             writeln!(
                 err,
                 "note: no records before {} are stored; raise storage.retain to keep delivered records longer",
                 time(ms)
             )?;
         }
-        if number(&page["unreadable"]) > 0 {
-            let records = counted(number(&page["unreadable"]), "record");
+        if page.unreadable > 0 {
+            let records = counted(page.unreadable, "record");
             writeln!(err, "warning: skipped {records} that became unreadable through deletion or damage")?;
         }
-        has_any |= each(&page["records"]).next().is_some();
-        on_page(each(&page["records"]).collect())?;
-        cursor = escape(page["next"].as_str().unwrap_or_default());
-        match (page["has_more"] == true, listing.follow) {
+        has_any |= !page.records.is_empty();
+        on_page(&page.records)?;
+        cursor = encode(&page.next);
+        match (page.has_more, listing.follow) {
             (true, _) => {}
             (false, true) => std::thread::sleep(FOLLOW_INTERVAL),
             (false, false) if has_any => return Ok(()),
@@ -116,8 +119,8 @@ fn each_page(
 }
 
 /// The API encodes nanoseconds as strings.
-fn nanoseconds(value: &Value) -> u64 {
-    value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
+fn nanoseconds(text: &str) -> u64 {
+    text.parse().unwrap_or(0)
 }
 
 fn time(ms: u64) -> String {

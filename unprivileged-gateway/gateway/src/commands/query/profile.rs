@@ -5,21 +5,11 @@ use crate::cli::query::{ProfileFormat, ProfileQuery};
 use crate::commands::client::Client;
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, printable, table};
-use serde_json::Value;
+use api::ProfileResponse;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 
 const ROWS: usize = 30;
-
-/// See [`view::ProfileAnswer`].
-#[derive(serde::Deserialize)]
-struct CallTree {
-    samples: usize,
-    period_ns: f64,
-    names: Value,
-    files: Value,
-    nodes: Vec<[usize; 6]>,
-}
 
 pub(super) fn show(client: &Client, query: &ProfileQuery, out: &mut dyn Write) -> Result<(), Failure> {
     let format =
@@ -40,7 +30,7 @@ pub(super) fn show(client: &Client, query: &ProfileQuery, out: &mut dyn Write) -
     );
     let mut bytes = client.fetch(http::Method::GET, &path, String::new(), TIMEOUT)?;
     if format == ProfileFormat::Text {
-        bytes = functions(&serde_json::from_slice(&bytes).map_err(io::Error::from)?, query.off_cpu)?.into();
+        bytes = functions(&client.parse(&bytes)?, query.off_cpu)?.into();
     }
     match &query.output {
         Some(file) => {
@@ -50,16 +40,16 @@ pub(super) fn show(client: &Client, query: &ProfileQuery, out: &mut dyn Write) -
     }
 }
 
-fn functions(tree: &CallTree, off_cpu: bool) -> Result<Vec<u8>, Failure> {
+fn functions(tree: &ProfileResponse, off_cpu: bool) -> Result<Vec<u8>, Failure> {
     if tree.samples == 0 {
         return Err(Failure::Other(view::ExportError::Empty.to_string()));
     }
-    let mut sums: BTreeMap<(usize, usize), [usize; 2]> = BTreeMap::new();
+    let mut sums: BTreeMap<(u64, u64), [u64; 2]> = BTreeMap::new();
     for &[parent, name, file, _, own, total] in tree.nodes.iter().skip(1) {
         let callers = std::iter::successors(Some(parent), |at| {
-            tree.nodes.get(*at).map(|node| node[0]).filter(|parent| parent < at)
+            tree.nodes.get(*at as usize).map(|node| node[0]).filter(|parent| parent < at)
         });
-        let is_recursive = callers.filter_map(|at| tree.nodes.get(at)).any(|node| node[1..3] == [name, file]);
+        let is_recursive = callers.filter_map(|at| tree.nodes.get(at as usize)).any(|node| node[1..3] == [name, file]);
         let sum = sums.entry((name, file)).or_default();
         *sum = [sum[0] + own, sum[1] + if is_recursive { 0 } else { total }];
     }
@@ -68,10 +58,11 @@ fn functions(tree: &CallTree, off_cpu: bool) -> Result<Vec<u8>, Failure> {
     sums.sort_by_key(|(_, [own, total])| std::cmp::Reverse((if off_cpu { 0 } else { *own }, *total)));
     let (share, time) = (
         |count| format!("{:.1} %", 100.0 * count as f64 / tree.samples as f64),
-        |count| duration(count as f64 * tree.period_ns),
+        |count| duration(count as f64 * tree.period_ns as f64),
     );
-    let row = |&((name, file), [own, total]): &((usize, usize), [usize; 2])| {
-        vec![share(own), share(total), time(total), printable(&tree.names[name], 80), printable(&tree.files[file], 80)]
+    let text = |texts: &[String], at: u64| printable(texts.get(at as usize).map_or("-", String::as_str), 80);
+    let row = |&((name, file), [own, total]): &((u64, u64), [u64; 2])| {
+        vec![share(own), share(total), time(total), text(&tree.names, name), text(&tree.files, file)]
     };
     let kind = if off_cpu { "off CPU" } else { "of CPU time" };
     let mut out =

@@ -2,36 +2,38 @@
 
 use super::{Failure, TIMEOUT, duration, time};
 use crate::cli::Format;
-use crate::commands::client::Client;
+use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
-use crate::commands::text::{each, printable, size, table};
-use serde_json::Value;
+use crate::commands::text::{printable, size, table};
+use api::{SenderUsage, ServiceChange, ServiceSummary, ServicesResponse, UsageResponse};
 use std::io::Write;
 
-fn decimal(value: &Value) -> String {
-    value.as_f64().map_or("-".into(), |number| format!("{number:.2}"))
+fn decimal(value: impl Into<Option<f64>>) -> String {
+    value.into().map_or("-".into(), |number| format!("{number:.2}"))
 }
 
 pub(super) fn services(client: &Client, format: Format, out: &mut dyn Write) -> Result<(), Failure> {
-    let response = client.api("services", TIMEOUT)?;
+    let WithJson::<ServicesResponse> { body: response, json } = client.get("services", TIMEOUT)?;
     if format == Format::Json {
-        return Ok(writeln!(out, "{response:#}")?);
+        return Ok(writeln!(out, "{json:#}")?);
     }
-    let row = |row: &Value| {
-        let [requests, errors, lines, cores] =
-            ["requests_per_s", "errors_per_s", "error_lines_per_s", "cores"].map(|key| decimal(&row[key]));
-        let p95 = row["p95_ms"].as_f64().map_or("-".into(), |ms| duration(ms * 1e6));
-        let change =
-            if row["change"] == "none" { String::new() } else { printable(&row["change"], 16).replace('_', " ") };
+    let row = |row: &ServiceSummary| {
+        let change = match row.change {
+            ServiceChange::MoreErrors => "more errors",
+            ServiceChange::Slower => "slower",
+            ServiceChange::Silent => "silent",
+            ServiceChange::New => "new",
+            ServiceChange::None => "",
+        };
         vec![
-            printable(&row["name"], 64),
-            requests,
-            errors,
-            p95,
-            lines,
-            cores,
-            change,
-            row["errors_since_ms"].as_u64().map(time).unwrap_or_default(),
+            printable(&row.name, 64),
+            decimal(row.requests_per_s),
+            decimal(row.errors_per_s),
+            row.p95_ms.map_or("-".into(), |ms| duration(ms * 1e6)),
+            decimal(row.error_lines_per_s),
+            decimal(row.cores),
+            change.to_owned(),
+            row.errors_since_ms.map(time).unwrap_or_default(),
         ]
     };
     let headers = [
@@ -44,29 +46,27 @@ pub(super) fn services(client: &Client, format: Format, out: &mut dyn Write) -> 
         ("CHANGE", Left),
         ("ERRORS SINCE", Left),
     ];
-    table(&headers, &each(&response["services"]).map(row).collect::<Vec<_>>(), out)?;
-    if response["is_cut"] == true {
+    table(&headers, &response.services.iter().map(row).collect::<Vec<_>>(), out)?;
+    if response.is_cut {
         writeln!(out, "\nsome services are omitted; `gateway top --by service` lists more")?;
     }
     Ok(())
 }
 
 pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Write) -> Result<(), Failure> {
-    let response = client.api(&format!("usage?by={by}"), TIMEOUT)?;
+    let WithJson::<UsageResponse> { body: response, json } = client.get(&format!("usage?by={by}"), TIMEOUT)?;
     if format == Format::Json {
-        return Ok(writeln!(out, "{response:#}")?);
+        return Ok(writeln!(out, "{json:#}")?);
     }
-    let row = |row: &Value| {
-        let name = if row["name"] == "" { "(none)".into() } else { printable(&row["name"], 64) };
-        let rate = size(&(row["bytes_per_s"].as_f64().unwrap_or(0.0) as u64).into());
+    let row = |row: &SenderUsage| {
         vec![
-            name,
-            printable(&row["signal"], 16),
-            rate,
-            decimal(&row["records_per_s"]),
-            size(&row["bytes"]),
-            row["records"].to_string(),
-            decimal(&row["cost_per_month"]),
+            if row.name.is_empty() { "(none)".into() } else { printable(&row.name, 64) },
+            printable(&row.signal, 16),
+            size(row.bytes_per_s as u64),
+            decimal(row.records_per_s),
+            size(row.bytes),
+            row.records.to_string(),
+            decimal(row.cost_per_month),
         ]
     };
     let headers = [
@@ -78,5 +78,5 @@ pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Wri
         ("RECORDS", Right),
         ("COST/MONTH", Right),
     ];
-    Ok(table(&headers, &each(&response["rows"]).map(row).collect::<Vec<_>>(), out)?)
+    Ok(table(&headers, &response.rows.iter().map(row).collect::<Vec<_>>(), out)?)
 }

@@ -3,10 +3,9 @@
 use super::{Failure, duration, each_page, nanoseconds, parameter, parameters, time};
 use crate::cli::Format;
 use crate::cli::query::TracesQuery;
-use crate::commands::client::Client;
+use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{printable, table};
-use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
 
@@ -21,19 +20,14 @@ struct Span {
     label: String,
 }
 
-impl From<&Value> for Span {
-    fn from(span: &Value) -> Span {
-        let text = |key| printable(&span[key], 200);
+impl From<&api::Span> for Span {
+    fn from(span: &api::Span) -> Span {
+        let text = |text: &str| printable(text, 200);
         let failure =
-            if span["status"] == "error" { format!("  ERROR {}", text("status_message")) } else { String::new() };
-        let label = format!("{}: {}{failure}", text("service"), text("name"));
-        Span {
-            id: text("span_id"),
-            parent: text("parent_id"),
-            start: nanoseconds(&span["start_ns"]),
-            end: nanoseconds(&span["end_ns"]),
-            label,
-        }
+            if span.status == "error" { format!("  ERROR {}", text(&span.status_message)) } else { String::new() };
+        let label = format!("{}: {}{failure}", text(&span.service), text(&span.name));
+        let (start, end) = (nanoseconds(&span.start_ns), nanoseconds(&span.end_ns));
+        Span { id: text(&span.span_id), parent: text(&span.parent_id), start, end, label }
     }
 }
 
@@ -61,29 +55,29 @@ pub(super) fn show(
 ) -> Result<(), Failure> {
     let path = format!("spans?{}&status={}", parameters(&query.listing.selection, &query.id), parameter(&query.level));
     let is_json = query.listing.format == Format::Json;
-    let line = |value: &Value| {
-        let span = Span::from(value);
+    let line = |WithJson { body, json }: &WithJson<api::Span>| {
+        let span = Span::from(body);
         let text = || {
             format!(
                 "{} {:>9} {} {}",
                 time(span.start / 1_000_000),
                 duration(span.length() as f64),
-                printable(&value["trace_id"], 32),
+                printable(&body.trace_id, 32),
                 span.label
             )
         };
-        (std::cmp::Reverse(span.length()), if is_json { value.to_string() } else { text() })
+        (std::cmp::Reverse(span.length()), if is_json { json.to_string() } else { text() })
     };
     let (mut slowest, mut trace) = (Vec::new(), Vec::new());
     each_page(client, &path, &query.listing, err, |spans| {
         if let Some(count) = query.slowest {
-            slowest.extend(spans.into_iter().map(line));
+            slowest.extend(spans.iter().map(line));
             slowest.sort();
             slowest.truncate(count.into());
         } else if query.id.is_none() || is_json {
-            spans.into_iter().try_for_each(|span| writeln!(out, "{}", line(span).1))?;
+            spans.iter().try_for_each(|span| writeln!(out, "{}", line(span).1))?;
         } else if trace.len() < TREE_SPANS_MAX {
-            trace.extend(spans.into_iter().map(Span::from));
+            trace.extend(spans.iter().map(|span| Span::from(&span.body)));
         } else {
             return Err(Failure::Other(format!(
                 "the trace has more than {TREE_SPANS_MAX} spans; use --format json to print them"

@@ -7,10 +7,10 @@ mod screen;
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
-use crate::commands::text::{Alignment, age, counted, each, number, printable, size, table};
+use crate::commands::text::{Alignment, age, counted, printable, size, table};
+use api::{DestinationStatus, SignalDetails, StatusResponse};
 use config::Config;
 use screen::{Screen, WaitResult};
-use serde_json::Value;
 use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -31,13 +31,13 @@ pub struct RefreshOptions {
     pub count: Option<u64>,
 }
 
-type StatusResult = Result<Value, ClientError>;
+type StatusResult = Result<StatusResponse, ClientError>;
 
 /// Refreshes until `count` is reached or the user quits. Exits with 69 if the gateway is unreachable.
 pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let client = match Client::new(config) {
         Ok(client) => client,
-        Err(error) => return report_error(&error, err),
+        Err(error) => return error.report(err),
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -50,11 +50,11 @@ pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &
     let (send_request, requested) = mpsc::channel::<()>();
     let (notify, mut responses) = tokio::sync::mpsc::channel::<StatusResult>(1);
     std::thread::spawn(move || {
-        while requested.recv().is_ok() && notify.blocking_send(client.api("status", TIMEOUT)).is_ok() {}
+        while requested.recv().is_ok() && notify.blocking_send(client.get("status", TIMEOUT)).is_ok() {}
     });
     let is_screen = io::stdout().is_terminal();
     let mut screen = runtime.block_on(async { Screen::open(is_screen) })?;
-    let (mut before, mut now): (Option<Value>, Option<Value>) = (None, None);
+    let (mut before, mut now): (Option<StatusResponse>, Option<StatusResponse>) = (None, None);
     let (mut shown, mut document) = (0, String::new());
     loop {
         let _ = send_request.send(());
@@ -65,7 +65,7 @@ pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &
             WaitResult::Done(Some(Err(e))) if is_screen && now.is_some() => last_error = Some(e),
             WaitResult::Done(Some(Err(e))) => {
                 drop(screen);
-                return report_error(&e, err);
+                return e.report(err);
             }
             WaitResult::Done(None) | WaitResult::Ended => break,
         }
@@ -73,7 +73,7 @@ pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &
             let (width, height) = screen.size().unwrap_or((usize::MAX, usize::MAX));
             document = StatusDelta { before: before.as_ref().filter(|_| last_error.is_none()), now }.document(width)?;
             if let Some(error) = last_error {
-                document = format!("{}\n{document}", printable(&Value::from(format!("error: {error}")), width));
+                document = format!("{}\n{document}", printable(&format!("error: {error}"), width));
             }
             screen.draw(&document, height, out)?;
             // The first table has no rates yet, so it does not count.
@@ -95,40 +95,38 @@ pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &
     Ok(Exit::Success)
 }
 
-fn report_error(error: &ClientError, err: &mut dyn Write) -> io::Result<Exit> {
-    writeln!(err, "error: {error}")?;
-    Ok(if matches!(error, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
-}
-
 /// Two consecutive responses of `/api/v1/status`.
 struct StatusDelta<'a> {
-    before: Option<&'a Value>,
-    now: &'a Value,
+    before: Option<&'a StatusResponse>,
+    now: &'a StatusResponse,
 }
 
 impl StatusDelta<'_> {
     /// Returns a counter's increase per second, or `None` if there is no comparable sample, for example after a
     /// restart.
-    fn rate(&self, of: impl Fn(&Value) -> u64) -> Option<f64> {
-        let before = self.before.filter(|before| before["node"]["started_ms"] == self.now["node"]["started_ms"])?;
-        let ms = number(&self.now["now_ms"]).checked_sub(number(&before["now_ms"])).filter(|ms| *ms > 0)?;
+    fn rate(&self, of: impl Fn(&StatusResponse) -> u64) -> Option<f64> {
+        let before = self.before.filter(|before| before.node.started_ms == self.now.node.started_ms)?;
+        let ms = self.now.now_ms.checked_sub(before.now_ms).filter(|ms| *ms > 0)?;
         Some(of(self.now).checked_sub(of(before))? as f64 * 1000.0 / ms as f64)
+    }
+
+    fn time_since(&self, at_ms: u64) -> String {
+        age((self.now.now_ms.saturating_sub(at_ms) / 1000) as f64)
     }
 
     fn document(&self, width: usize) -> io::Result<String> {
         let mut out = Vec::new();
         let now = self.now;
-        let up = number(&now["now_ms"]).saturating_sub(number(&now["node"]["started_ms"])) / 1000;
-        let storage = &now["storage"];
+
         writeln!(
             out,
             "{}, version {}, up {}; {} of {} on disk; {}\n",
-            printable(&now["node"]["name"], 64),
-            printable(&now["node"]["version"], 32),
-            age(up as f64),
-            size(&storage["bytes"]),
-            size(&storage["max_bytes"]),
-            match each(&now["ready"]["why"]).next() {
+            printable(&now.node.name, 64),
+            printable(&now.node.version, 32),
+            self.time_since(now.node.started_ms),
+            size(now.storage.bytes),
+            size(now.storage.max_bytes),
+            match now.ready.why.first() {
                 Some(why) => format!("not ready: {}", printable(why, TEXT_CHARS)),
                 None => "ready".to_owned(),
             },
@@ -143,24 +141,20 @@ impl StatusDelta<'_> {
     }
 
     fn signals(&self, out: &mut Vec<u8>) -> io::Result<()> {
-        let signals = self.now["signals"].as_object().into_iter().flatten();
-        let rows: Vec<Vec<String>> = model::signal::Signal::ALL
-            .into_iter()
-            .filter_map(|signal| signals.clone().find(|(name, _)| *name == signal.name()))
-            .filter(|(_, signal)| signal["served"] == true)
-            .map(|(name, signal)| {
-                let sum = |v: &Value| v.as_object().into_iter().flat_map(|by| by.values()).map(number).sum::<u64>();
-                let rate = |of: &dyn Fn(&Value) -> u64| per_second(self.rate(|status| of(&status["signals"][name])));
-                vec![
-                    name.clone(),
-                    rate(&|signal| number(&signal["accepted"])),
-                    rate(&|signal| sum(&signal["refused"])),
-                    rate(&|signal| sum(&signal["dropped"])),
-                    size(&signal["bytes"]),
-                    format!("{:.0} %", signal["fill"].as_f64().unwrap_or_default() * 100.0),
-                ]
-            })
-            .collect();
+        let row = |name: &str| {
+            let signal = served(self.now, name)?;
+            let rate =
+                |of: fn(&SignalDetails) -> u64| per_second(self.rate(|status| served(status, name).map_or(0, of)));
+            Some(vec![
+                name.to_owned(),
+                rate(|signal| signal.accepted),
+                rate(|signal| signal.refused.values().sum()),
+                rate(|signal| signal.dropped.values().sum()),
+                size(signal.bytes),
+                format!("{:.0} %", signal.fill * 100.0),
+            ])
+        };
+        let rows: Vec<_> = model::signal::Signal::ALL.into_iter().filter_map(|signal| row(signal.name())).collect();
         let right = Alignment::Right;
         let headers = [
             ("SIGNAL", Alignment::Left),
@@ -174,35 +168,30 @@ impl StatusDelta<'_> {
     }
 
     fn destinations(&self, out: &mut Vec<u8>) -> io::Result<()> {
-        let is_same = |a: &Value, b: &Value| a["kind"] == b["kind"] && a["name"] == b["name"];
-        let rows: Vec<Vec<String>> = each(&self.now["destinations"])
-            .map(|to| {
-                let sent = |status: &Value| {
-                    each(&status["destinations"]).find(|one| is_same(one, to)).map_or(0, |one| number(&one["sent"]))
-                };
-                let waiting = &to["waiting"];
-                let error = &to["last_error"];
-                let ago = number(&self.now["now_ms"]).saturating_sub(number(&error["at_ms"])) / 1000;
-                vec![
-                    format!("{}/{}", printable(&to["kind"], 32), printable(&to["name"], 64)),
-                    if to["state"] == "retrying" && to["refusal"].is_object() {
-                        "refused".to_owned()
-                    } else {
-                        printable(&to["state"], 16)
-                    },
-                    per_second(self.rate(sent)),
-                    number(&waiting["records"]).to_string(),
-                    size(&waiting["bytes"]),
-                    age(waiting["oldest_age_s"].as_f64().unwrap_or_default()),
-                    match (&to["summary"], error.is_null()) {
-                        (Value::String(_), _) => printable(&to["summary"], SUMMARY_CHARS),
-                        // Older gateways send no summary.
-                        (_, true) => String::new(),
-                        (_, false) => format!("{} ago: {}", age(ago as f64), printable(&error["text"], TEXT_CHARS)),
-                    },
-                ]
-            })
-            .collect();
+        let row = |to: &DestinationStatus| {
+            let sent = |status: &StatusResponse| {
+                let same = status.destinations.iter().find(|one| one.kind == to.kind && one.name == to.name);
+                same.map_or(0, |one| one.totals.sent)
+            };
+            let waiting = to.totals.waiting;
+            let is_refused = to.state == "retrying" && to.refusal.is_some();
+            vec![
+                label(to),
+                printable(if is_refused { "refused" } else { &to.state }, 16),
+                per_second(self.rate(sent)),
+                waiting.records.to_string(),
+                size(waiting.bytes),
+                age(waiting.oldest_age_s),
+                match &to.last_error {
+                    // Older gateways send no summary.
+                    Some(error) if to.summary.is_empty() => {
+                        format!("{} ago: {}", self.time_since(error.at_ms), printable(&error.text, TEXT_CHARS))
+                    }
+                    _ => printable(&to.summary, SUMMARY_CHARS),
+                },
+            ]
+        };
+        let rows: Vec<_> = self.now.destinations.iter().map(row).collect();
         let (left, right) = (Alignment::Left, Alignment::Right);
         let headers = [
             ("DESTINATION", left),
@@ -220,38 +209,36 @@ impl StatusDelta<'_> {
     /// because the cause is at the end.
     fn problems(&self, width: usize, out: &mut Vec<u8>) -> io::Result<()> {
         let mut lines = Vec::new();
-        for to in each(&self.now["destinations"]) {
-            let name = format!("{}/{}", printable(&to["kind"], 32), printable(&to["name"], 64));
-            let of = |from: &Value| match printable(from, TEXT_CHARS) {
+        for to in &self.now.destinations {
+            let name = label(to);
+            let of = |from: &str| match printable(from, TEXT_CHARS) {
                 from if from.is_empty() => from,
                 from => format!(" from {from}"),
             };
-            if to["refusal"].is_object() {
-                lines
-                    .push(format!("{name} refuses all requests: {}", printable(&to["refusal"]["text"], REFUSAL_CHARS)));
+            if let Some(refusal) = &to.refusal {
+                lines.push(format!("{name} refuses all requests: {}", printable(&refusal.text, REFUSAL_CHARS)));
                 lines.push("Its records stay in the WAL. Check its URL, credentials and TLS settings.".to_owned());
             }
-            if to["quarantine_full"] == true {
+            if to.quarantine_full {
                 lines.push(format!(
                     "{name} has stopped because the quarantine is full; fix the cause of the rejections, then run: \
                      gateway wal quarantine replay"
                 ));
             }
-            if to["suspects"]["others_accepted"] == true {
+            if let Some(suspects) = to.suspects.as_ref().filter(|suspects| suspects.others_accepted) {
                 lines.push(format!(
                     "{name} fails on records{}; to quarantine them, run: gateway wal set-aside {name}",
-                    of(&to["suspects"]["from"])
+                    of(&suspects.from)
                 ));
             }
-            for one in each(&to["rejections"]) {
-                let ago = number(&self.now["now_ms"]).saturating_sub(number(&one["at_ms"])) / 1000;
+            for one in &to.rejections {
                 lines.push(format!(
                     "{name} rejected {} ({}), most recently{} {} ago: {}",
-                    counted(number(&one["records"]), "record"),
-                    printable(&one["reason"], 32),
-                    of(&one["from"]),
-                    age(ago as f64),
-                    printable(&one["text"], TEXT_CHARS)
+                    counted(one.records, "record"),
+                    printable(&one.reason, 32),
+                    of(&one.from),
+                    self.time_since(one.at_ms),
+                    printable(&one.text, TEXT_CHARS)
                 ));
             }
         }
@@ -265,6 +252,14 @@ impl StatusDelta<'_> {
         }
         Ok(())
     }
+}
+
+fn served<'a>(status: &'a StatusResponse, signal: &str) -> Option<&'a SignalDetails> {
+    status.signals.get(signal).filter(|signal| signal.served)?.details.as_ref()
+}
+
+fn label(destination: &DestinationStatus) -> String {
+    format!("{}/{}", printable(&destination.kind, 32), printable(&destination.name, 64))
 }
 
 /// Formats a rate with a constant width, so that the columns do not shift.
@@ -281,12 +276,14 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn status(now_ms: u64, started_ms: u64, accepted: u64, sent: u64) -> Value {
-        json!({
+    /// Parses a status that lacks fields, as an older gateway's does, and has unknown ones, as a newer gateway's does.
+    fn status(now_ms: u64, started_ms: u64, accepted: u64, sent: u64) -> StatusResponse {
+        let status = json!({
+            "unknown_field": { "a": 1 },
             "now_ms": now_ms,
             "node": { "name": "n1", "version": "0.1.0", "started_ms": started_ms },
             "ready": { "ok": true, "why": [] },
-            "storage": { "bytes": 1 << 20, "max_bytes": 8_u64 << 30 },
+            "storage": { "state": "unknown_state", "bytes": 1 << 20, "max_bytes": 8_u64 << 30 },
             "signals": {
                 "logs": { "served": true, "accepted": accepted, "refused": { "full": accepted / 100 },
                     "dropped": { "noise": 1, "other": accepted / 10 }, "bytes": 2048, "fill": 0.126 },
@@ -297,7 +294,8 @@ mod tests {
                 "waiting": { "records": 7, "bytes": 1536, "oldest_age_s": 61.5 },
                 "last_error": { "at_ms": now_ms - 5000, "text": "503\u{1b}[2J from 127.0.0.1:3100" },
             }],
-        })
+        });
+        serde_json::from_value(status).expect("the status should be accepted")
     }
 
     #[test]
@@ -324,11 +322,12 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     #[test]
     fn rejected_and_failing_records_are_listed_with_the_remedy() {
         let mut now = status(102_000, 10_000, 3000, 11);
-        let to = &mut now["destinations"][0];
-        to["summary"] = "retrying 1 record from shop/cart while others are accepted: HTTP 500".into();
-        to["suspects"] = json!({ "records": 1, "from": "shop/cart", "others_accepted": true });
-        to["rejections"] =
-            json!([{ "reason": "refused", "records": 41, "from": "{a=\"b\"}", "text": "too old", "at_ms": 97_000 }]);
+        let to = &mut now.destinations[0];
+        to.summary = "retrying 1 record from shop/cart while others are accepted: HTTP 500".into();
+        let from = "shop/cart".into();
+        to.suspects = Some(api::Suspects { records: 1, from, others_accepted: true, ..Default::default() });
+        let (reason, from, text) = ("refused".into(), "{a=\"b\"}".into(), "too old".into());
+        to.rejections = vec![api::Rejection { reason, records: 41, from, text, at_ms: 97_000 }];
         let document =
             StatusDelta { before: None, now: &now }.document(usize::MAX).expect("writing to a Vec cannot fail");
         for line in [
@@ -344,20 +343,22 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     fn a_refusal_and_a_full_quarantine_are_shown_in_full_on_a_narrow_terminal() {
         let text = "HTTP 400 from http://loki.example:3100/loki/api/v1/push: plain HTTP request was sent to HTTPS port";
         let mut now = status(102_000, 10_000, 3000, 11);
-        let shown = |now: &Value| StatusDelta { before: None, now }.document(80).expect("writing to a Vec cannot fail");
-        now["destinations"][0]["refusal"] = json!({ "text": text });
+        let shown = |now: &StatusResponse| {
+            StatusDelta { before: None, now }.document(80).expect("writing to a Vec cannot fail")
+        };
+        now.destinations[0].refusal = Some(api::Refusal { text: text.into(), ..Default::default() });
         let document = shown(&now);
         assert!(document.contains("loki/logs    refused"), "{document}");
         assert!(document.replace('\n', "").contains(text), "{document}");
-        now["destinations"][0]["quarantine_full"] = true.into();
+        now.destinations[0].quarantine_full = true;
         assert!(shown(&now).replace('\n', "").contains("gateway wal quarantine replay"));
     }
 
     #[test]
     fn after_a_restart_there_is_no_rate_until_the_next_sample() {
         let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 101_000, 3000, 11));
-        assert_eq!(StatusDelta { before: Some(&before), now: &now }.rate(|status| number(&status["now_ms"])), None);
-        assert_eq!(StatusDelta { before: None, now: &now }.rate(|status| number(&status["now_ms"])), None);
+        assert_eq!(StatusDelta { before: Some(&before), now: &now }.rate(|status| status.now_ms), None);
+        assert_eq!(StatusDelta { before: None, now: &now }.rate(|status| status.now_ms), None);
         assert_eq!(StatusDelta { before: Some(&now), now: &now }.rate(|_| 1), None, "no time has passed");
     }
 }

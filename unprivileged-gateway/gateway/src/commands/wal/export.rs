@@ -7,13 +7,13 @@
 use super::{Client, CommandResult, Failure, SHORT_TIMEOUT, Source, unavailable};
 use crate::cli::Exit;
 use crate::commands::text::counted;
+use api::{ExportResponse, ExportedFrame, UnreadableRange};
 use model::visible::Escaping;
-use serde_json::Value;
 use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use store::frame_json::ExportedFrame;
+use store::frame_json;
 use store::log_json;
 use store::operations::signal_of;
 use store::quarantine::Markers;
@@ -36,7 +36,7 @@ pub(super) fn logs(
     let is_wanted = |log: &&str| signal_of(log).is_some_and(|of| signal.is_none_or(|wanted| wanted == of.name()));
     let mut wanted: Vec<&str> = names.iter().map(String::as_str).filter(is_wanted).collect();
     wanted.sort_by_key(|log| signal_of(log));
-    let mut line = |stored: &ExportedFrame, out: &mut dyn Write| line(out, &stored.line());
+    let mut line = |stored: &ExportedFrame, out: &mut dyn Write| line(out, &frame_json::line(stored));
     export(source, &wanted, output, &mut line, out, err)
 }
 
@@ -53,13 +53,13 @@ pub(super) fn quarantine(
         Ok(())
     };
     export(source, &[QUARANTINE], None, &mut read_markers, &mut io::sink(), &mut io::sink())?;
-    let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match stored.quarantined(usize::MAX) {
-        _ if markers.read(stored.seq, &stored.payload) || markers.is_resolved(stored.hash()) => Ok(()),
+    let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match frame_json::quarantined(stored, usize::MAX) {
+        _ if markers.read(stored.seq, &stored.payload) || markers.is_resolved(frame_json::hash(stored)) => Ok(()),
         Some(mut item) => {
             item.header = markers.renamed(item.id, item.header);
-            line(out, &log_json::piece(&item))
+            line(out, &log_json::with_payload(&item))
         }
-        None => line(out, &stored.line()),
+        None => line(out, &frame_json::line(stored)),
     };
     export(source, &[QUARANTINE], output, &mut line, out, err)
 }
@@ -126,7 +126,7 @@ fn walk(
                 report_unreadable(&log_json::unreadable(log, &range), err)?;
             }
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
-                line(&ExportedFrame::new(log, *frame), out)?
+                line(&frame_json::exported(log, *frame), out)?
             }
             Found::Record(_) => {}
         }
@@ -143,39 +143,24 @@ fn pages(
 ) -> CommandResult<u64> {
     let (mut from, mut unreadable) = (0, 0);
     loop {
-        let mut page = match client.get(&format!("export/{log}?from={from}"), SHORT_TIMEOUT) {
+        let page: ExportResponse = match client.get(&format!("wal/export/{log}?from={from}"), SHORT_TIMEOUT) {
             Ok(page) => page,
             // Not every signal has a WAL.
             Err(super::ClientError::Refused { status: 404, .. }) => return Ok(unreadable),
             Err(e) => return Err(unavailable(e).into()),
         };
-        for range in page["unreadable"].as_array().into_iter().flatten() {
+        for range in &page.unreadable {
             unreadable += 1;
             report_unreadable(range, err)?;
         }
-        if let Value::Array(frames) = page["frames"].take() {
-            for frame in frames {
-                let stored: ExportedFrame = serde_json::from_value(frame).map_err(|e| {
-                    Failure(
-                        Exit::Unavailable,
-                        format!(
-                            "the gateway at {} sent an unexpected response, possibly because it is a different \
-                            version: {e}",
-                            client.address()
-                        ),
-                    )
-                })?;
-                line(&stored, out)?;
-            }
-        }
-        match page["next"].as_u64().filter(|next| *next > from) {
+        page.frames.iter().try_for_each(|frame| line(frame, out))?;
+        match page.next.filter(|next| *next > from) {
             Some(next) => from = next,
             None => return Ok(unreadable),
         }
     }
 }
 
-fn report_unreadable(range: &Value, err: &mut dyn Write) -> io::Result<()> {
-    let (file, why) = (range["file"].as_str().unwrap_or_default(), range["why"].as_str().unwrap_or_default());
-    writeln!(err, "unreadable: {file} {}..{}: {why}", range["from"], range["to"])
+fn report_unreadable(range: &UnreadableRange, err: &mut dyn Write) -> io::Result<()> {
+    writeln!(err, "unreadable: {} {}..{}: {}", range.file, range.from, range.to, range.why)
 }

@@ -3,23 +3,22 @@
 //! A running gateway does this itself. Otherwise the storage directory is locked, each WAL gets a tombstone, and the
 //! next start frees the space. That requires a configuration, which shows whether the destination is still in use.
 
-use super::{Failure, SHORT_TIMEOUT, Source, unavailable, views};
+use super::{Failure, SHORT_TIMEOUT, Source, destination_path, unavailable, views};
 use crate::cli::Exit;
 use crate::commands::client::ClientError;
+use api::{DroppedBacklog, ForgetResponse};
 use config::{Config, Loaded};
-use serde_json::Value;
 use std::collections::BTreeSet;
-use std::fmt::Write;
 use std::sync::Arc;
-use store::operations::{DroppedBacklog, ForgetError, given, is_configured, listed};
+use store::operations::{ForgetError, is_configured, listed};
 use telemetry::now_ns;
 use wal::{DestinationId, Folder, FolderOptions, Log, LogOptions, Space};
 
-pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Result<Value, Failure> {
+pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Result<ForgetResponse, Failure> {
     let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
     match source {
         Source::Gateway(client) => {
-            let path = format!("forget/{}/{}", encoded(kind), encoded(name));
+            let path = format!("wal/forget/{}", destination_path(destination));
             client.post(&path, SHORT_TIMEOUT).map_err(|e| match e {
                 ClientError::Refused { status: 404 | 409, message, .. } => Failure(Exit::Failed, message),
                 e => unavailable(e),
@@ -38,7 +37,7 @@ pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Resu
             let id = DestinationId::new(kind, name);
             let logs = unconfigured(&views(&inspection)?, &id, &loaded.config)
                 .map_err(|e| Failure(Exit::Failed, e.to_string()))?;
-            Ok(given(destination, &offline(&loaded.config, &inspection.logs, &logs, &id)?))
+            Ok(ForgetResponse::new(destination, offline(&loaded.config, &inspection.logs, &logs, &id)?))
         }
     }
 }
@@ -105,16 +104,4 @@ fn offline(
         results.push(DroppedBacklog { log: name.clone(), records: dropped.items, bytes: dropped.bytes });
     }
     Ok(results)
-}
-
-/// Percent-encodes one segment of a URL path.
-pub(super) fn encoded(text: &str) -> String {
-    let mut out = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => out.push(char::from(byte)),
-            byte => drop(write!(out, "%{byte:02X}")),
-        }
-    }
-    out
 }

@@ -6,16 +6,21 @@
 
 mod export;
 mod forget;
+mod output;
 mod purge;
 #[cfg(test)]
 mod tests;
 
-use crate::cli::{Exit, Format, QuarantineCommand, WalCommand};
-use crate::commands::client::{Client, ClientError};
+use crate::cli::{Exit, QuarantineCommand, WalCommand};
+use crate::commands::client::{Client, ClientError, WithJson, encode};
+use crate::commands::text::print;
+use api::{
+    QuarantineItemResponse, QuarantineReplayResponse, QuarantineResponse, ReplayResponse, StorageInfo, VerifyResponse,
+    WalStatsResponse,
+};
 use config::Loaded;
-use forget::encoded;
 use model::visible::Escaping;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
@@ -91,36 +96,35 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
     let source = Source::find(loaded)?;
     let exit = match command {
         WalCommand::Stats { format } => {
-            let value = source.stats(loaded)?;
-            print(&value, *format, crate::commands::text::stats, out)?;
+            let response = source.stats(loaded)?;
+            print(&response, *format, output::stats, out)?;
             Exit::Success
         }
         WalCommand::Verify { format } => {
-            let value = source.verify()?;
-            print(&value, *format, crate::commands::text::verified, out)?;
-            if value["ok"] == true { Exit::Success } else { Exit::Failed }
+            let response = source.verify()?;
+            print(&response, *format, output::verified, out)?;
+            if response.body.ok { Exit::Success } else { Exit::Failed }
         }
         WalCommand::Export { signal, output } => export::logs(&source, signal.as_deref(), output.as_deref(), out, err)?,
         WalCommand::Forget { destination } => {
-            let value = forget::forget(source, loaded, destination)?;
-            crate::commands::text::forgotten(&value, out)?;
+            let response = forget::forget(source, loaded, destination)?;
+            output::forgotten(&response, out)?;
             return Ok(Exit::Success);
         }
         WalCommand::SetAside { destination } => {
-            let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
-            let value = source.replay(&format!("set-aside/{}/{}", encoded(kind), encoded(name)))?;
-            crate::commands::text::set_aside(&value, out)?;
+            let response = source.post(&format!("set-aside/{}", destination_path(destination)))?;
+            output::set_aside(&response, out)?;
             return Ok(Exit::Success);
         }
         WalCommand::Replay { destination, since, until, signal } => {
             replay(&source, destination, (*since, *until), signal.as_deref(), out)?
         }
         WalCommand::Quarantine(QuarantineCommand::List { format }) => {
-            print(&source.quarantine(ROWS_MAX)?, *format, crate::commands::text::quarantine, out)?;
+            print(&source.quarantine(ROWS_MAX)?, *format, output::quarantine, out)?;
             Exit::Success
         }
         WalCommand::Quarantine(QuarantineCommand::Show { id }) => {
-            crate::commands::text::quarantine_item(&source.quarantine_item(*id)?, out)?;
+            output::quarantine_item(&source.quarantine_item(*id)?, out)?;
             Exit::Success
         }
         WalCommand::Quarantine(QuarantineCommand::Export { output }) => {
@@ -157,12 +161,17 @@ fn replay(
     };
     let signal = signal.map(|signal| format!("signal={signal}"));
     let query: Vec<String> = [ago("from", since), ago("to", until), signal].into_iter().flatten().collect();
-    let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
-    let value = source.replay(&format!("replay/{}/{}?{}", encoded(kind), encoded(name), query.join("&")))?;
-    crate::commands::text::replayed_retained(&value, out)?;
-    let has_failures = |row: &Value| row["refused"] != 0 || !row["stopped_at_ms"].is_null();
-    let is_incomplete = value["signals"].as_array().is_some_and(|rows| rows.iter().any(has_failures));
+    let response: ReplayResponse =
+        source.post(&format!("replay/{}?{}", destination_path(destination), query.join("&")))?;
+    output::replayed_retained(&response, out)?;
+    let is_incomplete = response.signals.iter().any(|row| row.refused > 0 || row.stopped_at_ms.is_some());
     Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
+}
+
+/// Encodes `KIND/NAME` as two segments of a path.
+fn destination_path(destination: &str) -> String {
+    let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
+    format!("{}/{}", encode(kind), encode(name))
 }
 
 fn selection(destination: Option<&str>, id: Option<u64>) -> Selection {
@@ -171,28 +180,16 @@ fn selection(destination: Option<&str>, id: Option<u64>) -> Selection {
 }
 
 fn selection_query(Selection { destination, id }: &Selection) -> String {
-    let destination = destination.as_ref().map(|name| format!("destination={}", encoded(name.as_str())));
+    let destination = destination.as_ref().map(|name| format!("destination={}", encode(name.as_str())));
     destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect::<Vec<_>>().join("&")
 }
 
 fn replay_quarantine(source: &Source, selection: &Selection, out: &mut dyn Write) -> CommandResult<Exit> {
-    let value = source.replay(&format!("quarantine/replay?{}", selection_query(selection)))?;
-    crate::commands::text::replayed(&value, out)?;
-    let has_failures = |row: &Value| row["refused"] != 0 || row["left"] != 0;
-    let is_incomplete = value["destinations"].as_array().is_some_and(|rows| rows.iter().any(has_failures));
+    let response: QuarantineReplayResponse =
+        source.post(&format!("quarantine/replay?{}", selection_query(selection)))?;
+    output::replayed(&response, out)?;
+    let is_incomplete = response.destinations.iter().any(|row| row.refused > 0 || row.left > 0);
     Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
-}
-
-fn print(
-    value: &Value,
-    format: Format,
-    text: impl Fn(&Value, &mut dyn Write) -> io::Result<()>,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    match format {
-        Format::Json => writeln!(out, "{value:#}"),
-        Format::Text => text(value, out),
-    }
 }
 
 /// Where the WALs are read from.
@@ -211,9 +208,11 @@ impl Source {
             Ok(LockHolder::Process(pid)) => pid,
             // The directory belongs to another user, but that user's gateway may still respond.
             Err(e @ InspectError::Unreadable { .. }) => {
-                let response = Client::new(config).and_then(|client| Ok((client.get("stats", SHORT_TIMEOUT)?, client)));
+                let response = Client::new(config).and_then(|client| Ok((remote_stats(&client)?.body, client)));
                 return match response {
-                    Ok((stats, client)) if stats["path"] == *path.display().to_string() => Ok(Source::Gateway(client)),
+                    Ok((stats, client)) if stats.storage.path == path.display().to_string() => {
+                        Ok(Source::Gateway(client))
+                    }
                     _ => Err(Failure::storage(e)),
                 };
             }
@@ -224,9 +223,9 @@ impl Source {
             Failure(Exit::Unavailable, format!("{} is locked by {name}: {detail}", path.display()))
         };
         let client = Client::new(config).map_err(|e| locked_error(&e))?;
-        let stats = client.get("stats", SHORT_TIMEOUT).map_err(|e| locked_error(&e))?;
-        if pid.is_some() && stats["pid"] != json!(pid) {
-            let other = stats["path"].as_str().unwrap_or("another directory");
+        let storage = remote_stats(&client).map_err(|e| locked_error(&e))?.body.storage;
+        if pid.is_some() && storage.pid != pid {
+            let other = if storage.path.is_empty() { "another directory" } else { &storage.path };
             let address = client.address();
             return Err(locked_error(&format!(
                 "the gateway at {address} uses {other} instead; pass the configuration of the locking process with \
@@ -236,9 +235,9 @@ impl Source {
         Ok(Source::Gateway(client))
     }
 
-    fn stats(&self, loaded: &Loaded) -> Result<Value, Failure> {
+    fn stats(&self, loaded: &Loaded) -> Result<WithJson<WalStatsResponse>, Failure> {
         let inspection = match self {
-            Source::Gateway(client) => return client.get("stats", SHORT_TIMEOUT).map_err(unavailable),
+            Source::Gateway(client) => return remote_stats(client).map_err(unavailable),
             Source::Folder(inspection) => inspection,
         };
         let mut logs = Vec::new();
@@ -246,62 +245,61 @@ impl Source {
             let configured = |id: &_| (!loaded.built_in()).then(|| is_configured(&loaded.config, &view.name, id));
             logs.push(log_json::stats(&view, now_ns(), &configured));
         }
-        let mut value = with_storage_info(inspection, logs);
-        value["max_bytes"] = loaded.config.storage.max.into();
-        Ok(value)
+        Ok(WithJson::new(WalStatsResponse {
+            storage: storage_info(inspection),
+            max_bytes: loaded.config.storage.max,
+            logs,
+        }))
     }
 
     fn log_names(&self) -> Result<Vec<String>, Failure> {
         let stats = match self {
-            Source::Gateway(client) => client.get("stats", SHORT_TIMEOUT).map_err(unavailable)?,
+            Source::Gateway(client) => remote_stats(client).map_err(unavailable)?.body,
             Source::Folder(inspection) => return Ok(inspection.logs.clone()),
         };
-        Ok(crate::commands::text::each(&stats["logs"]).filter_map(|log| log["name"].as_str()).map(Into::into).collect())
+        Ok(stats.logs.into_iter().map(|log| log.name).collect())
     }
 
-    fn verify(&self) -> Result<Value, Failure> {
+    fn verify(&self) -> Result<WithJson<VerifyResponse>, Failure> {
         let inspection = match self {
-            Source::Gateway(client) => return client.post("verify", LONG_TIMEOUT).map_err(unavailable),
+            Source::Gateway(client) => return client.post("wal/verify", LONG_TIMEOUT).map_err(unavailable),
             Source::Folder(inspection) => inspection,
         };
-        let logs: Vec<Value> =
-            views(inspection)?.iter().map(|view| log_json::verified(&view.name, &view.verify())).collect();
-        let ok = inspection.problems.is_empty() && logs.iter().all(|log| log["ok"] == true);
-        let mut value = with_storage_info(inspection, logs);
-        value["ok"] = ok.into();
-        Ok(value)
+        let logs: Vec<_> = views(inspection)?.iter().map(log_json::verify).collect();
+        let ok = inspection.problems.is_empty() && logs.iter().all(|log| log.ok);
+        Ok(WithJson::new(VerifyResponse { ok, storage: storage_info(inspection), logs }))
     }
 
-    fn quarantine(&self, limit: usize) -> Result<Value, Failure> {
+    fn quarantine(&self, limit: usize) -> Result<WithJson<QuarantineResponse>, Failure> {
         match self {
             Source::Gateway(client) => {
-                client.get(&format!("quarantine?limit={limit}"), LONG_TIMEOUT).map_err(unavailable)
+                client.get(&format!("wal/quarantine?limit={limit}"), LONG_TIMEOUT).map_err(unavailable)
             }
-            Source::Folder(inspection) => match quarantine_of(inspection)? {
-                Some(view) => Ok(log_json::quarantine_list(&view, &mut Summary::default(), limit, None)),
-                None => Ok(json!({"total": 0, "bytes": 0, "records": 0, "items": []})),
-            },
+            Source::Folder(inspection) => {
+                let list = |view| log_json::quarantine_list(&view, &mut Summary::default(), limit, None);
+                Ok(WithJson::new(quarantine_of(inspection)?.map(list).unwrap_or_default()))
+            }
         }
     }
 
     /// Sends a request that needs a running gateway, because only that has destinations.
-    fn replay(&self, path: &str) -> Result<Value, Failure> {
+    fn post<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         let Source::Gateway(client) = self else {
             let text =
                 "this command needs a running gateway, and none is using the storage directory; start it and retry"
                     .to_owned();
             return Err(Failure(Exit::Unavailable, text));
         };
-        client.post(path, LONG_TIMEOUT).map_err(|e| match e {
+        client.post(&format!("wal/{path}"), LONG_TIMEOUT).map_err(|e| match e {
             ClientError::Refused { status: 404 | 409 | 503, message, .. } => Failure(Exit::Failed, message),
             e => unavailable(e),
         })
     }
 
-    fn quarantine_item(&self, id: u64) -> Result<Value, Failure> {
+    fn quarantine_item(&self, id: u64) -> Result<QuarantineItemResponse, Failure> {
         let missing = || Failure(Exit::Failed, format!("no quarantined item has the ID {id}"));
         match self {
-            Source::Gateway(client) => client.get(&format!("quarantine/{id}"), LONG_TIMEOUT).map_err(|e| match e {
+            Source::Gateway(client) => client.get(&format!("wal/quarantine/{id}"), LONG_TIMEOUT).map_err(|e| match e {
                 ClientError::Refused { status: 404, .. } => missing(),
                 e => unavailable(e),
             }),
@@ -327,12 +325,11 @@ fn quarantine_of(inspection: &Inspection) -> Result<Option<LogView>, Failure> {
     }
 }
 
-fn with_storage_info(inspection: &Inspection, logs: Vec<Value>) -> Value {
-    json!({
-        "path": inspection.path.display().to_string(),
-        "pid": null,
-        "node": inspection.node.map(|node| node.to_string()),
-        "problems": inspection.problems,
-        "logs": logs,
-    })
+fn remote_stats(client: &Client) -> Result<WithJson<WalStatsResponse>, ClientError> {
+    client.get("wal/stats", SHORT_TIMEOUT)
+}
+
+fn storage_info(inspection: &Inspection) -> StorageInfo {
+    let (path, node) = (inspection.path.display().to_string(), inspection.node.map(|node| node.to_string()));
+    StorageInfo { path, pid: None, node, problems: Some(inspection.problems.clone()) }
 }

@@ -5,9 +5,9 @@
 use super::forget::StoppedStorage;
 use super::{CommandResult, Failure, Source, quarantine_of, selection_query};
 use crate::cli::Exit;
-use crate::commands::text::{each, number, printable, size};
+use crate::commands::text::{counted, printable, size};
+use api::PurgeResponse;
 use config::Config;
-use serde_json::{Value, json};
 use std::io::Write;
 use store::QuarantineLog;
 use store::quarantine::{Selection, preview_purge};
@@ -24,22 +24,20 @@ pub(super) fn purge(
 ) -> CommandResult<Exit> {
     let response = match source {
         Source::Gateway(_) => {
-            source.replay(&format!("quarantine/purge?confirm={is_confirmed}&{}", selection_query(selection)))?
+            source.post(&format!("quarantine/purge?confirm={is_confirmed}&{}", selection_query(selection)))?
         }
         Source::Folder(inspection) => match quarantine_of(inspection)? {
             Some(_) if is_confirmed => purge_stopped(config, inspection, selection)?,
             Some(view) => preview_purge(&view, selection),
-            None => json!({"destinations": []}),
+            None => PurgeResponse::default(),
         },
     };
     let verb = if is_confirmed { "deleted" } else { "would delete" };
-    for row in each(&response["destinations"]) {
-        let (destination, signal) = (printable(&row["destination"], usize::MAX), printable(&row["signal"], 16));
-        let (records, bytes) = (number(&row["records"]), size(&row["bytes"]));
-        let noun = if records == 1 { "record" } else { "records" };
-        writeln!(out, "{destination}: {verb} {records} {noun} of {signal} ({bytes})")?;
+    for row in &response.destinations {
+        let (destination, signal) = (printable(&row.destination, usize::MAX), printable(&row.signal, 16));
+        writeln!(out, "{destination}: {verb} {} of {signal} ({})", counted(row.records, "record"), size(row.bytes))?;
     }
-    if each(&response["destinations"]).next().is_none() {
+    if response.destinations.is_empty() {
         writeln!(out, "no quarantined record matches")?;
     } else if !is_confirmed {
         writeln!(out, "Nothing was deleted. Repeat the command with --yes to delete these records permanently.")?;
@@ -48,7 +46,7 @@ pub(super) fn purge(
     Ok(Exit::Success)
 }
 
-fn purge_stopped(config: &Config, inspection: &Inspection, selection: &Selection) -> Result<Value, Failure> {
+fn purge_stopped(config: &Config, inspection: &Inspection, selection: &Selection) -> Result<PurgeResponse, Failure> {
     let storage = StoppedStorage::lock(config, &inspection.logs)?;
     let log = storage.open(QUARANTINE)?;
     log.register(&[QuarantineLog::retaining_destination()], now_ns()).map_err(Failure::storage)?;

@@ -16,7 +16,7 @@ use rustls::pki_types::CertificateDer;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use telemetry::{Peer, unix_ms};
+use telemetry::unix_ms;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -69,7 +69,12 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
     };
     let node = hello.node.to_string();
     tracing::info!(%address, node, name = hello.name, certificate = names.join(" "), "an edge has connected");
-    let peer = Peer { name: hello.name.clone(), certificate: names, address: address.to_string(), since_ms: unix_ms() };
+    let peer = api::ConnectedEdge {
+        name: hello.name.clone(),
+        certificate: names,
+        address: address.to_string(),
+        since_ms: unix_ms(),
+    };
     context.telemetry.edges().arrived(node.clone(), peer);
     let why = serve(&context, &connection, &mut control, &hello, stopped).await;
     context.telemetry.edges().left(&node);

@@ -301,7 +301,7 @@ async fn send_reports(telemetry: &Telemetry, out: &mut SendStream) {
         {
             return;
         }
-        tokio::time::sleep(model::node_report::REPORT_INTERVAL).await;
+        tokio::time::sleep(api::NODE_REPORT_INTERVAL).await;
     }
 }
 

@@ -59,9 +59,7 @@ impl Gateway {
     /// Returns the node and text of each quarantined item, newest first.
     fn quarantined(&self) -> Vec<(String, String)> {
         let list = self.store.quarantine_list(10, None).expect("the quarantine is readable");
-        let text = |item: &serde_json::Value, key: &str| item[key].as_str().unwrap_or_default().to_owned();
-        let items = list["items"].as_array().expect("items is an array");
-        items.iter().map(|item| (text(item, "node"), text(item, "text"))).collect()
+        list.items.into_iter().map(|item| (item.node, item.text)).collect()
     }
 
     fn waits(&self, signal: Signal, id: &str) -> u64 {

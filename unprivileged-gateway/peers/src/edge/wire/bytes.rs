@@ -7,8 +7,8 @@ use super::message::{
     Ack, BUNDLE_BYTES_MAX, Begin, Bundle, Cause, Frame, Gap, GoAway, Hello, KeyProof, Message, PendingDestination,
     Reason, Refused, StoredUpTo, UndeliveredRest, Welcome,
 };
+use api::NodeReport;
 use model::Malformed;
-use model::node_report::NodeReport;
 use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};
 
 /// The size of the header before every message.

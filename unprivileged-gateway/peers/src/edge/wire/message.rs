@@ -2,7 +2,7 @@
 //!
 //! Discriminants are written by [`super::bytes`] and never reused.
 
-use model::node_report::NodeReport;
+use api::NodeReport;
 use wal::{Codec, Epoch, NodeId};
 
 /// The protocol version. Both sides send theirs first.

@@ -207,18 +207,18 @@ fn the_status_shows_the_connected_probe_and_the_last_error() {
         let status = ipc::Status { at_ns: n * 1_000_000_000, cpus, cpu_ns: n * 5_000_000, ..ipc::Status::default() };
         connection.emit(0, &Message::Status(Box::new(status)), b"");
     }
-    let third = |status: &serde_json::Value| status["cpus"][0]["samples"] == 291;
+    let third = |status: &ipc::Status| status.cpus[0].samples == 291;
     eventually("three status messages arrive", || gateway.probe_state.shown().status.as_ref().is_some_and(third));
     let shown = gateway.probe_state.shown();
     assert!(shown.connected && shown.configured);
-    assert_eq!(shown.hello.as_ref().map(|h| &h["start"]), Some(&serde_json::json!("07".repeat(16))));
-    assert_eq!(shown.status.map(|s| s["cpus"][0]["samples"].clone()), Some(serde_json::json!(291)));
+    assert_eq!(shown.hello.map(|hello| hello.start), Some("07".repeat(16)));
+    assert_eq!(shown.status.map(|status| status.cpus[0].samples), Some(291));
     assert!((shown.rates.probe_cpu_percent - 0.5).abs() < 1e-9);
     assert_eq!(gateway.telemetry.probe().samples(), (291, 0));
     connection.emit(0, &Message::Hello(hello(7)), b"");
     connection.hung_up();
     eventually("the probe is disconnected", || !gateway.probe_state.is_connected());
     let error = gateway.probe_state.shown().last_error.expect("the error is recorded");
-    assert!(error["text"].as_str().is_some_and(|t| t.contains("second Hello")), "{error}");
+    assert!(error.text.contains("second Hello"), "{error:?}");
     gateway.end();
 }

@@ -4,6 +4,7 @@ mod replay;
 mod trouble;
 
 use super::*;
+use crate::cli::Format;
 use crate::status::Status;
 use admin::reloads::ReloadHandle;
 use admin::wal_service::StoreAdmin;
@@ -18,6 +19,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, any_value};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use peers::cluster::Cluster;
 use prost::Message;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -261,9 +263,9 @@ async fn pages_of_an_export_join_without_gap_or_repeat() {
     let (mut from, mut seqs, mut pages) = (0, Vec::new(), 0);
     loop {
         let page = log_json::export_page(&view, from, 300);
-        seqs.extend(page["frames"].as_array().unwrap().iter().map(|frame| frame["seq"].as_u64().unwrap()));
+        seqs.extend(page.frames.iter().map(|frame| frame.seq));
         pages += 1;
-        let Some(next) = page["next"].as_u64() else { break };
+        let Some(next) = page.next else { break };
         from = next;
     }
     assert_eq!(seqs, (1..=21).collect::<Vec<_>>());

@@ -11,7 +11,7 @@ fn set_aside(to: &str) -> WalCommand {
 
 fn status(fixture: &TestGateway) -> Value {
     let client = Client::new(&fixture.loaded(NEW).config).unwrap();
-    client.api("status", SHORT_TIMEOUT).unwrap()["destinations"][0].clone()
+    client.get::<Value>("status", SHORT_TIMEOUT).unwrap()["destinations"][0].clone()
 }
 
 fn fails_on_a_record(ledger: &Ledger) {

@@ -1,10 +1,14 @@
 //! Tests of the admin server's responses: status, metrics, health, web UI, errors and queries.
 
 use super::*;
+use api::{
+    ForgetResponse, QuarantineItem, QuarantineItemResponse, QuarantineResponse, VerifyResponse, WalStatsResponse,
+};
 use model::envelope::IntakeMetadata;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use prost::Message as _;
+use std::collections::BTreeSet;
 use telemetry::Format;
 
 pub(super) fn request(severities: &[i32]) -> Vec<u8> {
@@ -233,24 +237,47 @@ async fn no_query_string_panics_or_hangs() {
     }
 }
 
-/// Holds one quarantined item, and records the calls of `forget`.
+#[tokio::test]
+async fn the_router_has_the_paths_and_methods_of_the_openapi_document() {
+    let document = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json")).unwrap();
+    let document: serde_json::Value = serde_json::from_slice(&document).unwrap();
+    let paths = document["paths"].as_object().unwrap();
+    let routed: BTreeSet<&str> = routes().into_iter().map(|(path, _)| path).collect();
+    assert_eq!(routed, paths.keys().map(String::as_str).collect(), "update api/src/openapi/routes.rs");
+    let (fixture, key) = (fixture().await, format!("Authorization: Bearer {TOKEN}"));
+    for (path, methods) in paths {
+        // No route accepts PATCH, so the response lists the methods that the path does accept.
+        let reply = fixture.send_request(&format!("PATCH {}", path.replace(['{', '}'], "")), &[&key]).await;
+        let allowed = reply.header("allow").unwrap().to_lowercase();
+        let allowed: BTreeSet<&str> = allowed.split(',').filter(|method| *method != "head").collect();
+        assert_eq!(allowed, methods.as_object().unwrap().keys().map(String::as_str).collect(), "{path}");
+    }
+}
+
+/// Holds one quarantined item, and records the arguments of `quarantine` and `forget`.
 struct FakeWalAdmin(Mutex<Vec<String>>);
 
 impl WalAdmin for FakeWalAdmin {
-    fn stats(&self) -> Result<serde_json::Value, ApiError> {
-        Ok(serde_json::json!({ "logs": {} }))
+    fn stats(&self) -> Result<WalStatsResponse, ApiError> {
+        Ok(WalStatsResponse::default())
     }
-    fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<serde_json::Value, ApiError> {
-        Ok(serde_json::json!({ "limit": limit, "before": before }))
+    fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<QuarantineResponse, ApiError> {
+        self.0.lock().unwrap().push(format!("{limit} before {before:?}"));
+        Ok(QuarantineResponse::default())
     }
-    fn quarantined(&self, id: u64) -> Result<serde_json::Value, ApiError> {
-        if id == 7 { Ok(serde_json::json!({ "id": 7 })) } else { Err(ApiError::missing("no such record")) }
+    fn quarantined(&self, id: u64) -> Result<QuarantineItemResponse, ApiError> {
+        let item = QuarantineItem { id, ..Default::default() };
+        if id == 7 {
+            Ok(QuarantineItemResponse { item, ..Default::default() })
+        } else {
+            Err(ApiError::missing("no such record"))
+        }
     }
-    fn forget(&self, kind: &str, name: &str) -> Result<serde_json::Value, ApiError> {
+    fn forget(&self, kind: &str, name: &str) -> Result<ForgetResponse, ApiError> {
         self.0.lock().unwrap().push(format!("{kind}/{name}"));
-        Ok(serde_json::json!({ "records": 3 }))
+        Ok(ForgetResponse { records: 3, ..Default::default() })
     }
-    fn verify(&self) -> Result<serde_json::Value, ApiError> {
+    fn verify(&self) -> Result<VerifyResponse, ApiError> {
         panic!("a bug in the handler")
     }
 }
@@ -260,8 +287,7 @@ async fn wal_routes_call_the_service_and_a_panic_fails_only_one_request() {
     let service = Arc::new(FakeWalAdmin(Mutex::default()));
     let fixture = fixture_with(Http::default(), service.clone()).await;
     assert_eq!(fixture.get("/api/v1/wal/stats").await.status, 200);
-    let page = fixture.get("/api/v1/wal/quarantine?limit=9999999&before=12").await.json();
-    assert_eq!((page["limit"].as_u64(), page["before"].as_u64()), (Some(1000), Some(12)));
+    assert_eq!(fixture.get("/api/v1/wal/quarantine?limit=9999999&before=12").await.status, 200);
     assert_eq!(fixture.get("/api/v1/wal/quarantine/7").await.json()["id"], 7);
     assert_eq!(fixture.get("/api/v1/wal/quarantine/8").await.status, 404);
     let key = format!("Authorization: Bearer {TOKEN}");
@@ -269,7 +295,7 @@ async fn wal_routes_call_the_service_and_a_panic_fails_only_one_request() {
         fixture.send_request(&format!("POST /api/v1/wal/{path}"), &[&key, "Content-Length: 0"]).await
     };
     assert_eq!(post("forget/loki/old%20logs").await.json()["records"], 3);
-    assert_eq!(*service.0.lock().unwrap(), ["loki/old logs"]);
+    assert_eq!(*service.0.lock().unwrap(), ["1000 before Some(12)", "loki/old logs"]);
     let reply = post("verify").await;
     assert_eq!(reply.status, 500);
     assert!(reply.json()["error"].is_string());

@@ -1,0 +1,98 @@
+//! The active configuration, previews of another one, and the process log.
+
+use std::collections::BTreeMap;
+
+serializable!(
+    /// The active configuration with secrets masked, and the changes that have not been applied.
+    pub struct ConfigResponse {
+        #[serde(flatten)]
+        pub active: ActiveConfig,
+        /// The latest reload, if it failed.
+        pub refused: Option<FailedReload>,
+        /// The keys whose new value takes effect only after a restart.
+        pub needs_restart: Vec<&'static str>,
+        /// The changed values of those keys.
+        pub waiting: Vec<KeyChange>,
+    }
+
+    /// The active configuration, with secrets masked.
+    #[derive(Default)]
+    pub struct ActiveConfig {
+        pub yaml: String,
+        pub files: Vec<String>,
+        pub explain: Vec<ConfigValue>,
+    }
+
+    /// One value and its origin, as `gateway config print --explain` lists it.
+    #[derive(PartialEq, Eq)]
+    pub struct ConfigValue {
+        pub path: String,
+        pub value: String,
+        #[cfg_attr(test, schemars(extend("enum" = ["default", "file", "env", "flag"])))]
+        pub layer: &'static str,
+        /// The origin, such as `gateway.yaml:3`, `BULKHEAD_HTTP` or `--http`. For a default, it names what determined
+        /// the value, or is empty.
+        #[serde(rename = "where")]
+        pub place: String,
+    }
+
+    #[derive(serde::Deserialize)]
+    pub struct DiffRequest {
+        /// The name and contents of each file.
+        pub files: Vec<(String, String)>,
+        /// The environment variables that the files refer to.
+        #[serde(default)]
+        pub variables: BTreeMap<String, String>,
+    }
+);
+
+deserializable!(
+    pub struct FailedReload {
+        pub at_ms: u64,
+        /// The error, as `gateway check` prints it.
+        pub text: String,
+    }
+
+    /// An estimate of what another configuration would change.
+    pub struct DiffResponse {
+        pub changes: Vec<KeyChange>,
+        /// Whether the configurations are identical, including their secrets.
+        pub is_same: bool,
+        /// The keys whose new value would take effect only after a restart.
+        pub needs_restart: Vec<String>,
+        /// The URL and job of each target that would be added.
+        pub targets_won: Vec<String>,
+        /// The URL and job of each target that would be removed.
+        pub targets_lost: Vec<String>,
+        pub drops: Vec<DroppedShare>,
+        pub notes: Vec<String>,
+    }
+
+    /// A changed key, with secrets masked. A value is null if the key is absent on that side.
+    pub struct KeyChange {
+        pub path: String,
+        pub old: Option<String>,
+        pub new: Option<String>,
+        pub needs_restart: bool,
+    }
+
+    /// How many recent records or series the new rules would drop.
+    pub struct DroppedShare {
+        /// Describes the rules and the data that they were tried on.
+        pub by: String,
+        pub dropped: u64,
+        pub of: u64,
+    }
+
+    pub struct ProcessLogResponse {
+        /// The log filter, in the syntax of `gateway log-level`.
+        pub level: String,
+        /// The latest lines, separated by newlines.
+        pub lines: String,
+    }
+
+    pub struct LogLevelResponse {
+        /// The log filter that is now in effect.
+        pub level: String,
+    }
+);

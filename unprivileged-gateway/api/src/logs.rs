@@ -1,0 +1,85 @@
+//! Log lines of the local view and the WAL, and their patterns.
+
+use crate::CoveredRange;
+use std::collections::BTreeMap;
+
+deserializable!(
+    /// A log line with the labels and structured metadata that it would have in Loki.
+    #[derive(PartialEq)]
+    pub struct LogLine {
+        /// An opaque ID that sorts in order of arrival.
+        pub id: String,
+        pub ts_ns: String,
+        /// One of `trace`, `debug`, `info`, `warn`, `error`, `critical`, `fatal` and `unknown`.
+        pub level: String,
+        pub service: String,
+        pub line: String,
+        pub labels: BTreeMap<String, String>,
+        pub metadata: BTreeMap<String, String>,
+        /// The hexadecimal trace ID. It is empty if the line has none, as is `span_id`.
+        pub trace_id: String,
+        pub span_id: String,
+    }
+
+    pub struct PatternsResponse<P: Default = LogPattern> {
+        pub covers: CoveredRange,
+        /// The number of lines that match the filter.
+        pub matched: u64,
+        /// Whether lines were sampled, which makes the counts estimates.
+        pub sampled: bool,
+        /// The number of lines that did not fit into the maximum number of patterns.
+        pub other: u64,
+        /// The patterns, most frequent first.
+        pub patterns: Vec<P>,
+    }
+
+    pub struct LogPattern {
+        /// The line with `<*>` in place of its variable words.
+        pub pattern: String,
+        pub service: String,
+        pub level: String,
+        pub count: u64,
+        /// The receive time of the pattern's first line in the view.
+        pub first_ms: u64,
+        /// The number of lines in each equal part of the covered time range.
+        pub trend: Vec<u64>,
+    }
+);
+
+serializable!(
+    pub struct LogsResponse {
+        pub covers: CoveredRange,
+        /// The number of lines in the requested time range.
+        pub total: u64,
+        /// The number of lines that match the whole filter.
+        pub matched: u64,
+        pub facets: LogFacets,
+        pub histogram: LogHistogram,
+        /// The lines, most recently received first.
+        pub lines: Vec<LogLine>,
+    }
+
+    /// Line counts by value. Each facet applies all filters but its own, so that the other choices stay visible.
+    #[derive(Default)]
+    pub struct LogFacets {
+        pub level: BTreeMap<String, u64>,
+        pub service: BTreeMap<String, u64>,
+    }
+
+    /// Matched lines by level over time.
+    #[derive(Default)]
+    pub struct LogHistogram {
+        pub t0_ms: u64,
+        pub step_ms: u64,
+        pub levels: BTreeMap<String, Vec<u64>>,
+    }
+
+    /// The lines that have arrived since the previous `logs` event.
+    #[derive(Default, PartialEq)]
+    pub struct LogsEvent {
+        /// The lines, oldest first.
+        pub lines: Vec<LogLine>,
+        /// The number of lines that the client missed. It may include lines that do not match the filter.
+        pub skipped: u64,
+    }
+);

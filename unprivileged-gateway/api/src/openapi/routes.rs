@@ -1,0 +1,288 @@
+//! The table of routes, with their parameters, responses and errors.
+
+use super::{Document, Operation, Parameter};
+use crate::*;
+use schemars::JsonSchema;
+
+const TIME_RANGE: &[Parameter] =
+    &[("from_ms", "integer", "The start of the time range."), ("to_ms", "integer", "The end of the time range.")];
+const SEARCH: Parameter = ("q", "string", "A search: words, \"a phrase\", -excluded, key=value or /regex/.");
+const LIMIT: Parameter = ("limit", "integer", "The maximum number of results.");
+const CURSOR: Parameter = ("cursor", "string", "The `next` of the previous page.");
+const TRACE_ID: Parameter = ("trace_id", "string", "A trace ID of 32 hexadecimal digits.");
+const LOG_FILTER: &[Parameter] = &[
+    SEARCH,
+    ("level", "string", "Levels, separated by commas."),
+    ("service", "string", "Services, separated by commas."),
+    TRACE_ID,
+    ("label.NAME", "string", "The exact value of the label or metadata NAME. There may be several such parameters."),
+];
+const TRACE_FILTER: &[Parameter] = &[
+    SEARCH,
+    ("service", "string", "The name of a service."),
+    ("status", "string", "`error` selects failures."),
+    ("min_ms", "number", "The minimum duration."),
+];
+const PROFILE_FILTER: &[Parameter] = &[
+    ("service", "string", "The service of the profile, or of its process's logs and spans."),
+    ("pid", "integer", "A process ID."),
+    ("pod", "string", "A pod as `NAMESPACE/POD`."),
+    ("kind", "string", "`cpu` (the default) or `off_cpu`."),
+];
+const TARGET: &[Parameter] =
+    &[("scrapePool!", "string", "The target's job."), ("key!", "string", "The target's `key`.")];
+const DESTINATION: &[Parameter] =
+    &[("kind", "string", "The destination's kind, such as `loki`."), ("name", "string", "The destination's name.")];
+const SELECTION: &[Parameter] = &[
+    ("destination", "string", "Selects the items of one destination, as `KIND/NAME`."),
+    ("id", "integer", "Selects one item."),
+];
+
+const NO_VIEW: (u16, &str) = (409, "The local view is disabled.");
+const NOT_STORED: (u16, &str) = (404, "The gateway does not store this signal.");
+const NO_TARGET: (u16, &str) = (404, "This gateway does not scrape the target.");
+const NO_DESTINATION: (u16, &str) = (404, "The destination is unknown.");
+const REPLAYING: (u16, &str) = (409, "A replay or a purge is in progress.");
+
+/// The data of an event named `status`, `logs` or `traces`.
+#[derive(JsonSchema)]
+#[schemars(untagged)]
+#[expect(dead_code, reason = "only the schema is used")]
+enum EventData {
+    Status(Box<StatusResponse>),
+    Logs(LogsEvent),
+    Traces(TracesEvent),
+}
+
+pub(super) fn add_all(api: &mut Document) {
+    health(api);
+    gateway(api);
+    cluster(api);
+    queries(api);
+    wal(api);
+}
+
+fn health(api: &mut Document) {
+    api.route("GET /-/ready", "Checks whether the gateway can accept traffic.")
+        .open()
+        .text(200, "The gateway is ready.")
+        .text(503, "The reasons why it is not ready.");
+    api.route("GET /-/healthy", "Checks whether every component works.")
+        .open()
+        .text(200, "The gateway is healthy.")
+        .text(500, "The components that have failed.");
+    api.route("GET /-/live", "Checks whether the process responds.")
+        .open()
+        .text(200, "The gateway is live.")
+        .text(500, "The store does not respond.");
+    api.route("GET /metrics", "Returns the gateway's own metrics.")
+        .open()
+        .text(200, "Prometheus text, OpenMetrics or protobuf, according to the Accept header.");
+    api.route("POST /-/reload", "Reloads the configuration. A loopback client needs no credentials.")
+        .text(200, "What the reload changed.")
+        .text(400, "The errors. The previous configuration stays active.");
+}
+
+fn gateway(api: &mut Document) {
+    api.route("GET /api/v1/status", "Returns the sources, WALs and destinations.").json::<StatusResponse>();
+    api.route("GET /api/v1/events", "Streams the status every second, and new traces and log lines.")
+        .parameters(&[("logs", "string", "`1` adds `logs` events for the lines that match the other parameters.")])
+        .parameters(LOG_FILTER)
+        .parameters(TIME_RANGE)
+        .status(200, "Server-sent events. The schema describes the data of one event.")
+        .content::<EventData>(200, "text/event-stream")
+        .errors(&[(503, "Too many event streams are open.")]);
+    api.route("GET /api/v1/history", "Returns the data of the overview's charts.")
+        .parameters(&[("window_s", "integer", "The length of the history. The default and maximum is 900.")])
+        .json::<HistoryResponse>();
+    api.route("GET /api/v1/config", "Returns the active configuration.").json::<ConfigResponse>();
+    api.route("POST /api/v1/config/diff", "Previews another configuration without applying it.")
+        .body::<DiffRequest>()
+        .json::<DiffResponse>()
+        .errors(&[(422, "The configuration is invalid, or too large for a preview.")]);
+    api.route("GET /api/v1/probe", "Returns the probe's status.").json::<ProbeResponse>();
+    api.route("GET /api/v1/log", "Returns the latest lines of the process log.").json::<ProcessLogResponse>();
+    api.route("POST /api/v1/log", "Sets the log level until the gateway exits.")
+        .parameters(&[("level!", "string", "A filter in the syntax of `gateway log-level`.")])
+        .json::<LogLevelResponse>();
+    api.route("GET /api/v1/usage", "Returns the volume of each sender.")
+        .parameters(&[("by", "string", "`service` (the default), `namespace` or `app`.")])
+        .json::<UsageResponse>();
+    api.route("GET /api/v1/targets", "Lists the scrape jobs and targets.")
+        .parameters(&[
+            ("state", "string", "`active`, `dropped` or `any` (the default)."),
+            ("scrapePool", "string", "The ID of a job."),
+            ("health", "string", "`up`, `down` or `unknown`."),
+            ("search", "string", "Words that must all occur in the labels, the URL or the error."),
+            LIMIT,
+            ("offset", "integer", "The number of active targets to skip."),
+        ])
+        .json::<TargetsResponse>();
+    api.route("GET /api/v1/targets/relabeling", "Returns a target's labels after each relabelling rule.")
+        .parameters(TARGET)
+        .json::<RelabelingResponse>()
+        .errors(&[NO_TARGET]);
+    api.route("POST /api/v1/targets/response", "Fetches a target and returns its response.")
+        .parameters(TARGET)
+        .json::<TargetResponse>()
+        .errors(&[NO_TARGET, (502, "The request to the target failed.")]);
+}
+
+fn cluster(api: &mut Document) {
+    api.route("GET /api/v1/cluster", "Returns the members of the cluster.").json::<ClusterResponse>();
+    api.route("GET /api/v0/web/cluster", "Equals `/api/v1/cluster`, but needs no credentials on loopback.")
+        .json::<ClusterResponse>();
+    api.route("GET /api/v0/web/peers", "Lists the members as Alloy does. It needs no credentials on loopback.")
+        .json::<Vec<Peer>>();
+    api.route("GET /api/v1/cluster/compare", "Compares the other members' views with this one's.")
+        .json::<Vec<PeerViewDiff>>();
+    api.route("GET /api/v1/cluster/owner", "Finds the members that scrape the matching targets.")
+        .parameters(&[("labels!", "string", "A label set such as `{job=\"node\"}`.")])
+        .json::<OwnersResponse>();
+    let errors = [(404, "The cluster does not use this port."), (413, "The message is too large.")];
+    api.route("POST /api/v1/cluster/packet", "Internal: receives a gossip packet, sealed with the cluster key.")
+        .open()
+        .status(204, "The packet was received.")
+        .errors(&errors);
+    api.route("POST /api/v1/cluster/exchange", "Internal: exchanges member lists, sealed with the cluster key.")
+        .open()
+        .status(200, "The sealed response.")
+        .content::<String>(200, "application/octet-stream")
+        .errors(&errors);
+    api.route("POST /api/v1/leave", "Makes the gateway hand over its backlog and exit.")
+        .status(202, "The handover has begun.")
+        .content::<LeaveResponse>(202, "application/json")
+        .errors(&[(409, "Clustering is disabled.")]);
+    api.route("GET /api/v1/fleet", "Lists the nodes that report to this gateway.")
+        .parameters(&[LIMIT])
+        .json::<FleetResponse>();
+    api.route("POST /api/v1/fleet/{id}", "Receives the report of a node.")
+        .parameters(&[("id", "string", "The node ID as 32 hexadecimal digits.")])
+        .body::<NodeReport>()
+        .status(204, "The report was recorded.")
+        .errors(&[(413, "The report is larger than 16 KiB.")]);
+}
+
+fn queries(api: &mut Document) {
+    api.route("GET /api/v1/logs", "Searches the log lines in the local view.")
+        .parameters(LOG_FILTER)
+        .parameters(TIME_RANGE)
+        .parameters(&[
+            LIMIT,
+            ("before", "string", "Selects lines that arrived before the line with this ID."),
+            ("sort", "string", "`time` sorts the returned lines by their timestamps instead of their arrival."),
+        ])
+        .json::<LogsResponse>()
+        .errors(&[NO_VIEW]);
+    api.route("GET /api/v1/patterns", "Counts the log lines in the local view by pattern.")
+        .parameters(LOG_FILTER)
+        .parameters(TIME_RANGE)
+        .json::<PatternsResponse>()
+        .errors(&[NO_VIEW]);
+    api.route("GET /api/v1/services", "Returns the rates, errors and latency of each service.")
+        .json::<ServicesResponse>()
+        .errors(&[NO_VIEW]);
+    api.route("GET /api/v1/traces", "Searches the traces in the local view.")
+        .parameters(TRACE_FILTER)
+        .parameters(TIME_RANGE)
+        .parameters(&[
+            LIMIT,
+            ("own", "string", "`0` omits the gateway's own traces."),
+            ("sort", "string", "`newest` (the default) or `slowest`."),
+        ])
+        .json::<TracesResponse>()
+        .errors(&[NO_VIEW]);
+    api.route("GET /api/v1/traces/{id}", "Returns the spans of a trace in the local view.")
+        .parameters(&[("id", "string", TRACE_ID.2)])
+        .json::<TraceResponse>()
+        .errors(&[(404, "The trace is not in the local view."), NO_VIEW]);
+    api.route("GET /api/v1/series", "Lists the metrics in the local view.")
+        .parameters(&[("q", "string", "Text that the name or the help text must contain."), LIMIT])
+        .json::<SeriesResponse>()
+        .errors(&[NO_VIEW]);
+    api.route("GET /api/v1/query_range", "Returns the points of the matching series in the local view.")
+        .parameters(&[
+            ("query!", "string", "A selector such as `up{job=\"node\"}`."),
+            ("rate", "string", "`1` returns the increase per second."),
+            ("max_points", "integer", "The maximum number of points per series. The default is 300."),
+        ])
+        .parameters(TIME_RANGE)
+        .json::<RangeResponse>()
+        .errors(&[NO_VIEW]);
+    api.route("GET /api/v1/processes", "Lists the processes in the local view by CPU time.")
+        .parameters(PROFILE_FILTER)
+        .parameters(TIME_RANGE)
+        .json::<ProcessesResponse>()
+        .errors(&[NO_VIEW]);
+    profile(api.route("GET /api/v1/profile", "Merges the matching profiles in the local view."))
+        .errors(&[(404, "No samples match, and the format is `folded` or `pprof`."), NO_VIEW]);
+    profile(api.route("GET /api/v1/stored/profile", "Merges the matching profiles in the WAL."))
+        .errors(&[(404, "The gateway stores no profiles, or no samples match and the format is not `json`.")]);
+    api.route("GET /api/v1/stored/logs", "Searches the log lines in the WAL.")
+        .parameters(LOG_FILTER)
+        .parameters(TIME_RANGE)
+        .parameters(&[CURSOR])
+        .json::<StoredPage<LogLine>>()
+        .errors(&[NOT_STORED]);
+    api.route("GET /api/v1/stored/spans", "Searches the spans in the WAL.")
+        .parameters(TRACE_FILTER)
+        .parameters(TIME_RANGE)
+        .parameters(&[TRACE_ID, CURSOR])
+        .json::<StoredPage<Span>>()
+        .errors(&[NOT_STORED]);
+}
+
+fn profile(operation: Operation<'_>) -> Operation<'_> {
+    operation
+        .parameters(PROFILE_FILTER)
+        .parameters(TIME_RANGE)
+        .parameters(&[
+            ("format", "string", "`json` (the default), `folded` or `pprof`."),
+            ("lines", "string", "`1` keeps calls from different source lines separate."),
+        ])
+        .json::<ProfileResponse>()
+        .content::<String>(200, "text/plain")
+        .content::<String>(200, "application/octet-stream")
+}
+
+fn wal(api: &mut Document) {
+    api.route("GET /api/v1/wal/stats", "Returns the sizes and backlogs of the WALs.").json::<WalStatsResponse>();
+    api.route("POST /api/v1/wal/verify", "Reads every record and reports damage.").json::<VerifyResponse>();
+    api.route("GET /api/v1/wal/export/{log}", "Returns about 1 MiB of a WAL's frames.")
+        .parameters(&[("log", "string", "The name of the WAL."), ("from", "integer", "The first sequence number.")])
+        .json::<ExportResponse>()
+        .errors(&[(404, "There is no such WAL.")]);
+    api.route("GET /api/v1/wal/quarantine", "Lists the quarantined items.")
+        .parameters(&[LIMIT, ("before", "integer", "Selects items with a lower ID.")])
+        .json::<QuarantineResponse>();
+    api.route("GET /api/v1/wal/quarantine/{id}", "Returns a quarantined item with its payload.")
+        .parameters(&[("id", "integer", "The item's ID.")])
+        .json::<QuarantineItemResponse>()
+        .errors(&[(404, "There is no such item.")]);
+    api.route("POST /api/v1/wal/quarantine/replay", "Sends quarantined items to their destinations again.")
+        .parameters(SELECTION)
+        .json::<QuarantineReplayResponse>()
+        .errors(&[REPLAYING]);
+    api.route("POST /api/v1/wal/quarantine/purge", "Deletes quarantined items permanently.")
+        .parameters(SELECTION)
+        .parameters(&[("confirm", "boolean", "Without `true`, the items are only counted.")])
+        .json::<PurgeResponse>()
+        .errors(&[REPLAYING]);
+    api.route("POST /api/v1/wal/replay/{kind}/{name}", "Sends retained records to a destination again.")
+        .parameters(DESTINATION)
+        .parameters(&[
+            ("signal", "string", "Selects one signal."),
+            ("from", "integer", "The earliest receive time, in Unix milliseconds."),
+            ("to", "integer", "The end of the range of receive times, in Unix milliseconds."),
+        ])
+        .json::<ReplayResponse>()
+        .errors(&[(404, "The destination is unknown, or its kind does not support replays."), REPLAYING]);
+    api.route("POST /api/v1/wal/set-aside/{kind}/{name}", "Quarantines the records that a destination fails on.")
+        .parameters(DESTINATION)
+        .json::<SetAsideResponse>()
+        .errors(&[NO_DESTINATION, (409, "The destination is not failing on any record.")]);
+    api.route("POST /api/v1/wal/forget/{kind}/{name}", "Deletes the backlog of a removed destination.")
+        .parameters(DESTINATION)
+        .json::<ForgetResponse>()
+        .errors(&[NO_DESTINATION, (409, "The destination is still configured, or its WAL is not open.")]);
+}

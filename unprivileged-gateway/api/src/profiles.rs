@@ -1,0 +1,72 @@
+//! Profiled processes and flame graphs.
+
+use crate::CoveredRange;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+serializable!(
+    pub struct ProcessesResponse {
+        pub covers: CoveredRange,
+        pub total_samples: u64,
+        /// The sampling period of the newest window.
+        pub period_ns: u64,
+        /// The groups, in descending order of samples.
+        pub groups: Vec<ProcessGroup>,
+        /// The number of omitted groups.
+        pub cut: usize,
+        pub timeline: CpuTimeline,
+    }
+
+    /// The processes of one service, container and pod.
+    pub struct ProcessGroup {
+        pub service: Arc<str>,
+        /// The name of the process with the most samples.
+        pub comm: Arc<str>,
+        pub container: Arc<str>,
+        pub namespace: Arc<str>,
+        pub pod: Arc<str>,
+        pub samples: u64,
+        pub cpu_ms: f64,
+        /// The processes, in descending order of samples.
+        pub processes: Vec<ProcessSamples>,
+        /// The number of omitted processes.
+        pub cut: usize,
+    }
+
+    #[derive(PartialEq)]
+    pub struct ProcessSamples {
+        pub pid: u32,
+        pub comm: Arc<str>,
+        /// The script that the process runs. It is empty if unknown, as is `service`.
+        pub script: Arc<str>,
+        pub service: String,
+        pub samples: u64,
+    }
+
+    /// The CPU cores used by all groups over time.
+    #[derive(Default, PartialEq)]
+    pub struct CpuTimeline {
+        pub t0_ms: u64,
+        pub step_ms: u64,
+        pub cores: Vec<f64>,
+    }
+);
+
+deserializable!(
+    /// One flame graph.
+    pub struct ProfileResponse {
+        pub covers: CoveredRange,
+        pub samples: u64,
+        pub period_ns: u64,
+        /// Samples by the reason for which unwinding stopped.
+        pub ends: BTreeMap<String, u64>,
+        pub names: Vec<String>,
+        pub files: Vec<String>,
+        /// Each node is parent, name, file, kind, self and total; the first three are indices. Node 0 is the root, and
+        /// parents precede their children. The kinds are 0 for native user code, 1 for the kernel, 2 for Python, 3 for
+        /// the marker of a truncated stack, 4 for Java, 5 for JavaScript, 6 for PHP and 7 for Ruby.
+        pub nodes: Vec<[u64; 6]>,
+        /// The number of omitted nodes. The smallest are omitted first.
+        pub cut: usize,
+    }
+);
