@@ -254,30 +254,31 @@ export class Four {
 
   probe(now) {
     const socket = '/run/bulkhead/probe.sock';
+    const rates = { cpus: [], lost_per_s: 0, log_bytes_per_s: 0, probe_cpu_percent: 0 };
     if (this.name === 'unexpected' || this.name === 'first')
       return {
         configured: false,
         connected: false,
-        socket: null,
-        since_ms: null,
+        socket: '',
+        since_ms: 0,
         last_error: null,
         hello: null,
         status: null,
-        rates: null,
+        rates,
       };
     if (this.name === 'noprobe')
       return {
         configured: true,
         connected: false,
         socket,
-        since_ms: null,
+        since_ms: 0,
         last_error: {
           at_ms: now - 3_000,
           text: `${socket}: no such file; start the probe, or take probe.socket out of the configuration`,
         },
         hello: null,
         status: null,
-        rates: null,
+        rates,
       };
     const s = Math.round((now - this.started) / 1000);
     const evil = this.name === 'hostile';
@@ -347,7 +348,7 @@ export class Four {
         rows_used: 2_910_000,
         rows_max: 4_194_304,
         processes: 87,
-        rss_bytes: 51.8 * 2 ** 20,
+        rss_bytes: Math.round(51.8 * 2 ** 20),
         cpu_ns: s * 4.1e6,
         bpf_ns: evil ? 0 : s * 4.2e6,
         ring_bytes: 120_000,

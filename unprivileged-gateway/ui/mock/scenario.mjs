@@ -202,7 +202,7 @@ export class Scenario {
       accepted,
       refused: { full: no },
       dropped: {},
-      bytes: fill * 7 * GIB,
+      bytes: Math.round(fill * 7 * GIB),
       segments: 23,
       guarantee_bytes: GIB,
       capacity_bytes: 7 * GIB,

@@ -1,6 +1,6 @@
 // The interface between the shell and its pages. main.ts creates the one event stream, history and time window.
 import type { Stream } from './api/stream';
-import type { Status } from './api/types';
+import type { StatusResponse } from './api/types';
 import type { History } from './history';
 import type { PageLifecycle } from './page_lifecycle';
 import type { TimeWindow } from './timewindow';
@@ -11,7 +11,7 @@ export interface App {
   readonly history: History;
   readonly time: TimeWindow;
   /** Returns the latest status, or null before the first one arrives. */
-  status(): Status | null;
+  status(): StatusResponse | null;
 }
 
 export const PAGES = [

@@ -3,7 +3,7 @@
 //
 // Red is reserved for data that is lost or refused, or soon will be. A destination that is down while the WAL has space
 // is amber. The functions are pure, so the status pill, the banner and the gauge always agree.
-import type { DestinationStatus, Rejection, Status } from './api/types';
+import type { DestinationStatus, Rejection, StatusResponse } from './api/types';
 import * as format from './dom/format';
 import type { State } from './dom/parts';
 
@@ -37,13 +37,13 @@ const CATCHING_UP_S = 10;
 export const isView = (d: DestinationStatus) => d.kind === 'view';
 
 /** Whether the local view is the only destination. */
-export const keepsLocal = (status: Status) => !status.destinations.some((d) => !isView(d));
+export const keepsLocal = (status: StatusResponse) => !status.destinations.some((d) => !isView(d));
 
-export const acceptedOf = (status: Status) =>
+export const acceptedOf = (status: StatusResponse) =>
   Object.values(status.signals).reduce((sum, s) => sum + (s?.accepted ?? 0), 0);
 
 /** Returns the seconds until the WAL is full at the current rate, or Infinity if it is not growing. */
-export function secondsToFull(status: Status, rates: WalRates): number {
+export function secondsToFull(status: StatusResponse, rates: WalRates): number {
   const hasBacklog = (signal: string) =>
     status.destinations.some(
       (d) => !isView(d) && (isStalled(d) || catchingUp(d)) && d.signals.some((s) => s === signal),
@@ -60,7 +60,7 @@ export function secondsToFull(status: Status, rates: WalRates): number {
 }
 
 /** Returns the seconds until any signal is refused. Each can use its guarantee and the unused shared space. */
-export function secondsToRefusal(status: Status, growth_bps: WalRates['inflow_bps']): number {
+export function secondsToRefusal(status: StatusResponse, growth_bps: WalRates['inflow_bps']): number {
   const wals = Object.entries(status.signals).map(([signal, s]) => ({
     rate: growth_bps[signal] || 0,
     bytes: s.bytes ?? 0,
@@ -86,14 +86,14 @@ export function secondsToRefusal(status: Status, growth_bps: WalRates['inflow_bp
 }
 
 /** Returns the fill level of the signal that is closest to its limit. */
-export const fullest = (status: Status): number =>
+export const fullest = (status: StatusResponse): number =>
   Math.max(0, ...Object.values(status.signals).map((s) => s.fill ?? 0));
 
 /** Returns the destination's identifier, such as `loki/logs`. */
 export const nameOf = (d: DestinationStatus) => `${d.kind}/${d.name}`;
 
 /** Whether data is being refused, or will be within minutes. */
-export function isUnderPressure(status: Status, rates: WalRates): boolean {
+export function isUnderPressure(status: StatusResponse, rates: WalRates): boolean {
   return (
     !['ok', 'warn'].includes(status.storage.state) || rates.refused_rps > 0 || secondsToFull(status, rates) < SOON_S
   );
@@ -132,10 +132,10 @@ const isDown = (d: DestinationStatus) =>
   d.state === 'retrying' && !needsOperator(d) && !failsOnSome(d) && !d.limited?.length;
 
 /** Whether every accepted record has been delivered or is still in a backlog. */
-export const isLossless = (status: Status) =>
+export const isLossless = (status: StatusResponse) =>
   !status.quarantine?.records && !status.destinations.some((d) => d.given_up);
 
-export function assessHealth(status: Status, rates: WalRates): Health {
+export function assessHealth(status: StatusResponse, rates: WalRates): Health {
   const causes = status.destinations.filter(needsOperator).map((d) => operatorNeeded(d, status, rates));
   const urgent = refusing(status, rates) ?? damaged(status) ?? backlogged(status, rates) ?? blocked(status);
   const [first, ...others] = [
@@ -157,7 +157,7 @@ export function assessHealth(status: Status, rates: WalRates): Health {
   return others.reduce(add, first);
 }
 
-function refusing(status: Status, rates: WalRates): Health | null {
+function refusing(status: StatusResponse, rates: WalRates): Health | null {
   const { state } = status.storage;
   const down = status.destinations.filter(isDown).map(titleOf);
   const remedy = down.length
@@ -184,7 +184,7 @@ function refusing(status: Status, rates: WalRates): Health | null {
 }
 
 /** Describes a destination that refuses all requests, or that has stopped because the quarantine is full. */
-function operatorNeeded(d: DestinationStatus, status: Status, rates: WalRates): Health {
+function operatorNeeded(d: DestinationStatus, status: StatusResponse, rates: WalRates): Health {
   const [state, title] = [destinationState(d, isUnderPressure(status, rates)), titleOf(d)];
   const full_s = secondsToFull(status, rates);
   const space = full_s > 0 && full_s < Infinity ? `, with space for another ${format.dur(full_s)}` : '';
@@ -199,7 +199,7 @@ function operatorNeeded(d: DestinationStatus, status: Status, rates: WalRates): 
   return { state, word: `${title} refuses ${what}`, lead: `${title} refuses ${what}.`, detail };
 }
 
-function damaged(status: Status): Health | null {
+function damaged(status: StatusResponse): Health | null {
   const kinds = Object.entries(status.damage).filter(([, n]) => n > 0);
   if (!kinds.length) return null;
   const text = kinds.map(([kind, n]) => `${kind.replace(/_/g, ' ')} ${format.int(n)}`).join(', ');
@@ -210,7 +210,7 @@ function damaged(status: Status): Health | null {
   );
 }
 
-function backlogged(status: Status, rates: WalRates): Health | null {
+function backlogged(status: StatusResponse, rates: WalRates): Health | null {
   const full_s = secondsToFull(status, rates);
   const down = status.destinations.filter(isDown);
   const lossless = isLossless(status);
@@ -258,7 +258,7 @@ function backlogged(status: Status, rates: WalRates): Health | null {
   return null;
 }
 
-function lagging(status: Status): Health | null {
+function lagging(status: StatusResponse): Health | null {
   const behind = status.destinations.filter(catchingUp);
   if (!behind.length) return null;
   const bytes = behind.reduce((sum, d) => sum + d.waiting.bytes, 0);
@@ -275,7 +275,7 @@ function lagging(status: Status): Health | null {
   };
 }
 
-function lost(status: Status): Health | null {
+function lost(status: StatusResponse): Health | null {
   const affected = status.destinations.filter((d) => d.given_up);
   if (!affected.length) return null;
   const records = affected.reduce((sum, d) => sum + (d.given_up ?? 0), 0);
@@ -287,7 +287,7 @@ function lost(status: Status): Health | null {
 }
 
 /** Describes a destination that fails on some records and accepts others. */
-function blocked(status: Status): Health | null {
+function blocked(status: StatusResponse): Health | null {
   const [first] = status.destinations.filter(failsOnSome);
   if (!first?.suspects) return null;
   const { records, from, text } = first.suspects;
@@ -302,7 +302,7 @@ function blocked(status: Status): Health | null {
   };
 }
 
-function rejected(status: Status): Health | null {
+function rejected(status: StatusResponse): Health | null {
   const records = status.quarantine?.records ?? 0;
   if (!records) return null;
   const rejecting = status.destinations.filter((d) => d.rejections?.length);
@@ -330,7 +330,7 @@ function short(text: string): string {
 }
 
 /** Describes a rejected reload, after which the active configuration differs from the files. */
-function outdated(status: Status): Health | null {
+function outdated(status: StatusResponse): Health | null {
   const refused = status.config?.refused;
   if (!refused) return null;
   const first = refused.text.split('\n', 1).join('');
@@ -342,7 +342,7 @@ function outdated(status: Status): Health | null {
   };
 }
 
-function healthy(status: Status): Health {
+function healthy(status: StatusResponse): Health {
   if (!status.ready.ok) {
     return { state: 'wait', word: 'Not ready', lead: 'Not ready.', detail: status.ready.why.join('; ') };
   }

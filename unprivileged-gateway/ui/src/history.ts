@@ -3,7 +3,7 @@
 // If a step is longer than one second, its values are averaged. Gaps, such as those from a hidden tab or an unreachable
 // gateway, are stored as NaN and never interpolated.
 import { getJson } from './api/client';
-import type { DestinationStatus, HistoryAnswer, SignalName, SourceStatus, Status } from './api/types';
+import type { DestinationStatus, HistoryResponse, SignalName, SourceStatus, StatusResponse } from './api/types';
 import { EventEmitter } from './event_emitter';
 
 /** Rates are averaged over this time, so that short bursts do not make them jump. */
@@ -26,7 +26,7 @@ interface Flow {
 const sourceKey = (s: SourceStatus) => `${s.name} ${s.signal}`;
 export const destinationKey = (d: DestinationStatus) => `${d.kind}/${d.name}`;
 
-function flowOf(status: Status): Flow {
+function flowOf(status: StatusResponse): Flow {
   const flow: Flow = { accepted: new Map(), refused: new Map(), bytes: new Map(), sent: new Map() };
   for (const s of status.sources) {
     flow.accepted.set(sourceKey(s), s.accepted);
@@ -38,7 +38,7 @@ function flowOf(status: Status): Flow {
 }
 
 /** Returns the undelivered bytes of each signal. Destinations share a WAL, so this is the largest backlog. */
-export function waitingBySignal(status: Status): Map<SignalName, number> {
+export function waitingBySignal(status: StatusResponse): Map<SignalName, number> {
   const largest = new Map<SignalName, number>();
   for (const d of status.destinations) {
     // A destination with several signals reports only a total, which is attributed to its first signal. The local view
@@ -62,7 +62,7 @@ export class History {
   async load(window_s: number): Promise<void> {
     this.window_s = window_s;
     const requestId = ++this.requestId;
-    const response = await getJson<HistoryAnswer>('history', { window_s });
+    const response = await getJson<HistoryResponse>('history', { window_s });
     if (requestId !== this.requestId) return;
     if (!response.t0_ms) return this.begin(window_s, this.recent.at(-1)?.at ?? Date.now());
     this.step_s = Math.max(1, response.step_s);
@@ -80,7 +80,7 @@ export class History {
     this.changed.emit();
   }
 
-  push(status: Status): void {
+  push(status: StatusResponse): void {
     const flow = flowOf(status);
     const last = this.recent.at(-1);
     if (last && (status.now_ms <= last.at || restarted(last.flow, flow))) this.recent = [];
@@ -155,7 +155,7 @@ export class History {
     return Math.max(0, now - (first.flow[what].get(key) ?? 0)) / ((last.at - first.at) / 1000);
   }
 
-  private append(status: Status, values: Map<string, number>): void {
+  private append(status: StatusResponse, values: Map<string, number>): void {
     const step = this.step_s * 1000;
     const column = Math.floor((status.now_ms - this.t0_ms) / step);
     const kept = Math.ceil(this.window_s / this.step_s) + 2;
@@ -196,7 +196,7 @@ function restarted(before: Flow, now: Flow): boolean {
 function rates(
   before: { at: number; flow: Flow },
   now: { at: number; flow: Flow },
-  status: Status,
+  status: StatusResponse,
 ): Map<string, number> {
   const seconds = (now.at - before.at) / 1000;
   const out = new Map<string, number>();

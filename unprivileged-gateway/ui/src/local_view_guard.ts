@@ -1,7 +1,7 @@
 // Delays a page that needs the local view until the first status shows whether the local view is enabled.
 import type { PageContext } from './app';
 import { getJson } from './api/client';
-import type { ConfigAnswer } from './api/types';
+import type { ConfigResponse } from './api/types';
 import { fill } from './dom/element';
 import { skeleton, localViewOff } from './placeholders';
 
@@ -9,7 +9,7 @@ export function withView(context: PageContext, heights_px: readonly number[], st
   const begin = (enabled: boolean) => {
     if (enabled) return start();
     context.summary('the local view is disabled');
-    getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
+    getJson<ConfigResponse>('config', {}, context.scope.signal).then(
       (config) => fill(context.main, localViewOff(config.files[0])),
       () => fill(context.main, localViewOff(undefined)),
     );

@@ -1,7 +1,7 @@
 // Starts the web UI. The theme is applied first, so that it is set before the first paint.
 import type { App, Page, PageName } from './app';
 import { Stream } from './api/stream';
-import type { Status } from './api/types';
+import type { StatusResponse } from './api/types';
 import { cluster } from './cluster/page';
 import { config } from './config/page';
 import { History } from './history';
@@ -44,9 +44,9 @@ function start(): void {
   const stream = new Stream();
   const history = new History();
   const time = new TimeWindow();
-  let last: Status | null = null;
+  let last: StatusResponse | null = null;
   // A gateway that has just started has little data, which fills the charts best with the shortest time range.
-  const begin = (status: Status) => {
+  const begin = (status: StatusResponse) => {
     if (!time.isChosen && status.now_ms - status.node.started_ms < SHORTEST_RANGE_S * 1000)
       time.setRange(SHORTEST_RANGE_S, false);
     if (hasNoRoute && status.view.enabled) void beginWithServices();

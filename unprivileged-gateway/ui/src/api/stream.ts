@@ -4,7 +4,7 @@
 // is then requested once, because EventSource hides the HTTP status of a failure, and the stream is reopened if that
 // succeeds. Changing the tail's query opens a new stream; the Logs page reloads to fill the gap.
 import { ApiError, address, getJson, type Query } from './client';
-import type { LogsEvent, Status } from './types';
+import type { LogsEvent, StatusResponse } from './types';
 import { EventEmitter } from '../event_emitter';
 import { saved } from './saved';
 
@@ -14,7 +14,7 @@ const SILENCE_MS = 5_000;
 export type Link = 'starting' | 'live' | 'gone' | 'unauthorised';
 
 export class Stream {
-  readonly status = new EventEmitter<Status>();
+  readonly status = new EventEmitter<StatusResponse>();
   readonly logs = new EventEmitter<LogsEvent>();
   readonly traces = new EventEmitter<{ new: number }>();
   readonly changed = new EventEmitter<Link>();
@@ -40,7 +40,7 @@ export class Stream {
 
   private async probe(): Promise<void> {
     try {
-      const status = await getJson<Status>('status');
+      const status = await getJson<StatusResponse>('status');
       this.setLink('live', '');
       this.status.emit(status);
       if (!saved) this.open();
@@ -60,7 +60,7 @@ export class Stream {
     source.addEventListener('status', (event) => {
       this.resetSilenceTimer();
       this.setLink('live', '');
-      this.status.emit(parse<Status>(event));
+      this.status.emit(parse<StatusResponse>(event));
     });
     source.addEventListener('logs', (event) => this.logs.emit(parse<LogsEvent>(event)));
     source.addEventListener('traces', (event) => this.traces.emit(parse<{ new: number }>(event)));

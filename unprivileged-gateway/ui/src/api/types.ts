@@ -1,543 +1,1303 @@
-// What the gateway answers on /api/v1. Times are milliseconds since the epoch as numbers, nanoseconds are decimal strings.
-// Fields that a gateway may leave out (a signal that is not served) are optional here, so that no page trusts them blindly.
+// Generated from docs/openapi.json by `npm run types`. Change the types in the `api` crate instead.
 
-export type SignalName = 'logs' | 'metrics' | 'traces' | 'profiles';
+export type SignalName = 'logs' | 'traces' | 'metrics' | 'profiles';
+/** The data of an event named `status`, `logs` or `traces`. */
+export type EventData = StatusResponse | LogsEvent | TracesEvent;
+/** The watches of the Kubernetes API. `state` is `off` if Kubernetes is not configured or was not found. */
+export type KubernetesSnapshot = {
+  /** The watches, by the plural name of their kind. */
+  kinds: { [k: string]: WatchedKind };
+  /** The number of ServiceMonitors and PodMonitors in use. */
+  monitors: number;
+  rejected: RejectedMonitor[];
+  /** The URL of the API server. It is empty if there is none. */
+  server: string;
+} & KubernetesSnapshot1;
+export type KubernetesSnapshot1 =
+  { state: 'off' } | { state: 'connecting' } | { state: 'reachable' } | { state: 'unreachable'; why: string };
+/** The states of a node, in order of increasing urgency. */
+export type NodeState = 'ok' | 'behind' | 'silent' | 'failing';
+/** A pod or process, which links records to CPU profiles. */
+export type Instance = { namespace: string; pod: string } | { pid: number };
+/** A notable change in the last two minutes. Services are listed in the order of these values. */
+export type ServiceChange = 'more_errors' | 'slower' | 'silent' | 'new' | 'none';
 
-export interface SignalStatus {
-  served: boolean;
-  accepted?: number;
-  refused?: Record<string, number>;
-  dropped?: Record<string, number>;
-  bytes?: number;
-  segments?: number;
-  guarantee_bytes?: number;
-  capacity_bytes?: number;
-  fill?: number;
+export interface Schema {
+  [k: string]: unknown;
 }
-
-export interface SourceStatus {
+/** The gateway's addresses, as a user would type them. A listener that is off is absent. */
+export interface Addresses {
+  otlp_grpc?: string;
+  otlp_http?: string;
+  /** The full URL for senders, including the path. */
+  remote_write?: string;
+  ui?: string;
+}
+/** Capability sets as bit masks, read back from the kernel. */
+export interface CapabilitySets {
+  /** The capabilities that are kept across any exec. */
+  ambient: number;
+  /** The upper limit of the capabilities that the process can gain. */
+  bounding: number;
+  /** The capabilities that are in effect. */
+  effective: number;
+  /** The capabilities that are kept across an exec with file capabilities. */
+  inheritable: number;
+  /** The capabilities that the process may make effective. */
+  permitted: number;
+}
+/** One change of membership. */
+export interface ClusterEvent {
+  /** The time at which this gateway learnt of the change. */
+  at_ms: number;
+  member: string;
+  /** The change is `joined`, `left`, `lost`, or the member's new state. */
+  what: string;
+}
+/** A member with all its details. */
+export interface ClusterMember {
+  /** The IP address and port for gossip. */
+  addr: string;
+  /** The IP address and port of the member's web UI. */
+  http: string;
+  incarnation: number;
+  isSelf: boolean;
   name: string;
-  title: string;
-  signal: SignalName;
-  accepted: number;
-  refused: number;
+  /** The number of clustered targets that the member owns, among those that this node knows. */
+  owned_targets: number;
+  rtt_ms: number | null;
+  /** Whether the member's scrape configuration equals this node's. */
+  same_work: boolean;
+  /** The member's share of the hash ring, from 0 to 1. */
+  share: number;
+  state: 'viewer' | 'participant' | 'terminating';
+}
+export interface ClusterResponse {
+  /** This is false on a standalone gateway. */
+  enabled: boolean;
+  /** The recent changes of membership, newest first. */
+  events: ClusterEvent[];
+  /** The value of `cluster.name`. */
+  name: string;
+  /** A warning for the operator. */
+  notice: string | null;
+  /** The orphaned WALs that this member knows about. */
+  orphans: OrphanedLog[];
+  peers: ClusterMember[];
+  ring: HashRing;
+  /** The name of this member. */
+  self: string;
+  /** The number of clustered targets that this node knows. */
+  targets: number;
+}
+/** Undelivered data on a volume that no member has mounted. */
+export interface OrphanedLog {
   bytes: number;
-}
-
-export interface DestinationStatus {
-  kind: string;
-  name: string;
-  signals: SignalName[];
-  configured: boolean;
-  url?: string;
-  state: 'ok' | 'retrying' | 'idle' | 'stopped' | 'removed';
-  accepted: number;
-  sent: number;
-  waiting: { records: number; bytes: number; oldest_age_s: number | null };
-  quarantined: number;
-  dropped: number;
-  damaged: number;
-  sent_bytes: number;
-  retries: number;
-  last_error: { at_ms: number; text: string } | null;
-  next_try_ms: number | null;
-  /** What it is doing, the bottleneck first. */
-  summary?: string;
-  /** Since the start, by reason; the newest of each. */
-  rejections?: Rejection[];
-  /** Records that it fails on. */
-  suspects?: Suspects | null;
-  /** Label sets of the streams that it limits. */
-  limited?: string[];
-  /** Records that it should have got and that are no longer stored. */
-  given_up?: number;
-  /** Set while it responds and refuses every request; `state` is `retrying` then. */
-  refusal?: Refusal | null;
-  /** It has stopped because rejected records do not fit into the quarantine. */
-  quarantine_full?: boolean;
-}
-
-export interface Refusal {
-  signals: SignalName[];
-  since_ms: number;
-  status: number | null;
-  /** The status, the requested URL and the backend's text. */
-  text: string;
-}
-
-export interface Rejection {
-  reason: string;
+  /** The name of the member that left. */
+  node: string;
   records: number;
-  text: string;
-  /** The source of the newest record; empty where that is not known. */
-  from: string;
-  at_ms: number;
-}
-
-export interface Suspects {
-  records: number;
-  from: string;
-  text: string;
+  /** The time at which the member left. */
   since_ms: number;
-  others_accepted: boolean;
 }
-
-export interface SetAsideAnswer {
-  set_aside: { signal: SignalName; records: number; from: string; text: string }[];
+export interface HashRing {
+  tokens: number;
+  /** A hash of 16 hexadecimal digits, which is equal on members that see the same participants. */
+  version_hash: string;
 }
-
-export interface Status {
-  now_ms: number;
-  node: { name: string; id: string; version: string; started_ms: number; role: 'node' | 'cluster' };
-  ready: { ok: boolean; why: string[] };
-  storage: {
-    path: string;
-    max_bytes: number;
-    bytes: number;
-    segments: number;
-    state: 'ok' | 'warn' | 'high' | 'critical' | 'full' | 'closed';
-    thresholds: number[];
-    commit: { count: number; p50_ms: number | null; p99_ms: number | null };
-  };
-  memory: { budget_bytes: number; used_bytes: number; rss_bytes: number; parts: { name: string; bytes: number }[] };
-  signals: Partial<Record<SignalName, SignalStatus>>;
-  sources: SourceStatus[];
-  destinations: DestinationStatus[];
-  view: { enabled: boolean; bytes: number; max_bytes: number; covers: Covers | null };
-  damage: Record<string, number>;
-  /** What has not been replayed. */
-  quarantine?: { records: number };
-  addresses: { ui?: string; otlp_grpc?: string; otlp_http?: string; remote_write?: string };
-  config?: Reloads;
+/**
+ * The number of commits, and the durations of the recent ones. The durations are null before the first
+ * commit.
+ */
+export interface CommitStatus {
+  count: number;
+  p50_ms: number | null;
+  p99_ms: number | null;
 }
-
-/** What became of the newest configuration on the disk. */
-export interface Reloads {
-  loaded_ms?: number;
-  refused: { at_ms: number; text: string } | null;
+/** The active configuration with secrets masked, and the changes that have not been applied. */
+export interface ConfigResponse {
+  explain: ConfigValue[];
+  files: string[];
+  /** The keys whose new value takes effect only after a restart. */
   needs_restart: string[];
+  /** The latest reload, if it failed. */
+  refused: FailedReload | null;
+  /** The changed values of those keys. */
+  waiting: KeyChange[];
+  yaml: string;
 }
-
-export interface Covers {
-  from_ms: number;
-  to_ms: number;
-  evicted?: number;
-}
-
-export interface QuarantinedPiece {
-  id: number;
-  at_ms: number;
-  destination: string;
-  reason: string;
-  text: string;
-  labels: string;
-  records: number;
-}
-
-/** The newest pieces, and how many there are. */
-export interface QuarantineAnswer {
-  total: number;
-  records: number;
-  items: QuarantinedPiece[];
-}
-
-/** Pieces; `why` is about the first that stays. */
-export interface ReplayAnswer {
-  destinations: { destination: string; sent: number; refused: number; left: number; why: string | null }[];
-}
-
-export interface HistoryAnswer {
-  step_s: number;
-  t0_ms: number;
-  series: Record<string, (number | null)[]>;
-}
-
-export interface LogLine {
-  id: string;
-  ts_ns: string;
-  level: string;
-  service: string;
-  line: string;
-  labels: Record<string, string>;
-  metadata: Record<string, string>;
-  trace_id: string;
-  span_id: string;
-}
-
-export interface LogsAnswer {
-  covers: Covers;
-  total: number;
-  matched: number;
-  facets: { level: Record<string, number>; service: Record<string, number> };
-  histogram: { t0_ms: number; step_ms: number; levels: Record<string, number[]> };
-  lines: LogLine[];
-}
-
-export interface LogsEvent {
-  lines: LogLine[];
-  skipped: number;
-}
-
-export interface TraceRow {
-  trace_id: string;
-  service: string;
-  name: string;
-  start_ms: number;
-  duration_ms: number;
-  spans: number;
-  errors: number;
-  services: string[];
-}
-
-export interface TracesAnswer {
-  covers: Covers;
-  total: number;
-  services: string[];
-  traces: TraceRow[];
-}
-
-export interface SpanEvent {
-  ts_ns: string;
-  name: string;
-  attributes: Record<string, unknown>;
-}
-
-export interface Span {
-  instance?: Instance | null;
-  span_id: string;
-  parent_id: string;
-  service: string;
-  name: string;
-  kind: string;
-  start_ns: string;
-  end_ns: string;
-  status: 'unset' | 'ok' | 'error';
-  status_message: string;
-  scope: string;
-  attributes: Record<string, unknown>;
-  resource: Record<string, unknown>;
-  events: SpanEvent[];
-}
-
-export interface TraceAnswer {
-  trace_id: string;
-  spans: Span[];
-  logs: number;
-}
-
-export interface Explained {
+/** One value and its origin, as `gateway config print --explain` lists it. */
+export interface ConfigValue {
+  layer: 'default' | 'file' | 'env' | 'flag';
   path: string;
   value: string;
-  layer: 'default' | 'file' | 'env' | 'flag';
+  /**
+   * The origin, such as `gateway.yaml:3`, `BULKHEAD_HTTP` or `--http`. For a default, it names what
+   * determined the value, or is empty.
+   */
   where: string;
 }
-
-export interface ConfigAnswer extends Partial<Reloads> {
-  waiting?: KeyChange[];
-  yaml: string;
-  files: string[];
-  explain: Explained[];
+export interface FailedReload {
+  at_ms: number;
+  /** The error, as `gateway check` prints it. */
+  text: string;
 }
-
-export interface SeriesName {
+/** A changed key, with secrets masked. A value is null if the key is absent on that side. */
+export interface KeyChange {
+  needs_restart: boolean;
+  new: string | null;
+  old: string | null;
+  path: string;
+}
+export interface ConnectedEdge {
+  address: string;
+  /** The names in its certificate. */
+  certificate: string[];
+  /** The name that the edge reports. */
   name: string;
-  /** `gauge`, `counter`, `histogram`, or empty where unknown. */
-  type: string;
-  help: string;
-  series: number;
-  labels: Record<string, string[]>;
+  since_ms: number;
 }
-
-export interface SeriesAnswer {
-  series: number;
-  covers: Covers;
-  total: number;
-  names: SeriesName[];
+/** The range of receive times that the local view covers. Both ends are zero while it is empty. */
+export interface CoveredRange {
+  /** The lines, spans or samples that were evicted for space. Expired ones are not counted. */
+  evicted: number;
+  from_ms: number;
+  to_ms: number;
 }
-
-export type Point = readonly [t_ms: number, value: number | null];
-
-export interface RangeAnswer {
-  covers: Covers;
-  name: string;
-  type: string;
-  rate: boolean;
+/** The number of samples taken on one CPU since the probe's start. */
+export interface CpuCount {
+  cpu: number;
+  samples: number;
+}
+/** The samples per second on one CPU. */
+export interface CpuRate {
+  cpu: number;
+  per_s: number;
+}
+/** The CPU cores used by all groups over time. */
+export interface CpuTimeline {
+  cores: number[];
   step_ms: number;
-  /** Series that matched and are not here. */
-  cut: number;
-  series: { labels: Record<string, string>; points: Point[] }[];
+  t0_ms: number;
 }
-
-export interface ProcessGroup {
+export interface DestinationReplay {
+  destination: string;
+  /** The number of items that were not sent or got no response. */
+  left: number;
+  /** The number of records in the accepted items. */
+  records: number;
+  /** The number of items that were rejected again. */
+  refused: number;
+  /** The number of accepted items. */
+  sent: number;
+  /** The reason why the first remaining item was not delivered. */
+  why: string | null;
+}
+/** The state of a destination, with its totals over all its signals. */
+export interface DestinationStatus {
+  /** The sum of the sent, waiting, quarantined, dropped and damaged records. */
+  accepted: number;
+  configured: boolean;
+  damaged: number;
+  dropped: number;
+  /** The number of records that `at_most`, `max_age` or `on_quarantine_full: drop` deleted. */
+  given_up: number;
+  kind: string;
+  /** The latest error, which is kept after a recovery. */
+  last_error: LastError | null;
+  /** The label sets of the streams that the destination rate-limits. */
+  limited: string[];
+  name: string;
+  /** The time of the next retry. */
+  next_try_ms: number | null;
+  /** Whether delivery has stopped because rejected records do not fit into the quarantine. */
+  quarantine_full: boolean;
+  quarantined: number;
+  refusal: Refusal | null;
+  rejections: Rejection[];
+  /** The number of requests that were retried. */
+  retries: number;
+  sent: number;
+  /** The compressed size on the wire. */
+  sent_bytes: number;
+  signals: SignalName[];
+  /**
+   * The state is `retrying` if the last request failed or was refused, and `stopped` if the quarantine is
+   * full.
+   */
+  state: 'ok' | 'retrying' | 'idle' | 'stopped' | 'removed';
+  /** One line about what the destination is doing, with the bottleneck first. */
+  summary: string;
+  suspects: Suspects | null;
+  url: string;
+  waiting: Waiting;
+}
+export interface LastError {
+  at_ms: number;
+  text: string;
+}
+/** The response with which a destination refuses every request. */
+export interface Refusal {
+  /** The signals whose requests are refused. An OTLP destination may accept the others. */
+  signals: SignalName[];
+  since_ms: number;
+  /** The HTTP status, or null if there was none, for example after a TLS error. */
+  status: number | null;
+  /** The status, the request URL and the backend's error text. */
+  text: string;
+}
+/** The records that a destination has rejected permanently for one reason. */
+export interface Rejection {
+  /** The time of the latest rejection. */
+  at_ms: number;
+  /** The stream labels or `service.name` of the latest rejected record. It is empty if they are unknown. */
+  from: string;
+  reason: string;
+  records: number;
+  /** The destination's error text for the latest rejection. */
+  text: string;
+}
+/** The request that a destination keeps failing on. */
+export interface Suspects {
+  /** The stream labels or `service.name` of the records. It is empty if they are unknown. */
+  from: string;
+  /** Whether the destination has accepted other records since the first failure. */
+  others_accepted: boolean;
+  /** The number of records that it blocks. */
+  records: number;
+  since_ms: number;
+  text: string;
+}
+/** The backlog between a destination's cursor and the synced end of a WAL. */
+export interface Waiting {
+  bytes: number;
+  /** The time since the oldest record was appended, or 0 if the backlog is empty. */
+  oldest_age_s: number;
+  records: number;
+}
+/** An estimate of what another configuration would change. */
+export interface DiffResponse {
+  changes: KeyChange[];
+  drops: DroppedShare[];
+  /** Whether the configurations are identical, including their secrets. */
+  is_same: boolean;
+  /** The keys whose new value would take effect only after a restart. */
+  needs_restart: string[];
+  notes: string[];
+  /** The URL and job of each target that would be removed. */
+  targets_lost: string[];
+  /** The URL and job of each target that would be added. */
+  targets_won: string[];
+}
+/** How many recent records or series the new rules would drop. */
+export interface DroppedShare {
+  /** Describes the rules and the data that they were tried on. */
+  by: string;
+  dropped: number;
+  of: number;
+}
+/** The backlog that was dropped from one WAL together with its destination. */
+export interface DroppedBacklog {
+  bytes: number;
+  log: string;
+  records: number;
+}
+export interface DroppedTarget {
+  discoveredLabels: { [k: string]: string };
+  scrapePool: string;
+}
+/** The run of a gateway that assigned a sequence number. */
+export interface Epoch {
+  counter: number;
+  /** The random part, as 16 hexadecimal digits. */
+  random: string;
+}
+/** The body of every error response below `/api`. */
+export interface ErrorResponse {
+  /** What went wrong, and the remedy if there is one. */
+  error: string;
+}
+/** The gateway's current state. Counters begin at its start. */
+export interface StatusResponse {
+  addresses: Addresses;
+  config: ReloadStatus;
+  /** The damage that was found in the WALs, by kind. */
+  damage: { [k: string]: number };
+  destinations: DestinationStatus[];
+  /** The gateways that are connected to this one, by node ID. */
+  edges: { [k: string]: ConnectedEdge };
+  kubernetes: KubernetesSnapshot;
+  memory: MemoryStatus;
+  node: NodeStatus;
+  now_ms: number;
+  quarantine: QuarantineStatus;
+  ready: Readiness;
+  /** The status of each of the four signals, by its name. */
+  signals: { [k: string]: SignalStatus };
+  sources: SourceStatus[];
+  storage: StorageStatus;
+  view: ViewStatus;
+}
+export interface ReloadStatus {
+  /** The time at which the active configuration was loaded. */
+  loaded_ms: number;
+  /** The keys whose new value takes effect only after a restart. */
+  needs_restart: string[];
+  /** The latest reload, if it failed. */
+  refused: FailedReload | null;
+}
+export interface WatchedKind {
+  /** The kind, such as `Pod`. */
+  kind: string;
+  /** Whether the initial list has been received. */
+  listed: boolean;
+  /** The number of objects that are currently known. */
+  objects: number;
+  /** The current error, if any. */
+  trouble: string | null;
+}
+/** A monitor that is not scraped, or is only partly scraped. */
+export interface RejectedMonitor {
+  /** An ID such as `serviceMonitor/NAMESPACE/NAME/INDEX`. */
+  id: string;
+  why: string;
+}
+export interface MemoryStatus {
+  /** The budget for requests and scrapes. */
+  budget_bytes: number;
+  /** The resident memory by purpose. */
+  parts: MemoryPart[];
+  rss_bytes: number;
+  /** The part of the budget that is reserved. */
+  used_bytes: number;
+}
+export interface MemoryPart {
+  bytes: number;
+  name: string;
+}
+export interface NodeStatus {
+  /** The node ID as 32 hexadecimal digits. */
+  id: string;
+  name: string;
+  role: 'node' | 'cluster';
+  started_ms: number;
+  version: string;
+}
+export interface QuarantineStatus {
+  /** The number of records that destinations rejected permanently and that are still kept. */
+  records: number;
+}
+export interface Readiness {
+  ok: boolean;
+  /** The reasons why the gateway is not ready. */
+  why: string[];
+}
+export interface SignalStatus {
+  accepted?: number;
+  bytes?: number;
+  /** The guarantee plus the currently free shared space. */
+  capacity_bytes?: number;
+  /** Why the WAL accepts no records, if it is closed. */
+  closed?: string | null;
+  /** Dropped records, by rule. */
+  dropped?: { [k: string]: number };
+  /** The used fraction of the capacity, from 0 to 1. */
+  fill?: number;
+  /** The space that is always available to this WAL. */
+  guarantee_bytes?: number;
+  /** Refused records, by reason. */
+  refused?: { [k: string]: number };
+  segments?: number;
+  /** Whether a destination or the local view uses the signal. If not, the other fields are absent. */
+  served: boolean;
+}
+/** The records of one signal that one source has delivered. */
+export interface SourceStatus {
+  accepted: number;
+  bytes: number;
+  name: string;
+  refused: number;
+  signal: SignalName;
+  title: string;
+}
+export interface StorageStatus {
+  bytes: number;
+  commit: CommitStatus;
+  max_bytes: number;
+  path: string;
+  segments: number;
+  /** The worst state of any served WAL. */
+  state: 'ok' | 'warn' | 'high' | 'critical' | 'full' | 'closed';
+  /** The fill ratios at which a WAL's state becomes `warn`, `high` and `critical`. */
+  thresholds: number[];
+}
+export interface ViewStatus {
+  bytes: number;
+  /** The range over all signals, or null while the local view is empty. */
+  covers: CoveredRange | null;
+  enabled: boolean;
+  max_bytes: number;
+}
+/** The lines that have arrived since the previous `logs` event. */
+export interface LogsEvent {
+  /** The lines, oldest first. */
+  lines: LogLine[];
+  /** The number of lines that the client missed. It may include lines that do not match the filter. */
+  skipped: number;
+}
+/** A log line with the labels and structured metadata that it would have in Loki. */
+export interface LogLine {
+  /** An opaque ID that sorts in order of arrival. */
+  id: string;
+  labels: { [k: string]: string };
+  /** One of `trace`, `debug`, `info`, `warn`, `error`, `critical`, `fatal` and `unknown`. */
+  level: string;
+  line: string;
+  metadata: { [k: string]: string };
   service: string;
-  comm: string;
-  container: string;
-  namespace: string;
-  pod: string;
-  samples: number;
-  cpu_ms: number;
-  processes: { pid: number; comm: string; script?: string; service?: string; samples: number }[];
+  span_id: string;
+  /** The hexadecimal trace ID. It is empty if the line has none, as is `span_id`. */
+  trace_id: string;
+  ts_ns: string;
 }
-
-export interface ProcessesAnswer {
-  covers: Covers;
-  total_samples: number;
-  period_ns: number;
-  groups: ProcessGroup[];
-  timeline: { t0_ms: number; step_ms: number; cores: (number | null)[] };
+export interface TracesEvent {
+  /** The number of traces that have arrived since the previous `traces` event. */
+  new: number;
 }
-
-/** Parent (node 0 is the root, parents come first), name, file, kind (0 user, 1 kernel, 2 python, 3 truncated), self, total. */
-export type ProfileNode = readonly [
-  parent: number,
-  name: number,
-  file: number,
-  kind: number,
-  self: number,
-  total: number,
-];
-
-export interface ProfileAnswer {
-  covers: Covers;
-  samples: number;
-  period_ns: number;
-  ends: Record<string, number>;
-  names: string[];
-  files: string[];
-  nodes: ProfileNode[];
-  /** Nodes that were left out because they are many and small. */
-  cut?: number;
+export interface ExportResponse {
+  frames: ExportedFrame[];
+  /** The `from` of the next page, or null on the last page. */
+  next: number | null;
+  unreadable: UnreadableRange[];
 }
-
-export interface Named {
+/** A frame as it is stored, with the payload undecoded. */
+export interface ExportedFrame {
+  /** The time in Unix nanoseconds. It is a string because JSON numbers lose precision above 2^53. */
+  appended_at: string;
+  /** The destinations that no longer need the frame. */
+  done: string[];
+  epoch: Epoch;
+  /** The number of gateways that have forwarded the frame. */
+  hops: number;
+  /** The number of records. */
+  items: number;
+  /** The name of the frame's WAL. */
+  log: string;
+  lz4: boolean;
+  origin: string | null;
+  payload_base64: string;
+  /** The size of the payload after decompression. */
+  raw_len: number;
+  seq: number;
+}
+export interface UnreadableRange {
+  /** The path below the storage directory. */
+  file: string;
+  from: number;
+  /** The offset after the last byte. */
+  to: number;
+  /**
+   * Whether the range is below a synced offset, so its contents were acknowledged. Otherwise they may have
+   * been.
+   */
+  was_synced: boolean;
+  why: string;
+}
+/** A node with its latest report. Counts begin at the node's start. */
+export interface FleetNode {
+  /** The age of that error when the report was made. It is not a time, because the clocks of nodes differ. */
+  error_age_ms: number;
+  id: string;
+  /** The age of the oldest undelivered record. */
+  lag_ms: number;
+  /** The most relevant error, or an empty string. */
+  last_error: string;
+  /** Bytes of log files that could not be read. */
+  lost_bytes: number;
+  /** Records that were damaged on disk or dropped without a rule, summed over the destinations. */
+  lost_records: number;
+  name: string;
+  report_age_ms: number;
+  state: NodeState;
+  version: string;
+  /** The backlog of the destination that is furthest behind. */
+  waiting_bytes: number;
+}
+export interface FleetResponse {
+  /** The nodes, most urgent first. */
+  nodes: FleetNode[];
+  /** The number of nodes, regardless of the limit. */
+  total: number;
+}
+export interface ForgetResponse {
+  bytes: number;
+  destination: string;
+  logs: DroppedBacklog[];
+  records: number;
+}
+export interface HistoryResponse {
+  /** A value is null if there is no sample for that second. */
+  series: { [k: string]: (number | null)[] };
+  step_s: number;
+  /** The time of the first value of each series. */
+  t0_ms: number;
+}
+export interface LeaveResponse {
+  /** Always true. */
+  leaves: boolean;
+}
+/**
+ * Statistics of log reading. `waiting`, `files_open` and `files_known` are gauges; the others count since
+ * the probe's start.
+ */
+export interface LogCounts {
+  /** Bytes that were acknowledged. */
+  durable: number;
+  /** The number of files with a stored position. */
+  files_known: number;
+  files_open: number;
+  /** Bytes read from files. */
+  read: number;
+  /** Bytes written to the socket, including retransmissions. */
+  sent: number;
+  /** Bytes that were read and are not yet acknowledged. */
+  waiting: number;
+}
+/** Line counts by value. Each facet applies all filters but its own, so that the other choices stay visible. */
+export interface LogFacets {
+  level: { [k: string]: number };
+  service: { [k: string]: number };
+}
+/** Matched lines by level over time. */
+export interface LogHistogram {
+  levels: { [k: string]: number[] };
+  step_ms: number;
+  t0_ms: number;
+}
+export interface LogLevelResponse {
+  /** The log filter that is now in effect. */
+  level: string;
+}
+/** One page of a query over the WAL. */
+export interface LogLinePage {
+  /** If this is false, `next` returns only records that arrive later. */
+  has_more: boolean;
+  /**
+   * The time of the oldest retained record. It is set on the first page if the requested range begins
+   * earlier.
+   */
+  held_since_ms: number | null;
+  /** The `cursor` of the next page. */
+  next: string;
+  records: LogLine[];
+  /** The number of records that were deleted during the query, or are damaged. */
+  unreadable: number;
+}
+export interface LogPattern {
+  count: number;
+  /** The receive time of the pattern's first line in the view. */
+  first_ms: number;
+  level: string;
+  /** The line with `<*>` in place of its variable words. */
+  pattern: string;
+  service: string;
+  /** The number of lines in each equal part of the covered time range. */
+  trend: number[];
+}
+export interface LogsResponse {
+  covers: CoveredRange;
+  facets: LogFacets;
+  histogram: LogHistogram;
+  /** The lines, most recently received first. */
+  lines: LogLine[];
+  /** The number of lines that match the whole filter. */
+  matched: number;
+  /** The number of lines in the requested time range. */
+  total: number;
+}
+export interface OwnersResponse {
+  matches: TargetOwner[];
+  /** The number of all matches, including those that are not listed. */
+  total: number;
+  /**
+   * If nothing matches, the member that would own a target with exactly these labels, including
+   * `__address__`.
+   */
+  would: string | null;
+}
+export interface TargetOwner {
+  clustered: boolean;
+  job: string;
+  labels: string;
+  /** This is null if every member scrapes the target, or if none currently does. */
+  owner: string | null;
+  url: string;
+}
+/** The sandbox and its parsers. */
+export interface ParserSandboxStatus {
+  /** Whether the sandbox responds. */
+  alive: boolean;
+  /** The number of parsers that found nothing usable. */
+  failed: number;
+  /** The number of parsers killed for exceeding a time or memory limit, or for a forbidden system call. */
+  killed: number;
+  parsers_run: number;
+}
+export interface PatternsResponse {
+  covers: CoveredRange;
+  /** The number of lines that match the filter. */
+  matched: number;
+  /** The number of lines that did not fit into the maximum number of patterns. */
+  other: number;
+  /** The patterns, most frequent first. */
+  patterns: LogPattern[];
+  /** Whether lines were sampled, which makes the counts estimates. */
+  sampled: boolean;
+}
+/** A decoded payload. */
+export interface Payload {
+  encoding: 'text' | 'otlp' | 'loki' | 'series' | 'frame' | 'base64';
+  /**
+   * A string (`text`), OTLP/JSON (`otlp`), streams with their entries (`loki`), labels and samples
+   * (`series`), an envelope as in `gateway wal export` (`frame`), or a payload that is invalid or larger than
+   * 1 MiB (`base64`).
+   */
+  value: { [k: string]: unknown };
+}
+/** A member in the format of Alloy's API. */
+export interface Peer {
+  /** The IP address and port for gossip. */
+  addr: string;
+  isSelf: boolean;
+  name: string;
+  state: 'viewer' | 'participant' | 'terminating';
+}
+/** Another member's view of the cluster, compared with this node's. */
+export interface PeerViewDiff {
+  /** The members that only the other member knows. */
+  adds: string[];
+  /** Whether the member responded in time. If not, the lists are empty. */
+  answered: boolean;
+  /**
+   * The members on whose state the two disagree, each with its name, the state in the other view and the
+   * state in this node's.
+   */
+  differs: [string, string, string][];
+  /** The members that only this node knows. */
+  misses: string[];
+  of: string;
+}
+/** A counter since the probe's start. */
+export interface ProbeCounter {
+  /** A name that is usable as a metric label. */
   name: string;
   value: number;
 }
-
-export interface ProbeStatus {
-  at_ns: number;
-  hz_now: number;
-  cpus: { cpu: number; samples: number }[];
-  lost: Named[];
-  ends: Named[];
-  log: { read: number; sent: number; durable: number; waiting: number; files_open: number; files_known: number };
-  files_refused: Named[];
-  log_dropped: Named[];
-  /** Bit masks; bits above 40 are not used by any kernel so far, so a double holds them. */
-  caps: Record<'effective' | 'permitted' | 'inheritable' | 'ambient' | 'bounding', number>;
-  no_new_privs: boolean;
-  seccomp: number;
-  uid: number;
-  gid: number;
-  groups: number[];
-  dropped_proof: [what: string, refused: boolean][];
-  nursery: { alive: boolean; parsers_run: number; failed: number; killed: number };
-  rows_used: number;
-  rows_max: number;
-  processes: number;
-  rss_bytes: number;
-  cpu_ns: number;
-  bpf_ns: number;
-  ring_bytes: number;
-  ring_max: number;
-  stacks_dropped: number;
+/** The state of one feature of the probe on this machine, such as `cpu`, `tables`, `kernel_names` or `logs`. */
+export interface ProbeFeature {
+  name: string;
+  on: boolean;
+  /** Explains why the feature is off and how to enable it. It is empty if the feature is on. */
+  reason: string;
 }
-
+/** Identifies the probe and its machine. */
 export interface ProbeHello {
-  host: string;
-  kernel: string;
+  /** The kernel's boot ID. */
+  boot: string;
+  /** The number of online CPUs. */
   cpus: number;
+  features: ProbeFeature[];
+  host: string;
+  /** The requested number of samples per second and CPU. */
   hz: number;
+  /** The kernel release, as printed by `uname -r`. */
+  kernel: string;
+  /** A hexadecimal ID that changes at each start of the probe. */
   start: string;
-  features: { name: string; on: boolean; reason: string }[];
+  /** The version of the probe's protocol. */
+  version: number;
 }
-
-export interface ProbeAnswer {
+/** Rates per second over the latest ten status messages. */
+export interface ProbeRates {
+  cpus: CpuRate[];
+  log_bytes_per_s: number;
+  lost_per_s: number;
+  /**
+   * The probe's usage as a percentage of one CPU. It includes the BPF programs if the kernel accounts for
+   * them.
+   */
+  probe_cpu_percent: number;
+}
+export interface ProbeResponse {
   configured: boolean;
   connected: boolean;
-  socket?: string;
-  since_ms?: number | null;
-  last_error?: { at_ms: number; text: string } | null;
-  hello?: ProbeHello | null;
-  status?: ProbeStatus | null;
-  rates?: {
-    cpus: { cpu: number; per_s: number }[];
-    lost_per_s: number;
-    log_bytes_per_s: number;
-    probe_cpu_percent: number;
-  } | null;
-}
-
-/** Prometheus' shape; `jobs`, `total` and `owner` are ours. */
-export interface TargetsAnswer {
-  data: {
-    activeTargets: Target[];
-    droppedTargets: { discoveredLabels: Record<string, string>; scrapePool: string }[];
-    droppedTargetCounts: Record<string, number>;
-    /** Active targets that match, shown or not. */
-    total: number;
-    jobs: ScrapeJob[];
-  };
-}
-
-export type Health = 'up' | 'down' | 'unknown';
-
-export interface Target {
-  key: string;
-  downSinceMs?: number | null;
-  discoveredLabels: Record<string, string>;
-  labels: Record<string, string>;
-  scrapePool: string;
-  scrapeUrl: string;
-  lastError: string;
-  lastSkipped?: string;
-  lastWarning?: string;
-  lastScrape: string;
-  /** Seconds. */
-  lastScrapeDuration: number;
-  health: Health;
-  scrapeInterval: string;
-  scrapeTimeout: string;
-  owner: string;
-}
-
-export interface ScrapeJob {
-  id: string;
-  problem: string | null;
-  /** What is served, but not as it was written. */
-  notice: string | null;
-  /** Where the search ended, if the job has no target and no problem. */
-  emptyReason: string | null;
-  scrapeInterval: string;
-  up: number;
-  down: number;
-  unknown: number;
-  /** Targets that another node scrapes. */
-  elsewhere: number;
-  dropped: number;
-}
-
-/** `/api/v1/cluster`, and `/api/v0/web/cluster`. */
-export interface ClusterAnswer {
-  peers: Peer[];
-  ring: { tokens: number; version_hash: string };
-  self: string;
-  /** Clustered targets that this member knows. */
-  targets: number;
-  /** False: a standalone gateway. */
-  enabled: boolean;
-  name: string;
-  notice: string | null;
-  /** The newest first. */
-  events: ClusterEvent[];
-}
-
-export interface Peer {
-  name: string;
-  addr: string;
-  isSelf: boolean;
-  state: 'viewer' | 'participant' | 'terminating';
-  http: string;
-  rtt_ms: number | null;
-  incarnation: number;
-  owned_targets: number;
-  /** 0 to 1. */
-  share: number;
-  /** False: its configuration names other targets. */
-  same_work: boolean;
-}
-
-export interface ClusterEvent {
-  at_ms: number;
-  member: string;
-  /** `joined`, `left`, `lost`, or a state. */
-  what: string;
-}
-
-/** `/api/v1/cluster/compare`: what another member sees, beside what this one sees. */
-export interface Opinion {
-  of: string;
-  answered: boolean;
-  misses: string[];
-  adds: string[];
-  /** A member's name, its state as the other member sees it, and as this one does. */
-  differs: [string, string, string][];
-}
-
-export interface FleetNode {
-  id: string;
-  name: string;
-  version: string;
-  state: 'ok' | 'behind' | 'silent' | 'failing';
-  report_age_ms: number;
-  lag_ms: number;
-  waiting_bytes: number;
-  lost_bytes: number;
-  lost_records: number;
-  /** Empty: none. */
-  last_error: string;
-  /** At the time of the report. */
-  error_age_ms: number;
-}
-
-export interface FleetAnswer {
-  total: number;
-  nodes: FleetNode[];
-}
-
-export type Instance = { pid: number } | { namespace: string; pod: string };
-
-export interface ServiceRow {
-  name: string;
-  change: 'more_errors' | 'slower' | 'silent' | 'new' | 'none';
-  requests_per_s: number;
-  errors_per_s: number;
-  p95_ms: number | null;
-  lines_per_s: number;
-  error_lines_per_s: number;
-  errors_since_ms: number | null;
-  cores: number | null;
-  instances: Instance[];
-  error_trend: number[];
-}
-
-export interface ServicesAnswer {
-  services: ServiceRow[];
-  is_cut: boolean;
-}
-
-export interface UsageAnswer {
+  /** The probe that connected last. It is kept after the probe disconnects, as is `status`. */
+  hello: ProbeHello | null;
+  last_error: LastError | null;
+  rates: ProbeRates;
+  /** The time of the last change of `connected`. */
   since_ms: number;
-  rows: {
-    name: string;
-    signal: SignalName;
-    first_ms: number;
-    bytes: number;
-    records: number;
-    bytes_per_s: number;
-    records_per_s: number;
-    cost_per_month: number | null;
-  }[];
+  socket: string;
+  status: ProbeStatus | null;
 }
-
-export interface PatternsAnswer {
-  sampled: boolean;
-  other: number;
-  patterns: { pattern: string; service: string; level: string; count: number; first_ms: number; trend: number[] }[];
+/** The probe's statistics. Counters begin at the probe's start. */
+export interface ProbeStatus {
+  /** The time of this report, in Unix nanoseconds. */
+  at_ns: number;
+  /** The CPU time of the probe's BPF programs, or 0 if it is unknown. */
+  bpf_ns: number;
+  caps: CapabilitySets1;
+  /** The CPU time of the probe. */
+  cpu_ns: number;
+  cpus: CpuCount[];
+  /** The operations that were attempted after dropping privileges, and whether the kernel denied each. */
+  dropped_proof: [string, boolean][];
+  /** Stacks, by the reason for which unwinding stopped. */
+  ends: ProbeCounter[];
+  /** Files not opened, by reason. */
+  files_refused: ProbeCounter[];
+  gid: number;
+  /** Supplementary groups. */
+  groups: number[];
+  /** The current number of samples per second and CPU. It is reduced under pressure. */
+  hz_now: number;
+  log: LogCounts;
+  /** Log bytes that will not be read, by reason. */
+  log_dropped: ProbeCounter[];
+  /** Samples lost, by cause. */
+  lost: ProbeCounter[];
+  /** The `no_new_privs` flag, as reported by the kernel. */
+  no_new_privs: boolean;
+  nursery: ParserSandboxStatus;
+  /** Processes known to the profiler. */
+  processes: number;
+  /** The size of the stack tables in the socket's ring buffer. */
+  ring_bytes: number;
+  /** The capacity of the ring buffer for stack tables, in bytes. */
+  ring_max: number;
+  /** Capacity of the unwind table, in rows. */
+  rows_max: number;
+  /** The number of rows in use in the unwind table. */
+  rows_used: number;
+  rss_bytes: number;
+  /** Frames of language runtimes that could not be unwound or symbolised, by reason. */
+  runtime_faults?: ProbeCounter[];
+  /** The seccomp mode, as reported by the kernel: 0 is off and 2 is a filter. */
+  seccomp: number;
+  /** Samples that were dropped from the stacks ring before they were acknowledged. */
+  stacks_dropped: number;
+  uid: number;
 }
-
-export interface KeyChange {
+/** The capabilities, as reported by the kernel. */
+export interface CapabilitySets1 {
+  /** The capabilities that are kept across any exec. */
+  ambient: number;
+  /** The upper limit of the capabilities that the process can gain. */
+  bounding: number;
+  /** The capabilities that are in effect. */
+  effective: number;
+  /** The capabilities that are kept across an exec with file capabilities. */
+  inheritable: number;
+  /** The capabilities that the process may make effective. */
+  permitted: number;
+}
+/** The processes of one service, container and pod. */
+export interface ProcessGroup {
+  /** The name of the process with the most samples. */
+  comm: string;
+  container: string;
+  cpu_ms: number;
+  /** The number of omitted processes. */
+  cut: number;
+  namespace: string;
+  pod: string;
+  /** The processes, in descending order of samples. */
+  processes: ProcessSamples[];
+  samples: number;
+  service: string;
+}
+export interface ProcessSamples {
+  comm: string;
+  pid: number;
+  samples: number;
+  /** The script that the process runs. It is empty if unknown, as is `service`. */
+  script: string;
+  service: string;
+}
+export interface ProcessLogResponse {
+  /** The log filter, in the syntax of `gateway log-level`. */
+  level: string;
+  /** The latest lines, separated by newlines. */
+  lines: string;
+}
+export interface ProcessesResponse {
+  covers: CoveredRange;
+  /** The number of omitted groups. */
+  cut: number;
+  /** The groups, in descending order of samples. */
+  groups: ProcessGroup[];
+  /** The sampling period of the newest window. */
+  period_ns: number;
+  timeline: CpuTimeline;
+  total_samples: number;
+}
+/** One flame graph. */
+export interface ProfileResponse {
+  covers: CoveredRange;
+  /** The number of omitted nodes. The smallest are omitted first. */
+  cut: number;
+  /** Samples by the reason for which unwinding stopped. */
+  ends: { [k: string]: number };
+  files: string[];
+  names: string[];
+  /**
+   * Each node is parent, name, file, kind, self and total; the first three are indices. Node 0 is the root,
+   * and parents precede their children. The kinds are 0 for native user code, 1 for the kernel, 2 for Python,
+   * 3 for the marker of a truncated stack, 4 for Java, 5 for JavaScript, 6 for PHP and 7 for Ruby.
+   */
+  nodes: [number, number, number, number, number, number][];
+  period_ns: number;
+  samples: number;
+}
+export interface PurgeResponse {
+  destinations: PurgedItems[];
+  /** Whether the items were deleted, and not only listed. */
+  purged: boolean;
+}
+export interface PurgedItems {
+  bytes: number;
+  destination: string;
+  /** The number of items. */
+  pieces: number;
+  records: number;
+  signal: SignalName;
+}
+export interface QuarantineItem {
+  at_ms: number;
+  /** The size of the payload. */
+  bytes: number;
+  destination: string;
+  /** The format of the payload, such as `line`, `otlp`, `loki` or `frame`. */
+  format: string;
+  id: number;
+  /** The label sets of the item's streams, separated by spaces. */
+  labels: string;
+  /** The gateway that quarantined the item, which may have handed it over since. It may be empty. */
+  node: string;
+  reason: string;
+  records: number;
+  /** The sequence number of the original frame in the signal's WAL. */
+  seq: number;
+  signal: SignalName;
+  /** The backend's error text. */
+  text: string;
+}
+export interface QuarantineItemResponse {
+  at_ms: number;
+  /** The size of the payload. */
+  bytes: number;
+  destination: string;
+  /** The format of the payload, such as `line`, `otlp`, `loki` or `frame`. */
+  format: string;
+  id: number;
+  /** The label sets of the item's streams, separated by spaces. */
+  labels: string;
+  /** The gateway that quarantined the item, which may have handed it over since. It may be empty. */
+  node: string;
+  payload: Payload;
+  reason: string;
+  records: number;
+  /** The sequence number of the original frame in the signal's WAL. */
+  seq: number;
+  signal: SignalName;
+  /** The backend's error text. */
+  text: string;
+}
+export interface QuarantineReplayResponse {
+  destinations: DestinationReplay[];
+}
+export interface QuarantineResponse {
+  bytes: number;
+  /** The items, newest first, with `text` and `labels` truncated to 1 KiB. */
+  items: QuarantineItem[];
+  records: number;
+  /** The number of items in the whole quarantine, to which `bytes` and `records` also refer. */
+  total: number;
+}
+export interface RangeResponse {
+  covers: CoveredRange;
+  /** The number of matching series that were omitted. */
+  cut: number;
+  name: string;
+  /** Whether the values are increases per second. */
+  rate: boolean;
+  series: RangeSeries[];
+  /** The step of downsampled points, or else the median time between samples. It is 0 if there are too few. */
+  step_ms: number;
+  type: string;
+}
+export interface RangeSeries {
+  labels: { [k: string]: string };
+  /** Each point is a time in Unix milliseconds and a value. NaN and infinite values are null. */
+  points: [number, number | null][];
+}
+export interface RelabelingResponse {
+  steps: RelabelingStep[];
+}
+export interface RelabelingStep {
+  action: string;
+  /** The labels after the rule, or null if it dropped the target. */
+  labels: { [k: string]: string } | null;
+}
+export interface ReplayResponse {
+  destination: string;
+  signals: SignalReplay[];
+}
+export interface SignalReplay {
+  /** The time since which the WAL is complete. Older records may have been deleted. */
+  held_since_ms: number;
+  /** The number of records that the backend rejected. */
+  refused: number;
+  /** The number of records that the backend accepted. */
+  sent: number;
+  signal: SignalName;
+  /** If the backend became unavailable, the receive time of the first record that may not have been sent. */
+  stopped_at_ms: number | null;
+  /** Why the replay stopped, or else the reason for the first rejection. */
+  why: string | null;
+}
+/** The totals of one job. Filters do not affect them. */
+export interface ScrapeJob {
+  down: number;
+  dropped: number;
+  /** The number of discovered targets that another node scrapes. */
+  elsewhere: number;
+  /** The discovery step that found nothing, if the job has no targets and no problem. */
+  emptyReason: string | null;
+  id: string;
+  /** Describes settings that are not applied as written. */
+  notice: string | null;
+  /** Why the job, or a part of it, cannot be scraped. */
+  problem: string | null;
+  scrapeInterval: string;
+  unknown: number;
+  up: number;
+}
+export interface Segment {
+  bytes: number;
+  /** The condition of the segment's header. */
+  cover: 'whole' | 'lost' | 'unknown' | 'later';
+  /** The offset at which readers stop. Bytes beyond it were left by a failed write. */
+  end: number;
+  epoch: Epoch | null;
+  file: string;
+  first_ms: number;
+  first_seq: number;
+  records_before: number;
+  /** The last offset that the segment records as synced. */
+  synced: number;
+}
+export interface SenderUsage {
+  bytes: number;
+  /** The rate over the current and the previous minute. */
+  bytes_per_s: number;
+  /** The cost of 30 days at the current rate, or null without `usage.price_per_gb`. */
+  cost_per_month: number | null;
+  /** The time of the sender's first record. */
+  first_ms: number;
+  name: string;
+  records: number;
+  records_per_s: number;
+  signal: SignalName;
+}
+export interface SeriesName {
+  help: string;
+  /** The first hundred values of each label. */
+  labels: { [k: string]: string[] };
+  name: string;
+  /** The number of series with this name. */
+  series: number;
+  /** The type, such as `counter`, `gauge` or `histogram` (for buckets). It is empty if it is unknown. */
+  type: string;
+}
+export interface SeriesResponse {
+  covers: CoveredRange;
+  names: SeriesName[];
+  /** The number of series of all matching names, listed or not. */
+  series: number;
+  /** The number of matching names, regardless of the limit. */
+  total: number;
+}
+/** A service's rates over the current and the previous minute. A request is a root, server or consumer span. */
+export interface ServiceSummary {
+  change: ServiceChange;
+  /** The CPU cores in use, or null if no instance is profiled on this node. */
+  cores: number | null;
+  error_lines_per_s: number;
+  /** The failed requests and error lines of each of the last 15 minutes. */
+  error_trend: number[];
+  errors_per_s: number;
+  /** The time of the first error since the last whole minute without one. */
+  errors_since_ms: number | null;
+  instances: Instance[];
+  lines_per_s: number;
+  name: string;
+  p95_ms: number | null;
+  requests_per_s: number;
+}
+export interface ServicesResponse {
+  /** Whether services were omitted because there are too many or a name is too long. */
+  is_cut: boolean;
+  services: ServiceSummary[];
+}
+/** Records that will be quarantined at the next retry. */
+export interface SetAsideRecords {
+  /** The stream labels or `service.name` of the records. It is empty if they are unknown. */
+  from: string;
+  records: number;
+  signal: SignalName;
+  /** The backend's error text. */
+  text: string;
+}
+export interface SetAsideResponse {
+  destination: string;
+  set_aside: SetAsideRecords[];
+}
+export interface Span {
+  attributes: { [k: string]: unknown };
+  end_ns: string;
+  events: SpanEvent[];
+  /** The pod or process by which the span's CPU profile is found. */
+  instance: Instance | null;
+  /** One of `internal`, `server`, `client`, `producer`, `consumer` and `unspecified`. */
+  kind: string;
+  name: string;
+  /** The ID of the parent span. It is empty for a root span. */
+  parent_id: string;
+  resource: { [k: string]: unknown };
+  /** The name of the instrumentation scope. */
+  scope: string;
+  service: string;
+  span_id: string;
+  start_ns: string;
+  status: 'unset' | 'ok' | 'error';
+  status_message: string;
+  trace_id: string;
+}
+export interface SpanEvent {
+  attributes: { [k: string]: unknown };
+  name: string;
+  ts_ns: string;
+}
+/** One page of a query over the WAL. */
+export interface SpanPage {
+  /** If this is false, `next` returns only records that arrive later. */
+  has_more: boolean;
+  /**
+   * The time of the oldest retained record. It is set on the first page if the requested range begins
+   * earlier.
+   */
+  held_since_ms: number | null;
+  /** The `cursor` of the next page. */
+  next: string;
+  records: Span[];
+  /** The number of records that were deleted during the query, or are damaged. */
+  unreadable: number;
+}
+export interface Target {
+  discoveredLabels: { [k: string]: string };
+  downSinceMs: number | null;
+  globalUrl: string;
+  health: 'up' | 'down' | 'unknown';
+  /** Identifies the target within its job. */
+  key: string;
+  labels: { [k: string]: string };
+  lastError: string;
+  /** The time in RFC 3339 format. It is in the year 1 before the first scrape. */
+  lastScrape: string;
+  /** The duration in seconds. */
+  lastScrapeDuration: number;
+  /** Why scrapes were skipped since the last one. It is empty if none were. */
+  lastSkipped: string;
+  /** Describes the samples that the last scrape discarded. It is empty if there were none. */
+  lastWarning: string;
+  /** The node that scrapes the target. */
+  owner: string;
+  scrapeInterval: string;
+  scrapePool: string;
+  scrapeTimeout: string;
+  scrapeUrl: string;
+}
+/** What a target returns now, with secrets masked. */
+export interface TargetResponse {
+  /** The size of the whole body. */
+  bytes: number;
+  content_type: string;
+  /** Whether `text` is only the first 256 KiB of the body. */
+  is_cut: boolean;
+  text: string;
+}
+export interface TargetsData {
+  activeTargets: Target[];
+  /** The number of dropped targets per job, which may exceed the number that is listed. */
+  droppedTargetCounts: { [k: string]: number };
+  droppedTargets: DroppedTarget[];
+  jobs: ScrapeJob[];
+  /** The number of active targets that match, before `offset` and `limit` apply. */
+  total: number;
+}
+export interface TargetsResponse {
+  data: TargetsData;
+  /** Always `success`. */
+  status: string;
+}
+export interface TraceResponse {
+  /** The number of log lines in the view that have this trace ID. */
+  logs: number;
+  /** The spans, sorted by start time. */
+  spans: Span[];
+  trace_id: string;
+}
+export interface TraceSummary {
+  duration_ms: number;
+  /** The number of failed spans. */
+  errors: number;
+  /** The name of the same span. */
+  name: string;
+  /** The service of the root span, or of the earliest span until the root arrives. */
+  service: string;
+  services: string[];
+  spans: number;
+  start_ms: number;
+  trace_id: string;
+}
+export interface TracesResponse {
+  covers: CoveredRange;
+  matched: number;
+  /** The services of all traces in the view. */
+  services: string[];
+  /** The number of traces in the view, before filtering. */
+  total: number;
+  traces: TraceSummary[];
+}
+export interface UsageResponse {
+  /** The senders, highest rate first. */
+  rows: SenderUsage[];
+  /** The time at which counting began. */
+  since_ms: number;
+}
+export interface VerifiedSegment {
+  bytes: number;
+  /** The condition of the segment's header. */
+  cover: 'whole' | 'lost' | 'unknown' | 'later';
+  /** The offset at which readers stop. Bytes beyond it were left by a failed write. */
+  end: number;
+  epoch: Epoch | null;
+  file: string;
+  first_ms: number;
+  first_seq: number;
+  frames: number;
+  records: number;
+  records_before: number;
+  /** The last offset that the segment records as synced. */
+  synced: number;
+  unreadable_bytes: number;
+}
+export interface VerifiedWal {
+  /** Unreadable bytes below a synced offset. Their contents were acknowledged. */
+  damaged_bytes: number;
+  /** The newest 1,000 segments. */
+  files: VerifiedSegment[];
+  first_ms: number | null;
+  first_seq: number | null;
+  frames: number;
+  last_ms: number | null;
+  last_seq: number | null;
+  /**
+   * The number of unreadable records, according to the running totals in the frames. A loss after the last
+   * readable frame shows only as unreadable bytes.
+   */
+  lost_records: number;
+  name: string;
+  ok: boolean;
+  payload_bytes: number;
+  /** The number of telemetry records in the frames. */
+  records: number;
+  /** The number of duplicate frames, which a failed write leaves. */
+  repeated_frames: number;
+  segments: number;
+  state_records: number;
+  stretches: UnreadableRange[];
+  /** The number of unreadable ranges, including those that `stretches` omits. */
+  stretches_found: number;
+  /** Unreadable bytes above the last recorded synced offset. Their contents may have been acknowledged. */
+  torn_bytes: number;
+  /** The number of WAL records whose kind this version does not know. */
+  unknown_records: number;
+}
+export interface VerifyResponse {
+  logs: VerifiedWal[];
+  /** The node ID as 32 hexadecimal digits. */
+  node: string | null;
+  ok: boolean;
   path: string;
-  old: string | null;
-  new: string | null;
-  needs_restart: boolean;
+  /** The gateway's process ID, or null if `gateway wal` reads the directory of a stopped gateway. */
+  pid: number | null;
+  /** The problems of a stopped gateway's directory. A running gateway omits this field. */
+  problems?: string[];
 }
-
-export interface DiffAnswer {
-  changes: KeyChange[];
-  is_same: boolean;
-  targets_won: string[];
-  targets_lost: string[];
-  drops: { by: string; dropped: number; of: number }[];
-  notes: string[];
+export interface WalBacklog {
+  bytes: number;
+  oldest_age_s: number | null;
+  /** The time at which the oldest record was appended, or null if the backlog is empty. */
+  oldest_ms: number | null;
+  records: number;
+}
+export interface WalDestination {
+  /** This is null for a stopped gateway, unless `gateway wal` was given its configuration. */
+  configured: boolean | null;
+  /** The destination as `KIND/NAME`. */
+  destination: string;
+  /** The destination's cursor. */
+  next_seq: number;
+  on_remove: 'keep' | 'discard';
+  registered_ms: number;
+  waiting: WalBacklog;
+}
+export interface WalStats {
+  bytes: number;
+  /** Why the WAL accepts no records, if it is closed. */
+  closed: string | null;
+  /** The damage that was found, by kind. */
+  damage?: { [k: string]: number };
+  destinations: WalDestination[];
+  /** The newest 1,000 segments. */
+  files: Segment[];
+  /** The used fraction of the capacity, from 0 to 1. It is absent unless the WAL is open, as is `damage`. */
+  fill?: number;
+  /** Deleted files that reappeared after a power cut. They are never read, and the next start removes them. */
+  left_over: string[];
+  name: string;
+  next_seq: number;
+  oldest_seq: number;
+  /** The number of records that were ever appended. */
+  records_ever: number;
+  segments: number;
+  /** Whether the gateway has opened this WAL. It is absent for a stopped gateway. */
+  served?: boolean;
+  /**
+   * Whether recovery found the destinations' cursors intact (`whole`), partly damaged (`hurt`) or not at all
+   * (`lost`).
+   */
+  state: 'empty' | 'whole' | 'hurt' | 'lost';
+}
+export interface WalStatsResponse {
+  logs: WalStats[];
+  max_bytes: number;
+  /** The node ID as 32 hexadecimal digits. */
+  node: string | null;
+  path: string;
+  /** The gateway's process ID, or null if `gateway wal` reads the directory of a stopped gateway. */
+  pid: number | null;
+  /** The problems of a stopped gateway's directory. A running gateway omits this field. */
+  problems?: string[];
 }

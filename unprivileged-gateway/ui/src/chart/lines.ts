@@ -2,7 +2,6 @@
 //
 // Points are not resampled. A missing value or a gap of more than a few steps breaks the line. Stacking adds values
 // with the same timestamp, so it suits the series of one scrape. Any other series is stacked with its previous value.
-import type { Point } from '../api/types';
 import { h } from '../dom/element';
 import { num, tick, time } from '../dom/format';
 import { keyValues } from '../dom/parts';
@@ -12,6 +11,8 @@ import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
 import { drawTimeAxis, roundUp } from './axis';
 import { canvas, font, type Canvas } from './canvas';
+
+export type Point = readonly [t_ms: number, value: number | null];
 
 export interface Line {
   name: string;

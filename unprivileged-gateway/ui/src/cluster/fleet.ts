@@ -1,7 +1,7 @@
 // The table of nodes that report to this gateway, most urgent first. It is hidden while there are none.
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
-import type { FleetAnswer, FleetNode } from '../api/types';
+import type { FleetResponse, FleetNode } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark, type State } from '../dom/parts';
@@ -34,7 +34,7 @@ export function fleet({ scope }: PageContext): HTMLElement {
   section.hidden = true;
   const load = async () => {
     try {
-      const { total, nodes } = await getJson<FleetAnswer>('fleet', { limit: ROWS_MAX }, scope.signal);
+      const { total, nodes } = await getJson<FleetResponse>('fleet', { limit: ROWS_MAX }, scope.signal);
       section.hidden = total === 0;
       fill(
         note,

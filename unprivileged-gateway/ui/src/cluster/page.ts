@@ -2,7 +2,7 @@
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { ClusterAnswer, ClusterEvent, Opinion, Peer } from '../api/types';
+import type { ClusterResponse, ClusterEvent, PeerViewDiff, ClusterMember } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head, copyableBlock, stateMark, type State } from '../dom/parts';
@@ -16,7 +16,7 @@ const COLOURS = 8;
 /** How long a member keeps its row after it has left. */
 const DEPARTED_ROW_MS = 3_600_000;
 
-const STATES: Record<Peer['state'], State> = { participant: 'ok', viewer: 'wait', terminating: 'off' };
+const STATES: Record<ClusterMember['state'], State> = { participant: 'ok', viewer: 'wait', terminating: 'off' };
 
 export const cluster: Page = {
   title: 'Cluster',
@@ -90,7 +90,7 @@ class ClusterView {
   async load(): Promise<void> {
     const requestId = ++this.requestId;
     try {
-      const response = await dimmed(this.body, getJson<ClusterAnswer>('cluster', {}, this.context.scope.signal));
+      const response = await dimmed(this.body, getJson<ClusterResponse>('cluster', {}, this.context.scope.signal));
       if (requestId === this.requestId) this.show(response);
     } catch (cause) {
       if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
@@ -101,7 +101,7 @@ class ClusterView {
     }
   }
 
-  private show(response: ClusterAnswer): void {
+  private show(response: ClusterResponse): void {
     if (!response.enabled) {
       this.context.summary('this gateway is standalone');
       return fill(this.body, standaloneNotice(response));
@@ -157,7 +157,7 @@ class ClusterView {
     try {
       const opinions = await dimmed(
         this.opinions,
-        getJson<Opinion[]>('cluster/compare', {}, this.context.scope.signal),
+        getJson<PeerViewDiff[]>('cluster/compare', {}, this.context.scope.signal),
       );
       fill(this.opinions, comparisonResult(opinions));
     } catch (cause) {
@@ -195,7 +195,7 @@ function table(heads: string[], body: HTMLElement, label: string): HTMLElement {
   );
 }
 
-function row(peer: Peer, colour: string): HTMLElement {
+function row(peer: ClusterMember, colour: string): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'peer-row', 'data-name': peer.name, 'data-state': peer.state },
@@ -215,7 +215,7 @@ function row(peer: Peer, colour: string): HTMLElement {
 }
 
 /** Returns the latest event of each member that recently left or failed. */
-function departures(response: ClusterAnswer, now: number): ClusterEvent[] {
+function departures(response: ClusterResponse, now: number): ClusterEvent[] {
   const present = new Set(response.peers.map((peer) => peer.name));
   const last = response.events.filter(
     (event, i, all) => !present.has(event.member) && all.findIndex((other) => other.member === event.member) === i,
@@ -250,7 +250,7 @@ function eventRow(event: ClusterEvent): HTMLElement {
   );
 }
 
-function comparisonResult(opinions: readonly Opinion[]): Child {
+function comparisonResult(opinions: readonly PeerViewDiff[]): Child {
   if (!opinions.length) return h('p.dim', null, 'There is no other member to query.');
   const differ = opinions.filter((o) => !o.answered || o.misses.length || o.adds.length || o.differs.length);
   if (!differ.length)
@@ -284,7 +284,7 @@ function comparisonResult(opinions: readonly Opinion[]): Child {
   );
 }
 
-function differences(o: Opinion): string {
+function differences(o: PeerViewDiff): string {
   if (!o.answered) return 'did not respond in time';
   const parts = [
     o.misses.length ? `does not see ${o.misses.join(', ')}` : '',
@@ -294,7 +294,7 @@ function differences(o: Opinion): string {
   return parts.filter(Boolean).join('; ');
 }
 
-function standaloneNotice(response: ClusterAnswer): Child {
+function standaloneNotice(response: ClusterResponse): Child {
   return h(
     'div.empty',
     { 'data-testid': 'no-cluster' },

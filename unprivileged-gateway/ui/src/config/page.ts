@@ -2,14 +2,14 @@
 // them.
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
-import type { ConfigAnswer, Explained } from '../api/types';
+import type { ConfigResponse, ConfigValue } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import { button, copy, field, segments } from '../dom/parts';
 import { skeleton, errorNotice } from '../placeholders';
 import { pathsOf } from './paths';
 import { changeTable, preview } from './preview';
 
-type Layer = 'all' | Explained['layer'];
+type Layer = 'all' | ConfigValue['layer'];
 type View = 'effective' | 'explain';
 
 export const config: Page = {
@@ -22,7 +22,7 @@ export const config: Page = {
     context.main.append(preview(context.scope.signal), body);
     body.append(skeleton([28, 400]));
     const load = () => {
-      getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
+      getJson<ConfigResponse>('config', {}, context.scope.signal).then(
         (response) => {
           context.summary(
             response.files.length ? `from ${response.files.join(', ')}` : 'from defaults, flags and the environment',
@@ -52,11 +52,11 @@ class ConfigView {
   private layer: Layer = 'all';
   private view: View = 'effective';
   private readonly box = h('div');
-  private readonly lines: { text: string; explained: Explained | undefined }[];
+  private readonly lines: { text: string; explained: ConfigValue | undefined }[];
 
   constructor(
     context: PageContext,
-    private readonly response: ConfigAnswer,
+    private readonly response: ConfigResponse,
   ) {
     const byPath = new Map(response.explain.map((e) => [e.path, e]));
     const text = response.yaml.replace(/\n$/, '').split('\n');
@@ -64,7 +64,7 @@ class ConfigView {
     this.lines = text.map((line, i) => ({ text: line, explained: byPath.get(paths[i] ?? '') }));
     const filter = field('Key or value', '', (v) => this.set(() => (this.q = v.toLowerCase())), 'config-filter');
     context.filter(filter.input);
-    const count = (layer: Explained['layer']) => response.explain.filter((e) => e.layer === layer).length;
+    const count = (layer: ConfigValue['layer']) => response.explain.filter((e) => e.layer === layer).length;
     const layers = segments<Layer>(
       'Layer',
       [
@@ -112,7 +112,7 @@ class ConfigView {
     fill(this.box, this.view === 'effective' ? this.effective() : this.explain());
   }
 
-  private keep(text: string, layer: Explained['layer'] | undefined): boolean {
+  private keep(text: string, layer: ConfigValue['layer'] | undefined): boolean {
     return (this.layer === 'all' || layer === this.layer) && (!this.q || text.toLowerCase().includes(this.q));
   }
 
@@ -174,7 +174,7 @@ class ConfigView {
 }
 
 /** Reports the differences between the configuration files and the active configuration. */
-function notes({ refused, needs_restart, waiting }: ConfigAnswer): Child {
+function notes({ refused, needs_restart, waiting }: ConfigResponse): Child {
   return [
     refused
       ? h(

@@ -1,6 +1,6 @@
 // Previews the effect of a new configuration without applying it.
 import { postJson } from '../api/client';
-import type { DiffAnswer, KeyChange } from '../api/types';
+import type { DiffResponse, KeyChange } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button } from '../dom/parts';
@@ -31,14 +31,14 @@ export function preview(signal: AbortSignal): HTMLElement {
   });
   const result = h('div.gap', { role: 'status', 'data-testid': 'config-diff' });
   const run = () =>
-    void postJson<DiffAnswer>('config/diff', {}, signal, { files: [['new.yaml', input.value]] }).then(
+    void postJson<DiffResponse>('config/diff', {}, signal, { files: [['new.yaml', input.value]] }).then(
       (response) => fill(result, effects(response)),
       (cause: Error) => fill(result, h('pre.raw', null, cause.message)),
     );
   return h('details.preview', null, h('summary', null, 'Preview a change'), input, button('Show changes', run), result);
 }
 
-function effects(response: DiffAnswer): Child {
+function effects(response: DiffResponse): Child {
   if (response.is_same) return 'No changes.';
   const targets = (title: string, urls: string[]) =>
     urls.length > 0 &&

@@ -1,5 +1,5 @@
 // The levels and services of the matching lines, with their counts. Clicking one toggles its filter.
-import type { LogsAnswer } from '../api/types';
+import type { LogsResponse } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 
@@ -34,14 +34,14 @@ export function levelClass(level: string): string {
 
 export class Facets {
   readonly el = h('div.facet');
-  private counts: LogsAnswer['facets'] = { level: {}, service: {} };
+  private counts: LogsResponse['facets'] = { level: {}, service: {} };
 
   constructor(
     private readonly choice: () => Choice,
     private readonly choose: (change: Partial<Choice>) => void,
   ) {}
 
-  setData(facets: LogsAnswer['facets']): void {
+  setData(facets: LogsResponse['facets']): void {
     this.counts = facets;
     this.draw();
   }

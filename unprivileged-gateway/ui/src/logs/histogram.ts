@@ -1,12 +1,12 @@
 // The histogram of log lines by level. Dragging selects a time range.
-import type { LogsAnswer } from '../api/types';
+import type { LogsResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { Strip } from '../chart/strip';
 import * as format from '../dom/format';
 import { LEVELS, levelClass } from './facets';
 
 export interface Histogram {
-  setData(response: LogsAnswer['histogram'], only: Set<string>): void;
+  setData(response: LogsResponse['histogram'], only: Set<string>): void;
   draw(): void;
 }
 
@@ -18,7 +18,7 @@ export function histogram(
   range: () => [number, number] | null,
   brush: (range: [number, number] | null, done: boolean) => void,
 ): Histogram {
-  let response: LogsAnswer['histogram'] = { t0_ms: 0, step_ms: 1000, levels: {} };
+  let response: LogsResponse['histogram'] = { t0_ms: 0, step_ms: 1000, levels: {} };
   let sums = new Map<string, number[]>();
   const series = [...LEVELS]
     .reverse()

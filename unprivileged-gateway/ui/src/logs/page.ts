@@ -4,7 +4,7 @@
 // expanding a line or selecting a range pauses the tail, which then counts new lines instead of showing them.
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
-import type { LogLine, LogsAnswer, LogsEvent, PatternsAnswer } from '../api/types';
+import type { LogLine, LogsResponse, LogsEvent, PatternsResponse } from '../api/types';
 import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon } from '../dom/icon';
@@ -152,7 +152,7 @@ class LogsPage {
   private async allLines(write: (line: LogLine) => string): Promise<string> {
     const [query, all] = [{ ...this.query(), ...this.bounds(), limit: SAVED_MAX }, [] as LogLine[]];
     while (all.length < SAVED_MAX) {
-      const { lines } = await getJson<LogsAnswer>('logs', { ...query, before: all.at(-1)?.id });
+      const { lines } = await getJson<LogsResponse>('logs', { ...query, before: all.at(-1)?.id });
       if (!lines.length) break;
       all.push(...lines);
     }
@@ -221,14 +221,14 @@ class LogsPage {
       if (this.view === 'patterns') {
         const patterns = await dimmed(
           this.list.el,
-          getJson<PatternsAnswer>('patterns', { ...this.query(), ...this.bounds() }, this.context.scope.signal),
+          getJson<PatternsResponse>('patterns', { ...this.query(), ...this.bounds() }, this.context.scope.signal),
         );
         if (requestId === this.requestId) this.list.showMessage(patternTable(patterns));
         return this.drawState();
       }
       const response = await dimmed(
         this.list.el,
-        getJson<LogsAnswer>(
+        getJson<LogsResponse>(
           'logs',
           { ...this.query(), ...this.bounds(), before, limit: LINES_MAX },
           this.context.scope.signal,
@@ -250,14 +250,14 @@ class LogsPage {
     try {
       const wide = { from_ms: Math.round(from), ...(this.context.app.time.live ? {} : { to_ms: Math.round(to) }) };
       this.showResponse(
-        await getJson<LogsAnswer>('logs', { ...this.query(), ...wide, limit: 1 }, this.context.scope.signal),
+        await getJson<LogsResponse>('logs', { ...this.query(), ...wide, limit: 1 }, this.context.scope.signal),
       );
     } catch {
       return;
     }
   }
 
-  private showResponse(response: LogsAnswer): void {
+  private showResponse(response: LogsResponse): void {
     this.facets.setData(response.facets);
     this.chart.setData(response.histogram, this.choice.level);
     const { covers } = response;
@@ -275,7 +275,7 @@ class LogsPage {
     try {
       const response = await dimmed(
         this.list.el,
-        getJson<LogsAnswer>(
+        getJson<LogsResponse>(
           'logs',
           { ...this.query(), ...this.bounds(), before, limit: LINES_MAX },
           this.context.scope.signal,

@@ -1,5 +1,5 @@
 // The table of log line counts by pattern. Each pattern links to its lines.
-import type { PatternsAnswer } from '../api/types';
+import type { PatternsResponse } from '../api/types';
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { table, trend, type Column } from '../dom/table';
@@ -18,7 +18,7 @@ function searchOf(pattern: string): string {
     .join(' ');
 }
 
-const COLUMNS: Column<PatternsAnswer['patterns'][number]>[] = [
+const COLUMNS: Column<PatternsResponse['patterns'][number]>[] = [
   [
     'Pattern',
     ({ pattern, service, level }) =>
@@ -36,7 +36,7 @@ const COLUMNS: Column<PatternsAnswer['patterns'][number]>[] = [
   ['First seen', (p) => format.time(p.first_ms), 'r'],
 ];
 
-export function patternTable({ patterns, sampled, other }: PatternsAnswer): Child {
+export function patternTable({ patterns, sampled, other }: PatternsResponse): Child {
   const notes = [
     !patterns.length && 'No log lines match.',
     sampled && 'Counts for frequent levels are estimated from a sample. ',

@@ -1,6 +1,6 @@
 // A small metric chart. It loads its series when it becomes visible, and reloads them as the time window moves.
 import { getJson } from '../api/client';
-import type { RangeAnswer, SeriesName } from '../api/types';
+import type { RangeResponse, SeriesName } from '../api/types';
 import { Lines, last, type Line } from '../chart/lines';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -48,7 +48,7 @@ export class MetricChart {
     private readonly rows: ReadonlyMap<string, SeriesName>,
     private view: View,
     open?: () => void,
-    private readonly drawn?: (lines: Line[], response: RangeAnswer, format: (n: number) => string) => void,
+    private readonly drawn?: (lines: Line[], response: RangeResponse, format: (n: number) => string) => void,
   ) {
     const [first] = plan.of;
     const name = first?.name ?? '';
@@ -107,7 +107,7 @@ export class MetricChart {
     const { app, scope } = this.context;
     const [from, to] = app.time.bounds();
     const one = (part: Plan['of'][number]) =>
-      getJson<RangeAnswer>(
+      getJson<RangeResponse>(
         'query_range',
         {
           query: selector(part.name, { ...part.where, ...this.view.where }),
@@ -127,7 +127,7 @@ export class MetricChart {
     }
   }
 
-  private show(responses: RangeAnswer[]): void {
+  private show(responses: RangeResponse[]): void {
     const [first] = responses;
     if (!first) return;
     const step = Math.max(1000, ...responses.map((a) => a.step_ms));
@@ -150,7 +150,7 @@ export class MetricChart {
     );
   }
 
-  private joined(responses: RangeAnswer[]): Omit<Line, 'color'>[] {
+  private joined(responses: RangeResponse[]): Omit<Line, 'color'>[] {
     return responses.flatMap((response, i) =>
       summed(response.series, '', response.step_ms).map(({ points }) => ({
         name: this.plan.of[i]?.as ?? response.name,
@@ -159,7 +159,7 @@ export class MetricChart {
     );
   }
 
-  private split(response: RangeAnswer): Omit<Line, 'color'>[] {
+  private split(response: RangeResponse): Omit<Line, 'color'>[] {
     const by = this.view.by || this.plan.by || '';
     if (BUCKET.test(response.name) && by !== '*') {
       // Jobs differ in their buckets, so they are never added up.

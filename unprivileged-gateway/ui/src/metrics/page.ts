@@ -2,7 +2,7 @@
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { SeriesAnswer, SeriesName } from '../api/types';
+import type { SeriesResponse, SeriesName } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, debounce, field, head, link } from '../dom/parts';
@@ -107,7 +107,7 @@ class MetricsPage {
     try {
       const response = await dimmed(
         this.list,
-        getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_LOADED_MAX }, this.context.scope.signal),
+        getJson<SeriesResponse>('series', { q: this.q, limit: NAMES_LOADED_MAX }, this.context.scope.signal),
       );
       if (requestId !== this.requestId) return;
       const isOwn = (row: SeriesName) => Number(row.labels['job']?.every((job) => job === OWN_JOB) ?? false);

@@ -1,6 +1,7 @@
 // Pure functions that derive a metric's presentation from its name: the unit from its suffix, rates for counters, and
 // quantiles for buckets.
-import type { Point, RangeAnswer, SeriesName } from '../api/types';
+import type { RangeResponse, SeriesName } from '../api/types';
+import type { Point } from '../chart/lines';
 import * as format from '../dom/format';
 
 const THIN = '\u2009';
@@ -14,7 +15,7 @@ const PER_SECOND: Record<string, number> = {
 };
 
 export type Labels = Record<string, string>;
-export type Series = RangeAnswer['series'][number];
+export type Series = RangeResponse['series'][number];
 
 /** Whether the metric is shown as a rate. For an untyped metric, the suffix decides. */
 export function isCounter(type: string, name: string): boolean {

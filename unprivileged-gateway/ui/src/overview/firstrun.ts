@@ -1,5 +1,5 @@
 // The instructions for sending data, which are shown until the first record arrives.
-import type { ConfigAnswer, Status } from '../api/types';
+import type { ConfigResponse, StatusResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import { fill, h, text } from '../dom/element';
@@ -13,7 +13,7 @@ const DEFAULT_HTTP = 'http://127.0.0.1:4318';
 type Language = 'any' | 'python' | 'java' | 'node' | 'curl';
 
 /** Returns the environment variables for an SDK. Exporters of unserved signals are disabled to avoid SDK errors. */
-export function environment(status: Status): string {
+export function environment(status: StatusResponse): string {
   // A signal can be served without an OTLP source, for example when only the host's metrics are collected.
   const served = new Set(
     servedSignals(status)
@@ -29,12 +29,12 @@ export function environment(status: Status): string {
   ].join('\n');
 }
 
-function endpoint(status: Status): string {
+function endpoint(status: StatusResponse): string {
   const at = status.addresses.otlp_http ?? DEFAULT_HTTP;
   return /^https?:/.test(at) ? at : `http://${at}`;
 }
 
-function linesFor(status: Status): Record<Language, string> {
+function linesFor(status: StatusResponse): Record<Language, string> {
   const env = environment(status);
   const hello =
     '{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"hello"}}]},' +
@@ -50,10 +50,10 @@ function linesFor(status: Status): Record<Language, string> {
   };
 }
 
-const demo = (status: Status) =>
+const demo = (status: StatusResponse) =>
   endpoint(status) === DEFAULT_HTTP ? 'gateway demo' : `gateway demo --endpoint ${endpoint(status)}`;
 
-function sending(status: Status): HTMLElement[] {
+function sending(status: StatusResponse): HTMLElement[] {
   const lines = linesFor(status);
   const box = copyableBlock(lines.any, 'Commands for sending data');
   const choice = segments<Language>(
@@ -77,7 +77,7 @@ function sending(status: Status): HTMLElement[] {
 }
 
 /** Returns the instructions for a gateway that shows its pipeline but has received nothing over OTLP. */
-export function sendSomething(status: Status): Part {
+export function sendSomething(status: StatusResponse): Part {
   return {
     el: h(
       'section.sec.first',
@@ -92,10 +92,10 @@ export function sendSomething(status: Status): Part {
   };
 }
 
-export function firstRun(context: PageContext, status: Status): Part {
+export function firstRun(context: PageContext, status: StatusResponse): Part {
   const { view, addresses } = status;
   const lead = h('p.big', null, 'Running. No data leaves this machine.');
-  getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
+  getJson<ConfigResponse>('config', {}, context.scope.signal).then(
     (config) =>
       text(
         lead,
@@ -147,7 +147,7 @@ export function firstRun(context: PageContext, status: Status): Part {
   return { el, update: (now) => fill(here, waitingFor(now)) };
 }
 
-function waitingFor(status: Status): HTMLElement[] {
+function waitingFor(status: StatusResponse): HTMLElement[] {
   return servedSignals(status).map((signal) =>
     h(
       'tr',

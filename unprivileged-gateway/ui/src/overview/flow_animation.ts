@@ -3,7 +3,7 @@
 //
 // Dashes move at a speed that is logarithmic in the throughput. Without traffic, or with reduced motion, the pipes are
 // redrawn only once per second. Positions are also measured once per second instead of on every frame.
-import type { SignalName, Status } from '../api/types';
+import type { SignalName, StatusResponse } from '../api/types';
 import { isUserActive } from '../user_activity';
 import type { PageContext } from '../app';
 import { canvas } from '../chart/canvas';
@@ -41,7 +41,7 @@ export function pipes(
   gauge: HTMLElement,
   left: Pipe[],
   right: Pipe[],
-): (status: Status) => void {
+): (status: StatusResponse) => void {
   const { scope } = context;
   const elLeft = h('canvas');
   const elRight = h('canvas');

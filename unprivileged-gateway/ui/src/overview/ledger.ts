@@ -1,6 +1,6 @@
 // The ledger checks accepted = sent + waiting + quarantined + dropped + damaged for each destination.
 // It shows the exact counters of /api/v1/status and /metrics, without rounding.
-import type { DestinationStatus, SignalName, Status } from '../api/types';
+import type { DestinationStatus, SignalName, StatusResponse } from '../api/types';
 import { h, text, setClass } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
@@ -96,7 +96,7 @@ function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] }
 }
 
 /** Requests are refused before they reach a destination, so the count appears only in each signal's first row. */
-function refusedAtIntake(status: Status, d: DestinationStatus, seen: Set<SignalName>): number | null {
+function refusedAtIntake(status: StatusResponse, d: DestinationStatus, seen: Set<SignalName>): number | null {
   const fresh = d.signals.filter((signal) => !seen.has(signal));
   for (const signal of fresh) seen.add(signal);
   if (!fresh.length) return null;

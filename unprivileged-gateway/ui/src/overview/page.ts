@@ -1,6 +1,6 @@
 // The Overview page shows whether all data is delivered, the backlog, the remaining disk space, and any data loss.
 import type { Page, PageContext } from '../app';
-import type { Status } from '../api/types';
+import type { StatusResponse } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
@@ -18,7 +18,7 @@ import { strips } from './throughput';
 /** A section of the Overview page that is updated once per second. */
 export interface Part {
   el: HTMLElement;
-  update(status: Status): void;
+  update(status: StatusResponse): void;
 }
 
 export const overview: Page = {
@@ -66,7 +66,7 @@ export const overview: Page = {
 };
 
 /** Returns a key for everything that affects the layout. Sections are rebuilt only when it changes. */
-function shapeOf(status: Status): string {
+function shapeOf(status: StatusResponse): string {
   const served = Object.entries(status.signals).filter(([, s]) => s?.served);
   return JSON.stringify([
     acceptedOf(status) > 0,
@@ -78,10 +78,10 @@ function shapeOf(status: Status): string {
 }
 
 /** Returns the number of records accepted over OTLP. */
-const pushed = (status: Status) =>
+const pushed = (status: StatusResponse) =>
   status.sources.filter((s) => s.name.startsWith('otlp/')).reduce((sum, s) => sum + s.accepted, 0);
 
-function build(context: PageContext, status: Status): Part[] {
+function build(context: PageContext, status: StatusResponse): Part[] {
   const silent = acceptedOf(status) === 0;
   if (silent && keepsLocal(status)) return [firstRun(context, status)];
   const facts_ = facts();
@@ -95,7 +95,7 @@ function build(context: PageContext, status: Status): Part[] {
       : parts;
 }
 
-function drawBanner(el: HTMLElement, status: Status, context: PageContext): void {
+function drawBanner(el: HTMLElement, status: StatusResponse, context: PageContext): void {
   const health = assessHealth(status, walRatesOf(status, context.app.history));
   if (!health.lead) return el.childElementCount ? el.replaceChildren() : undefined;
   const line = `${health.lead} ${health.detail}`;

@@ -1,6 +1,6 @@
 // The pipeline diagram of sources, WAL gauge and destinations. A pipe shows measured throughput, and a closed valve
 // marks a destination that is not accepting data.
-import type { DestinationStatus, SignalName, Status } from '../api/types';
+import type { DestinationStatus, SignalName, StatusResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
@@ -22,14 +22,14 @@ export const SIGNALS: readonly { name: SignalName; title: string; unit: string }
 /** The assumed record size for the width of the pipe to the local view, which does not count bytes. */
 const NOMINAL_RECORD_BYTES = 200;
 
-export const servedSignals = (status: Status) => SIGNALS.filter((s) => status.signals[s.name]?.served);
+export const servedSignals = (status: StatusResponse) => SIGNALS.filter((s) => status.signals[s.name]?.served);
 
 interface Row {
   el: HTMLElement;
-  update(status: Status): void;
+  update(status: StatusResponse): void;
 }
 
-export function pipeline(context: PageContext, status: Status): Part {
+export function pipeline(context: PageContext, status: StatusResponse): Part {
   const served = servedSignals(status);
   const cap = h('span', null, format.size(status.storage.max_bytes));
   const root = h(
@@ -39,7 +39,7 @@ export function pipeline(context: PageContext, status: Status): Part {
     h('div.colh', null, h('span', null, 'Write-ahead log, backlog over time'), cap),
     h('div.colh', null, h('span', null, 'Destinations'), h('span', null, 'delivered')),
   );
-  const updates: ((status: Status) => void)[] = [];
+  const updates: ((status: StatusResponse) => void)[] = [];
   const left: Pipe[] = [];
   const right: Pipe[] = [];
   const lanes = new Map<SignalName, HTMLElement>();
@@ -86,7 +86,11 @@ export function pipeline(context: PageContext, status: Status): Part {
   };
 }
 
-function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNALS)[number]): Row & { pipes: Pipe[] } {
+function sourceLane(
+  context: PageContext,
+  status: StatusResponse,
+  signal: (typeof SIGNALS)[number],
+): Row & { pipes: Pipe[] } {
   const rate = h('span.rate');
   const el = h(
     'div.lane.in',
@@ -147,7 +151,7 @@ function middle(el: HTMLElement): number {
   return box.top + box.height / 2;
 }
 
-function find(status: Status | null, d: DestinationStatus): DestinationStatus {
+function find(status: StatusResponse | null, d: DestinationStatus): DestinationStatus {
   return status?.destinations.find((x) => x.kind === d.kind && x.name === d.name) ?? d;
 }
 

@@ -3,7 +3,7 @@
 // The section is hidden while the quarantine is empty. The gateway reads the list from disk, so it is requested only
 // when the record count changes.
 import { getJson, postJson } from '../api/client';
-import type { QuarantineAnswer, QuarantinedPiece, ReplayAnswer } from '../api/types';
+import type { QuarantineResponse, QuarantineItem, QuarantineReplayResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
@@ -44,7 +44,7 @@ export function quarantine({ scope }: PageContext): Part {
 
   const load = async () => {
     try {
-      const response = await getJson<QuarantineAnswer>('wal/quarantine', { limit: ROWS }, scope.signal);
+      const response = await getJson<QuarantineResponse>('wal/quarantine', { limit: ROWS }, scope.signal);
       const more =
         response.total > response.items.length ? `; the newest ${response.items.length} items are shown` : '';
       text(
@@ -70,7 +70,7 @@ export function quarantine({ scope }: PageContext): Part {
     replayButton.disabled = true;
     fill(reported, h('p.dim', null, 'Sending, oldest first\u2026'));
     try {
-      const response = await postJson<ReplayAnswer>('wal/quarantine/replay', {}, scope.signal);
+      const response = await postJson<QuarantineReplayResponse>('wal/quarantine/replay', {}, scope.signal);
       fill(reported, response.destinations.map(outcome));
     } catch (cause) {
       if (!scope.signal.aborted) fill(reported, errorNotice(cause));
@@ -88,7 +88,7 @@ export function quarantine({ scope }: PageContext): Part {
   };
 }
 
-function row(item: QuarantinedPiece): HTMLElement {
+function row(item: QuarantineItem): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'quarantined' },
@@ -101,7 +101,7 @@ function row(item: QuarantinedPiece): HTMLElement {
   );
 }
 
-function outcome(one: ReplayAnswer['destinations'][number]): HTMLElement {
+function outcome(one: QuarantineReplayResponse['destinations'][number]): HTMLElement {
   const remaining = one.refused + one.left;
   const rest = remaining
     ? `; ${format.int(one.refused)} rejected again, ${format.int(one.left)} not attempted: ` +

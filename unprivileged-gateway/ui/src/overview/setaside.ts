@@ -2,7 +2,7 @@
 //
 // It is shown only while such records exist, and asks for confirmation.
 import { postJson } from '../api/client';
-import type { DestinationStatus, SetAsideAnswer } from '../api/types';
+import type { DestinationStatus, SetAsideResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h } from '../dom/element';
 import { button } from '../dom/parts';
@@ -34,7 +34,7 @@ export function setAside(
   const send = async () => {
     fill(el, h('p.dim', { role: 'status' }, 'Setting aside\u2026'));
     try {
-      await postJson<SetAsideAnswer>(
+      await postJson<SetAsideResponse>(
         `wal/set-aside/${encodeURIComponent(first.kind)}/${encodeURIComponent(first.name)}`,
         {},
         scope.signal,

@@ -1,5 +1,5 @@
 // Charts of the accepted (coloured) and delivered (grey) records of each signal.
-import type { SignalName, Status } from '../api/types';
+import type { SignalName, StatusResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { Strip } from '../chart/strip';
 import { h, text } from '../dom/element';
@@ -11,7 +11,7 @@ import { servedSignals } from './pipeline';
 
 const LEFT_PX = 38;
 
-export function strips(context: PageContext, first: Status): Part {
+export function strips(context: PageContext, first: StatusResponse): Part {
   const { app, scope } = context;
   const updates: (() => void)[] = [];
   const boxes = servedSignals(first).map((signal) => {
@@ -65,7 +65,7 @@ function accepted(context: PageContext, signal: SignalName, t: number, span: num
 }
 
 /** Skips destinations with several signals, because they do not report their records per signal. */
-function delivered(context: PageContext, status: Status, signal: SignalName) {
+function delivered(context: PageContext, status: StatusResponse, signal: SignalName) {
   const singleSignal = status.destinations.filter((d) => d.signals.length === 1 && d.signals[0] === signal);
   return singleSignal.map((d) => ({
     name: destinationKey(d),

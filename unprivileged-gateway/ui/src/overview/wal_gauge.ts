@@ -3,7 +3,7 @@
 //
 // If the gateway's history has only the total (`waiting_bytes` but not `waiting.logs` and so on), the time before the
 // web UI was opened is not coloured by signal.
-import type { Status } from '../api/types';
+import type { StatusResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { canvas, font } from '../chart/canvas';
 import { setClass, fill, h, text } from '../dom/element';
@@ -72,7 +72,7 @@ export function walGauge(context: PageContext): Part {
   };
 }
 
-function shareOf(waiting: number, status: Status, oldest_s: number): string {
+function shareOf(waiting: number, status: StatusResponse, oldest_s: number): string {
   const { max_bytes } = status.storage;
   if (waiting === 0) return `of ${format.size(max_bytes)}, all delivered`;
   const share = waiting / max_bytes;
@@ -82,7 +82,7 @@ function shareOf(waiting: number, status: Status, oldest_s: number): string {
   );
 }
 
-function forecastFor(status: Status, full_s: number, outage_s: number, isUnhealthy: boolean): string {
+function forecastFor(status: StatusResponse, full_s: number, outage_s: number, isUnhealthy: boolean): string {
   if (status.storage.state === 'closed' || status.storage.state === 'full' || full_s === 0) return 'Full';
   if (keepsLocal(status)) return 'No destination is configured; data goes only to the local view';
   if (Number.isFinite(full_s) && isUnhealthy) return `Full in ${format.dur(full_s)} at this rate`;
@@ -91,7 +91,7 @@ function forecastFor(status: Status, full_s: number, outage_s: number, isUnhealt
     : 'Almost no data is arriving';
 }
 
-function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: Status, context: PageContext): void {
+function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: StatusResponse, context: PageContext): void {
   const { history, time } = context.app;
   const [from, to] = time.bounds();
   const columns = Math.max(2, Math.round(w / COLUMN_PX));
@@ -176,7 +176,7 @@ function label(
   g.fillText(words, w - 12, Math.min(Y((low + high) / 2) + 6, (low ? Y(low) : hgt) - 10));
 }
 
-function marks(g: CanvasRenderingContext2D, w: number, hgt: number, status: Status, level: number): void {
+function marks(g: CanvasRenderingContext2D, w: number, hgt: number, status: StatusResponse, level: number): void {
   g.font = font();
   g.textAlign = 'right';
   g.textBaseline = 'bottom';

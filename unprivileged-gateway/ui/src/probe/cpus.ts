@@ -1,6 +1,7 @@
 // Charts of each CPU's samples per second against the configured rate. The last two minutes are kept in the browser.
 import type { PageContext } from '../app';
-import type { Point, ProbeAnswer, ProbeHello, ProbeStatus } from '../api/types';
+import type { ProbeResponse, ProbeHello, ProbeStatus } from '../api/types';
+import type { Point } from '../chart/lines';
 import { Lines } from '../chart/lines';
 import { h, text } from '../dom/element';
 
@@ -14,11 +15,11 @@ const pointsByCpu = new Map<number, Point[]>();
 let start = '';
 
 /** Records the rates of a response. They are kept when the user visits another page. */
-export function recordRates(response: ProbeAnswer, now_ms: number): void {
+export function recordRates(response: ProbeResponse, now_ms: number): void {
   const begun = response.hello?.start ?? '';
   if (begun !== start) pointsByCpu.clear();
   start = begun;
-  for (const { cpu, per_s } of response.rates?.cpus ?? []) {
+  for (const { cpu, per_s } of response.rates.cpus) {
     const points = pointsByCpu.get(cpu) ?? [];
     pointsByCpu.set(cpu, points);
     points.push([now_ms, per_s]);
@@ -28,7 +29,7 @@ export function recordRates(response: ProbeAnswer, now_ms: number): void {
 
 export interface Strips {
   el: HTMLElement;
-  update(response: ProbeAnswer, status: ProbeStatus, hello: ProbeHello | null): void;
+  update(response: ProbeResponse, status: ProbeStatus, hello: ProbeHello | null): void;
 }
 
 export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips {
@@ -73,7 +74,7 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
     ),
     update(response, status, hello) {
       const hz = Math.max(1, hello?.hz ?? status.hz_now);
-      const rates = new Map((response.rates?.cpus ?? []).map((c) => [c.cpu, c.per_s]));
+      const rates = new Map(response.rates.cpus.map((c) => [c.cpu, c.per_s]));
       rows.forEach((row, i) => row.update(rates.get(cpus[i] ?? -1) ?? NaN, hz));
       configuredHz = hz;
     },

@@ -2,7 +2,7 @@
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { ProbeAnswer, ProbeHello, ProbeStatus } from '../api/types';
+import type { ProbeResponse, ProbeHello, ProbeStatus } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { head, keyValues, stateMark } from '../dom/parts';
@@ -33,7 +33,7 @@ export const probe: Page = {
 };
 
 interface Parts {
-  update(response: ProbeAnswer, hello: ProbeHello | null, status: ProbeStatus): void;
+  update(response: ProbeResponse, hello: ProbeHello | null, status: ProbeStatus): void;
 }
 
 class ProbeView {
@@ -52,7 +52,7 @@ class ProbeView {
   async load(): Promise<void> {
     const requestId = ++this.requestId;
     try {
-      const response = await dimmed(this.body, getJson<ProbeAnswer>('probe', {}, this.context.scope.signal));
+      const response = await dimmed(this.body, getJson<ProbeResponse>('probe', {}, this.context.scope.signal));
       if (requestId === this.requestId) this.show(response);
     } catch (cause) {
       if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
@@ -64,7 +64,7 @@ class ProbeView {
     }
   }
 
-  private show(response: ProbeAnswer): void {
+  private show(response: ProbeResponse): void {
     const { status, hello } = response;
     this.context.summary(summary(response));
     const shape =
@@ -212,12 +212,12 @@ class ProbeView {
   }
 }
 
-function summary(response: ProbeAnswer): string {
+function summary(response: ProbeResponse): string {
   if (!response.connected) return response.configured ? 'not connected' : 'not configured';
   const { hello, since_ms } = response;
   return [
     hello?.kernel ? `kernel ${hello.kernel}` : '',
-    `connected over ${response.socket ?? 'its socket'}`,
+    `connected over ${response.socket}`,
     since_ms ? `since ${format.time(since_ms)}` : '',
   ]
     .filter(Boolean)
@@ -296,7 +296,7 @@ function lostRows(status: ProbeStatus): HTMLElement[] {
   });
 }
 
-function costs(response: ProbeAnswer, status: ProbeStatus): [string, string][] {
+function costs(response: ProbeResponse, status: ProbeStatus): [string, string][] {
   const { hello, rates } = response;
   const percent = rates?.probe_cpu_percent;
   return [
@@ -327,9 +327,9 @@ function costs(response: ProbeAnswer, status: ProbeStatus): [string, string][] {
   ];
 }
 
-function logFacts(response: ProbeAnswer, { log }: ProbeStatus): [string, string][] {
+function logFacts(response: ProbeResponse, { log }: ProbeStatus): [string, string][] {
   return [
-    ['Now', `${format.bytes(response.rates?.log_bytes_per_s ?? NaN)}/s`],
+    ['Now', `${format.bytes(response.rates.log_bytes_per_s)}/s`],
     ['Read', format.bytes(log.read)],
     ['Sent', format.bytes(log.sent)],
     ['Durable', `${format.bytes(log.durable)}, synced by the gateway`],

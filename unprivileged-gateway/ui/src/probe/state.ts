@@ -1,5 +1,5 @@
 // The instructions that the Probe and Profiles pages show when no probe is connected.
-import type { ProbeAnswer } from '../api/types';
+import type { ProbeResponse } from '../api/types';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
 import { link, copyableBlock } from '../dom/parts';
@@ -7,14 +7,14 @@ import { link, copyableBlock } from '../dom/parts';
 const SOCKET = '/run/bulkhead/probe.sock';
 
 /** Returns the reason why there is no data from the probe, or null if it is connected. */
-export function probeMissingNotice(response: ProbeAnswer): string | null {
+export function probeMissingNotice(response: ProbeResponse): string | null {
   if (response.connected) return null;
   if (!response.configured) return 'No probe is configured.';
   return `Cannot connect to the probe at ${response.socket || SOCKET}.`;
 }
 
 /** Shows the reason, the last error, and the commands that start the probe. */
-export function disconnected(response: ProbeAnswer): HTMLElement {
+export function disconnected(response: ProbeResponse): HTMLElement {
   const socket = response.socket || SOCKET;
   const error = response.last_error;
   const steps = response.configured

@@ -2,7 +2,7 @@
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { ProbeAnswer, ProcessesAnswer, ProfileAnswer } from '../api/types';
+import type { ProbeResponse, ProcessesResponse, ProfileResponse } from '../api/types';
 import { Strip } from '../chart/strip';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
@@ -57,7 +57,7 @@ class ProfilesPage {
   private readonly compare = button('Compare', () => this.toggleBaseline());
   private view: View = 'all';
   private range: [number, number] | null = null;
-  private response: ProfileAnswer | null = null;
+  private response: ProfileResponse | null = null;
   private tree: Tree | null = null;
   private shown: Tree | null = null;
   private fns: Fn[] = [];
@@ -65,8 +65,8 @@ class ProfilesPage {
   private path: string[] = [];
   private requestId = 0;
   private requested_ms = 0;
-  private processes: ProcessesAnswer | null = null;
-  private probe: ProbeAnswer | null = null;
+  private processes: ProcessesResponse | null = null;
+  private probe: ProbeResponse | null = null;
   private readonly flame: Flame;
   private readonly strip: Strip;
   private readonly list: ProcessList;
@@ -244,16 +244,16 @@ class ProfilesPage {
       const [processes, profile, probe, baseline] = await dimmed(
         this.flame.el,
         Promise.all([
-          getJson<ProcessesAnswer>(
+          getJson<ProcessesResponse>(
             'processes',
             { ...this.bounds(this.baseline ? null : this.range), kind: this.kind },
             signal,
           ),
-          getJson<ProfileAnswer>('profile', { ...this.bounds(), ...this.selection() }, signal),
+          getJson<ProfileResponse>('profile', { ...this.bounds(), ...this.selection() }, signal),
           // The probe's status only explains missing data, so its failure must not hide the profiles.
-          getJson<ProbeAnswer>('probe', {}, signal).catch(() => null),
+          getJson<ProbeResponse>('probe', {}, signal).catch(() => null),
           this.baseline &&
-            getJson<ProfileAnswer>('profile', { from_ms, to_ms, ...this.selection(), baseline: 1 }, signal),
+            getJson<ProfileResponse>('profile', { from_ms, to_ms, ...this.selection(), baseline: 1 }, signal),
         ]),
       );
       if (requestId !== this.requestId) return;
@@ -266,7 +266,7 @@ class ProfilesPage {
     }
   }
 
-  private showResponse(processes: ProcessesAnswer, profile: ProfileAnswer, probe: ProbeAnswer | null): void {
+  private showResponse(processes: ProcessesResponse, profile: ProfileResponse, probe: ProbeResponse | null): void {
     [this.processes, this.probe, this.response] = [processes, probe, profile];
     this.list.setData(processes);
     const hasProfiles = processes.covers.to_ms > 0;
@@ -336,7 +336,7 @@ class ProfilesPage {
     fill(this.empty, instead);
   }
 
-  private drawCovers(profile: ProfileAnswer): void {
+  private drawCovers(profile: ProfileResponse): void {
     const [from, to] = this.range ?? [
       Math.max(profile.covers.from_ms, this.context.app.time.bounds()[0]),
       profile.covers.to_ms,

@@ -1,5 +1,5 @@
 // The list of services and processes, with their share of the samples in the displayed range.
-import type { ProcessGroup, ProcessesAnswer } from '../api/types';
+import type { ProcessGroup, ProcessesResponse } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 
@@ -14,7 +14,7 @@ export interface Picked {
 
 export class ProcessList {
   readonly el = h('div', { role: 'group', 'aria-label': 'Processes' });
-  private response: ProcessesAnswer | null = null;
+  private response: ProcessesResponse | null = null;
   private filter = '';
 
   constructor(
@@ -22,7 +22,7 @@ export class ProcessList {
     private readonly pick: (picked: Picked) => void,
   ) {}
 
-  setData(response: ProcessesAnswer): void {
+  setData(response: ProcessesResponse): void {
     this.response = response;
     this.draw();
   }

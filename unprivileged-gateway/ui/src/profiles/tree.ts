@@ -2,7 +2,7 @@
 //
 // Nodes are stored in typed arrays, with each node's children adjacent and sorted widest first. Up to 50,000 nodes are
 // laid out once, and drawing stops at the first child that is too narrow. Horizontal order does not reflect time.
-import type { ProfileAnswer, ProfileNode } from '../api/types';
+import type { ProfileResponse } from '../api/types';
 import { shown } from '../dom/format';
 
 export const USER = 0;
@@ -33,7 +33,8 @@ export interface Tree {
   readonly deepest: number;
 }
 
-type Source = Pick<ProfileAnswer, 'names' | 'files'> & { nodes: readonly ProfileNode[] };
+type ProfileNode = Readonly<ProfileResponse['nodes'][number]>;
+type Source = Pick<ProfileResponse, 'names' | 'files'> & { nodes: readonly ProfileNode[] };
 
 /** Never throws. A node with an invalid parent is attached to the root, and one with an invalid name is unnamed. */
 export function buildTree({ names, files, nodes }: Source): Tree {

@@ -1,7 +1,7 @@
 // The Services page lists request rates, errors and latency by service. Each number links to the records behind it.
 import type { Page, PageContext, PageName } from '../app';
 import { getJson } from '../api/client';
-import type { ServiceRow, ServicesAnswer } from '../api/types';
+import type { ServiceSummary, ServicesResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { field, link, stateMark } from '../dom/parts';
@@ -23,20 +23,20 @@ export const services: Page = {
 
 /** Makes this the start page if any service has sent spans. Otherwise Overview explains how to send data. */
 export async function beginWithServices(): Promise<void> {
-  const response = await getJson<ServicesAnswer>('services').catch(() => null);
+  const response = await getJson<ServicesResponse>('services').catch(() => null);
   if (response?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview')
     location.replace(routeOf('services'));
 }
 
 const none = () => h('span.dim', null, '–');
-const to = (row: ServiceRow, page: PageName, label: string, args: Record<string, string> = {}, cls = '') =>
+const to = (row: ServiceSummary, page: PageName, label: string, args: Record<string, string> = {}, cls = '') =>
   h(
     'a.linklike',
     { class: cls, href: routeOf(page, { service: row.name, ...args }), title: `${page} of ${row.name}` },
     label,
   );
 
-function title(row: ServiceRow): Child {
+function title(row: ServiceSummary): Child {
   const note = [
     CHANGES[row.change],
     row.errors_since_ms && `${row.change === 'more_errors' ? '' : 'errors '}since ${format.time(row.errors_since_ms)}`,
@@ -47,7 +47,7 @@ function title(row: ServiceRow): Child {
   return [stateMark(state), h('b', null, h('bdi', null, format.shown(row.name))), ' ', h('span.dim', null, note)];
 }
 
-function instances({ instances: all }: ServiceRow): Child {
+function instances({ instances: all }: ServiceSummary): Child {
   const names = all.map((one) => ('pod' in one ? one.pod : `pid ${one.pid}`));
   return all[0]
     ? h(
@@ -58,7 +58,7 @@ function instances({ instances: all }: ServiceRow): Child {
     : none();
 }
 
-const COLUMNS: Column<ServiceRow>[] = [
+const COLUMNS: Column<ServiceSummary>[] = [
   ['Service', title, 'lead'],
   ['Requests/s', (r) => (r.requests_per_s ? to(r, 'traces', format.num(r.requests_per_s)) : none()), 'r'],
   [
@@ -87,7 +87,7 @@ const COLUMNS: Column<ServiceRow>[] = [
 
 function start(context: PageContext): void {
   const body = h('div.tw.gap');
-  let response: ServicesAnswer = { services: [], is_cut: false };
+  let response: ServicesResponse = { services: [], is_cut: false };
   const draw = () => {
     const q = filter.input.value.toLowerCase();
     const rows = response.services.filter((row) => row.name.toLowerCase().includes(q));
@@ -116,7 +116,7 @@ function start(context: PageContext): void {
   };
   const load = async () => {
     try {
-      response = await getJson<ServicesAnswer>('services', {}, context.scope.signal);
+      response = await getJson<ServicesResponse>('services', {}, context.scope.signal);
       if (!body.querySelector('a:hover')) draw();
     } catch (cause) {
       fill(

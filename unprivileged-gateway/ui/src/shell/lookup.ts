@@ -1,7 +1,7 @@
 // Searches the gateway's data for the command palette: services, metrics, targets, processes and trace IDs.
 import type { PageName } from '../app';
 import { getJson } from '../api/client';
-import type { ProcessesAnswer, SeriesAnswer, ServicesAnswer, TargetsAnswer } from '../api/types';
+import type { ProcessesResponse, SeriesResponse, ServicesResponse, TargetsResponse } from '../api/types';
 import { addressOf } from '../targets/list';
 import type { Entry } from './palette';
 import { routeOf } from './router';
@@ -20,13 +20,13 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
   const matching = (entries: Entry[]) =>
     entries.filter((e) => `${e.name} ${e.hint}`.toLowerCase().includes(text)).slice(0, EACH_MAX);
   const inView = () => [
-    getJson<ServicesAnswer>('services').then((a) =>
+    getJson<ServicesResponse>('services').then((a) =>
       matching(a.services.map((s) => entry('Service', s.name, '', 'services', { q: s.name }))),
     ),
-    getJson<SeriesAnswer>('series', { q: text, limit: EACH_MAX }).then((a) =>
+    getJson<SeriesResponse>('series', { q: text, limit: EACH_MAX }).then((a) =>
       a.names.map(({ name }) => entry('Metric', name, '', 'metrics', { name, q: name })),
     ),
-    getJson<ProcessesAnswer>('processes').then((a) =>
+    getJson<ProcessesResponse>('processes').then((a) =>
       matching(
         a.groups.flatMap((g) =>
           g.processes.map((p) =>
@@ -39,7 +39,7 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
       ),
     ),
   ];
-  const targets = getJson<TargetsAnswer>('targets', { state: 'active', search: text, limit: EACH_MAX }).then((a) =>
+  const targets = getJson<TargetsResponse>('targets', { state: 'active', search: text, limit: EACH_MAX }).then((a) =>
     a.data.activeTargets.map((t) =>
       entry('Target', addressOf(t), t.health, 'targets', { q: t.labels['instance'] ?? text, job: t.scrapePool }),
     ),

@@ -1,7 +1,7 @@
 // Diagnostics for one target: scrape charts, its labels after each relabelling rule, and its raw response.
 import type { PageContext } from '../app';
 import { getJson, postJson } from '../api/client';
-import type { Target } from '../api/types';
+import type { RelabelingResponse, RelabelingStep, Target, TargetResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button } from '../dom/parts';
@@ -13,11 +13,6 @@ const CHARTS = [
   ['Duration', 'scrape_duration_seconds'],
   ['Samples', 'scrape_samples_scraped'],
 ] as const;
-
-interface Step {
-  action: string;
-  labels: Labels;
-}
 
 export function inspect(context: PageContext, target: Target): Child {
   const query = { scrapePool: target.scrapePool, key: target.key };
@@ -31,15 +26,11 @@ export function inspect(context: PageContext, target: Target): Child {
         fill(output, shown);
       });
   const rawResponse = async () => {
-    const got = await postJson<{ content_type: string; bytes: number; is_cut: boolean; text: string }>(
-      'targets/response',
-      query,
-      signal,
-    );
+    const got = await postJson<TargetResponse>('targets/response', query, signal);
     return `${got.content_type}, ${format.bytes(got.bytes)}${got.is_cut ? ', truncated' : ''}\n\n${got.text}`;
   };
   const steps = async () =>
-    describe(target.discoveredLabels, (await getJson<{ steps: Step[] }>('targets/relabeling', query, signal)).steps);
+    describe(target.discoveredLabels, (await getJson<RelabelingResponse>('targets/relabeling', query, signal)).steps);
   const where = { job: target.labels['job'] ?? '', instance: target.labels['instance'] ?? '' };
   const charts = context.app.status()?.view.enabled
     ? CHARTS.map(
@@ -64,8 +55,9 @@ export function inspect(context: PageContext, target: Target): Child {
   ];
 }
 
-function describe(discovered: Labels, steps: readonly Step[]): string {
+function describe(discovered: Labels, steps: readonly RelabelingStep[]): string {
   const lines = steps.flatMap(({ action, labels }, i) => {
+    if (!labels) return [`rule ${i + 1}: ${action}, the target is dropped`];
     const before = steps[i - 1]?.labels ?? discovered;
     const changed = Object.keys({ ...before, ...labels }).filter((name) => before[name] !== labels[name]);
     return [

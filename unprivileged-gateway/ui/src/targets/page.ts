@@ -2,7 +2,7 @@
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { Health, ScrapeJob, Target, TargetsAnswer } from '../api/types';
+import type { ScrapeJob, Target, TargetsResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { debounce, field, head, keyValues, copyableBlock, segments, stateMark } from '../dom/parts';
@@ -16,7 +16,7 @@ const REFRESH_MS = 5_000;
 const IDLE_REFRESH_FACTOR = 6;
 const DROPPED_MAX = 500;
 
-type Show = 'all' | Health | 'dropped';
+type Show = 'all' | Target['health'] | 'dropped';
 const SHOWS: readonly (readonly [Show, string])[] = [
   ['all', 'All'],
   ['down', 'Down'],
@@ -114,7 +114,7 @@ class TargetsPage {
     try {
       const { data } = await dimmed(
         this.list.el,
-        getJson<TargetsAnswer>('targets', this.query(offset), this.context.scope.signal),
+        getJson<TargetsResponse>('targets', this.query(offset), this.context.scope.signal),
       );
       if (requestId !== this.requestId) return;
       this.pending = -1;
@@ -259,7 +259,7 @@ function details(t: Target): Child {
   ];
 }
 
-function dropped(data: TargetsAnswer['data']): Child {
+function dropped(data: TargetsResponse['data']): Child {
   const all = Object.values(data.droppedTargetCounts).reduce((sum, count) => sum + count, 0);
   if (!all) return h('div.empty', null, h('p', null, 'No targets were dropped by relabelling rules.'));
   const rows = data.droppedTargets.map((target) =>

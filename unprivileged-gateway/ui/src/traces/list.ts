@@ -1,5 +1,5 @@
 // The list of traces. A bar's width is the square root of the duration, so that short traces stay visible.
-import type { TraceRow } from '../api/types';
+import type { TraceSummary } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark } from '../dom/parts';
@@ -20,7 +20,7 @@ export class TraceList {
     });
   }
 
-  show(rows: TraceRow[], selected: string, isViewEmpty: boolean): void {
+  show(rows: TraceSummary[], selected: string, isViewEmpty: boolean): void {
     const top = this.el.scrollTop;
     const shown = rows.slice(0, SHOWN);
     const longest = Math.max(0.001, ...shown.map((t) => t.duration_ms));
@@ -75,7 +75,7 @@ export class TraceList {
   }
 }
 
-function row(t: TraceRow): HTMLElement {
+function row(t: TraceSummary): HTMLElement {
   const failed = t.errors > 0;
   return h(
     'div.tl',

@@ -1,5 +1,5 @@
 // Exports a trace as OTLP JSON. The local view does not store span links, and it truncates long values.
-import type { TraceAnswer } from '../api/types';
+import type { TraceResponse } from '../api/types';
 
 const KINDS = ['unspecified', 'internal', 'server', 'client', 'producer', 'consumer'];
 const STATUSES = ['unset', 'ok', 'error'];
@@ -16,7 +16,7 @@ function anyValue(value: unknown): object {
 const pairs = (values: object): object[] =>
   Object.entries(values).map(([key, value]) => ({ key, value: anyValue(value) }));
 
-export function asOtlp(trace: TraceAnswer): string {
+export function asOtlp(trace: TraceResponse): string {
   const groups = new Map<string, { resource: object; scopeSpans: [{ scope: object; spans: object[] }] }>();
   for (const span of trace.spans) {
     const key = JSON.stringify([span.resource, span.scope]);

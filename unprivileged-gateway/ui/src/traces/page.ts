@@ -2,7 +2,7 @@
 import type { Page, PageContext } from '../app';
 import { ApiError, getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { TraceAnswer, TraceRow, TracesAnswer } from '../api/types';
+import type { TraceResponse, TraceSummary, TracesResponse } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { button, debounce, field, segments } from '../dom/parts';
@@ -41,7 +41,7 @@ class TracesPage {
   private service: string;
   private selected: string;
   private span: string;
-  private rows: TraceRow[] = [];
+  private rows: TraceSummary[] = [];
   private requestId = 0;
   /** The number of spans in the displayed trace. */
   private openSpanCount = Infinity;
@@ -183,7 +183,7 @@ class TracesPage {
     try {
       const response = await dimmed(
         this.list.el,
-        getJson<TracesAnswer>('traces', this.query(), this.context.scope.signal),
+        getJson<TracesResponse>('traces', this.query(), this.context.scope.signal),
       );
       if (requestId !== this.requestId) return;
       this.rows = response.traces;
@@ -234,7 +234,7 @@ class TracesPage {
     try {
       const response = await dimmed(
         this.detail,
-        getJson<TraceAnswer>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal),
+        getJson<TraceResponse>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal),
       );
       if (id !== this.selected) return;
       this.openSpanCount = response.spans.length;

@@ -1,5 +1,5 @@
 // A scatter plot of trace durations on a logarithmic axis. The list of traces is its text alternative.
-import type { TraceRow } from '../api/types';
+import type { TraceSummary } from '../api/types';
 import type { PageContext } from '../app';
 import { drawTimeAxis } from '../chart/axis';
 import { canvas, font } from '../chart/canvas';
@@ -19,7 +19,7 @@ interface Scale {
 }
 
 /** Returns a scale of at least three whole decades that covers all durations. */
-function scaleOf(rows: readonly TraceRow[]): Scale {
+function scaleOf(rows: readonly TraceSummary[]): Scale {
   const known = rows.map((t) => Math.max(0.001, t.duration_ms));
   const low = Math.floor(Math.log10(Math.min(10, ...known)));
   const high = Math.ceil(Math.log10(Math.max(1000, ...known)));
@@ -29,7 +29,7 @@ function scaleOf(rows: readonly TraceRow[]): Scale {
 export function scatter(
   host: HTMLElement,
   context: PageContext,
-  rows: () => readonly TraceRow[],
+  rows: () => readonly TraceSummary[],
   selected: () => string,
   select: (id: string) => void,
 ): { update(): void } {
@@ -54,10 +54,10 @@ export function scatter(
     },
     'Duration of each trace over time; failed traces are squares. The list below has the same traces.',
   );
-  const nearest = (event: MouseEvent): TraceRow | undefined => {
+  const nearest = (event: MouseEvent): TraceSummary | undefined => {
     const box = drawing.el.getBoundingClientRect();
     const scale = scaleOf(rows());
-    let best: TraceRow | undefined;
+    let best: TraceSummary | undefined;
     let reach = REACH_PX ** 2;
     for (const t of rows()) {
       const distance =
@@ -114,7 +114,7 @@ function drawGrid(g: CanvasRenderingContext2D, w: number, hgt: number, scale: Sc
   }
 }
 
-function drawTrace(g: CanvasRenderingContext2D, x: number, y: number, t: TraceRow, on: boolean): void {
+function drawTrace(g: CanvasRenderingContext2D, x: number, y: number, t: TraceSummary, on: boolean): void {
   if (x < LEFT_PX) return;
   if (t.errors > 0) {
     g.fillStyle = token('--risk');

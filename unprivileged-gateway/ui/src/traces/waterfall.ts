@@ -1,5 +1,5 @@
 // The waterfall of one trace, with one row per span and the details of the selected span.
-import type { Span, TraceAnswer } from '../api/types';
+import type { Span, TraceResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, copy, field, keyValues } from '../dom/parts';
@@ -20,7 +20,7 @@ interface Axis {
   length_s: number;
 }
 
-export function waterfall(response: TraceAnswer, wanted: string, chosen: (span: string) => void): HTMLElement {
+export function waterfall(response: TraceResponse, wanted: string, chosen: (span: string) => void): HTMLElement {
   const axis = axisOf(response.spans);
   const spans = timeSpans(buildSpanTree(response.spans), axis.start_ns);
   const hue = hues(spans);

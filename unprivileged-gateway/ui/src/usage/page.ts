@@ -1,7 +1,7 @@
 // The Usage page shows the data volume and cost of each sender.
 import type { Page } from '../app';
 import { getJson } from '../api/client';
-import type { UsageAnswer } from '../api/types';
+import type { UsageResponse } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { segments } from '../dom/parts';
@@ -25,7 +25,7 @@ export const usage: Page = {
     let by: string = DIMENSIONS.find(([key]) => key === context.args.get('by'))?.[0] ?? 'service';
     const body = h('div.tw.gap', { tabindex: '0', role: 'region', 'aria-label': 'Usage' });
     const load = (): void =>
-      void getJson<UsageAnswer>('usage', { by }, context.scope.signal).then(
+      void getJson<UsageResponse>('usage', { by }, context.scope.signal).then(
         (response) => fill(body, senders(response)),
         (cause) => fill(body, errorNotice(cause, load)),
       );
@@ -39,10 +39,10 @@ export const usage: Page = {
   },
 };
 
-function senders({ rows }: UsageAnswer): Child {
+function senders({ rows }: UsageResponse): Child {
   if (!rows.length) return h('div.empty', null, h('p', null, 'No data has been received yet.'));
   const all = rows.reduce((sum, row) => sum + row.bytes_per_s, 0) || 1;
-  const columns: Column<UsageAnswer['rows'][number]>[] = [
+  const columns: Column<UsageResponse['rows'][number]>[] = [
     [
       'Sender',
       (r) => (r.name ? h('b', null, h('bdi', null, format.shown(r.name))) : h('span.dim', null, '(none)')),
