@@ -184,18 +184,13 @@ mod tests {
 
     #[test]
     fn no_valid_ack_exceeds_the_last_frame_sent() {
-        // SplitMix generates a million acknowledgements for one connection.
         let mut validator = synchronised_validator();
         validator.sent(StreamId::Logs, 40);
-        let mut state = 7u64;
+        let mut rng = fastrand::Rng::with_seed(7);
         let mut accepted = 0;
         for _ in 0..1_000_000 {
-            state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mut z = state;
-            z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            z ^= z >> 27;
             // The values stay near the valid range, because distant ones all fail the same check.
-            let ack = Ack { index: (z >> 60) as u32 & 3, zero: (z >> 56) as u32 & 1, seq: z & 63 };
+            let ack = Ack { index: rng.u32(..4), zero: rng.u32(..2), seq: rng.u64(..64) };
             if let Ok((index, seq)) = validator.validate(ack) {
                 assert!(seq <= if index == StreamId::Logs { 40 } else { 0 });
                 accepted += 1;

@@ -43,7 +43,10 @@ fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
     let devices = match mknod(&dir.join("10.log"), SFlag::S_IFCHR, Mode::S_IRUSR, nix::sys::stat::makedev(1, 5)) {
         Ok(()) => 1,
         Err(e) => {
-            println!("skipped: a device as a log file: mknod failed with {e}: root with CAP_MKNOD");
+            testkit::skip(
+                "a device as a log file",
+                &format!("mknod failed: {e}; run the tests as root with CAP_MKNOD"),
+            );
             0
         }
     };

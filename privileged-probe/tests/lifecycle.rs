@@ -9,18 +9,14 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+use testkit::{Process, skip};
 
 /// A non-root uid that no service uses.
 const USER: u32 = 62_474;
 const SYS_PTRACE: u64 = 1 << 19;
 const AMBIENT: &str = "-all,+bpf,+perfmon,+sys_ptrace";
-
-fn skip(name: &str, why: &str) {
-    // Write to stdout directly, because the test harness captures `println!`.
-    let _ = writeln!(std::io::stdout().lock(), "\nSKIP {name}: {why}");
-}
 
 /// Returns whether the test can grant capabilities, and prints SKIP if it cannot.
 fn can_grant_capabilities(name: &str) -> bool {
@@ -62,7 +58,8 @@ impl TestDir {
         let mut words: Vec<&std::ffi::OsStr> = before.iter().map(std::ffi::OsStr::new).collect();
         let (probe, socket) = (self.probe(), self.socket());
         words.push(probe.as_os_str());
-        let mut child = Command::new(words[0])
+        let mut command = Command::new(words[0]);
+        command
             .args(&words[1..])
             .arg("--socket")
             .arg(&socket)
@@ -70,9 +67,9 @@ impl TestDir {
             .arg(self.dir.path().join("state"))
             .args(["--log-format", "json"])
             .args(args)
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("start the process");
+            .stderr(Stdio::piped());
+        let mut process = Process::spawn(&mut command).expect("start the process");
+        let child = &mut process.child;
         let mut lines = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
         let mut reported: Vec<String> = vec![];
         while !reported.last().is_some_and(|line| line.contains("\"ready")) {
@@ -81,12 +78,12 @@ impl TestDir {
         }
         // A thread has to continue reading, or the probe would block on a full pipe.
         std::thread::spawn(move || lines.for_each(drop));
-        Running { child, socket, reported }
+        Running { process, socket, reported }
     }
 }
 
 struct Running {
-    child: Child,
+    process: Process,
     socket: PathBuf,
     reported: Vec<String>,
 }
@@ -94,7 +91,7 @@ struct Running {
 impl Running {
     /// Returns the value of a field in `/proc/PID/status`.
     fn proc_status_field(&self, name: &str) -> String {
-        let text = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("read the file");
+        let text = std::fs::read_to_string(format!("/proc/{}/status", self.process.child.id())).expect("read the file");
         let line = text.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':')).expect("the field should exist");
         line.trim().to_owned()
     }
@@ -129,16 +126,9 @@ impl Running {
     /// Sends SIGTERM, and returns the exit code and the time until the exit.
     fn end(mut self) -> (Option<i32>, Duration) {
         let began = Instant::now();
-        kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGTERM).expect("send the signal");
-        let code = self.child.wait().expect("wait for the child process").code();
+        kill(Pid::from_raw(self.process.child.id().cast_signed()), Signal::SIGTERM).expect("send the signal");
+        let code = self.process.child.wait().expect("wait for the child process").code();
         (code, began.elapsed())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -165,7 +155,9 @@ fn assert_locked_in(probe: &Running, status: &Status) {
     assert_eq!(probe.proc_status_field("Seccomp"), "2");
     assert_eq!(probe.proc_status_field("Uid").split_whitespace().collect::<Vec<_>>(), [&USER.to_string()[..]; 4]);
     assert_eq!(probe.proc_status_field("Groups"), "0");
-    for task in std::fs::read_dir(format!("/proc/{}/task", probe.child.id())).expect("list the directory").flatten() {
+    for task in
+        std::fs::read_dir(format!("/proc/{}/task", probe.process.child.id())).expect("list the directory").flatten()
+    {
         let text = std::fs::read_to_string(task.path().join("status")).expect("read the file");
         assert!(text.contains("Seccomp:\t2"), "every thread should have the seccomp filter: {text}");
         assert!(

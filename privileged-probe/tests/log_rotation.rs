@@ -1,35 +1,41 @@
 //! Tests that every line arrives once, complete and in order, when a simulated kubelet writes logs, the probe's code
 //! reads them and the gateway's code joins them.
 //!
-//! The writer, `kubelet.py`, is independent of the reader. It produces numbered lines, partial records, rotations (also
-//! two in quick succession), restarts and deleted pods. One test also kills the reader.
+//! The writer, [`Kubelet`], is independent of the reader. It produces numbered lines, partial records, rotations (also
+//! two in quick succession), compressed files, restarts and deleted pods. One test also kills the reader.
 
 mod common;
 
 use common::{Event, FakeGateway, Node, Reader};
+use loadgen::payload::find_id;
+use loadgen::pod_logs::{Behaviour, Kubelet, Lines, Options, STREAMS, Written};
 use model::chunk::join::{FileChunk, LineAssembler};
 use model::envelope::FileRef;
 use std::collections::BTreeMap;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use testkit::eventually;
 
-/// Starts the writer. If python3 is missing, prints SKIP and returns `None`.
-fn writer(node: &Node, seconds: u32, seed: u32, rotate_bytes: &str, flags: &[&str]) -> Option<Child> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubelet.py");
-    let args = [&node.path("pods").display().to_string(), &seconds.to_string(), &seed.to_string(), rotate_bytes];
-    match Command::new("python3").arg(script).args(args).args(flags).stdout(Stdio::piped()).spawn() {
-        Ok(child) => Some(child),
-        Err(e) => {
-            println!("SKIP kubelet: cannot start python3 ({e}): apt-get install python3");
-            None
-        }
-    }
+/// The timeout of waits that last for megabytes of logs.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+fn options(node: &Node, seed: u64, rotate_bytes: u64, delete_after: Option<Duration>) -> Options {
+    let behaviour = Behaviour { long_lines: true, compress: true, delete_after, churn: Some(seed), split_lines: false };
+    Options::new(&node.path("pods"), 6, 400, rotate_bytes, behaviour)
 }
 
-/// Joins the chunks into lines as the gateway does, and returns the line numbers of each writer.
-fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
+/// Waits until the gateway has this many distinct bytes, and returns their number.
+fn wait_for_bytes(gateway: &FakeGateway, bytes: u64) -> u64 {
+    eventually(&format!("{bytes} bytes arrive"), TIMEOUT, || {
+        let received = gateway.with(|held| held.streams.values().map(|stream| stream.len() as u64).sum());
+        if received >= bytes { Ok(received) } else { Err(received) }
+    })
+}
+
+/// Joins the chunks into lines as the gateway does, and returns the numbers of each sender's complete lines. Panics if
+/// a line is corrupt.
+fn line_numbers(events: &[Event], lines: &Lines) -> BTreeMap<u32, Vec<u64>> {
     let mut assembler = LineAssembler::new(1 << 20, 64 << 20);
-    let mut out: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    let (mut out, mut expected) = (BTreeMap::<u32, Vec<u64>>::new(), Vec::new());
     let mut paths = BTreeMap::new();
     // The events of each container, for the failure message.
     let mut history: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -65,87 +71,47 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
         let mut walk = assembler.begin(&piece);
         while let Some(line) = assembler.next(&piece, &mut walk) {
             assert!(line.source.pod.is_some(), "{:?}", line.source);
-            let text = String::from_utf8(line.text.into_owned()).expect("the output should be UTF-8");
-            if let Some((writer_id, number)) = check(&text, line.stream.map(|s| s.name()), recent) {
-                out.entry(writer_id).or_default().push(number);
+            let context = || {
+                let (text, recent) = (String::from_utf8_lossy(&line.text), &recent[recent.len().saturating_sub(40)..]);
+                format!("unexpected line: {text:.100} ({} bytes) after\n{}", text.len(), recent.join("\n"))
+            };
+            let (sender, number) = find_id(&line.text).unwrap_or_else(|| panic!("{}", context()));
+            lines.fill(&mut expected, sender, number);
+            assert!(expected.starts_with(&line.text), "{}", context());
+            assert_eq!(line.stream.map(|stream| stream.name()), Some(STREAMS[sender as usize % 2]), "{}", context());
+            // A container that exits while it writes a line leaves only the beginning, which the writer does not count.
+            if line.text.len() == expected.len() {
+                out.entry(sender).or_default().push(number);
             }
         }
     }
     out
 }
 
-/// Returns the writer and number of a line, or `None` for an unnumbered line. Panics if the line is corrupt.
-fn check(text: &str, stream: Option<&str>, recent: &[String]) -> Option<(String, u64)> {
-    if text == "between two rotations" || text == "written to the renamed file" {
-        return None;
-    }
-    let words: Vec<&str> = text.splitn(6, ' ').collect();
-    let [pod, container, restart, reported, number, rest] = words[..] else {
-        let recent = recent[recent.len().saturating_sub(40)..].join("\n");
-        panic!("unexpected line: {text:.100} ({} bytes, {stream:?}) after\n{recent}", text.len())
-    };
-    let number: u64 = number.parse().expect("parse the number");
-    // This is the last line of a container that exited while writing it.
-    let Some((filler, size)) = rest.rsplit_once('|').filter(|(f, s)| s.parse() == Ok(f.len())) else {
-        return Some((format!("{pod}/{container}/{restart}/{reported}/torn"), number));
-    };
-    assert!(
-        filler.as_bytes().chunks(9).all(|c| format!("{number:08}-").as_bytes().starts_with(c)),
-        "{size}: {text:.200}"
-    );
-    assert_eq!(Some(reported), stream, "{text:.200}");
-    Some((format!("{pod}/{container}/{restart}/{reported}"), number))
-}
-
-/// Asserts that the received lines match the counts that the writer reports.
-fn assert_all_lines_arrive(gateway: &FakeGateway, child: Child, what: &str) {
-    let out = child.wait_with_output().expect("wait for the writer");
-    assert!(out.status.success(), "the writer failed");
-    let written: BTreeMap<String, u64> = serde_json::from_slice(&out.stdout).expect("parse the JSON output");
-    let total: u64 = written.values().sum();
-    assert!(
-        total > 500 && written.len() > 8,
-        "the writer wrote too little: {total} lines to {} outputs",
-        written.len()
-    );
-    let (mut events, mut last_event) = (0, Instant::now());
-    loop {
-        // Joining competes with the reader for CPU, so wait until no more events arrive. The result does not depend on
-        // the delay.
-        std::thread::sleep(Duration::from_millis(200));
-        let received = gateway.with(|held| held.events.len());
-        if received > events {
-            (events, last_event) = (received, Instant::now());
-            continue;
-        }
-        // Join a copy, because joining takes seconds and the reader needs the lock.
-        let found = lines(&gateway.with(|held| held.events.clone()));
-        let count: u64 = written.keys().filter_map(|writer_id| found.get(writer_id)).map(|n| n.len() as u64).sum();
-        if count >= total || last_event.elapsed() > common::TIMEOUT {
-            for (writer_id, count) in &written {
-                let numbers = found.get(writer_id).cloned().unwrap_or_default();
-                let expected: Vec<u64> = (0..*count).collect();
-                let missing = expected.iter().filter(|n| !numbers.contains(n)).count();
-                assert_eq!(
-                    numbers,
-                    expected,
-                    "{what}: {writer_id}: {missing} missing, {} received, {count} written",
-                    numbers.len()
-                );
-            }
-            let torn = found.keys().filter(|writer_id| writer_id.ends_with("/torn")).count();
-            println!("{what}: {total} lines of {} outputs, {torn} truncated by a container exit", written.len());
-            break;
-        }
+fn assert_all_lines_arrive(gateway: &FakeGateway, options: &Options, written: &Written) {
+    assert!(written.lines > 500 && written.senders.len() > 8, "the writer wrote too little: {written:?}");
+    wait_for_bytes(gateway, written.bytes);
+    let found = gateway.with(|held| line_numbers(&held.events, &Lines::new(options)));
+    for (sender, count) in &written.senders {
+        let numbers = found.get(sender).cloned().unwrap_or_default();
+        assert_eq!(numbers, (0..*count).collect::<Vec<_>>(), "the lines of sender {sender}");
     }
 }
 
 #[test]
 fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
-    let Some(child) = writer(&node, 8, 1, "500000", &[]) else { return };
+    let options = options(&node, 1, 500_000, Some(Duration::from_secs(3)));
+    let kubelet = Kubelet::start(options.clone());
     let reader = Reader::start(&gateway, &node.options());
-    assert_all_lines_arrive(&gateway, child, "undisturbed");
+    wait_for_bytes(&gateway, 50 << 20);
+    eventually("a pod is deleted", TIMEOUT, || {
+        gateway.with(|held| {
+            let pod = |path: &[u8]| String::from_utf8_lossy(path).split('/').next().map(str::to_owned);
+            held.opened().filter_map(|file| pod(&file.path)).any(|pod| !node.path("pods").join(pod).exists())
+        })
+    });
+    assert_all_lines_arrive(&gateway, &options, &kubelet.stop());
     reader.stop();
     gateway.with(|held| {
         let rotated = held.closed().iter().filter(|(_, reason)| reason == "rotated").count();
@@ -156,27 +122,24 @@ fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
 #[test]
 fn kills_and_lost_positions_neither_lose_nor_duplicate_lines() {
     let (node, mut gateway) = (Node::new(), FakeGateway::new());
-    // Use small files, so that rotations coincide with scans.
-    let Some(mut child) = writer(&node, 10, 2, "150000", &["--keep"]) else { return };
-    let mut kills = 0;
-    while child.try_wait().expect("poll the child process").is_none() {
-        let positions = node.path("state/positions");
-        let before = std::fs::read(&positions).ok();
+    // Small files make rotations coincide with scans. None is deleted, because a stopped reader holds no file open.
+    let options = options(&node, 2, 150_000, None);
+    let kubelet = Kubelet::start(options.clone());
+    let (positions, mut received, mut saved) = (node.path("state/positions"), 0, Vec::new());
+    for round in 0..12 {
         let reader = Reader::start(&gateway, &node.options());
-        // Read briefly, so that the stop happens at an arbitrary point. No result depends on the duration.
-        std::thread::sleep(Duration::from_millis(700));
+        received = wait_for_bytes(&gateway, received + (4 << 20));
         reader.stop();
-        // As after `kill -9`: the positions saved at shutdown are lost.
-        match before {
-            Some(bytes) if kills % 4 != 3 => std::fs::write(&positions, bytes).expect("write the file"),
-            _ => drop(std::fs::remove_file(&positions)),
+        // The next reader finds current positions, outdated ones as after `kill -9`, or none.
+        match round % 4 {
+            0 => saved = std::fs::read(&positions).expect("the reader should save its positions"),
+            3 => std::fs::remove_file(&positions).expect("remove the file"),
+            _ => std::fs::write(&positions, &saved).expect("write the file"),
         }
         gateway = gateway.reconnect();
-        kills += 1;
     }
-    assert!(kills > 3, "{kills}");
     let reader = Reader::start(&gateway, &node.options());
-    assert_all_lines_arrive(&gateway, child, &format!("{kills} kills"));
+    assert_all_lines_arrive(&gateway, &options, &kubelet.stop());
     reader.stop();
     gateway.with(|held| assert!(held.trimmed > 0, "some bytes should have been read twice and trimmed"));
 }

@@ -7,6 +7,7 @@ use super::*;
 use ebpf_abi::{Kind, RBP_AT_RBP, RBP_LOST, UnwindRow};
 use gimli::{CfaRule, EhFrame, EndianSlice, Reader, RegisterRule, UnwindContext, X86_64};
 use std::path::PathBuf;
+use testkit::skip;
 
 fn read(path: &str) -> Vec<u8> {
     std::fs::read(path).unwrap_or_else(|e| panic!("{path}: {e}"))
@@ -27,11 +28,6 @@ fn libc_path() -> String {
         .find(|p| p.contains("libc.so"))
         .expect("libc should be mapped")
         .to_owned()
-}
-
-fn skip(name: &str, missing: &str, fix: &str) {
-    use std::io::Write;
-    let _ = writeln!(std::io::stderr(), "SKIP {name}: {missing}: {fix}");
 }
 
 fn rule_at(rows: &[UnwindRow], pc: u64) -> Option<UnwindRow> {
@@ -133,7 +129,7 @@ fn rows_of_this_program_match_gimli_at_every_address() {
 fn rows_of_python_match_gimli_at_every_address() {
     let Some(path) = ["/usr/bin/python3", "/usr/local/bin/python3"].into_iter().find(|p| PathBuf::from(p).exists())
     else {
-        return skip("rows of python", "no python3", "apt-get install python3");
+        return skip("rows of python", "python3 is missing; apt-get install python3");
     };
     let (compared, _) = compare_with_gimli(&read(path));
     assert!(compared > 1000, "{compared} addresses");
@@ -145,7 +141,7 @@ fn rows_of_hand_written_ciphers_match_gimli_at_every_address() {
         .into_iter()
         .find(|p| PathBuf::from(p).exists())
     else {
-        return skip("rows of ciphers", "no libcrypto.so.3", "apt-get install libssl3");
+        return skip("rows of ciphers", "libcrypto.so.3 is missing; apt-get install libssl3");
     };
     let bytes = read(path);
     let (compared, _) = compare_with_gimli(&bytes);
@@ -165,7 +161,7 @@ fn frames_of_half_a_megabyte_have_rows_too() {
     let run =
         std::process::Command::new("gcc").args(["-O1", "-fomit-frame-pointer", "-o"]).arg(&out).arg(&source).status();
     if !run.is_ok_and(|s| s.success()) {
-        return skip("rows of large frames", "gcc", "apt-get install gcc");
+        return skip("rows of large frames", "gcc is missing; apt-get install gcc");
     }
     let bytes = std::fs::read(&out).expect("read the file");
     let far = layout_of(&bytes).rows.iter().filter(|r| r.kind >= ebpf_abi::RSP_FAR).count();
@@ -215,22 +211,6 @@ fn own_bias() -> u64 {
         .expect("parse the hexadecimal number")
 }
 
-/// A xorshift generator, which makes the mutations reproducible.
-struct Prng(u64);
-
-impl Prng {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    fn below(&mut self, n: usize) -> usize {
-        (self.next() % n as u64) as usize
-    }
-}
-
 /// Returns a small system binary, so that ten thousand mutations of it take only seconds.
 fn small_binary() -> Vec<u8> {
     let path = std::env::var_os("PATH").expect("PATH should be set");
@@ -247,26 +227,26 @@ fn ten_thousand_mutations_of_a_system_binary_never_cause_a_panic() {
     let (at, len) =
         elf.section_by_name(".eh_frame").and_then(|s| s.file_range()).expect(".eh_frame should have a file range");
     let table = elf.elf_header().e_shoff.get(LittleEndian) as usize;
-    let mut rng = Prng(0x5eed_0000_0001);
+    let mut rng = fastrand::Rng::with_seed(1);
     let mut parsed = 0;
     for round in 0..10_000 {
         let mut bytes = original.clone();
-        for _ in 0..=rng.below(8) {
-            let place = match rng.below(4) {
-                0 => rng.below(1024),
-                1 => at as usize + rng.below(len as usize),
-                2 => (table + rng.below(2048)).min(bytes.len() - 1),
-                _ => rng.below(bytes.len()),
+        for _ in 0..=rng.usize(..8) {
+            let place = match rng.usize(..4) {
+                0 => rng.usize(..1024),
+                1 => at as usize + rng.usize(..len as usize),
+                2 => (table + rng.usize(..2048)).min(bytes.len() - 1),
+                _ => rng.usize(..bytes.len()),
             };
-            bytes[place] = match rng.below(4) {
+            bytes[place] = match rng.usize(..4) {
                 0 => 0,
                 1 => 0xff,
-                2 => bytes[place] ^ (1 << rng.below(8)),
-                _ => rng.next() as u8,
+                2 => bytes[place] ^ (1 << rng.usize(..8)),
+                _ => rng.u8(..),
             };
         }
         if round % 10 == 0 {
-            bytes.truncate(rng.below(original.len()));
+            bytes.truncate(rng.usize(..original.len()));
         }
         parsed += usize::from(fuzz::executable(&bytes));
     }
@@ -311,7 +291,10 @@ fn only_the_executable_segment_is_reported_for_gnu_ld_and_lld_alike() {
             .arg(&source)
             .output();
         if !run.is_ok_and(|r| r.status.success()) {
-            skip(&format!("segments of {linker}"), "gcc or the linker", &format!("apt-get install gcc {package}"));
+            skip(
+                &format!("segments of {linker}"),
+                &format!("gcc or the linker is missing; apt-get install gcc {package}"),
+            );
             continue;
         }
         let bytes = std::fs::read(&out).expect("read the file");

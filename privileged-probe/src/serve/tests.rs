@@ -183,11 +183,7 @@ fn random_bytes_move_no_position_and_the_next_client_is_served() {
     let fixture = TestServer::new(quick(), own());
     fixture.outbox.opened(opened(1));
     fixture.outbox.log_bytes(1, 0, b"one\n".to_vec());
-    let mut state = 99u64;
-    let mut random = move || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as u8
-    };
+    let mut rng = fastrand::Rng::with_seed(99);
     for round in 0..500 {
         let mut client = fixture.connect();
         client.next().expect("the probe should send Hello");
@@ -195,7 +191,7 @@ fn random_bytes_move_no_position_and_the_next_client_is_served() {
         if round % 2 == 0 {
             client.reports(0, 0);
         }
-        let noise: Vec<u8> = (0..usize::from(random())).map(|_| random()).collect();
+        let noise: Vec<u8> = (0..rng.u8(..)).map(|_| rng.u8(..)).collect();
         client.sends(&noise);
         client.sends(&[0xff; 2 * ACK_BYTES]);
         assert!(client.expect_disconnect());

@@ -132,13 +132,10 @@ impl FakeGateway {
     }
 
     pub fn until_text(&self, path: &str, text: &str) {
-        let all = || self.text(path);
-        let end = Instant::now() + TIMEOUT;
-        while all() != text {
-            assert!(Instant::now() < end, "{path}: {:?} instead of {text:?}", all());
-            let held = self.0.held.lock().unwrap();
-            drop(self.0.changed.wait_timeout(held, Duration::from_millis(100)).unwrap());
-        }
+        testkit::eventually(&format!("{path} has {text:?}"), TIMEOUT, || match self.text(path) {
+            found if found == text => Ok(()),
+            found => Err(found),
+        });
     }
 
     pub fn until_all(&self, text: &str) {

@@ -142,9 +142,7 @@ fn a_replaced_file_is_another_file_even_with_the_same_inode() {
     fs::remove_file(&file).expect("remove the file");
     append(&file, "same\nnew and longer\n");
     if inode(&file) != before {
-        println!(
-            "skipped: a_replaced_file_with_the_same_inode: the file system did not reuse the inode: put TMPDIR on ext4"
-        );
+        testkit::skip("a_replaced_file_with_the_same_inode", "the inode was not reused; put TMPDIR on ext4");
     }
     let gateway = gateway.reconnect();
     let reader = Reader::start(&gateway, &node.options());

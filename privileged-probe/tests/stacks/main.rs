@@ -9,16 +9,10 @@ mod parsers;
 mod programs;
 
 use probe::parser_sandbox::ParserSandbox;
-use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
 pub(crate) type Test<'a> = (&'static str, Box<dyn FnOnce() + 'a>);
-
-/// Prints a SKIP line for `make test`, directly to stderr as the other tests do.
-pub(crate) fn skip(name: &str, missing: &str, fix: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIP {name}: {missing}: {fix}");
-}
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -35,7 +29,7 @@ fn main() -> ExitCode {
     let mut tests = parsers::tests(&sandbox, killed);
     match &seen {
         Ok(seen) => tests.extend(kernel::tests(seen)),
-        Err((missing, fix)) => skip("stacks on this kernel", missing, fix),
+        Err((missing, fix)) => testkit::skip("stacks on this kernel", &format!("{missing}: {fix}")),
     }
     tests.retain(|(name, _)| filter.is_empty() || filter.iter().any(|f| name.contains(f.as_str())));
     run(tests)

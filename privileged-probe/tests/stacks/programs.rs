@@ -1,8 +1,8 @@
 //! The programs whose stacks are sampled.
 
-use crate::skip;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+use testkit::{Process, skip};
 
 /// The argument that turns this test binary into a busy program, so that the project's own code is sampled too.
 pub(crate) const BUSY: &str = "--busy";
@@ -38,20 +38,12 @@ int main(void) { int fd = open("/proc/self/exe", O_RDONLY); for (;;) one(fd); }
 /// A running program, with the process name that its samples carry.
 pub(crate) struct Running {
     pub(crate) comm: &'static str,
-    child: Child,
+    process: Process,
 }
 
 impl Running {
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // The program may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.child.id()
     }
 }
 
@@ -77,10 +69,10 @@ impl Waiting {
     /// Starts the program. If it is not installed, prints SKIP and returns `None`.
     pub(crate) fn start(mut self) -> Option<Running> {
         let quiet = self.command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        match quiet.spawn() {
-            Ok(child) => Some(Running { comm: self.comm, child }),
+        match Process::spawn(quiet) {
+            Ok(process) => Some(Running { comm: self.comm, process }),
             Err(e) => {
-                skip(&format!("stacks of {}", self.comm), &e.to_string(), &format!("install {}", self.comm));
+                skip(&format!("stacks of {}", self.comm), &format!("{e}; install {}", self.comm));
                 None
             }
         }
@@ -118,7 +110,7 @@ pub(crate) fn all(dir: &Path) -> Vec<Waiting> {
             // This program exits in the middle of a window.
             add("bhshort", &short, &["20000"]);
         }
-        _ => skip("stacks of C programs", "gcc", "apt-get install gcc"),
+        _ => skip("stacks of C programs", "gcc is missing; apt-get install gcc"),
     }
     out
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Issues certificates into one directory.
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     directory: PathBuf,
 }
@@ -19,16 +19,16 @@ pub struct Pair {
     pub key: PathBuf,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Writes `ca.pem` into `directory`.
-    pub fn new(directory: &Path) -> io::Result<Authority> {
+    pub fn new(directory: &Path) -> io::Result<CertificateAuthority> {
         let mut params = CertificateParams::new(Vec::new()).map_err(io::Error::other)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().map_err(io::Error::other)?;
         let issuer = CertifiedIssuer::self_signed(params, key).map_err(io::Error::other)?;
         std::fs::create_dir_all(directory)?;
         std::fs::write(directory.join("ca.pem"), issuer.pem())?;
-        Ok(Authority { issuer, directory: directory.to_owned() })
+        Ok(CertificateAuthority { issuer, directory: directory.to_owned() })
     }
 
     pub fn ca(&self) -> PathBuf {
@@ -40,7 +40,7 @@ impl Authority {
         self.sign(file, names, false)
     }
 
-    /// Like [`Authority::issue`], but the certificate expired years ago.
+    /// Like [`CertificateAuthority::issue`], but the certificate expired years ago.
     pub fn issue_expired(&self, file: &str, names: &[&str]) -> io::Result<Pair> {
         self.sign(file, names, true)
     }

@@ -22,6 +22,7 @@ pub mod verify;
 pub mod wire;
 
 mod connection;
+mod server;
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -2,7 +2,7 @@
 //! The command line of `loadgen`. Each subcommand runs one part of a measurement as a separate process.
 
 use clap::{Args, Parser, Subcommand};
-use loadgen::certificates::Authority;
+use loadgen::certificates::CertificateAuthority;
 use loadgen::link_emulation::{self, LinkConditions};
 use loadgen::send_log::SendLog;
 use loadgen::sink::fault::Fault;
@@ -83,7 +83,7 @@ struct LinkArgs {
 struct CertificatesArgs {
     /// The directory to write to.
     #[arg(value_name = "DIR")]
-    folder: PathBuf,
+    directory: PathBuf,
     #[arg(required = true)]
     names: Vec<String>,
 }
@@ -250,7 +250,7 @@ fn main() -> ExitCode {
         Verb::Kube(args) => runtime.block_on(kube_command(args)),
         Verb::Certificates(args) => match certificates(&args) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(e) => failed(1, &format!("{}: {e}", args.folder.display())),
+            Err(e) => failed(1, &format!("{}: {e}", args.directory.display())),
         },
         Verb::EmulateLink(args) => runtime.block_on(emulate_link_command(args)),
     }
@@ -286,7 +286,7 @@ async fn emulate_link_command(args: LinkArgs) -> ExitCode {
 }
 
 fn certificates(args: &CertificatesArgs) -> std::io::Result<()> {
-    let authority = Authority::new(&args.folder)?;
+    let authority = CertificateAuthority::new(&args.directory)?;
     args.names.iter().try_for_each(|name| authority.issue(name, &[name, "localhost", "127.0.0.1"]).map(drop))
 }
 
@@ -375,7 +375,7 @@ async fn kube_command(args: KubeArgs) -> ExitCode {
         }
     }
     objects.extend((0..args.pods).map(kube::generate::pod));
-    objects.extend((0..args.pods / kube::generate::PODS_A_SERVICE).flat_map(kube::generate::service));
+    objects.extend((0..args.pods / kube::generate::PODS_PER_SERVICE).flat_map(kube::generate::service));
     let options = kube::Options { listen: args.listen, ..kube::Options::default() };
     let api = match kube::Api::start(options).await {
         Ok(api) => api,

@@ -10,14 +10,15 @@ use crate::send_log::{self, Outcome, Writer};
 use crate::{Compression, Endpoint, Protocol, Signal};
 use bytes::{Bytes, BytesMut};
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -69,14 +70,14 @@ impl Live {
 
     /// Returns the number of acknowledged records and their latency since the last call.
     pub fn take(&self) -> (u64, Latency) {
-        let (records, latencies) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (records, latencies) = &mut *self.0.lock();
         let latency = Latency::of(latencies);
         latencies.reset();
         (std::mem::take(records), latency)
     }
 
     fn add(&self, count: u64, us: u64) {
-        let (records, latencies) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (records, latencies) = &mut *self.0.lock();
         *records += count;
         latencies.saturating_record(us);
     }
@@ -259,10 +260,6 @@ impl Shared {
         })
     }
 
-    fn stats(&self) -> std::sync::MutexGuard<'_, RunStats> {
-        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn over(&self) -> bool {
         *self.stop.borrow() || self.start.elapsed() >= self.options.duration
     }
@@ -285,7 +282,7 @@ impl Shared {
     fn account(&self, sender: u32, from: u64, count: u64, bytes: u64, since: Instant, outcome: &Outcome) {
         let now = Instant::now();
         let us = (now.saturating_duration_since(since).as_micros() as u64).clamp(1, LATENCY_US_MAX);
-        let mut stats = self.stats();
+        let mut stats = self.stats.lock();
         let RunStats { summary: s, acked, refused, ledger } = &mut *stats;
         ledger.account(sender, from, count, outcome);
         s.bytes += bytes;
@@ -319,7 +316,7 @@ impl Shared {
     }
 
     fn tick(&self, ticks: u64) {
-        let mut stats = self.stats();
+        let mut stats = self.stats.lock();
         stats.ledger.flush();
         if self.options.progress && ticks % 5 == 1 && ticks > 1 {
             let s = &stats.summary;
@@ -336,7 +333,7 @@ impl Shared {
     }
 
     fn finish(&self) -> io::Result<Summary> {
-        let mut stats = self.stats();
+        let mut stats = self.stats.lock();
         let elapsed = self.start.elapsed().as_secs_f64();
         let (acked, refused) = (Latency::of(&stats.acked), Latency::of(&stats.refused));
         let s = &mut stats.summary;
@@ -381,7 +378,7 @@ impl Worker {
                 if let Some(due) = due {
                     tokio::time::sleep_until(due).await;
                 }
-                self.connection.channel(|_| shared.stats().summary.connects_failed += 1).await
+                self.connection.channel(|_| shared.stats.lock().summary.connects_failed += 1).await
             };
             let channel = tokio::select! {
                 channel = connect => channel,

@@ -166,14 +166,13 @@ mod tests {
 
     #[test]
     fn set_arithmetic_agrees_with_a_plain_set() {
-        let mut state = 7u64;
-        let mut random = move |n: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (state >> 33) % n
-        };
+        let mut rng = fastrand::Rng::with_seed(7);
         for _ in 0..200 {
-            let mut runs =
-                || normalise_ranges((0..random(6)).map(|_| random(60)).map(|f| (f, f + 1 + f % 7)).collect::<Vec<_>>());
+            let mut runs = || {
+                normalise_ranges(
+                    (0..rng.u64(..6)).map(|_| rng.u64(..60)).map(|f| (f, f + 1 + f % 7)).collect::<Vec<_>>(),
+                )
+            };
             let (a, b) = (runs(), runs());
             let has = |r: &[(u64, u64)], n: u64| r.iter().any(|r| r.0 <= n && n < r.1);
             for n in 0..70 {

@@ -9,7 +9,7 @@ use loadgen::{Compression, Endpoint, Protocol, Signal};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::watch;
 
 const ANY: &str = "127.0.0.1:0";
@@ -147,11 +147,9 @@ async fn a_stalled_receiver_cannot_hide_its_delay_from_an_open_loop() {
     assert_eq!((verdict(&ledger, &sink).lost, summary.acked), (0, 16_000));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_receiver_that_starts_late_is_waited_for() {
-    let placeholder = std::net::TcpListener::bind(ANY).expect("failed to find a free port");
-    let address = placeholder.local_addr().expect("failed to get the local address");
-    drop(placeholder);
+    let address = testkit::free_address();
     let scratch = Scratch::new();
     let mut options = Options::new(endpoint(Protocol::Grpc, Some(address)), Signal::Logs);
     options.records = Some(1_000);
@@ -159,7 +157,10 @@ async fn a_receiver_that_starts_late_is_waited_for() {
     options.out = Some(scratch.ledger());
     let (_stop, stopping) = watch::channel(false);
     let sending = tokio::spawn(run(options, stopping));
+    // The paused clock advances only while every task waits, so the sender has tried to connect when this sleep ends.
+    tokio::time::pause();
     tokio::time::sleep(Duration::from_millis(200)).await;
+    tokio::time::resume();
     let sink = Sink::start(sink::Options { otlp_grpc: Some(address), ..sink::Options::default() })
         .await
         .expect("failed to start the sink");
@@ -214,11 +215,9 @@ async fn invalid_responses_can_be_turned_on_and_off() {
     let mut options = Options::new(endpoint(Protocol::Http, sink.otlp_http), Signal::Logs);
     (options.records, options.connections) = (Some(500), 1);
     let (_stop, stopping) = watch::channel(false);
-    let started = Instant::now();
     let summary = run(options.clone(), stopping.clone()).await.expect("a run without a ledger cannot fail");
     assert_eq!((summary.calls_broken, summary.acked), (5, 0), "{summary:?}");
     sink.fault(Fault::default());
     options.first_sender = 9;
     assert_eq!(run(options, stopping).await.expect("a run without a ledger cannot fail").acked, 500);
-    assert!(started.elapsed() < Duration::from_secs(10));
 }

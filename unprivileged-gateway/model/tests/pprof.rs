@@ -217,8 +217,7 @@ proptest! {
 #[test]
 fn go_tool_pprof_reads_it() {
     let Ok(go) = Command::new("go").arg("version").output() else {
-        println!("skipped: go_tool_pprof_reads_it: no `go` in PATH: Debian's golang-go provides it");
-        return;
+        return testkit::skip("go_tool_pprof_reads_it", "no `go` in PATH; install Debian's golang-go");
     };
     assert!(go.status.success());
     let (mappings, locations) = (mappings(), locations());

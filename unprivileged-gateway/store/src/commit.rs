@@ -302,19 +302,15 @@ mod tests {
             committer.wake(1, urgent);
             seq
         };
-        let until = |what: &str, reached: &dyn Fn() -> bool| {
-            let begun = Instant::now();
-            while !reached() {
-                assert!(begun.elapsed() < Duration::from_secs(30), "timed out waiting until {what}");
-                std::thread::yield_now();
-            }
-        };
-        until("the thread is idle", &|| committer.shared.phase.load(SeqCst) == IDLE);
+        let timeout = Duration::from_secs(30);
+        testkit::eventually("the thread is idle", timeout, || committer.shared.phase.load(SeqCst) == IDLE);
         let before = log.stats().commits;
         let scraped = append_frames(false);
-        until("the thread is gathering frames", &|| committer.shared.phase.load(SeqCst) == GATHERING);
+        testkit::eventually("the thread is gathering frames", timeout, || {
+            committer.shared.phase.load(SeqCst) == GATHERING
+        });
         let pushed = append_frames(true);
-        until("the urgent frame is synced", &|| log.outcome(pushed) == Outcome::Synced);
+        testkit::eventually("the urgent frame is synced", timeout, || log.outcome(pushed) == Outcome::Synced);
         assert_eq!(log.outcome(scraped), Outcome::Synced);
         assert_eq!(log.stats().commits - before, 1, "both frames should share one sync");
         committer.stop();

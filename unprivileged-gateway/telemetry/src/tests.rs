@@ -436,11 +436,7 @@ fn promtool_accepts_the_classic_text() {
     let command =
         Command::new(&promtool).args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let Ok(mut child) = command else {
-        // The test harness would hide the output of `print!` for a passing test.
-        let skip =
-            format!("\nSKIP promtool_accepts_the_classic_text: no {promtool}; set BULKHEAD_PROMTOOL to run it\n");
-        std::io::stdout().write_all(skip.as_bytes()).unwrap();
-        return;
+        return testkit::skip("promtool_accepts_the_classic_text", &format!("no {promtool}; set BULKHEAD_PROMTOOL"));
     };
     let (telemetry, snapshot) = populated();
     let text = telemetry.exposition(Format::Classic, &snapshot).unwrap();

@@ -4,12 +4,10 @@
 use crate::cluster::{Member, names};
 use crate::shared;
 use e2e::gateway::{READY_MAX, Setup};
-use e2e::load::{Load, sink};
-use e2e::pods::Pods;
+use e2e::load::{Load, missing_lines, pods, sink};
 use e2e::probe::{ProbeSetup, missing};
-use e2e::{binary, free_port, skip, wait_for, workspace};
+use e2e::{binary, eventually, free_port, skip, workspace};
 use loadgen::sink::Sink;
-use loadgen::sink::record::RecordKind;
 use loadgen::targets::{self, Targets};
 use loadgen::{Protocol, Signal};
 use std::collections::BTreeSet;
@@ -107,11 +105,9 @@ async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
     for (protocol, signal) in [(Protocol::Grpc, Signal::Logs), (Protocol::Http, Signal::Traces)] {
         Load::new(&setup, protocol, signal).records(2_000).send().await.assert_complete_and_once(&sink);
     }
-    wait_for("series of the listed target", TIMEOUT, || (sink.series(|series| series.counts.series) > 0).then_some(()));
+    eventually("series of the listed target", TIMEOUT, || sink.series(|series| series.counts.series) > 0);
     for name in ["prometheus", "mimir"] {
-        wait_for("each destination receives series", TIMEOUT, || {
-            (gateway.destination("remote_write", name).sent > 0).then_some(())
-        });
+        eventually("each destination receives series", TIMEOUT, || gateway.destination("remote_write", name).sent > 0);
     }
     let log = fs::read_to_string(setup.stderr_path()).expect("read the process log");
     assert!(log.contains("`--storage.path` is an Alloy flag") && log.contains("write `--storage DIR`"), "{log}");
@@ -153,25 +149,21 @@ async fn alloys_gateway_is_converted_and_two_replicas_share_the_targets() {
     let mut members = [start(0), start(1)];
     members.iter_mut().for_each(Member::wait);
     let all = names(&members);
-    wait_for("both members see each other", TIMEOUT, || {
-        members.iter().all(|member| member.sees() == all).then_some(())
-    });
+    eventually("both members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all));
     let wanted: BTreeSet<String> = fixture.generated().map(|at| format!("http://{at}/metrics")).collect();
-    wait_for("each target has one owner, and each member has targets", TIMEOUT, || {
+    eventually("each target has one owner, and each member has targets", TIMEOUT, || {
         let lists = members.each_ref().map(Member::scraped_urls);
         let requested: BTreeSet<String> = lists.iter().flatten().cloned().collect();
         let once = lists.iter().map(Vec::len).sum::<usize>() == TARGETS;
-        (once && requested == wanted && lists.iter().all(|list| !list.is_empty())).then_some(())
+        once && requested == wanted && lists.iter().all(|list| !list.is_empty())
     });
-    wait_for("every series of every target", TIMEOUT, || {
-        (sink.series(|series| series.counts.series) == (TARGETS * (SERIES + REPORT_SERIES)) as u64).then_some(())
+    eventually("every series of every target", TIMEOUT, || {
+        sink.series(|series| series.counts.series) == (TARGETS * (SERIES + REPORT_SERIES)) as u64
     });
     for member in &members {
         let load = Load::new(&member.setup, Protocol::Grpc, Signal::Logs).records(1_000);
         load.send().await.assert_complete_and_once(&sink);
-        wait_for("the member sends series", TIMEOUT, || {
-            (member.gateway.destination("remote_write", "mimir").sent > 0).then_some(())
-        });
+        eventually("the member sends series", TIMEOUT, || member.gateway.destination("remote_write", "mimir").sent > 0);
     }
 }
 
@@ -190,13 +182,10 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     line.extend(["--set".to_owned(), format!("probe.socket={}", probe.socket().display())]);
     let mut gateway = setup.spawn(&line);
     gateway.wait_ready(READY_MAX);
-    let pods = Pods::start(&probe.log_root, 9_100..9_102, 1_000);
-    wait_for("a profile arrives", TIMEOUT, || (!sink.profiles().by_id.is_empty()).then_some(()));
+    let pods = pods(&probe.log_root, 2, 1_000);
+    eventually("a profile arrives", TIMEOUT, || !sink.profiles().by_id.is_empty());
     let written = pods.stop();
-    wait_for("every line of every pod", TIMEOUT, || {
-        let missing: u64 = written.iter().map(|(sender, lines)| sink.missing(RecordKind::Loki, *sender, *lines)).sum();
-        (missing == 0).then_some(())
-    });
+    eventually("every line of every pod", TIMEOUT, || missing_lines(&sink, &written) == 0);
     let lines = sink.recent();
     let labelled = |line: &&serde_json::Value| {
         let text = line.to_string();

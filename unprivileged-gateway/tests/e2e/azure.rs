@@ -6,7 +6,7 @@
 
 use crate::shared;
 use e2e::gateway::{READY_MAX, Setup};
-use e2e::{binary, http, wait_for};
+use e2e::{binary, eventually, http};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -144,9 +144,9 @@ async fn every_kind_of_destination_sends_the_token_of_every_identity() {
         send_line(&setup);
         let header = format!("authorization: Bearer {token} ");
         for path in ["POST /loki ", "POST /otlp/v1/logs ", "POST /write "] {
-            wait_for(&format!("{name}: {path}"), TIMEOUT, || server.has_seen(&[path, &header]).then_some(()));
+            eventually(&format!("{name}: {path}"), TIMEOUT, || server.has_seen(&[path, &header]));
         }
-        wait_for(&format!("{name}: the line arrives by gRPC"), TIMEOUT, || {
+        eventually(&format!("{name}: the line arrives by gRPC"), TIMEOUT, || {
             http::get(backend.http, "/api/v1/logs").ok()?.text().contains("a line").then_some(())
         });
         let (is_fine, output) = server.command(&setup, &[], "check");
@@ -175,9 +175,9 @@ async fn a_failure_includes_a_fix_and_shows_no_secret() {
         [("unknown", ["AADSTS700213", "federated credential"]), ("no-role", ["HTTP 403", "30 minutes"])]
     {
         assert!(parts.iter().all(|part| checked.contains(part)), "{checked}");
-        wait_for(&format!("{name} reports {parts:?}"), TIMEOUT, || {
+        eventually(&format!("{name} reports {parts:?}"), TIMEOUT, || {
             let error = gateway.destination("loki", name).last_error;
-            parts.iter().all(|part| error.contains(part)).then_some(())
+            parts.iter().all(|part| error.contains(part))
         });
     }
     let pages =

@@ -4,12 +4,10 @@
 use crate::{alone, shared};
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sent, sink, sink_at};
-use e2e::{binary, wait_for};
+use e2e::{eventually, free_address};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::{Fault, InvalidResponse};
 use loadgen::{Protocol, Signal};
-use std::net::SocketAddr;
-use std::process::Command;
 use std::time::Duration;
 
 /// The timeout allows for retries with backoff on a busy machine.
@@ -33,11 +31,9 @@ fn faults_met(sink: &Sink) -> u64 {
 async fn waits_and_delivers(fault: Fault) {
     let name = format!("{fault:?}");
     let (_setup, gateway, sink, sent) = send_under_fault(fault).await;
-    wait_for("the gateway reports the fault", TIMEOUT, || {
-        (!gateway.destination("loki", "logs").last_error.is_empty()).then_some(())
-    });
+    eventually("the gateway reports the fault", TIMEOUT, || !gateway.destination("loki", "logs").last_error.is_empty());
     let met = faults_met(&sink);
-    wait_for("the gateway retries", TIMEOUT, || (faults_met(&sink) > met).then_some(()));
+    eventually("the gateway retries", TIMEOUT, || faults_met(&sink) > met);
     let waiting = gateway.destination("loki", "logs");
     assert!(waiting.waiting == 5_000 && waiting.adds_up(), "{name}: {waiting:?}");
     assert!(gateway.ready(), "a failing backend must not affect readiness: {name}");
@@ -70,9 +66,9 @@ async fn a_lost_response_causes_duplicates_but_no_loss() {
     let _guard = shared().await;
     let fault = Fault { invalid: Some(InvalidResponse::Close), stores: true, ..Fault::default() };
     let (_setup, _gateway, sink, sent) = send_under_fault(fault).await;
-    wait_for("the sink has injected the fault", TIMEOUT, || (faults_met(&sink) >= 1).then_some(()));
+    eventually("the sink has injected the fault", TIMEOUT, || faults_met(&sink) >= 1);
     sink.fault(Fault::default());
-    wait_for("the request without a response is resent", TIMEOUT, || (sink.report(false).duplicates > 0).then_some(()));
+    eventually("the request without a response is resent", TIMEOUT, || sink.report(false).duplicates > 0);
     let v = sent.verdict(&sink);
     assert!(v.lost == 0 && v.duplicated > 0, "{v:?}");
 }
@@ -80,7 +76,7 @@ async fn a_lost_response_causes_duplicates_but_no_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_that_starts_late_gets_everything() {
     let _guard = shared().await;
-    let late = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
+    let late = free_address();
     let setup = Setup::default().loki("logs", Some(late), "");
     let gateway = setup.start();
     let sent = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(5_000).send().await;
@@ -94,7 +90,7 @@ async fn a_backend_that_starts_late_gets_everything() {
 async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_it_again() {
     let _guard = shared().await;
     let (setup, gateway, sink, sent) = send_under_fault(Fault { status: Some(400), ..Fault::default() }).await;
-    let aside = wait_for("records are quarantined", TIMEOUT, || {
+    let aside = eventually("records are quarantined", TIMEOUT, || {
         Some(gateway.destination("loki", "logs")).filter(|d| d.quarantined > 0 && d.waiting == 0)
     });
     sink.fault(Fault::default());
@@ -103,9 +99,7 @@ async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_
     assert_eq!(v.lost, aside.quarantined, "only quarantined records should be missing: {v:?}");
     let after = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(1_000).send().await;
     after.assert_complete_and_once(&sink);
-    let mut replay = Command::new(binary("gateway"));
-    replay.args(["wal", "quarantine", "replay", "loki/logs", "-c"]).arg(setup.write());
-    let reported = replay.output().expect("run the command");
+    let reported = setup.run(&["wal", "quarantine", "replay", "loki/logs"]);
     assert!(reported.status.success() && reported.stderr.is_empty(), "{reported:?}");
     sent.assert_complete_and_once(&sink);
 }
@@ -113,12 +107,14 @@ async fn a_400_with_a_known_reason_sets_the_batch_aside_until_an_operator_sends_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_400_with_an_endless_body_is_read_with_a_cap() {
     let _guard = alone().await;
-    let (_setup, mut gateway, sink, _sent) =
+    let (_setup, mut gateway, _sink, _sent) =
         send_under_fault(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
-    wait_for("the sink has injected the fault", TIMEOUT, || (faults_met(&sink) >= 1).then_some(()));
-    tokio::time::sleep(Duration::from_secs(1)).await; // enough time to read gigabytes
-    let (now, peak) = gateway.memory();
-    assert!(gateway.alive() && peak < 128 << 20, "{now} bytes now, {peak} at the peak");
+    eventually("the gateway stops reading and reports the response", TIMEOUT, || {
+        let (row, (now, peak)) = (gateway.destination("loki", "logs"), gateway.memory());
+        assert!(peak < 128 << 20, "{now} bytes now, {peak} at the peak");
+        row.last_error.contains("400") || row.quarantined > 0
+    });
+    assert!(gateway.alive());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,7 +123,7 @@ async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
     let fault = Fault { status: Some(429), stream: Some("service_name=\"cart\"".into()), ..Fault::default() };
     let (_setup, gateway, sink, sent) = send_under_fault(fault).await;
     // The load has four services in equal parts. Three of them must arrive while the fourth is over its limit.
-    wait_for("the other streams at the sink", TIMEOUT, || (sink.report(false).unique >= 3_750).then_some(()));
+    eventually("the other streams at the sink", TIMEOUT, || sink.report(false).unique >= 3_750);
     let row = gateway.destination("loki", "logs");
     assert!(row.adds_up() && row.quarantined == 0, "{row:?}");
     sink.fault(Fault::default());
@@ -137,20 +133,20 @@ async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stalled_backend_does_not_slow_senders() {
+async fn a_stalled_backend_does_not_block_senders() {
     let _guard = alone().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();
-    let sent = Load::new(&setup, Protocol::Grpc, Signal::Logs).rate(5_000.0, 6.0).send().await;
+    let sent = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(30_000).send().await;
     let s = &sent.summary;
-    assert_eq!((s.calls_refused, s.calls_broken, s.late), (0, 0, 0), "{s:?}");
-    assert!(s.acked_latency_us.p99 < 1_000_000, "{s:?}");
+    // The `stall` lane of `make bench` measures the latency.
+    assert_eq!((s.calls_refused, s.calls_broken, s.acked, sink.report(false).unique), (0, 0, 30_000, 0), "{s:?}");
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);
     assert_eq!((v.lost, v.stored_though_refused), (0, 0), "{v:?}");
     let peak = gateway.memory().1 >> 20;
-    println!("stalled: ack p99 {} ms, peak {peak} MiB, {v:?}", s.acked_latency_us.p99 / 1_000);
+    println!("stalled: peak {peak} MiB, {v:?}");
     assert!(peak <= 128, "peak {peak} MiB");
 }

@@ -7,7 +7,7 @@
 use crate::{alone, shared};
 use e2e::dns::{Dns, DnsRecord};
 use e2e::gateway::{Gateway, Setup};
-use e2e::{binary, free_port, http, print_line, skip, wait_for};
+use e2e::{eventually, free_address, free_port, http, now_ms, print_line, skip};
 use loadgen::targets::{self, Targets};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBERS: usize = 6;
@@ -29,10 +29,6 @@ const LEFT_KNOWN: Duration = Duration::from_secs(2);
 pub(super) struct Member {
     pub(super) setup: Setup,
     pub(super) gateway: Gateway,
-}
-
-pub(super) fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64)
 }
 
 fn get(at: SocketAddr, path: &str) -> Value {
@@ -92,7 +88,7 @@ impl Member {
 pub(super) fn known_after(members: &[Member], gone: &str, what: &str, at_ms: u64) -> Duration {
     // Ignore events from an earlier departure of the same member.
     let since = |member: &Member| member.learnt(gone, what).filter(|learnt| *learnt >= at_ms);
-    let learnt = |member: &Member| wait_for("the member detects the departure", TIMEOUT, || since(member));
+    let learnt = |member: &Member| eventually("the member detects the departure", TIMEOUT, || since(member));
     Duration::from_millis(members.iter().map(learnt).max().unwrap_or(u64::MAX).saturating_sub(at_ms))
 }
 
@@ -103,13 +99,13 @@ pub(super) fn names(members: &[Member]) -> BTreeSet<String> {
 /// Waits until all members see each other and every target has exactly one owner.
 fn agree(members: &[Member]) {
     let all = names(members);
-    wait_for("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    eventually("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all));
     let mut last = 0;
-    wait_for("each target has one owner", TIMEOUT, || {
+    eventually("each target has one owner", TIMEOUT, || {
         let mut requested = BTreeMap::<String, usize>::new();
         members.iter().flat_map(Member::scraped_urls).for_each(|url| *requested.entry(url).or_default() += 1);
         last = requested.len();
-        (requested.len() == TARGETS && requested.values().all(|times| *times == 1)).then_some(())
+        requested.len() == TARGETS && requested.values().all(|times| *times == 1)
     });
     // An alert compares these metrics. A target with no owner or two owners changes the sum.
     for Member { setup, .. } in members {
@@ -123,7 +119,7 @@ fn agree(members: &[Member]) {
 fn each_scraped_by_one(fixture: &Targets) {
     fixture.forget();
     let job_report = || fixture.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
-    wait_for("three scrapes of every target", TIMEOUT, || (job_report().requests >= 3 * TARGETS as u64).then_some(()));
+    eventually("three scrapes of every target", TIMEOUT, || job_report().requests >= 3 * TARGETS as u64);
     let job_report = job_report();
     assert_eq!(job_report.targets as usize, TARGETS, "{job_report:?}");
     assert!(job_report.fewest >= 2 && job_report.most <= 4, "{job_report:?}");
@@ -138,7 +134,7 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
     std::fs::write(&key, "a key that all six of them know").expect("write the file");
     std::fs::write(&file, fixture.file_sd().to_string()).expect("write the file");
-    let listeners: Vec<SocketAddr> = (0..MEMBERS).map(|_| SocketAddr::from(([127, 0, 0, 1], free_port()))).collect();
+    let listeners: Vec<SocketAddr> = (0..MEMBERS).map(|_| free_address()).collect();
     // Each member is configured with two others, and learns the rest by gossip.
     let of = |n: usize| {
         setup(&format!("n{}", n + 1), listeners[n], &[listeners[(n + 1) % MEMBERS], listeners[0]], &key, &file)
@@ -177,10 +173,8 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     agree(&members);
     each_scraped_by_one(&fixture);
 
-    let config = members[0].setup.write();
     let send_request = |words: &[&str]| {
-        let process = Command::new(binary("gateway")).arg("cluster").arg("-c").arg(&config).args(words).output();
-        let process = process.expect("run the gateway command");
+        let process = members[0].setup.run(&[&["cluster"], words].concat());
         (process.status.code(), String::from_utf8_lossy(&process.stdout).into_owned())
     };
     let (code, text) = send_request(&["peers"]);
@@ -191,8 +185,7 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let (code, text) = send_request(&["owner", &format!("{{instance=\"{instance}\"}}")]);
     assert!(code == Some(0) && text.contains(&members[1].setup.name) && text.contains(&url), "{text}");
 
-    let listed =
-        Command::new(binary("gateway")).args(["targets", "-c"]).arg(&config).output().expect("run the command");
+    let listed = members[0].setup.run(&["targets"]);
     let text = String::from_utf8_lossy(&listed.stdout);
     let job: Vec<&str> = text.lines().nth(1).unwrap_or_default().split_whitespace().collect();
     assert_eq!(job.get(4), Some(&(TARGETS - members[0].scraped_urls().len()).to_string().as_str()), "{text}");
@@ -221,18 +214,16 @@ async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone()
     let members = [start("n1", first, &key), start("n2", free_port(), &key)];
     let foreign = start("n3", free_port(), &other);
     let all = names(&members);
-    wait_for("both members see each other", TIMEOUT, || {
-        members.iter().all(|member| member.sees() == all).then_some(())
-    });
+    eventually("both members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all));
     // `localhost` may have one address or two.
     let alone = "ready; alone in the cluster, but ";
     let reports =
         || http::get(foreign.setup.http, "/-/ready").ok().filter(|response| response.text().starts_with(alone));
-    wait_for("the third member reports that it is alone", TIMEOUT, reports);
+    eventually("the third member reports that it is alone", TIMEOUT, reports);
     assert_eq!(foreign.sees(), BTreeSet::from(["n3".to_owned()]));
     let log = || std::fs::read_to_string(members[0].setup.stderr_path()).unwrap_or_default();
-    wait_for("the first member logs the key mismatch", TIMEOUT, || {
-        log().contains("check that `cluster.key_file` has the same contents").then_some(())
+    eventually("the first member logs the key mismatch", TIMEOUT, || {
+        log().contains("check that `cluster.key_file` has the same contents")
     });
 }
 
@@ -261,7 +252,7 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
         start(5, &format!("'{}'", names[3])),
     ];
     members.iter_mut().for_each(Member::wait);
-    wait_for("all names were queried", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)).then_some(()));
+    eventually("all names were queried", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)));
     assert!(
         members.iter().all(|member| member.sees().len() <= 1),
         "no member should have joined before DNS has records"
@@ -276,7 +267,7 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
     dns.set(names[1], &hosts);
     dns.set(names[3], &hosts);
     let all = self::names(&members);
-    wait_for("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    eventually("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all));
 }
 
 /// Runs `ip` with these arguments. The error contains its standard error.

@@ -3,12 +3,13 @@
 use crate::alone;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sending, Sent, sink};
-use e2e::{rounds, wait_for};
+use e2e::{eventually, rounds};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::record::RecordKind;
 use loadgen::{Protocol, Signal};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The maximum time to readiness after `kill -9`, regardless of the backlog.
@@ -36,7 +37,8 @@ impl ReceiveRate {
             let (sink, samples) = (sink.clone(), samples.clone());
             async move {
                 loop {
-                    samples.lock().expect("the lock should not be poisoned").push((Instant::now(), received(&sink)));
+                    samples.lock().push((Instant::now(), received(&sink)));
+                    // This is the sampling interval.
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
@@ -46,7 +48,7 @@ impl ReceiveRate {
 
     /// Returns the number of records received within the last `window`.
     fn lately(&self, sink: &Sink, window: Duration) -> u64 {
-        let samples = self.samples.lock().expect("the lock should not be poisoned");
+        let samples = self.samples.lock();
         let now = Instant::now();
         let before = samples.iter().rev().find(|s| now - s.0 >= window).map_or(0, |s| s.1);
         received(sink) - before
@@ -140,7 +142,7 @@ fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
     }
     assert!(acked > 0, "no record was acknowledged");
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        let ledger = wait_for("the backlog is empty", Duration::from_secs(10), || {
+        let ledger = eventually("the backlog is empty", Duration::from_secs(10), || {
             Some(gateway.destination(kind, name)).filter(|d| d.waiting == 0)
         });
         assert!(ledger.adds_up() && ledger.damaged == 0 && ledger.dropped == 0, "{ledger:?}");
@@ -180,9 +182,7 @@ async fn sigterm_exits_with_0_within_five_seconds_and_keeps_the_backlog() {
     let setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();
     let load = Load::new(&setup, Protocol::Grpc, Signal::Logs).rate(10_000.0, 600.0).begin();
-    wait_for("a backlog", Duration::from_secs(10), || {
-        (gateway.destination("loki", "logs").waiting > 5_000).then_some(())
-    });
+    eventually("a backlog", Duration::from_secs(10), || gateway.destination("loki", "logs").waiting > 5_000);
     let (status, took) = gateway.terminate();
     let sent = load.stop().await;
     assert_eq!(status.code(), Some(0));

@@ -1,9 +1,9 @@
 //! Tests that records reach the backend exactly once, for each listener, encoding and compression.
 
 use crate::shared;
+use e2e::eventually;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
-use e2e::wait_for;
 use loadgen::{Compression, Protocol, Signal};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn logs_reach_loki_complete_and_once() {
             total += sent.assert_complete_and_once(&sink).acked;
         }
     }
-    let ledger = wait_for("every record counted as sent", Duration::from_secs(5), || {
+    let ledger = eventually("every record counted as sent", Duration::from_secs(5), || {
         Some(gateway.destination("loki", "logs")).filter(|d| d.sent == total)
     });
     assert!(ledger.adds_up() && ledger.accepted == total, "{ledger:?}");
@@ -48,7 +48,7 @@ async fn traces_reach_an_otlp_backend_complete_and_once() {
                 let sent = Load::new(&setup, protocol, Signal::Traces).records(4_000).send().await;
                 total += sent.assert_complete_and_once(&sink).acked;
             }
-            let ledger = wait_for("every span counted as sent", Duration::from_secs(5), || {
+            let ledger = eventually("every span counted as sent", Duration::from_secs(5), || {
                 Some(gateway.destination("otlp", "tempo")).filter(|d| d.sent == total)
             });
             assert!(ledger.adds_up(), "{ledger:?}");

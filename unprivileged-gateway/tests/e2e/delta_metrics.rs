@@ -4,7 +4,7 @@ use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::prometheus::{Prometheus, binary};
-use e2e::{free_port, http, skip, tool, wait_for};
+use e2e::{eventually, free_address, http, now_ms, skip, tool};
 use loadgen::sink::series::identity;
 use serde_json::json;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ fn delta(begin_ms: u64, n: u64) -> Vec<u8> {
 fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
     for n in 1..=DELTAS {
         let body = delta(begin_ms, n);
-        wait_for("the gateway accepts a delta", TIMEOUT, || {
+        eventually("the gateway accepts a delta", TIMEOUT, || {
             let response =
                 http::request(to, "POST", "/v1/metrics", &[("content-type", "application/json")], &body).ok()?;
             assert!(response.status == 200 || response.status >= 500, "{}: {}", response.status, response.text());
@@ -56,8 +56,7 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     let extra = format!("send: {{ remote_write: {{ sink: {{ url: \"http://{to}/api/v1/write\" }} }} }}\n");
     let setup = Setup { extra, ..Setup::default() };
     let mut gateway = setup.start();
-    let begin_ms =
-        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as u64;
+    let begin_ms = now_ms();
     let acked = Arc::new(AtomicU64::new(0));
     let sender = {
         let (listener, acked) = (setup.otlp_http, acked.clone());
@@ -65,7 +64,7 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     };
     for kill in 1..=KILLS {
         let far = || (acked.load(SeqCst) >= kill * DELTAS / (KILLS + 1)).then_some(());
-        wait_for("some deltas are acknowledged", TIMEOUT, far);
+        eventually("some deltas are acknowledged", TIMEOUT, far);
         gateway.kill();
         gateway = setup.start();
     }
@@ -75,7 +74,7 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
         let series = identity(labels);
         sink.series(|all| all.at(series, (begin_ms + n) as i64)).map(f64::from_bits)
     };
-    wait_for("the last sum", TIMEOUT, || value("orders_total", &[], DELTAS));
+    eventually("the last sum", TIMEOUT, || value("orders_total", &[], DELTAS));
     for n in 1..=DELTAS {
         let sum = (n * (n + 1) / 2) as f64;
         assert_eq!(value("orders_total", &[], n), Some(sum), "after {n} deltas");
@@ -88,18 +87,20 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     assert!(ledger.adds_up() && ledger.dropped <= 2 * KILLS && ledger.damaged == 0, "{ledger:?}");
 }
 
+/// Starts Prometheus, and configures a gateway that writes to it.
+fn with_prometheus(scenario: &str, config: &str) -> Option<(Setup, Prometheus)> {
+    let (binary, at) = (binary(scenario)?, free_address());
+    let send = format!("remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }}");
+    let setup = Setup { send, ..Setup::default() };
+    let prometheus = Prometheus::start(&binary, &setup.scratch.path().join("prometheus"), config, at);
+    Some((setup, prometheus))
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use() {
     let _guard = shared().await;
     let scenario = "metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use";
-    let binary = match binary() {
-        Ok(binary) => binary,
-        Err(why) => return skip(scenario, &why),
-    };
-    let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let extra = format!("send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }} }}\n");
-    let setup = Setup { extra, ..Setup::default() };
-    let prometheus = Prometheus::start(&binary, &setup.scratch.path().join("prometheus"), "{}", at);
+    let Some((setup, prometheus)) = with_prometheus(scenario, "{}") else { return };
     let _gateway = setup.start();
     for form in ["delta", "cumulative"] {
         let endpoint = format!("http://{}", setup.otlp_http);
@@ -114,7 +115,7 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
                 let text = found.first()?["value"][1].as_str()?;
                 (found.len() == 1 && text.parse().ok() == value.as_f64()).then_some(())
             };
-            wait_for(&format!("{query} is {value}"), TIMEOUT, response);
+            eventually(&format!("{query} is {value}"), TIMEOUT, response);
         }
     }
 }
@@ -123,15 +124,8 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
 async fn prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others() {
     let _guard = shared().await;
     let scenario = "prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_others";
-    let binary = match binary() {
-        Ok(binary) => binary,
-        Err(why) => return skip(scenario, &why),
-    };
-    let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let extra = format!("send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }} }}\n");
-    let setup = Setup { extra, ..Setup::default() };
     let config = "storage: { tsdb: { out_of_order_time_window: 30m } }\n";
-    let prometheus = Prometheus::start(&binary, &setup.scratch.path().join("prometheus"), config, at);
+    let Some((setup, prometheus)) = with_prometheus(scenario, config) else { return };
     let gateway = setup.start();
     // Sends fifty current samples and one that is `age_s` seconds old.
     let send = |age_s: u64, value: f64| {
@@ -155,12 +149,12 @@ async fn prometheus_accepts_late_samples_in_its_window_and_older_ones_block_no_o
     };
     let samples = r#"sum(count_over_time(g{job="late"}[1h]))"#;
     send(0, 1.0);
-    wait_for("all samples are in Prometheus", TIMEOUT, || (count(samples) == Some(51.0)).then_some(()));
+    eventually("all samples are in Prometheus", TIMEOUT, || count(samples) == Some(51.0));
     send(60, 2.0);
-    wait_for("the late sample is in Prometheus", TIMEOUT, || (count(samples) == Some(102.0)).then_some(()));
+    eventually("the late sample is in Prometheus", TIMEOUT, || count(samples) == Some(102.0));
     send(3 * 3_600, 3.0);
     let settled = || Some(gateway.destination("remote_write", "prometheus")).filter(|it| it.waiting == 0);
-    let ledger = wait_for("the backlog is empty", TIMEOUT, settled);
+    let ledger = eventually("the backlog is empty", TIMEOUT, settled);
     assert!(ledger.adds_up() && ledger.quarantined == 1, "{ledger:?}");
     assert_eq!(count(samples), Some(152.0));
 }

@@ -1,9 +1,9 @@
 //! Tests that a destination keeps its backlog when destinations are added, removed and renamed.
 
 use crate::shared;
+use e2e::eventually;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
-use e2e::wait_for;
 use loadgen::sink::fault::Fault;
 use loadgen::{Protocol, Signal};
 use std::time::Duration;
@@ -47,9 +47,7 @@ async fn a_renamed_destination_continues_where_the_old_one_stopped() {
     let gateway = setup.start();
     let delivered = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(3_000).send().await;
     delivered.assert_complete_and_once(&sink);
-    wait_for("the backlog is empty", Duration::from_secs(5), || {
-        (gateway.destination("loki", "old").waiting == 0).then_some(())
-    });
+    eventually("the backlog is empty", Duration::from_secs(5), || gateway.destination("loki", "old").waiting == 0);
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let waiting = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(3_000).send().await;
     assert_eq!(gateway.terminate().0.code(), Some(0));

@@ -4,7 +4,7 @@
 use crate::alone;
 use e2e::gateway::Setup;
 use e2e::load::{Load, Sent, sink};
-use e2e::{skip, wait_for};
+use e2e::{eventually, skip};
 use loadgen::sink::fault::Fault;
 use loadgen::{Protocol, Signal};
 use std::fs;
@@ -41,7 +41,7 @@ async fn a_full_storage_refuses_within_a_second_and_keeps_nothing_it_refused() {
         sink.fault(Fault::default());
         let v = sent.verdict(&sink);
         assert_eq!((v.lost, v.stored_though_refused), (0, 0), "{v:?}");
-        wait_for("ready again once there is space", Duration::from_secs(20), || gateway.ready().then_some(()));
+        eventually("ready again once there is space", Duration::from_secs(20), || gateway.ready());
         let again = Load::new(&setup, protocol, Signal::Logs).records(2_000).send().await;
         again.assert_complete_and_once(&sink);
         println!(
@@ -118,7 +118,7 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);
     assert_eq!((v.lost, v.stored_though_refused), (0, 0), "{v:?}");
-    wait_for("ready again once there is space", Duration::from_secs(30), || gateway.ready().then_some(()));
+    eventually("ready again once there is space", Duration::from_secs(30), || gateway.ready());
     let again = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
     again.assert_complete_and_once(&sink);
     drop(gateway);

@@ -8,8 +8,8 @@ use e2e::dns::Dns;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sending, sink};
 use e2e::udp::UdpProxy;
-use e2e::{free_port, http, rounds, skip, wait_for};
-use loadgen::certificates::Authority;
+use e2e::{eventually, free_address, free_port, http, local, rounds, skip};
+use loadgen::certificates::CertificateAuthority;
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::{Protocol, Signal as Records};
@@ -22,11 +22,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const RATE: f64 = 1_000.0;
 
 /// The CA and certificates of a test, stored in the core's directory.
-pub(super) struct Certificates(Authority);
+pub(super) struct Certificates(CertificateAuthority);
 
 impl Certificates {
     pub(super) fn new(setup: &Setup) -> Certificates {
-        Certificates(Authority::new(&setup.scratch.path().join("tls")).expect("create the CA"))
+        Certificates(CertificateAuthority::new(&setup.scratch.path().join("tls")).expect("create the CA"))
     }
 
     /// Issues a certificate for the edge or core `name`, and returns its `tls` key in YAML flow style. Calling it again
@@ -54,10 +54,6 @@ fn edge(certificates: &Certificates, to: &str) -> Setup {
     Setup { send, ..Setup::default() }
 }
 
-fn local(port: u16) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], port))
-}
-
 fn loads(edge: &Setup) -> Vec<Sending> {
     let pairs = [(Protocol::Grpc, Records::Logs), (Protocol::Http, Records::Traces)];
     let load = |(protocol, signal)| Load::new(edge, protocol, signal).rate(RATE, 600.0).with(|o| o.batch = 20).begin();
@@ -66,7 +62,7 @@ fn loads(edge: &Setup) -> Vec<Sending> {
 
 /// Waits until the edge has delivered everything, and checks that its ledger adds up.
 fn settled(edge: &Gateway) {
-    let ledger = wait_for("the edge's backlog is empty", TIMEOUT, || {
+    let ledger = eventually("the edge's backlog is empty", TIMEOUT, || {
         Some(edge.destination("edge", "core")).filter(|d| d.waiting == 0 && d.accepted > 0)
     });
     assert!(ledger.adds_up() && ledger.damaged + ledger.dropped + ledger.quarantined == 0, "{ledger:?}");
@@ -76,7 +72,7 @@ fn settled(edge: &Gateway) {
 async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
     let _guard = shared().await;
     let sink = sink().await;
-    let (mut core, certificates) = core(&sink, None, "core", local(free_port()));
+    let (mut core, certificates) = core(&sink, None, "core", free_address());
     let at = core.receive.split('"').nth(1).expect("the configuration should have an address").to_owned();
     core.send = format!(
         "pyroscope: {{ p: {{ url: \"http://{}\" }} }}\n  remote_write: {{ m: {{ url: \"http://{}/api/v1/write\" }} }}",
@@ -96,8 +92,8 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
     let traces = Load::new(&edge, Protocol::Http, Records::Traces).records(20_000).send().await;
     logs.assert_complete_and_once(&sink);
     traces.assert_complete_and_once(&sink);
-    wait_for("the profile", TIMEOUT, || Some(()).filter(|()| sink.profiles().ingested.len() == 1));
-    let series = wait_for("series of three scrapes", TIMEOUT, || {
+    eventually("the profile", TIMEOUT, || sink.profiles().ingested.len() == 1);
+    let series = eventually("series of three scrapes", TIMEOUT, || {
         Some(sink.series(|s| s.counts.clone())).filter(|c| c.samples > 3 * c.series.max(100))
     });
     assert_eq!((series.repeated, series.conflicting, series.refused), (0, 0, 0), "{series:?}");
@@ -202,9 +198,7 @@ async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records(
     let there = restart(&core, there, false);
     sink.fault(Fault::default());
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        wait_for("the core's backlog is empty", TIMEOUT, || {
-            Some(()).filter(|()| there.destination(kind, name).waiting == 0)
-        });
+        eventually("the core's backlog is empty", TIMEOUT, || there.destination(kind, name).waiting == 0);
     }
     let (mut acked, mut lost, mut twice) = (0, 0, 0);
     for one in &sent {
@@ -238,15 +232,13 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
     here.wait_ready(e2e::gateway::READY_MAX);
     let has_edge = |core: &Gateway| core.status()["edges"].as_object().is_some_and(|edges| !edges.is_empty());
     let loads = loads(&edge);
-    let own = wait_for("a core has the edge", TIMEOUT, || cores.iter().position(has_edge));
-    wait_for("the edge sends records", TIMEOUT, || Some(()).filter(|()| here.destination("edge", "core").sent > 500));
+    let own = eventually("a core has the edge", TIMEOUT, || cores.iter().position(has_edge));
+    eventually("the edge sends records", TIMEOUT, || here.destination("edge", "core").sent > 500);
     let begun = Instant::now();
     // Both addresses stay in DNS, as they do when DNS updates lag behind a rollout.
     let (status, _) = cores.remove(own).terminate();
     assert!(status.success());
-    wait_for("the edge connects to the other core", Duration::from_secs(10), || {
-        Some(()).filter(|()| has_edge(&cores[0]))
-    });
+    eventually("the edge connects to the other core", Duration::from_secs(10), || has_edge(&cores[0]));
     let moved = begun.elapsed();
     // The drained core's backlog stays on its disk until it starts again.
     let _again = if own == 0 { first.start() } else { second.start() };
@@ -262,19 +254,18 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_lists_its_edge_and_a_node_that_reports_over_http() {
     let _guard = shared().await;
-    let (sink, at) = (sink().await, local(free_port()));
+    let (sink, at) = (sink().await, free_address());
     let (core, certificates) = core(&sink, None, "core", at);
     let edge = Setup { name: "edge".into(), ..edge(&certificates.unwrap(), &at.to_string()) };
     let extra = format!("fleet: {{ url: \"http://localhost:{}\" }}\nscrape: null\n", core.http.port());
-    let failing =
-        Setup { name: "failing".into(), extra, ..Setup::default() }.loki("down", Some(local(free_port())), "");
+    let failing = Setup { name: "failing".into(), extra, ..Setup::default() }.loki("down", Some(free_address()), "");
     let _gateways = [&core, &edge, &failing].map(Setup::start);
     let post = |at, path: &str, body: &str| {
         e2e::http::request(at, "POST", path, &[("Content-Type", "application/json")], body.as_bytes()).unwrap().status
     };
     let line = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}"#;
     assert_eq!(post(failing.otlp_http, "/v1/logs", line), 200);
-    let nodes = wait_for("both nodes are listed, the failing one first", TIMEOUT, || {
+    let nodes = eventually("both nodes are listed, the failing one first", TIMEOUT, || {
         let nodes = e2e::http::get(core.http, "/api/v1/fleet").ok()?.json()["nodes"].take();
         (nodes[0]["last_error"].as_str()?.starts_with("loki/down: ") && nodes[1]["state"] == "ok").then_some(nodes)
     });

@@ -3,7 +3,7 @@
 
 use crate::shared;
 use e2e::gateway::Setup;
-use e2e::{http, wait_for};
+use e2e::{eventually, http};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -70,7 +70,7 @@ async fn the_last_good_list_survives_errors_and_a_reload() {
     let targets = || http::get(admin, "/api/v1/targets").expect("send the HTTP request").json()["data"].take();
     let wait = |what: &str, holds: &dyn Fn(&Value) -> bool| {
         tokio::task::block_in_place(|| {
-            wait_for(what, TIMEOUT, || Some(targets()).filter(|data| holds(&data["jobs"][0])))
+            eventually(what, TIMEOUT, || Some(targets()).filter(|data| holds(&data["jobs"][0])))
         })
     };
     let data = wait("both targets are scraped", &|job| job["up"] == 1 && job["down"] == 1);

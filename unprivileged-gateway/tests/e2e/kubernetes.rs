@@ -2,9 +2,8 @@
 
 use crate::{alone, shared};
 use e2e::gateway::{READY_MAX, Setup};
-use e2e::wait_for;
+use e2e::{eventually, free_address};
 use loadgen::kube::{Api, Options, generate};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The number of pods in the large cluster.
@@ -30,7 +29,7 @@ async fn ten_thousand_pods_need_less_than_100_mib() {
     let gateway = with.start();
     let objects = || gateway.status()["kubernetes"]["kinds"]["pods"]["objects"].as_u64();
     tokio::task::block_in_place(|| {
-        wait_for("all pods are listed", Duration::from_secs(60), || objects().filter(|n| *n == PODS as u64));
+        eventually("all pods are listed", Duration::from_secs(60), || objects().filter(|n| *n == PODS as u64));
     });
     let (resident, peak) = gateway.data_memory();
     let mib = |bytes: u64| bytes >> 20;
@@ -42,7 +41,7 @@ async fn ten_thousand_pods_need_less_than_100_mib() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_api_only_delays_readiness_by_ten_seconds() {
     let _guard = shared().await;
-    let listen = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
+    let listen = free_address();
     let setup = setup(&format!("http://{listen}"));
     let mut gateway = setup.spawn(&setup.command());
     tokio::task::block_in_place(|| {
@@ -53,8 +52,8 @@ async fn an_unreachable_api_only_delays_readiness_by_ten_seconds() {
     let api = Api::start(Options { listen, ..Options::default() }).await.expect("start the test server");
     api.apply(generate::pod(0)).expect("apply the Kubernetes object");
     tokio::task::block_in_place(|| {
-        wait_for("the gateway connects to the API", Duration::from_secs(60), || {
-            (gateway.status()["kubernetes"]["kinds"]["pods"]["objects"] == 1).then_some(())
+        eventually("the gateway connects to the API", Duration::from_secs(60), || {
+            gateway.status()["kubernetes"]["kinds"]["pods"]["objects"] == 1
         });
     });
     let log = std::fs::read_to_string(setup.stderr_path()).expect("read the process log");

@@ -7,7 +7,7 @@
 use crate::{alone, shared};
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{Load, sink};
-use e2e::{binary, free_port, http, print_line, rounds, wait_for};
+use e2e::{binary, eventually, free_address, free_port, http, print_line, rounds};
 use loadgen::Protocol;
 use loadgen::Signal as Records;
 use loadgen::kube::Api;
@@ -68,7 +68,7 @@ async fn a_gateway_that_leaves_hands_over_its_backlog() {
     let all = rounds("BULKHEAD_LEAVES", 3);
     for round in 0..all {
         let leaving_node = goes.start();
-        wait_for("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
+        eventually("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
         sink.fault(Fault { status: Some(503), ..Fault::default() });
         let logs = Load::new(&goes, Protocol::Grpc, Records::Logs).records(records / 2).send().await;
         let traces = Load::new(&goes, Protocol::Http, Records::Traces).records(records / 2).send().await;
@@ -136,7 +136,7 @@ async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {
 
     let surplus = start(goes);
     assert_eq!(surplus.destination("loki", "logs").waiting, sent.summary.acked);
-    wait_for("both members see each other", TIMEOUT, || sees_both(goes).and(sees_both(stays)));
+    eventually("both members see each other", TIMEOUT, || sees_both(goes).and(sees_both(stays)));
     want(1);
     let (status, _) = surplus.terminate();
     assert!(status.success(), "{status}");
@@ -149,7 +149,7 @@ async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_on_an_ephemeral_disk_is_not_lost_silently() {
     let _guard = shared().await;
-    let unreachable_address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let unreachable_address = free_address();
     let setup = Setup::default().loki("logs", Some(unreachable_address), "");
     let mut gateway = setup.spawn(&[setup.command(), vec!["--set".into(), "storage.ephemeral=true".into()]].concat());
     gateway.wait_ready(READY_MAX);
@@ -175,10 +175,10 @@ async fn quarantined_records_outlive_an_ephemeral_disk() {
     leaving_node.wait_ready(READY_MAX);
     sink.fault(Fault { status: Some(400), ..Fault::default() });
     let refused = Load::new(&goes, Protocol::Grpc, Records::Logs).records(100).send().await.summary.acked;
-    wait_for("all records are quarantined", TIMEOUT, || {
+    eventually("all records are quarantined", TIMEOUT, || {
         Some(leaving_node.destination("loki", "logs")).filter(|ledger| ledger.quarantined == refused)
     });
-    wait_for("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
+    eventually("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
     let (held, before) = (quarantine(&goes), quarantine(&stays));
     assert_eq!((records(&held), records(&before)), (refused, 0), "{held:#?}");
     let (status, _) = leaving_node.terminate();
@@ -214,7 +214,7 @@ fn leave(setup: &Setup, mut gateway: Gateway, kill: bool, begun: impl Fn() -> bo
     let process = Command::new(binary("gateway")).arg("leave").arg("-c").arg(setup.write()).spawn();
     let mut process = process.expect("run the gateway command");
     if kill {
-        wait_for("the hand-over begins", TIMEOUT, || begun().then_some(()));
+        eventually("the hand-over begins", TIMEOUT, || begun());
         gateway.signal(Signal::SIGKILL);
     }
     let status = gateway.wait_exit(TIMEOUT);
@@ -225,7 +225,7 @@ fn leave(setup: &Setup, mut gateway: Gateway, kill: bool, begun: impl Fn() -> bo
 
 fn settled(gateway: &Gateway) {
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        let ledger = wait_for("the backlog is empty", TIMEOUT, || {
+        let ledger = eventually("the backlog is empty", TIMEOUT, || {
             Some(gateway.destination(kind, name)).filter(|ledger| ledger.waiting == 0)
         });
         assert!(ledger.adds_up() && ledger.damaged + ledger.dropped + ledger.quarantined == 0, "{ledger:?}");

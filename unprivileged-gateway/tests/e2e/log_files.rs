@@ -2,11 +2,10 @@
 
 use crate::{alone, shared};
 use e2e::gateway::Setup;
-use e2e::load::sink;
+use e2e::load::{missing_lines, sink};
 use e2e::probe::{ProbeSetup, missing};
-use e2e::rotation::{BusyContainer, LINE_BYTES, Written};
-use e2e::{print_line, rounds, skip, wait_for};
-use loadgen::sink::record::RecordKind;
+use e2e::{eventually, print_line, rounds, skip};
+use loadgen::pod_logs::{self, Behaviour, Kubelet};
 use loadgen::sink::{Options, Sink};
 use nix::sys::signal::Signal;
 use std::fs;
@@ -16,8 +15,9 @@ use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
-const SENDERS: [u32; 2] = [9_100, 9_101];
-const BYTES_PER_SECOND: u64 = 10_000_000;
+/// At this rate and length, each of two containers fills a file of 10 MB per second.
+const LINES_PER_SECOND: u32 = 45_000;
+const LINE_BYTES: u16 = 400;
 /// The probe's downtime, which is long enough for a file to be written, rotated and compressed.
 const DOWNTIME: Duration = Duration::from_millis(3_200);
 
@@ -33,7 +33,9 @@ fn campaign(sink: &Sink, signal: Signal) {
     let (setup, probe_setup) = setups(sink, "{ pods: {} }");
     let (mut probe, mut gateway) = (probe_setup.start(), setup.start());
     let begun = Instant::now();
-    let containers = SENDERS.map(|sender| BusyContainer::start(&probe_setup.log_root, sender, BYTES_PER_SECOND));
+    let behaviour = Behaviour { split_lines: true, compress: true, ..Behaviour::default() };
+    let options = pod_logs::Options::new(&probe_setup.log_root, 2, LINES_PER_SECOND, 10_000_000, behaviour);
+    let kubelet = Kubelet::start(pod_logs::Options { line_bytes: LINE_BYTES, ..options });
     let ends = 2 * u64::from(rounds("BULKHEAD_ROTATION_ROUNDS", 1));
     for round in 0..ends {
         // Spread the signals over a rotation. No result depends on these durations.
@@ -49,23 +51,16 @@ fn campaign(sink: &Sink, signal: Signal) {
             gateway = setup.start();
         }
     }
-    let (written, seconds) = (containers.map(BusyContainer::stop), begun.elapsed().as_secs_f64());
-    wait_for("every line at the backend", TIMEOUT, || {
-        SENDERS
-            .iter()
-            .zip(&written)
-            .all(|(sender, all)| sink.missing(RecordKind::Loki, *sender, all.lines) == 0)
-            .then_some(())
-    });
+    let (written, seconds) = (kubelet.stop(), begun.elapsed().as_secs_f64());
+    eventually("every line at the backend", TIMEOUT, || missing_lines(sink, &written) == 0);
     let report = sink.report(false);
     let loki = &report.listeners["loki"];
-    assert_eq!((loki.unnumbered, loki.line_bytes), (0, loki.records * LINE_BYTES as u64), "some lines are corrupt");
-    let sum = |of: fn(&Written) -> u64| written.iter().map(of).sum::<u64>();
+    assert_eq!((loki.unnumbered, loki.line_bytes), (0, loki.records * u64::from(LINE_BYTES)), "some lines are corrupt");
     print_line(&format!(
         "rotation, {ends} times {signal}: {} lines at {:.1} MB/s, {} rotations; missing 0, corrupt 0, duplicated {}",
-        sum(|all| all.lines),
-        sum(|all| all.bytes) as f64 / 1e6 / seconds,
-        sum(|all| all.rotations),
+        written.lines,
+        written.bytes as f64 / 1e6 / seconds,
+        written.rotations,
         report.duplicates
     ));
     // On an overloaded machine the backend may not respond before a stopping gateway has to exit.
@@ -116,13 +111,14 @@ async fn text_arrives_as_utf8_and_read_errors_are_counted_by_file() {
     block_in_place(|| {
         let _running = (probe.start(), setup.start());
         let expected = ["Gerät 上", "Gerät 上", "archived", "last words", "last words", "läuft", "да", "\u{fffd}ber"];
-        let records = wait_for("every line", TIMEOUT, || Some(sink.recent()).filter(|all| all.len() >= expected.len()));
+        let records =
+            eventually("every line", TIMEOUT, || Some(sink.recent()).filter(|all| all.len() >= expected.len()));
         let mut lines: Vec<&str> = records.iter().filter_map(|record| record["line"].as_str()).collect();
         lines.sort_unstable();
         assert_eq!(lines, expected);
         let faults = |labels: &str| setup.metric("bulkhead_log_file_faults_total", labels);
         for labels in [r#"app-latin",reason="encoding""#, r#"app-cut.gz",reason="damaged""#] {
-            wait_for(labels, TIMEOUT, || faults(labels));
+            eventually(labels, TIMEOUT, || faults(labels));
         }
         assert_eq!(faults(""), Some(2.0));
     });

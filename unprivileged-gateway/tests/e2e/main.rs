@@ -6,9 +6,9 @@
 //! membership. `BULKHEAD_PYROSCOPE_BIN` names a real backend. A test that cannot run prints `SKIP name: reason`.
 
 mod alloy_migration;
-mod answers;
 mod azure;
 mod backend_faults;
+mod backend_responses;
 mod cluster;
 mod compare;
 mod crash;

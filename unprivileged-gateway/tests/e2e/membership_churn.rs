@@ -4,10 +4,10 @@
 //! For measurements, run the first test with `BULKHEAD_CHANGES=100` and the second with `BULKHEAD_TARGETS=1000`.
 
 use crate::alone;
-use crate::cluster::{Member, known_after, names, now_ms};
+use crate::cluster::{Member, known_after, names};
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{self, Prometheus, Sample};
-use e2e::{free_port, http, print_line, rounds, skip, wait_for};
+use e2e::{eventually, free_address, http, now_ms, print_line, rounds};
 use loadgen::targets::{self, Targets};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
@@ -23,10 +23,6 @@ const LEFT_KNOWN: Duration = Duration::from_secs(2);
 /// The time within which each target must have one owner, once all members know of a change.
 const HANDED_OVER: Duration = Duration::from_secs(1);
 
-fn local(port: u16) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], port))
-}
-
 /// Configures a member that gossips over its admin port and joins through two others.
 fn member(n: usize, admin_addresses: &[SocketAddr], more: &str) -> Setup {
     let (one, two) = (admin_addresses[(n + 1) % admin_addresses.len()], admin_addresses[0]);
@@ -41,7 +37,7 @@ fn start(setup: Setup) -> Member {
 
 fn met(members: &[Member]) {
     let all = names(members);
-    wait_for("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
+    eventually("all members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all));
 }
 
 /// Returns the numbers of targets without an owner and with several owners.
@@ -55,7 +51,7 @@ fn misassigned(members: &[Member], targets: usize) -> (usize, usize) {
 async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
     const TARGETS: usize = 1000;
     let _guard = alone().await;
-    let admin_addresses: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
+    let admin_addresses: Vec<SocketAddr> = (0..MEMBERS).map(|_| free_address()).collect();
     // Nothing listens on these ports, because only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("'127.0.0.1:{port}'")).collect();
     let scrape = format!("scrape: {{ static: {{ web: {{ targets: [ {} ], interval: 60s }} }} }}\n", list.join(", "));
@@ -150,10 +146,7 @@ impl Tally {
 async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     const INTERVAL: Duration = Duration::from_secs(2);
     let _guard = alone().await;
-    let binary = match prometheus::binary() {
-        Ok(binary) => binary,
-        Err(why) => return skip("two_become_six_and_two_again", &why),
-    };
+    let Some(binary) = prometheus::binary("two_become_six_and_two_again") else { return };
     let count = rounds("BULKHEAD_TARGETS", 200) as usize;
     let options = targets::Options { count, series: 1, ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("start the test server");
@@ -162,7 +155,7 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     std::fs::write(&file, fixture.file_sd().to_string()).expect("write the file");
     // One receiver accepts late samples, as the manual recommends. The other has Prometheus' defaults.
     let receive =
-        |name: &str, config: &str| Prometheus::start(&binary, &stored.path().join(name), config, local(free_port()));
+        |name: &str, config: &str| Prometheus::start(&binary, &stored.path().join(name), config, free_address());
     let patient = receive("patient", "storage: { tsdb: { out_of_order_time_window: 30m } }\n");
     let strict = receive("strict", "global: {}\n");
     let to = |name: &str, at: SocketAddr| format!("{name}: {{ url: \"http://{at}/api/v1/write\" }}");
@@ -172,9 +165,9 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
         file.display(),
         INTERVAL.as_secs()
     );
-    let admin_addresses: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
+    let admin_addresses: Vec<SocketAddr> = (0..MEMBERS).map(|_| free_address()).collect();
     let mut members: Vec<Member> = (0..2).map(|n| start(member(n, &admin_addresses, &more))).collect();
-    // Wait three scrape intervals between two changes.
+    // Each phase lasts three scrape intervals, because the test counts the scrapes that are missed in that time.
     let rest = || std::thread::sleep(3 * INTERVAL);
     let mut phases = Phases::new();
     let mut phase = |name| phases.push((now_ms() as i64, name));
@@ -226,9 +219,9 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     for mut setup in leaving_nodes {
         setup.extra = format!("local_view: {{}}\n{send}");
         let gateway = setup.start();
-        wait_for("all records are sent", TIMEOUT, || {
+        eventually("all records are sent", TIMEOUT, || {
             let waits = |name| gateway.destination("remote_write", name).waiting > 0;
-            (!waits("patient") && !waits("strict")).then_some(())
+            !waits("patient") && !waits("strict")
         });
         refused.push(quarantined(&gateway));
     }

@@ -3,7 +3,7 @@
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
-use e2e::{binary, http, wait_for};
+use e2e::{binary, eventually, http};
 use loadgen::{Protocol, Signal as Kind};
 use nix::pty::{OpenptyResult, Winsize, openpty};
 use nix::sys::signal::Signal;
@@ -87,8 +87,8 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
     let mut running = setup.spawn(&command);
     running.wait_ready(e2e::gateway::READY_MAX);
     Load::new(&setup, Protocol::Grpc, Kind::Traces).records(10).send().await;
-    wait_for("an error that might quote a credential", Duration::from_secs(20), || {
-        (!running.destination("otlp", "away").last_error.is_empty()).then_some(())
+    eventually("an error that might quote a credential", Duration::from_secs(20), || {
+        !running.destination("otlp", "away").last_error.is_empty()
     });
 
     let archive = setup.scratch.path().join("support.tar.gz");

@@ -4,7 +4,7 @@
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
-use e2e::{free_port, http, wait_for};
+use e2e::{eventually, free_port, http};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::{Protocol, Signal as Records};
@@ -32,7 +32,7 @@ fn status(at: &Setup) -> Value {
 }
 
 fn wait_for_members(at: &Setup, count: usize) {
-    wait_for("the members are known", TIMEOUT, || (status(at)["peers"].as_array()?.len() == count).then_some(()));
+    eventually("the members are known", TIMEOUT, || (status(at)["peers"].as_array()?.len() == count).then_some(()));
 }
 
 fn orphaned(at: &Setup, member: &str) -> Option<u64> {
@@ -61,20 +61,18 @@ async fn a_backlog_is_reported_as_orphaned_until_its_member_returns() {
     to_kill.kill();
 
     let both = |at: &Setup| (orphaned(at, "stopped"), orphaned(at, "killed"));
-    wait_for("both WALs are reported as orphaned", TIMEOUT, || (both(&stays) == (Some(200), Some(300))).then_some(()));
+    eventually("both WALs are reported as orphaned", TIMEOUT, || both(&stays) == (Some(200), Some(300)));
     let notice = status(&stays)["notice"].to_string();
     assert!(notice.contains("killed (300 records), stopped (200 records)"), "{notice}");
     assert!(observer.terminate().0.success());
     let _observer = stays.start();
     assert_eq!(both(&stays), (Some(200), Some(300)), "the list should survive a restart");
     let _newcomer = newcomer.start();
-    wait_for("a new member reports the orphaned WALs too", TIMEOUT, || (both(&newcomer) == both(&stays)).then_some(()));
+    eventually("a new member reports the orphaned WALs too", TIMEOUT, || both(&newcomer) == both(&stays));
 
     let _returned = stopped.start();
     for at in [&stays, &newcomer] {
-        wait_for("the returned member is no longer reported", TIMEOUT, || {
-            (both(at) == (None, Some(300))).then_some(())
-        });
+        eventually("the returned member is no longer reported", TIMEOUT, || both(at) == (None, Some(300)));
     }
 }
 
@@ -93,10 +91,9 @@ async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_down_mean
     };
     assert_eq!(remembered(), Some(100));
 
-    let mut leave = std::process::Command::new(e2e::binary("gateway"));
-    assert!(leave.args(["leave", "-c"]).arg(leaves.write()).status().expect("run the command").success());
+    leaves.run_ok(&["leave"]);
     assert!(leaving.wait_exit(TIMEOUT).success());
     let _back = away.start();
-    wait_for("the stale backlog entry is corrected", TIMEOUT, || (remembered() == Some(0)).then_some(()));
+    eventually("the stale backlog entry is corrected", TIMEOUT, || remembered() == Some(0));
     assert_eq!((orphaned(&away, "leaves"), orphaned(&stays, "leaves")), (None, None));
 }

@@ -4,14 +4,13 @@
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{Labels, Prometheus, STALE, Sample, Stored};
-use e2e::{binary, free_port, http, skip, tool, wait_for};
+use e2e::{eventually, free_address, http, skip, tool};
 use loadgen::wire::{Fields, Value, messages};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,10 +18,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of scrapes that are compared.
 const SCRAPES: usize = 4;
-
-fn free_address() -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], free_port()))
-}
 
 fn prometheus_3() -> Result<PathBuf, String> {
     std::env::var_os("BULKHEAD_PROMETHEUS_3").map(PathBuf::from).ok_or("BULKHEAD_PROMETHEUS_3 is not set".to_owned())
@@ -100,12 +95,12 @@ async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
     let prometheus = Prometheus::start_otlp(&program, &relay.scratch.path().join("prometheus"), &config, at);
     let gateways = [relay.start(), scraper.start()];
     let all_have = |query: &str| (prometheus.query(query).expect("query Prometheus").len() == 3).then_some(());
-    wait_for("enough scrapes arrive by each route", TIMEOUT, || {
+    eventually("enough scrapes arrive by each route", TIMEOUT, || {
         all_have(&format!("sum_over_time(up{{job='app'}}[5m]) > {SCRAPES}"))
     });
     drop(target);
     // The second failed scrape comes after the stale markers of the first.
-    wait_for("the target is down", TIMEOUT, || {
+    eventually("the target is down", TIMEOUT, || {
         all_have("count_over_time(up{job='app'}[5m]) - sum_over_time(up[5m]) > 1")
     });
 
@@ -217,13 +212,6 @@ fn points(request: &[u8], name: &str, data: u32) -> Vec<(u64, u64)> {
     points.map(|point| (time(point, 2), time(point, 3))).collect()
 }
 
-fn wal(setup: &Setup, words: &[&str]) -> String {
-    let output = Command::new(binary("gateway")).arg("wal").args(words).arg("-c").arg(setup.write()).output();
-    let output = output.expect("run the command");
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn translated_series_keep_their_start_times_through_kills_and_can_be_quarantined_and_replayed() {
     let _guard = shared().await;
@@ -236,7 +224,7 @@ async fn translated_series_keep_their_start_times_through_kills_and_can_be_quara
     let run = |setup: &Setup| {
         let (gateway, before) = (setup.start(), backend.points("hits_total", 7).len());
         let has_more = || backend.points("hits_total", 7).len() >= before + 2;
-        wait_for("two more scrapes arrive", TIMEOUT, || has_more().then_some(()));
+        eventually("two more scrapes arrive", TIMEOUT, || has_more());
         gateway
     };
     // Each start begins a segment, so the third one reads a checkpoint.
@@ -262,21 +250,21 @@ async fn translated_series_keep_their_start_times_through_kills_and_can_be_quara
     let hits = backend.points("hits_total", 7);
     let first = hits.first().expect("the series should have a point").1;
     assert!(hits.iter().all(|(start, _)| *start == first), "{hits:?}");
-    assert!(wal(&setup, &["quarantine", "export"]).contains("explicitBounds"));
-    assert!(wal(&setup, &["export"]).contains("wait_bucket"));
+    assert!(setup.run_ok(&["wal", "quarantine", "export"]).contains("explicitBounds"));
+    assert!(setup.run_ok(&["wal", "export"]).contains("wait_bucket"));
 
     backend.rejects_histogram.store(false, SeqCst);
-    wal(&setup, &["quarantine", "replay", "otlp/backend"]);
+    setup.run_ok(&["wal", "quarantine", "replay", "otlp/backend"]);
     assert_eq!(backend.points("wait", 9), hits);
     backend.requests.lock().expect("the lock should not be poisoned").clear();
-    wal(&setup, &["replay", "otlp/backend", "--since", "1h"]);
+    setup.run_ok(&["wal", "replay", "otlp/backend", "--since", "1h"]);
     // The oldest segments are deleted, so the replay determines its own start times.
     let replayed = backend.points("hits_total", 7);
     assert!(replayed.len() >= 2 && backend.points("wait", 9) == replayed, "{replayed:?}");
 }
 
 fn settled(gateway: &Gateway, kind: &str, name: &str) -> e2e::gateway::Destination {
-    let ledger = wait_for("the backlog is empty", TIMEOUT, || {
+    let ledger = eventually("the backlog is empty", TIMEOUT, || {
         Some(gateway.destination(kind, name)).filter(|it| it.waiting == 0)
     });
     assert!(ledger.adds_up(), "{ledger:?}");
@@ -323,9 +311,7 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
         let mut gateway = setup.spawn(&compressing);
         gateway.wait_ready(TIMEOUT);
         post(&setup, "a", &[("delta", 1, start_s, at_s), ("cumulative", 2, 120, at_s)]);
-        wait_for("the request is accepted", TIMEOUT, || {
-            (gateway.destination("remote_write", "out").accepted > 0).then_some(())
-        });
+        eventually("the request is accepted", TIMEOUT, || gateway.destination("remote_write", "out").accepted > 0);
         settled(&gateway, "remote_write", "out");
         gateway.terminate();
     }
@@ -335,7 +321,7 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
     for tenant in ["a", "b", "a", "b"] {
         post(&other, tenant, &[("cumulative", 2, 120, 60), ("new", 2, 70, 60)]);
     }
-    let ledger = wait_for("all samples are accepted", TIMEOUT, || {
+    let ledger = eventually("all samples are accepted", TIMEOUT, || {
         Some(settled(&gateway, "remote_write", "out")).filter(|it| it.accepted == 8)
     });
     assert_eq!((ledger.sent, ledger.quarantined), (2, 0), "{ledger:?}");
@@ -350,7 +336,7 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
     assert_eq!(samples("new_total"), [(70, 0.0), (60, 5.0)]);
     let shown = || http::get(other.http, "/api/v1/query_range?query=new_total").expect("send the HTTP request").json();
     let points =
-        wait_for("the local view has the series", TIMEOUT, || shown()["series"][0]["points"].as_array().cloned());
+        eventually("the local view has the series", TIMEOUT, || shown()["series"][0]["points"].as_array().cloned());
     assert_eq!(points, [json!([now_ms - 70_000, 0.0]), json!([now_ms - 60_000, 5.0])]);
     let log = std::fs::read_to_string(other.stderr_path()).expect("read the process log");
     let reports: Vec<&str> = log.lines().filter(|line| line.contains("otlp.instance_attributes")).collect();

@@ -5,7 +5,7 @@
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::sink;
-use e2e::{http, wait_for};
+use e2e::{eventually, http, now_ms};
 use loadgen::kube::{Api, Options, generate};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
@@ -115,11 +115,11 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down
             let namespace = pod["metadata"]["namespace"].as_str().expect("the value should be a string");
             api.delete("pods", namespace, &name(at)).expect("delete the pod");
         });
-        wait_for("the gateway sees the deleted pods", TIMEOUT, || objects(&gateway).filter(|n| *n == 0));
+        eventually("the gateway sees the deleted pods", TIMEOUT, || objects(&gateway).filter(|n| *n == 0));
         gateway.kill();
         let gateway = setup.start();
         sink.fault(Fault::default());
-        let spans = wait_for("all spans at the backend", TIMEOUT, || Some(spans(&sink)).filter(|s| s.len() == 6));
+        let spans = eventually("all spans at the backend", TIMEOUT, || Some(spans(&sink)).filter(|s| s.len() == 6));
         let of = |span: usize, name: &str| spans[&span.to_string()].get(name).cloned().unwrap_or_default();
         let pods: Vec<String> = (0..6).map(|span| of(span, "k8s.pod.name")).collect();
         assert_eq!(pods, [name(0), name(1), name(2), name(1), String::new(), String::new()]);
@@ -145,7 +145,7 @@ async fn lines_get_labels_from_the_pod_once_it_is_known() {
         send(&setup, "logs", &[&[("service.name", "x")]]);
         assert_eq!(stream(&sink, 1), r#"{exporter="OTLP", job="x", service_name="x"}"#);
         api.apply(pod(0, "127.0.0.1")).expect("apply the Kubernetes object");
-        wait_for("the gateway knows the pod", TIMEOUT, || objects(&gateway).filter(|n| *n == 1));
+        eventually("the gateway knows the pod", TIMEOUT, || objects(&gateway).filter(|n| *n == 1));
         send(&setup, "logs", &[&[("service.name", "x")]]);
         let expected = format!(
             concat!(
@@ -160,7 +160,8 @@ async fn lines_get_labels_from_the_pod_once_it_is_known() {
 
 /// Returns the labels of the stream that holds line `number`, counted from 1.
 fn stream(sink: &Sink, number: usize) -> String {
-    let kept = wait_for("the line at the backend", TIMEOUT, || Some(sink.recent()).filter(|kept| kept.len() >= number));
+    let kept =
+        eventually("the line at the backend", TIMEOUT, || Some(sink.recent()).filter(|kept| kept.len() >= number));
     kept[number - 1]["labels"].as_str().expect("the value should be a string").to_owned()
 }
 
@@ -214,7 +215,7 @@ async fn the_first_line_of_a_pod_with_a_reused_address_has_its_own_names() {
         std::thread::scope(|scope| {
             scope.spawn(|| send(&setup, "logs", &[&[]]));
             let holds_memory = || gateway.status()["memory"]["used_bytes"].as_u64().filter(|bytes| *bytes > 0);
-            wait_for("the request waits", TIMEOUT, holds_memory);
+            eventually("the request waits", TIMEOUT, holds_memory);
             api.apply(pod(1, "127.0.0.1")).expect("apply the Kubernetes object");
         });
         assert!(stream(&sink, 1).contains(&name(1)), "{}", stream(&sink, 1));
@@ -240,13 +241,9 @@ fn node(zone: &str, other: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "Node", "metadata": metadata })
 }
 
-fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().expect("the clock should be after 1970").as_millis() as i64
-}
-
 fn wait_for_sample(sink: &Sink, labels: &[(&str, &str)], at_ms: i64) {
     let series = loadgen::sink::series::identity(labels.iter().copied());
-    wait_for(&format!("a sample of {labels:?}"), TIMEOUT, || sink.series(|stored| stored.at(series, at_ms)));
+    eventually(&format!("a sample of {labels:?}"), TIMEOUT, || sink.series(|stored| stored.at(series, at_ms)));
 }
 
 /// Serves the sample `queue` with a fixed time, and returns the port.
@@ -291,7 +288,7 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
         };
         send(&setup, "logs", &[&[]]);
         send(&setup, "traces", &[&[]]);
-        let at_ms = now_ms();
+        let at_ms = now_ms() as i64;
         let point = json!({ "asInt": "1", "timeUnixNano": format!("{at_ms}000000") });
         let metric = json!({ "name": "queue", "gauge": { "dataPoints": [point] } });
         post("/v1/metrics", &json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [metric] }] }] }).to_string());
@@ -304,19 +301,20 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
         let modified = |kind: &str| {
             setup.metric("prometheus_sd_kubernetes_events_total", &format!("role=\"{kind}\",event=\"update\""))
         };
-        wait_for("the gateway has seen the changes", TIMEOUT, || modified("namespace").filter(|n| *n > 0.0));
+        eventually("the gateway has seen the changes", TIMEOUT, || modified("namespace").filter(|n| *n > 0.0));
         assert_eq!(
-            wait_for("the gateway has seen the node's change", TIMEOUT, || modified("node").filter(|n| *n > 0.0)),
+            eventually("the gateway has seen the node's change", TIMEOUT, || modified("node").filter(|n| *n > 0.0)),
             1.0
         );
         gateway.kill();
         let _gateway = setup.start();
         sink.fault(Fault::default());
 
-        let kept = |lane: &str| wait_for(lane, TIMEOUT, || sink.recent().into_iter().find(|kept| kept["lane"] == lane));
+        let kept =
+            |lane: &str| eventually(lane, TIMEOUT, || sink.recent().into_iter().find(|kept| kept["lane"] == lane));
         let labels = kept("loki")["labels"].to_string();
         assert!(labels.ends_with(r#"team=\"sales\", zone=\"z1\"}""#) && !labels.contains("cost"), "{labels}");
-        let resource = wait_for("the span", TIMEOUT, || spans(&sink).remove("0"));
+        let resource = eventually("the span", TIMEOUT, || spans(&sink).remove("0"));
         assert_eq!(["team", "zone", "cost.center"].map(|name| &resource[name]), ["sales", "z1", "4711"]);
         let instance = format!("team-0.{}.main", name(0));
         wait_for_sample(
@@ -324,7 +322,7 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
             &[("__name__", "queue"), ("instance", &instance), ("team", "sales"), ("zone", "z1")],
             at_ms,
         );
-        let profile = wait_for("the profile", TIMEOUT, || sink.profiles().ingested.pop());
+        let profile = eventually("the profile", TIMEOUT, || sink.profiles().ingested.pop());
         assert_eq!(profile.query, "name=cart.cpu%7Bzone%3Down%2Cteam%3Dsales%7D&format=folded");
     });
     let nodes: Vec<String> = api.requests().into_iter().filter(|request| request.contains("/nodes")).collect();
@@ -336,7 +334,7 @@ async fn scraped_series_follow_the_chosen_values_of_their_pod() {
     let _guard = shared().await;
     let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
     let mut setup = Setup::default();
-    let (mut target, at_ms) = (pod(0, "127.0.0.1"), now_ms());
+    let (mut target, at_ms) = (pod(0, "127.0.0.1"), now_ms() as i64);
     target["metadata"]["annotations"]["prometheus.io/port"] = serve_sample(at_ms).await.to_string().into();
     for object in [target, namespace("sales")] {
         api.apply(object).expect("apply the Kubernetes object");

@@ -2,19 +2,16 @@
 
 use crate::alone;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
-use e2e::load::sink;
-use e2e::pods::Pods;
+use e2e::load::{missing_lines, pods, sink};
 use e2e::probe::{Probe, ProbeSetup, UID, missing};
-use e2e::{rounds, skip, wait_for};
+use e2e::{Process, eventually, rounds, skip};
 use loadgen::sink::Sink;
-use loadgen::sink::record::RecordKind;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-/// The sender numbers of the containers, and their total lines per second.
-const PODS: std::ops::Range<u32> = 9_000..9_004;
+/// The total rate of all containers.
 const LINES_PER_SECOND: u64 = 2_000;
 /// After a crash, the last second may be resent, or the last 5 s for a pod log with an unfinished line.
 const RESEND_WINDOW_S: u64 = 5;
@@ -82,32 +79,11 @@ impl ProbeScenario {
     /// Kills the sandbox and restarts the probe, which must detect that and exit.
     fn kill_sandbox(&mut self) {
         let probe = self.probe_runs.take().expect("the process should be running");
-        let sandbox = wait_for("a sandbox", Duration::from_secs(5), || probe.sandbox());
+        let sandbox = eventually("a sandbox", Duration::from_secs(5), || probe.sandbox());
         kill(Pid::from_raw(sandbox as i32), Signal::SIGKILL).expect("send the signal");
         let status = probe.wait(Duration::from_secs(10));
         assert_eq!(status.code(), Some(75), "a probe without its parser sandbox should exit with code 75");
         self.probe_runs = Some(self.probe.start());
-    }
-
-    fn missing(&self, written: &[(u32, u64)]) -> u64 {
-        written.iter().map(|(sender, n)| self.sink.missing(RecordKind::Loki, *sender, *n)).sum()
-    }
-}
-
-/// Keeps one CPU busy during the test, so that there are stacks to sample.
-struct Busy(Child);
-
-impl Busy {
-    fn start() -> Busy {
-        let child = Command::new("sh").args(["-c", "while :; do :; done"]).stdin(Stdio::null()).spawn();
-        Busy(child.expect("start the process"))
-    }
-}
-
-impl Drop for Busy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -119,8 +95,9 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
     let _guard = alone().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
-    let _busy = Busy::start();
-    let pods = Pods::start(&fixture.probe.log_root, PODS, LINES_PER_SECOND);
+    // This loop keeps one CPU busy, so that there are stacks to sample.
+    let _busy = Process::spawn(Command::new("sh").args(["-c", "while :; do :; done"])).expect("start the process");
+    let pods = pods(&fixture.probe.log_root, 4, LINES_PER_SECOND as u32);
     let kills = rounds("BULKHEAD_PROBE_KILLS", 2);
     for round in 0..kills * 3 {
         // Spread the kills over commits, saves of positions and windows, identically in every run.
@@ -133,22 +110,26 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
         });
         println!("round {round}: {victim} killed");
     }
-    // Wait for one more window, so that there is a profile after the last kill.
-    tokio::time::sleep(Duration::from_secs(WINDOW_S * 2)).await;
-    let written = pods.stop();
-    let lines: u64 = written.iter().map(|w| w.1).sum();
-    tokio::task::block_in_place(|| {
-        wait_for("every line at the backend", Duration::from_secs(60), || {
-            (fixture.missing(&written) == 0).then_some(())
+    fixture.update_acknowledged();
+    let before = fixture.acknowledged_now;
+    let lines = tokio::task::block_in_place(|| {
+        eventually("a profile is acknowledged after the last kill", Duration::from_secs(60), || {
+            fixture.update_acknowledged();
+            fixture.acknowledged_now > before
+        });
+        let written = pods.stop();
+        eventually("every line at the backend", Duration::from_secs(60), || {
+            missing_lines(&fixture.sink, &written) == 0
         });
         fixture.update_acknowledged();
+        written.lines
     });
     let report = fixture.sink.report(false);
-    let duplicated: u64 = report.senders.iter().filter(|s| PODS.contains(&s.sender)).map(|s| s.duplicates).sum();
+    let duplicated: u64 = report.senders.iter().map(|s| s.duplicates).sum();
     let allowed = u64::from(kills * 3) * (RESEND_WINDOW_S * LINES_PER_SECOND + RESEND_SLACK);
     let acknowledged = fixture.acknowledged + fixture.acknowledged_now;
     let profiles = tokio::task::block_in_place(|| {
-        wait_for("every acknowledged profile at the backend", Duration::from_secs(20), || {
+        eventually("every acknowledged profile at the backend", Duration::from_secs(20), || {
             let profiles = fixture.sink.profiles();
             (profiles.by_id.len() as u64 >= acknowledged).then_some(profiles)
         })
@@ -180,7 +161,7 @@ async fn the_three_processes_have_only_the_privileges_they_need() {
         let line = status.lines().find(|l| l.starts_with(name)).unwrap_or_default();
         line[name.len()..].trim().to_owned()
     };
-    let status = wait_for("the probe has dropped its privileges", Duration::from_secs(20), || {
+    let status = eventually("the probe has dropped its privileges", Duration::from_secs(20), || {
         let status = probe.proc("status");
         (field(&status, "Seccomp:") == "2").then_some(status)
     });
@@ -218,7 +199,7 @@ async fn a_node_whose_probe_cannot_sample_is_listed_with_the_reason() {
         (probe.start(), setup.start(), setup, probe)
     };
     let nodes = [start("without-perfmon", &[]), start("switched-off", &["--no-cpu"])];
-    let listed = wait_for("one node is listed as failing and the other as healthy", 2 * READY_MAX, || {
+    let listed = eventually("one node is listed as failing and the other as healthy", 2 * READY_MAX, || {
         let nodes = e2e::http::get(core.http, "/api/v1/fleet").ok()?.json()["nodes"].take();
         (nodes[0]["last_error"].as_str()?.starts_with("no CPU profiles: ") && nodes[1]["state"] == "ok")
             .then_some(nodes)

@@ -5,7 +5,7 @@ use crate::reload::noticed;
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
-use e2e::{http, wait_for};
+use e2e::{eventually, http};
 use ipc::{ACK_BYTES, Ack, Hello, LogBytes, Message, Opened, Root, StreamId, VERSION};
 use loadgen::sink::Sink;
 use loadgen::sink::settings::{self, Settings};
@@ -40,7 +40,7 @@ impl FakeProbe {
         let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, ..Hello::default() };
         let hello = Message::Hello(hello);
         // On a busy machine the gateway may already have closed its first connections.
-        let stream = wait_for("a connection of the gateway", TIMEOUT, || {
+        let stream = eventually("a connection of the gateway", TIMEOUT, || {
             let (mut stream, _) = self.0.accept().expect("accept the gateway's connection");
             ipc::write_frame(&mut stream, 0, &hello, b"").is_ok().then_some(stream)
         });
@@ -209,7 +209,7 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         let end = container.lines(behind, &["GET /healthz 200", &format!("bob paid with {CARD}"), "bye"]);
 
         let expected = ["ann paid with ***", "bob paid with ***", "bye", "hello"];
-        wait_for("the lines at the backend", TIMEOUT, || (lines(&sink).len() >= 4).then_some(()));
+        eventually("the lines at the backend", TIMEOUT, || lines(&sink).len() >= 4);
         assert_eq!(lines(&sink), expected);
         let of_pod = sink
             .recent()
@@ -220,14 +220,14 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         assert!(of_pod.contains("team=") && of_pod.contains("blue") && of_pod.contains("cart-1"), "{of_pod}");
 
         let row = |name| gateway.destination(if name == "tempo" { "otlp" } else { "loki" }, name);
-        let sent = wait_for("the traces at the backend", TIMEOUT, || {
+        let sent = eventually("the traces at the backend", TIMEOUT, || {
             Some(row("tempo")).filter(|row| row.waiting == 0 && row.sent > 0)
         });
         let kept = spans(&sink);
         assert!((20..80).contains(&kept.len()) && kept.values().all(|spans| *spans == 2), "{kept:?}");
         assert_eq!((sent.accepted, sent.sent, sent.dropped), (200, 2 * kept.len() as u64, 200 - 2 * kept.len() as u64));
         let logs_row =
-            wait_for("the backlog of logs is empty", TIMEOUT, || Some(row("logs")).filter(|row| row.waiting == 0));
+            eventually("the backlog of logs is empty", TIMEOUT, || Some(row("logs")).filter(|row| row.waiting == 0));
         assert_eq!((logs_row.accepted, logs_row.sent, logs_row.dropped), (9, 4, 5));
         assert!(logs_row.adds_up() && sent.adds_up());
         let status = gateway.status();
@@ -237,7 +237,7 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         );
         assert_eq!(setup.metric("bulkhead_dropped_records_total", "no-health"), Some(5.0));
 
-        let queue = wait_for("a scraped series", TIMEOUT, || series(&setup, "queue").first().cloned());
+        let queue = eventually("a scraped series", TIMEOUT, || series(&setup, "queue").first().cloned());
         assert_eq!(
             (&queue["labels"]["token"], &queue["labels"]["shelf"]),
             (&json!("***"), &json!("upper-left")),
@@ -271,8 +271,8 @@ async fn drops_are_counted_and_secrets_reach_no_disk() {
         let response = http::request(setup.http, "POST", "/-/reload", &[], b"").expect("send the HTTP request");
         assert_eq!(response.status, 200, "{}", response.text());
         logs(&setup, &["GET /healthz 404"]);
-        wait_for("a previously dropped line arrives", TIMEOUT, || {
-            lines(&sink).contains(&"GET /healthz 404".to_owned()).then_some(())
+        eventually("a previously dropped line arrives", TIMEOUT, || {
+            lines(&sink).contains(&"GET /healthz 404".to_owned())
         });
         // Lines that were sent in the last second before the kill may be duplicated.
         let mut all = lines(&sink);
@@ -298,7 +298,7 @@ async fn a_changed_hash_key_takes_effect_automatically() {
         logs(&setup, &[&format!("2 {CARD}")]);
         noticed(&gateway, "loaded_ms", || write("one key"));
         logs(&setup, &[&format!("3 {CARD}")]);
-        wait_for("the lines at the backend", TIMEOUT, || (lines(&sink).len() == 3).then_some(()));
+        eventually("the lines at the backend", TIMEOUT, || lines(&sink).len() == 3);
         let hashes: Vec<String> = lines(&sink).iter().map(|line| line[2..].to_owned()).collect();
         assert!(hashes[0] == hashes[2] && hashes[0] != hashes[1] && hashes[0] != CARD, "{hashes:?}");
     });

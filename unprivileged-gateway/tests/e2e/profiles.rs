@@ -5,7 +5,7 @@ use crate::real_backends::{UP, start};
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
-use e2e::{free_port, http, wait_for};
+use e2e::{eventually, free_address, free_port, http};
 use ipc::stacks::{Kind, Location, Stack, StringTable, Table, UnwindEnd};
 use ipc::{ACK_BYTES, Ack, Hello, Message, Process, Stacks, StreamId, VERSION};
 use loadgen::sink::fault::Fault;
@@ -135,17 +135,17 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
     let mut connection = probe.greet();
     assert_eq!(connection.holds, 10, "the WAL should remember the acknowledged windows of this probe process");
     sink.fault(Fault::default());
-    wait_for("ten windows arrive", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 10));
+    eventually("ten windows arrive", TIMEOUT, || sink.profiles().by_id.len() == 10);
     let text = r#"{"code":"invalid_argument","message":"too old: outside of ingestion window"}"#.to_owned();
     sink.fault(Fault { status: Some(400), text: Some(text), ..Fault::default() });
     connection.windows(11..=11);
-    let ledger = wait_for("the rejected profile is quarantined", TIMEOUT, || {
+    let ledger = eventually("the rejected profile is quarantined", TIMEOUT, || {
         Some(gateway.destination("pyroscope", "p")).filter(|d| d.quarantined == 1)
     });
     assert!(ledger.adds_up() && ledger.sent == 10, "{ledger:?}");
     sink.fault(Fault::default());
     connection.windows(12..=12);
-    wait_for("the next profile arrives", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 11));
+    eventually("the next profile arrives", TIMEOUT, || sink.profiles().by_id.len() == 11);
 
     let profiles = sink.profiles();
     assert_eq!(profiles.stacks(), SAMPLES_PER_WINDOW * ((1..=10).sum::<u64>() + 12));
@@ -177,7 +177,7 @@ async fn a_push_of_an_sdk_survives_a_kill_and_arrives_unchanged() {
 
     let gateway = setup.start();
     sink.fault(Fault::default());
-    wait_for("the profile arrives", TIMEOUT, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 1));
+    eventually("the profile arrives", TIMEOUT, || gateway.destination("pyroscope", "p").sent == 1);
     let [arrived] = &sink.profiles().ingested[..] else {
         panic!("expected exactly one profile: {:?}", sink.profiles().ingested)
     };
@@ -206,16 +206,16 @@ analytics: {{ reporting_enabled: false }}
 async fn a_real_pyroscope_returns_every_sample() {
     let _guard = shared().await;
     let scenario = "a_real_pyroscope_returns_every_sample";
-    let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let at = free_address();
     let setup = setup(at);
     let dir = setup.scratch.path().join("pyroscope");
     let yaml = pyroscope_yaml(&dir, at.port(), free_port());
     let Some(_pyroscope) = start("BULKHEAD_PYROSCOPE_BIN", scenario, &dir, &yaml) else { return };
-    wait_for("Pyroscope is ready", UP, || http::get(at, "/ready").ok().filter(|a| a.status == 200));
+    eventually("Pyroscope is ready", UP, || http::get(at, "/ready").ok().filter(|a| a.status == 200));
     let probe = FakeProbe::listen(&setup);
     let gateway = setup.start();
     probe.greet().windows(1..=3);
-    wait_for("three windows are sent", UP, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 3));
+    eventually("three windows are sent", UP, || gateway.destination("pyroscope", "p").sent == 3);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as u64;
     let query = serde_json::json!({
         "profileTypeID": "process_cpu:cpu:nanoseconds:cpu:nanoseconds",
@@ -226,7 +226,7 @@ async fn a_real_pyroscope_returns_every_sample() {
     let total = (SAMPLES_PER_WINDOW * 6 * 10_309_278).to_string();
     let path = "/querier.v1.QuerierService/SelectMergeStacktraces";
     let headers = [("content-type", "application/json")];
-    let graph = wait_for("a query returns every sample", UP, || {
+    let graph = eventually("a query returns every sample", UP, || {
         let response = http::request(at, "POST", path, &headers, query.to_string().as_bytes()).ok()?;
         let graph = Some(response).filter(|a| a.status == 200)?.json()["flamegraph"].clone();
         (graph["total"].as_str() == Some(total.as_str())).then_some(graph)

@@ -5,7 +5,7 @@ use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::http::{self, Response};
 use e2e::load::{Load, sink};
-use e2e::{binary, wait_for};
+use e2e::{binary, eventually};
 use loadgen::sink::Sink;
 use loadgen::{Protocol, Signal as Kind};
 use nix::sys::signal::Signal;
@@ -30,15 +30,13 @@ fn check(setup: &Setup) -> (Option<i32>, String) {
 pub(super) fn noticed(gateway: &Gateway, field: &str, change: impl FnOnce()) {
     let before = gateway.status()["config"][field].clone();
     change();
-    wait_for(&format!("another config.{field}"), TIMEOUT, || {
-        (gateway.status()["config"][field] != before).then_some(())
-    });
+    eventually(&format!("another config.{field}"), TIMEOUT, || gateway.status()["config"][field] != before);
 }
 
 /// Waits for 200 more records at the sink, which ensures that the load is running while the configuration changes.
 fn more_at(sink: &Sink) {
     let before = sink.report(false).unique;
-    wait_for("more records at the sink", TIMEOUT, || (sink.report(false).unique > before + 200).then_some(()));
+    eventually("more records at the sink", TIMEOUT, || sink.report(false).unique > before + 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
@@ -110,7 +108,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
     let verdict = late.verdict(&moving);
     assert_eq!((verdict.lost, verdict.stored_though_refused), (0, 0), "{verdict:?}");
     for name in ["steady", "moving"] {
-        let row = wait_for("the backlog is empty", TIMEOUT, || {
+        let row = eventually("the backlog is empty", TIMEOUT, || {
             Some(gateway.destination("loki", name)).filter(|row| row.waiting == 0)
         });
         assert!(row.adds_up() && row.quarantined + row.dropped == 0, "{row:?}");

@@ -8,7 +8,7 @@ use e2e::gateway::{Gateway, Setup};
 use e2e::http::{self, Response};
 use e2e::load::sink;
 use e2e::prometheus::{Prometheus, Sample, Stored};
-use e2e::{Scratch, binary, free_port, print_line, skip, wait_for};
+use e2e::{Scratch, eventually, free_address, now_ms, print_line, skip};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::series::Counts;
@@ -17,18 +17,9 @@ use nix::sys::signal::Signal;
 use std::net::{SocketAddr, TcpListener};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn free_address() -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], free_port()))
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as i64
-}
 
 fn listener(at: SocketAddr) -> String {
     format!("remote_write: {{ listen: '{at}' }}")
@@ -66,7 +57,7 @@ fn write(to: SocketAddr, series: Range<u32>, times: Range<u64>) -> Response {
 }
 
 fn assert_delivered_once_and_in_order(gateway: &Gateway, sink: &Sink, samples: u64) {
-    let ledger = wait_for("everything is delivered", TIMEOUT, || {
+    let ledger = eventually("everything is delivered", TIMEOUT, || {
         Some(gateway.destination("remote_write", "far")).filter(|it| it.waiting == 0 && it.sent >= samples)
     });
     assert!(ledger.adds_up() && ledger.sent == samples, "{ledger:?}");
@@ -129,17 +120,17 @@ async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
     let mut gateways = setups.each_ref().map(Setup::start);
     let _agent = Prometheus::start_agent(&prometheus, &scratch.path().join("agent"), &config, agent_at);
     let wait_for_a_later_scrape = || {
-        let later = format!("count(timestamp(up) > {}) == 4", (now_ms() + 500) as f64 / 1000.0);
-        wait_for("a later scrape arrives by all four routes", TIMEOUT, || far.query(&later).ok()?.pop());
+        let later = format!("count(timestamp(up) > {}) == 4", (now_ms() as i64 + 500) as f64 / 1000.0);
+        eventually("a later scrape arrives by all four routes", TIMEOUT, || far.query(&later).ok()?.pop());
     };
     wait_for_a_later_scrape();
-    let begin_ms = now_ms();
+    let begin_ms = now_ms() as i64;
     for _ in 0..3 {
         wait_for_a_later_scrape();
         gateways.into_iter().for_each(Gateway::kill);
         gateways = setups.each_ref().map(Setup::start);
     }
-    let end_ms = now_ms() + 500;
+    let end_ms = now_ms() as i64 + 500;
     // The second wait is for the agent's other shards, which send up to one deadline later.
     (0..2).for_each(|_| wait_for_a_later_scrape());
 
@@ -153,7 +144,7 @@ async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
         all
     };
     for (from, gateway) in [1, 2].into_iter().zip(&gateways) {
-        let direct = wait_for("the gateway has delivered what the agent wrote directly", TIMEOUT, || {
+        let direct = eventually("the gateway has delivered what the agent wrote directly", TIMEOUT, || {
             Some(stored(&format!("direct{from}"))).filter(|direct| *direct == stored(&format!("gateway{from}")))
         });
         let samples = || direct.values().flat_map(|samples| samples.values());
@@ -215,11 +206,11 @@ async fn parallel_shards_stay_in_order_over_the_edge_hop_while_its_listener_is_r
     };
     let connected_since = || there.status()["edges"].as_object()?.values().next()?["since_ms"].as_u64();
     write_shards(0..10);
-    let before = wait_for("the edge is connected", TIMEOUT, connected_since);
+    let before = eventually("the edge is connected", TIMEOUT, connected_since);
     core.receive = format!("edge: {{ listen: '{core_at}', max_connections: 7, {tls} }}");
     assert_eq!(reload(&core).text(), "loaded; changed: receive.edge\n");
     write_shards(10..20);
-    wait_for("the edge has connected again", TIMEOUT, || connected_since().filter(|since| *since > before));
+    eventually("the edge has connected again", TIMEOUT, || connected_since().filter(|since| *since > before));
     assert_delivered_once_and_in_order(&there, &sink, 8_000);
 }
 
@@ -242,14 +233,14 @@ async fn a_sender_that_moves_on_from_a_leaving_member_waits_for_the_hand_over() 
     goes.receive = format!("remote_write: {{ listen: '{old}', shutdown_delay: 1m }}");
     let successor = stays.start();
     let mut leaving = goes.spawn(&[goes.command(), vec!["--set".into(), "storage.ephemeral=true".into()]].concat());
-    wait_for("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
+    eventually("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
     assert_eq!(write(old, 0..50, 1..3).status, 204);
     leaving.signal(Signal::SIGTERM);
-    wait_for("the successor knows of the departure", TIMEOUT, || sees_both(&stays).is_none().then_some(()));
+    eventually("the successor knows of the departure", TIMEOUT, || sees_both(&stays).is_none());
     assert_eq!(write(new, 0..50, 3..4).status, 503);
     // The second signal ends the delay.
     leaving.signal(Signal::SIGTERM);
-    wait_for("the sender is admitted", TIMEOUT, || (write(new, 0..50, 3..4).status == 204).then_some(()));
+    eventually("the sender is admitted", TIMEOUT, || write(new, 0..50, 3..4).status == 204);
     assert!(leaving.wait_exit(TIMEOUT).success());
     sink.fault(Fault::default());
     assert_delivered_once_and_in_order(&successor, &sink, 150);
@@ -278,22 +269,19 @@ async fn a_reload_opens_and_closes_the_listener_and_its_series_appear_everywhere
     assert_eq!(reload(&setup).text(), "loaded; changed: receive.otlp, receive.remote_write\n");
     assert_eq!(gateway.status()["addresses"]["remote_write"], format!("http://{at}/api/v1/write"));
 
-    let now = now_ms() as u64;
+    let now = now_ms();
     assert_eq!(write(at, 0..10, now..now + 1).status, 204);
     assert_delivered_once_and_in_order(&gateway, &sink, 9);
     assert_eq!(source().map(|source| source["accepted"].clone()), Some(10.into()));
-    wait_for("the local view has the series", TIMEOUT, || {
+    eventually("the local view has the series", TIMEOUT, || {
         let names = http::get(setup.http, "/api/v1/series?q=queue_length").ok()?.json();
         (names["series"] == 9).then_some(())
     });
-    let mut export = Command::new(binary("gateway"));
-    let export = export.args(["wal", "export", "--signal", "metrics", "-c"]).arg(setup.write()).output();
-    let export = export
-        .map(|it| String::from_utf8_lossy(&[it.stdout, it.stderr].concat()).into_owned())
-        .expect("run `gateway wal export`");
+    let export = setup.run(&["wal", "export", "--signal", "metrics"]);
+    let export = String::from_utf8_lossy(&[export.stdout, export.stderr].concat()).into_owned();
     assert!(export.contains("\"digest\"") && export.contains("queue_length"), "{export}");
 
     setup.receive.clear();
     assert_eq!(reload(&setup).text(), "loaded; changed: receive.remote_write\n");
-    wait_for("the port is free", TIMEOUT, || TcpListener::bind(at).ok());
+    eventually("the port is free", TIMEOUT, || TcpListener::bind(at).ok());
 }

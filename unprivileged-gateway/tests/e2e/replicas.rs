@@ -7,7 +7,7 @@
 use crate::shared;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{Load, sink};
-use e2e::{free_port, http, wait_for};
+use e2e::{eventually, free_port, http};
 use loadgen::kube::Api;
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
@@ -102,7 +102,7 @@ async fn a_replica_is_not_ready_until_it_has_met_a_running_one() {
     let setups = [0, 1, 2].map(|n| replicas.setup(n, "", PATIENT));
     (0..3).for_each(|n| replicas.apply(pod(n)));
     let mut first = spawn(&setups[0]);
-    wait_for("the replica has listed the pods three times", TIMEOUT, || (replicas.lookups() >= 3).then_some(()));
+    eventually("the replica has listed the pods three times", TIMEOUT, || replicas.lookups() >= 3);
     let response = http::get(setups[0].http, "/-/ready").expect("send the HTTP request");
     assert!(response.status == 503 && response.text().contains("cluster.join_timeout"), "{}", response.text());
 
@@ -111,11 +111,11 @@ async fn a_replica_is_not_ready_until_it_has_met_a_running_one() {
         gateway.wait_ready(READY_MAX);
         assert!(members(setup) > 1, "{} is ready alone", setup.name);
     }
-    wait_for("all members see each other", TIMEOUT, || setups.iter().all(|setup| members(setup) == 3).then_some(()));
+    eventually("all members see each other", TIMEOUT, || setups.iter().all(|setup| members(setup) == 3));
     for other in others {
         assert!(other.terminate().0.success());
     }
-    wait_for("the others have left", TIMEOUT, || (members(&setups[0]) == 1).then_some(()));
+    eventually("the others have left", TIMEOUT, || members(&setups[0]) == 1);
     assert!(first.ready(), "a member that has joined should stay ready");
     for setup in &setups {
         assert!(!log(setup).to_lowercase().contains("warn"), "a graceful shutdown logged a warning:\n{}", log(setup));
@@ -178,8 +178,8 @@ async fn a_backlog_goes_to_a_replica_that_starts_after_the_signal() {
         let mut leaving = start(&old);
         let sent = Load::new(&old, Protocol::Grpc, Records::Logs).records(1_000).send().await;
         leaving.signal(Signal::SIGTERM);
-        wait_for("the leaving replica reports that it has no successor", TIMEOUT, || {
-            log(&old).contains("no member can take over").then_some(())
+        eventually("the leaving replica reports that it has no successor", TIMEOUT, || {
+            log(&old).contains("no member can take over")
         });
 
         let mut pod = pod(listed);
@@ -191,9 +191,7 @@ async fn a_backlog_goes_to_a_replica_that_starts_after_the_signal() {
         assert!(leaving.wait_exit(TIMEOUT).success(), "{transport}, pod {listed} is listed:\n{}", log(&old));
         assert_eq!(successor.destination("loki", "logs").waiting, sent.summary.acked);
         replicas.sink.fault(Fault::default());
-        wait_for("the backlog is empty", TIMEOUT, || {
-            (successor.destination("loki", "logs").waiting == 0).then_some(())
-        });
+        eventually("the backlog is empty", TIMEOUT, || successor.destination("loki", "logs").waiting == 0);
         sent.assert_complete_and_once(&replicas.sink);
     }
 }

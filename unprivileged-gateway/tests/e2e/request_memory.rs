@@ -3,7 +3,7 @@
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
-use e2e::{binary, http, wait_for};
+use e2e::{binary, eventually, http};
 use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
@@ -50,7 +50,7 @@ fn check(what: &str, signal: &str, body: &[u8], pages: &[&str]) -> (Setup, Gatew
     let headers = [("Content-Type", "application/x-protobuf")];
     let response = http::request(setup.otlp_http, "POST", &format!("/v1/{signal}"), &headers, body).expect(what);
     assert_eq!(response.status, 200, "{what}: {}", response.text());
-    wait_for("the view has read the request", TIMEOUT, || {
+    eventually("the view has read the request", TIMEOUT, || {
         (setup.metric("bulkhead_waiting_records", "")? == 0.0 && setup.metric("bulkhead_sent_records_total", "")? > 0.0)
             .then_some(())
     });

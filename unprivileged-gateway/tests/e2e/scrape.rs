@@ -6,12 +6,11 @@
 
 use crate::{alone, shared};
 use e2e::gateway::Setup;
-use e2e::{binary, http, print_line, rounds, wait_for};
+use e2e::{eventually, http, print_line, rounds};
 use loadgen::sink::series::identity;
 use loadgen::targets::{self, Targets};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -72,9 +71,7 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
     let job = format!("web: {{ paths: [ '{}' ], interval: {interval}s, timeout: {timeout}s }}", file.display());
     setup.extra = format!("scrape: {{ files: {{ {job} }} }}\nlocal_view: {{}}\n");
     let gateway = setup.start();
-    wait_for("every target has been scraped", max_wait, || {
-        Some(()).filter(|()| health(&setup) == (good, silent_count))
-    });
+    eventually("every target has been scraped", max_wait, || health(&setup) == (good, silent_count));
 
     let down = get(setup.http, "/api/v1/targets?health=down&limit=1&search=silent-7");
     let first = &down["data"]["activeTargets"][0];
@@ -87,9 +84,7 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
     }
 
     let scrapes = || fixture.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
-    wait_for("several scrapes of every target", max_wait, || {
-        Some(()).filter(|()| scrapes().requests > turns * good as u64)
-    });
+    eventually("several scrapes of every target", max_wait, || scrapes().requests > turns * good as u64);
     let scrapes = scrapes();
     if all > 1000 {
         print_line(&format!("{good} targets respond, {silent_count} do not: {scrapes:?}"));
@@ -98,9 +93,7 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
     assert!(scrapes.late_p99_ms < 500.0, "{scrapes:?}");
     assert_eq!(health(&setup), (good, silent_count));
 
-    let config = setup.write();
-    let process = Command::new(binary("gateway")).args(["targets", "--health", "down", "-c"]).arg(config).output();
-    let process = process.expect("run the gateway command");
+    let process = setup.run(&["targets", "--health", "down"]);
     let text = String::from_utf8_lossy(&process.stdout).into_owned();
     assert_eq!(
         process.status.code(),
@@ -125,7 +118,7 @@ async fn a_restart_scrapes_at_the_same_moments_and_ends_no_series() {
     let extra = format!("scrape: {{ static: {{ one: {job} }} }}\nlocal_view: {{}}\n");
     let setup = Setup { extra, ..Setup::default() };
     let times = |n: usize| {
-        wait_for("enough points in the local view", TIMEOUT, || {
+        eventually("enough points in the local view", TIMEOUT, || {
             let response = get(setup.http, "/api/v1/query_range?query=scrape_samples_scraped&max_points=2000");
             let points = response["series"][0]["points"].as_array()?.clone();
             assert!(points.iter().all(|point| point[1].is_number()), "unexpected stale marker in {points:?}");
@@ -192,11 +185,11 @@ async fn wide_series_and_utf8_names_arrive_and_skipped_samples_are_reported() {
     for (sink, name, last) in [(&kept, "a.b", "z.z"), (&escaped, "a_dot_b", "z_dot_z")] {
         let first = [("__name__", name), ("instance", "i"), ("job", "meter")];
         let series = identity(first.into_iter().chain(names.iter().map(|name| (&**name, "v"))).chain([(last, &*long)]));
-        assert_eq!(wait_for(name, TIMEOUT, || sink.series(|all| all.at(series, at_ms as i64))), 7_f64.to_bits());
+        assert_eq!(eventually(name, TIMEOUT, || sink.series(|all| all.at(series, at_ms as i64))), 7_f64.to_bits());
     }
-    wait_for("the series in the local view", TIMEOUT, || {
+    eventually("the series in the local view", TIMEOUT, || {
         let response = get(setup.http, "/api/v1/query_range?query=%7B%22a.b%22,%22z.z%22!=%22%22%7D");
-        Some(()).filter(|()| response["series"][0]["labels"]["z.z"] == *long)
+        response["series"][0]["labels"]["z.z"] == *long
     });
     for (job, health, field, text) in [
         ("meter", "up", "lastWarning", "1 sample was skipped (series too large, such as \"huge\""),
@@ -207,12 +200,10 @@ async fn wide_series_and_utf8_names_arrive_and_skipped_samples_are_reported() {
             "no samples were stored: 1 sample was skipped (timestamp more than ten minutes in the future",
         ),
     ] {
-        wait_for(text, TIMEOUT, || {
+        eventually(text, TIMEOUT, || {
             let target =
                 &get(setup.http, &format!("/api/v1/targets?scrapePool=static/{job}"))["data"]["activeTargets"][0];
-            Some(()).filter(|()| {
-                target["health"] == health && target[field].as_str().is_some_and(|it| it.starts_with(text))
-            })
+            target["health"] == health && target[field].as_str().is_some_and(|it| it.starts_with(text))
         });
     }
     assert!(http::get(setup.http, "/metrics").expect("send the HTTP request").text().contains("\"scrape_limits\""));

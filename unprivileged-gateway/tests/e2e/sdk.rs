@@ -3,7 +3,7 @@
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
-use e2e::{skip, tool, wait_for};
+use e2e::{eventually, skip, tool};
 use loadgen::sink::Sink;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -71,8 +71,8 @@ fn compare(sent: &Value, sink: &Sink) {
     let (logs, spans) = (list(&sent["logs"]), list(&sent["spans"]));
     assert_eq!((logs.len(), spans.len()), (RECORDS, 2 * RECORDS));
     let records = |listener: &str| sink.report(false).listeners.get(listener).map_or(0, |d| d.records);
-    wait_for("all lines and spans at the backends", Duration::from_secs(20), || {
-        (records("loki") >= RECORDS as u64 && records("otlp/grpc") >= 2 * RECORDS as u64).then_some(())
+    eventually("all lines and spans at the backends", Duration::from_secs(20), || {
+        records("loki") >= RECORDS as u64 && records("otlp/grpc") >= 2 * RECORDS as u64
     });
     let kept = sink.recent();
     let lines: Vec<&Value> = kept.iter().filter(|r| r["lane"] == "loki").collect();

@@ -4,7 +4,7 @@
 
 use crate::shared;
 use e2e::gateway::Setup;
-use e2e::{binary, http, wait_for};
+use e2e::{binary, eventually, free_address, http};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -99,7 +99,7 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
     }
     setup.extra = format!("local_view: {{}}\nscrape: {}\n", json!({ "static": jobs }));
     let _gateway = setup.start();
-    let targets = wait_for("every target has echoed its request", TIMEOUT, || {
+    let targets = eventually("every target has echoed its request", TIMEOUT, || {
         let targets =
             http::get(setup.http, "/api/v1/targets").ok()?.json()["data"]["activeTargets"].as_array()?.clone();
         let has_echo = |target: &&serde_json::Value| target["lastError"].as_str().is_some_and(|e| e.contains("echo"));
@@ -128,7 +128,7 @@ async fn the_credentials_of_destinations_are_shown_nowhere() {
     let _guard = shared().await;
     let (mut setup, server) = (Setup::default(), echo_server());
     let url = |address: SocketAddr| format!("http://{address}/push?t={SECRET}%2Fquery");
-    let closed = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
+    let closed = free_address();
     let oauth2 = json!({ "client_id": "me", "client_secret": SECRET, "token_url": format!("http://{server}/token") });
     let headers = json!({ "X-Custom": format!("{SECRET}-header") });
     let send = json!({
@@ -150,8 +150,8 @@ async fn the_credentials_of_destinations_are_shown_nowhere() {
         [("loki", "bearer"), ("loki", "fetched"), ("loki", "closed"), ("otlp", "http"), ("remote_write", "own")]
     {
         let expected = if name == "closed" { "refused" } else { "echo" };
-        wait_for(&format!("{kind}/{name} reports `{expected}`"), TIMEOUT, || {
-            gateway.destination(kind, name).last_error.contains(expected).then_some(())
+        eventually(&format!("{kind}/{name} reports `{expected}`"), TIMEOUT, || {
+            gateway.destination(kind, name).last_error.contains(expected)
         });
     }
     assert_no_secret(&setup);
@@ -164,8 +164,8 @@ async fn the_control_characters_of_a_sender_reach_no_terminal() {
     let _gateway = setup.start();
     let text = "begin\u{1b}c\r\u{7f}\u{9b}\u{202e}\u{2066}end";
     send_line(&setup, text, text);
-    wait_for("the sender is counted and shown", TIMEOUT, || {
-        ["/metrics", "/api/v1/logs"].iter().all(|path| page(&setup, path).contains("begin")).then_some(())
+    eventually("the sender is counted and shown", TIMEOUT, || {
+        ["/metrics", "/api/v1/logs"].iter().all(|path| page(&setup, path).contains("begin"))
     });
     let commands = ["logs", "logs --format json", "services", "services --format json", "wal export"];
     let pages = ["/metrics", "/api/v1/logs"].map(|path| (path, page(&setup, path)));

@@ -3,7 +3,7 @@
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, sink};
-use e2e::{http, wait_for};
+use e2e::{eventually, http};
 use loadgen::{Protocol, Signal};
 use serde_json::Value;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn times(response: &Value) -> Vec<i64> {
 /// Waits until a job's `up` series has at least `n` points, and returns their timestamps.
 fn ups(setup: &Setup, job: &str, n: usize) -> Vec<i64> {
     let path = format!("/api/v1/query_range?query=up%7Bjob=%22{job}%22%7D&max_points=2000");
-    wait_for("points of `up`", TIMEOUT, || Some(times(&send_request(setup, &path))).filter(|times| times.len() >= n))
+    eventually("points of `up`", TIMEOUT, || Some(times(&send_request(setup, &path))).filter(|times| times.len() >= n))
 }
 
 fn scraping() -> Setup {
@@ -69,7 +69,7 @@ async fn commits_and_pushes_are_traced_in_the_local_view_only() {
     logs.assert_complete_and_once(&sink);
     let sent = traces.assert_complete_and_once(&sink).acked;
     for push in ["push loki/logs", "push otlp/tempo"] {
-        let spans = wait_for("a commit with its push", TIMEOUT, || {
+        let spans = eventually("a commit with its push", TIMEOUT, || {
             let list = send_request(&setup, "/api/v1/traces?service=bulkhead-gateway&q=commit&limit=1000");
             let rows = list["traces"].as_array()?.iter().filter(|row| row["spans"] == 2 || row["spans"] == 3);
             let mut details =
@@ -116,7 +116,7 @@ async fn metrics_sent_as_otlp_are_charted_under_the_names_that_prometheus_gives_
         assert_eq!(response.expect("send the HTTP request").status, 200);
     }
     let path = "/api/v1/query_range?query=http_requests_total%7Bhttp_method=%22GET%22%7D&rate=1";
-    let response = wait_for("two rates", TIMEOUT, || {
+    let response = eventually("two rates", TIMEOUT, || {
         Some(send_request(&setup, path)).filter(|response| times(response).len() == 2)
     });
     assert_eq!(

@@ -4,12 +4,11 @@
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, Sent, sink};
-use e2e::{binary, http, wait_for};
+use e2e::{eventually, http};
 use loadgen::sink::fault::Fault;
 use loadgen::{Protocol, Signal};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::process::Command;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,13 +17,6 @@ const RECORDS: u64 = 8_000;
 async fn send(setup: &Setup, signal: Signal) -> Sent {
     let load = Load::new(setup, Protocol::Grpc, signal).records(RECORDS);
     load.with(|o| (o.connections, o.in_flight, o.own_addresses) = (8, 1, true)).send().await
-}
-
-fn gateway(setup: &Setup, words: &[&str]) -> String {
-    let out =
-        Command::new(binary("gateway")).args(words).arg("-c").arg(setup.write()).output().expect("run the command");
-    assert!(out.status.success(), "{words:?}: {}", String::from_utf8_lossy(&out.stderr));
-    String::from_utf8(out.stdout).expect("the output should be UTF-8")
 }
 
 fn objects(lines: &str) -> Vec<Value> {
@@ -37,7 +29,7 @@ fn distinct(records: &[Value], key: &str) -> u64 {
 
 /// Exports the WAL of logs, and returns the numbers of records and of shards in it.
 fn exported(setup: &Setup) -> (u64, u64) {
-    let frames = objects(&gateway(setup, &["wal", "export", "--signal", "logs"]));
+    let frames = objects(&setup.run_ok(&["wal", "export", "--signal", "logs"]));
     assert!(frames.iter().all(|frame| frame["signal"] == "logs"));
     (frames.iter().filter_map(|frame| frame["items"].as_u64()).sum(), distinct(&frames, "shard"))
 }
@@ -73,8 +65,8 @@ async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
     for (name, sink) in [("a", &a), ("b", &b)] {
         unsharded.assert_complete_and_once(sink);
         sharded.assert_complete_and_once(sink);
-        wait_for("all records are counted as sent", TIMEOUT, || {
-            (running.destination("loki", name).sent == 2 * RECORDS).then_some(())
+        eventually("all records are counted as sent", TIMEOUT, || {
+            running.destination("loki", name).sent == 2 * RECORDS
         });
         let row = running.destination("loki", name);
         assert!(row.waiting == 0 && row.adds_up(), "{name}: {row:?}");
@@ -93,7 +85,7 @@ async fn the_local_view_searches_and_a_replay_find_the_records_of_all_shards() {
 
     let view =
         |query: &str| http::get(setup.http, &format!("/api/v1/logs?{query}")).expect("send the HTTP request").json();
-    wait_for("every line in the view", TIMEOUT, || (view("limit=1")["total"] == RECORDS).then_some(()));
+    eventually("every line in the view", TIMEOUT, || view("limit=1")["total"] == RECORDS);
     let mut shown: Vec<Value> = Vec::new();
     while (shown.len() as u64) < RECORDS {
         let before = shown.last().and_then(|line| line["id"].as_str()).unwrap_or_default();
@@ -108,9 +100,9 @@ async fn the_local_view_searches_and_a_replay_find_the_records_of_all_shards() {
 
     let first = http::get(setup.http, "/api/v1/stored/logs").expect("send the HTTP request").json();
     assert_eq!(first["has_more"], true, "the search below should need several pages");
-    let found = objects(&gateway(&setup, &["logs", "--since", "all", "--format", "json"]));
+    let found = objects(&setup.run_ok(&["logs", "--since", "all", "--format", "json"]));
     assert_eq!([found.len() as u64, distinct(&found, "line"), distinct(&found, "id")], [RECORDS; 3]);
 
-    let replayed = gateway(&setup, &["wal", "replay", "loki/logs"]);
+    let replayed = setup.run_ok(&["wal", "replay", "loki/logs"]);
     assert!(replayed.contains(&format!("{RECORDS} records of logs sent")), "{replayed}");
 }

@@ -2,9 +2,9 @@
 //! that it is not ready, respond to every request, and make its senders reconnect.
 
 use crate::shared;
+use e2e::eventually;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
-use e2e::wait_for;
 use loadgen::{Protocol, Signal as Records};
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -40,7 +40,7 @@ async fn a_gateway_serves_through_its_shutdown_delay_and_a_second_signal_ends_it
 
     gateway.signal(Signal::SIGTERM);
     let log = || std::fs::read_to_string(setup.stderr_path()).unwrap_or_default();
-    wait_for("the delay begins", TIMEOUT, || log().contains("receive.otlp.shutdown_delay").then_some(()));
+    eventually("the delay begins", TIMEOUT, || log().contains("receive.otlp.shutdown_delay"));
     assert!(!gateway.ready());
     let during = post(&mut kept_open);
     assert!(during.starts_with("http/1.1 200") && during.contains("connection: close"), "{during}");
@@ -50,9 +50,7 @@ async fn a_gateway_serves_through_its_shutdown_delay_and_a_second_signal_ends_it
         assert_eq!(sent.summary.acked, 500);
         accepted += sent.summary.acked;
     }
-    wait_for("all records are delivered", TIMEOUT, || {
-        (gateway.destination("loki", "logs").sent == accepted).then_some(())
-    });
+    eventually("all records are delivered", TIMEOUT, || gateway.destination("loki", "logs").sent == accepted);
     assert!(gateway.terminate().0.success());
 }
 

@@ -120,7 +120,7 @@ async fn the_fdatasync_comes_before_the_2xx() {
     let sent = load.with(|o| (o.batch, o.connections) = (1, 1)).send().await;
     assert_eq!(sent.summary.acked, REQUESTS as u64, "{:?}", sent.summary);
     kill(Pid::from_raw(gateway.pid as i32), Kill::SIGTERM).expect("send the signal");
-    e2e::wait_for("the traced process exits", Duration::from_secs(20), || (!gateway.alive()).then_some(()));
+    e2e::eventually("the traced process exits", Duration::from_secs(20), || !gateway.alive());
     check(&trace, &setup.storage.join("logs").display().to_string());
 }
 

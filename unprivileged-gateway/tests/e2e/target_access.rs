@@ -4,7 +4,7 @@
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::Load;
-use e2e::{http, wait_for};
+use e2e::{eventually, http};
 use loadgen::targets::script::Script;
 use loadgen::targets::{self, Targets};
 use loadgen::wire::base64_encode;
@@ -179,7 +179,7 @@ async fn targets_behind_names_proxies_and_certificates_respond_and_a_wrong_forma
         setup.extra += &format!("    {name}: {{ targets: [ '{target}' ], interval: 1s, timeout: 1s{more} }}\n");
     }
     let _gateway = setup.start();
-    let health = wait_for("every target has been scraped", TIMEOUT, || {
+    let health = eventually("every target has been scraped", TIMEOUT, || {
         let health = health(&setup);
         (health.len() == jobs.len() && health.values().all(|(state, _)| state != "unknown")).then_some(health)
     });
@@ -221,13 +221,13 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
     let gateway = setup.start();
     Load::new(&setup, Protocol::Grpc, Signal::Traces).records(500).send().await;
     for name in ["grpc", "http"] {
-        let ledger = wait_for("all records are sent", TIMEOUT, || {
+        let ledger = eventually("all records are sent", TIMEOUT, || {
             Some(gateway.destination("otlp", name)).filter(|ledger| ledger.waiting == 0 && ledger.sent > 0)
         });
         assert!(ledger.adds_up() && ledger.quarantined == 0, "{name}: {ledger:?}");
         // An alert uses this metric to check the expiry of the client certificate.
         let used = format!("component=\"send.otlp.{name}.tls\"");
-        let end = wait_for("the certificate expiry metric", TIMEOUT, || {
+        let end = eventually("the certificate expiry metric", TIMEOUT, || {
             setup.metric("bulkhead_certificate_expiry_timestamp_seconds", &used)
         });
         assert_eq!(end, EXPIRY_S, "{name}");
@@ -261,12 +261,12 @@ async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_dns_is_avai
     e2e::http::request(setup.otlp_http, "POST", "/v1/logs", &[("Content-Type", "application/json")], line).unwrap();
     let health =
         || e2e::http::get(setup.http, "/api/v1/targets").unwrap().json()["data"]["activeTargets"][0]["health"].take();
-    wait_for("the scrape and the delivery fail", limit, || {
-        (health() == "down" && !gateway.destination("otlp", "late").last_error.is_empty()).then_some(())
+    eventually("the scrape and the delivery fail", limit, || {
+        health() == "down" && !gateway.destination("otlp", "late").last_error.is_empty()
     });
     std::fs::write(&resolv_conf, working).unwrap();
-    wait_for("the scrape and the delivery recover", limit, || {
-        (health() == "up" && gateway.destination("otlp", "late").sent == 1).then_some(())
+    eventually("the scrape and the delivery recover", limit, || {
+        health() == "up" && gateway.destination("otlp", "late").sent == 1
     });
 }
 
@@ -327,10 +327,10 @@ async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_n
         let mut gateway = setup.spawn(&behind_proxy(&format!("http://{proxy}"), &setup.command()));
         gateway.wait_ready(TIMEOUT);
         Load::new(&setup, Protocol::Grpc, Signal::Traces).records(10).send().await;
-        wait_for("spans are sent, pods are listed and the target is tried", TIMEOUT, || {
+        eventually("spans are sent, pods are listed and the target is tried", TIMEOUT, || {
             let is_listed = gateway.status()["kubernetes"]["state"] == "reachable";
             let is_tried = health(&setup).get("a").is_some_and(|(state, _)| state == "down");
-            (gateway.destination("otlp", "a").sent > 0 && is_listed && is_tried).then_some(())
+            gateway.destination("otlp", "a").sent > 0 && is_listed && is_tried
         });
         let requested = requested.lock().expect("the lock should not be poisoned").join("\n");
         assert!(requested.contains(&tunnel) && requested.contains(&format!("CONNECT {INNER}:{grpc} ")), "{requested}");
@@ -385,7 +385,7 @@ async fn check_and_a_run_report_the_same_errors_without_the_password_of_the_prox
     gateway.wait_ready(TIMEOUT);
     Load::new(&setup, Protocol::Grpc, Signal::Traces).records(10).send().await;
     for (name, _, expected) in &cases {
-        let error = wait_for("the destination reports an error", TIMEOUT, || {
+        let error = eventually("the destination reports an error", TIMEOUT, || {
             Some(gateway.destination("otlp", name).last_error).filter(|e| !e.is_empty())
         });
         assert!(error.contains(expected) && check.contains(&error), "{error}\n{check}");

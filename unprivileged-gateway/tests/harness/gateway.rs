@@ -3,15 +3,15 @@
 //! [`Setup`] writes `gateway.yaml` and can be changed between starts. [`Gateway`] is one run of the process, and kills
 //! it when dropped.
 
-use crate::{Scratch, binary, free_port, http};
+use crate::{Process, Scratch, binary, free_address, http};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use std::fmt::Write as _;
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::PathBuf;
+use std::process::{Command, ExitStatus, Output};
 use std::time::{Duration, Instant};
 
 /// The readiness timeout of tests that do not measure startup time. It allows for debug builds on shared machines.
@@ -39,10 +39,6 @@ pub struct Setup {
     pub extra: String,
 }
 
-fn local(port: u16) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], port))
-}
-
 impl Default for Setup {
     fn default() -> Self {
         let scratch = Scratch::default();
@@ -51,9 +47,9 @@ impl Default for Setup {
             storage: scratch.path().join("wal"),
             storage_max: "1GiB".into(),
             shards: 1,
-            http: local(free_port()),
-            grpc: local(free_port()),
-            otlp_http: local(free_port()),
+            http: free_address(),
+            grpc: free_address(),
+            otlp_http: free_address(),
             loki: Vec::new(),
             otlp: Vec::new(),
             otlp_more: String::new(),
@@ -125,16 +121,25 @@ impl Setup {
         vec![gateway, "run".into(), "-c".into(), self.write().display().to_string()]
     }
 
+    /// Writes the configuration and runs a command such as `gateway wal stats` with it.
+    pub fn run(&self, words: &[&str]) -> Output {
+        Command::new(binary("gateway")).args(words).arg("-c").arg(self.write()).output().expect("run the command")
+    }
+
+    /// Like [`Setup::run`], but asserts success and returns the standard output.
+    pub fn run_ok(&self, words: &[&str]) -> String {
+        let output = self.run(words);
+        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).expect("the output should be UTF-8")
+    }
+
     pub fn stderr_path(&self) -> PathBuf {
         self.scratch.path().join("gateway.log")
     }
 
     pub fn spawn(&self, command: &[String]) -> Gateway {
-        let log = File::options().create(true).append(true).open(self.stderr_path()).expect("open the file");
-        let out = log.try_clone().expect("duplicate the descriptor");
-        let child = Command::new(&command[0]).args(&command[1..]).stdin(Stdio::null()).stdout(out).stderr(log).spawn();
-        let child = child.unwrap_or_else(|e| panic!("{command:?}: {e}"));
-        Gateway { pid: child.id(), child, http: self.http, log: self.stderr_path(), begun: Instant::now() }
+        let process = Process::spawn_logged(Command::new(&command[0]).args(&command[1..]), &self.stderr_path());
+        Gateway { pid: process.child.id(), process, http: self.http, begun: Instant::now() }
     }
 
     /// Starts the gateway and waits until it is ready.
@@ -164,29 +169,19 @@ impl Setup {
 
 /// A running gateway process.
 pub struct Gateway {
-    child: Child,
+    process: Process,
     /// The gateway's PID. Under a tracer, the test sets it to the traced process.
     pub pid: u32,
     http: SocketAddr,
-    log: PathBuf,
     begun: Instant,
 }
 
 impl Gateway {
     /// Waits until `/-/ready` returns 200, and returns the time since the start.
     pub fn wait_ready(&mut self, limit: Duration) -> Duration {
-        loop {
-            if let Ok(response) = http::get(self.http, "/-/ready")
-                && response.status == 200
-            {
-                return self.begun.elapsed();
-            }
-            if let Some(status) = self.child.try_wait().expect("poll the child process") {
-                panic!("the gateway exited with {status} before it was ready:\n{}", tail(&self.log));
-            }
-            assert!(self.begun.elapsed() < limit, "the gateway was not ready within {limit:?}:\n{}", tail(&self.log));
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let is_ready = || http::get(self.http, "/-/ready").is_ok_and(|response| response.status == 200);
+        self.process.wait_until("the gateway is ready", limit, is_ready);
+        self.begun.elapsed()
     }
 
     pub fn ready(&self) -> bool {
@@ -194,7 +189,7 @@ impl Gateway {
     }
 
     pub fn alive(&mut self) -> bool {
-        self.child.try_wait().is_ok_and(|s| s.is_none())
+        self.process.exit_status().is_none()
     }
 
     pub fn signal(&self, signal: Signal) {
@@ -204,7 +199,7 @@ impl Gateway {
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(mut self) {
         self.signal(Signal::SIGKILL);
-        let _ = self.child.wait();
+        let _ = self.process.child.wait();
     }
 
     /// Sends SIGTERM, and returns the exit status and the time until the exit.
@@ -216,14 +211,7 @@ impl Gateway {
     }
 
     pub fn wait_exit(&mut self, limit: Duration) -> ExitStatus {
-        let begun = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().expect("poll the child process") {
-                return status;
-            }
-            assert!(begun.elapsed() < limit, "the gateway is still running after {limit:?}:\n{}", tail(&self.log));
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        self.process.wait_exit(limit)
     }
 
     /// Returns the response of `/api/v1/status`.
@@ -264,15 +252,8 @@ impl Gateway {
 
 impl Drop for Gateway {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("--- the gateway logged:\n{}", tail(&self.log));
-        }
-        if self.child.try_wait().is_ok_and(|s| s.is_none()) {
-            if self.pid != self.child.id() {
-                let _ = kill(Pid::from_raw(self.pid as i32), Signal::SIGKILL);
-            }
-            let _ = self.child.kill();
-            let _ = self.child.wait();
+        if self.pid != self.process.child.id() && self.alive() {
+            let _ = kill(Pid::from_raw(self.pid as i32), Signal::SIGKILL);
         }
     }
 }
@@ -309,10 +290,4 @@ impl Destination {
     pub fn adds_up(&self) -> bool {
         self.accepted == self.sent + self.waiting + self.quarantined + self.dropped + self.damaged
     }
-}
-
-fn tail(path: &Path) -> String {
-    let text = fs::read(path).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
-    let from = text.char_indices().rev().nth(4_000).map_or(0, |(at, _)| at);
-    text[from..].to_owned()
 }

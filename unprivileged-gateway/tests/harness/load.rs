@@ -1,13 +1,15 @@
 //! Helpers that start loads and sinks and verify what arrived.
 
 use crate::gateway::Setup;
+use loadgen::pod_logs::{self, Behaviour, Kubelet, Written};
 use loadgen::run::{Options, Summary, run};
 use loadgen::send_log::SendLog;
+use loadgen::sink::record::RecordKind;
 use loadgen::sink::{self, Sink};
 use loadgen::verify::{Verification, verify_until_idle};
 use loadgen::{Endpoint, Protocol, Signal};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -36,6 +38,18 @@ pub async fn sink_at(loki: Option<SocketAddr>) -> Sink {
         ..sink::Options::default()
     };
     Sink::start(options).await.expect("start the test server")
+}
+
+/// Starts pods that restart, are replaced and rotate their files often. No file is deleted, so a missing line is the
+/// reader's fault.
+pub fn pods(log_root: &Path, pods: u32, lines_per_second: u32) -> Kubelet {
+    let behaviour = Behaviour { split_lines: true, churn: Some(1), ..Behaviour::default() };
+    Kubelet::start(pod_logs::Options::new(log_root, pods, lines_per_second, 100_000, behaviour))
+}
+
+/// Counts the lines of pods that the sink has not received.
+pub fn missing_lines(sink: &Sink, written: &Written) -> u64 {
+    written.senders.iter().map(|(sender, lines)| sink.missing(RecordKind::Loki, *sender, *lines)).sum()
 }
 
 /// A load for a gateway, with sender numbers that are unique in this process.

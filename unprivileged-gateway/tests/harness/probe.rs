@@ -3,14 +3,14 @@
 //! [`ProbeSetup`] can be started repeatedly. [`Probe`] is one run of the process, and kills it and its sandbox when
 //! dropped.
 
-use crate::{binary, wait_for};
+use crate::{Process, binary};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 /// A uid that nothing else on the machine uses.
 pub const UID: u32 = 62_474;
@@ -100,10 +100,7 @@ impl ProbeSetup {
             .arg(&self.log_root)
             .args(["--peer-uid", &self.peer_uid.to_string()])
             .args(&self.arguments);
-        let log = File::options().create(true).append(true).open(self.log()).expect("open the file");
-        let out = log.try_clone().expect("duplicate the descriptor");
-        let child = command.stdin(Stdio::null()).stdout(out).stderr(log).spawn().expect("start the process");
-        Probe { child, log: self.log() }
+        Probe(Process::spawn_logged(&mut command, &self.log()))
     }
 
     pub fn log(&self) -> PathBuf {
@@ -114,35 +111,17 @@ impl ProbeSetup {
     pub fn start(&self) -> Probe {
         let _ = fs::remove_file(self.socket());
         let mut probe = self.spawn();
-        wait_for("the probe's socket", Duration::from_secs(30), || {
-            if let Some(status) = probe.ended() {
-                panic!("the probe exited with {status}:\n{}", probe.reported());
-            }
-            self.socket().exists().then_some(())
-        });
+        probe.0.wait_until("the probe's socket exists", Duration::from_secs(30), || self.socket().exists());
         probe
     }
 }
 
 /// A running probe process. `setpriv` executes the probe, so the child's PID is the probe's.
-pub struct Probe {
-    child: Child,
-    log: PathBuf,
-}
+pub struct Probe(Process);
 
 impl Probe {
     pub fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    pub fn reported(&self) -> String {
-        let text = fs::read(&self.log).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
-        let from = text.char_indices().rev().nth(4_000).map_or(0, |(at, _)| at);
-        text[from..].to_owned()
-    }
-
-    pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("poll the child process")
+        self.0.child.id()
     }
 
     /// Returns the PID of the parser sandbox.
@@ -156,36 +135,17 @@ impl Probe {
 
     pub fn kill(mut self) {
         self.signal(Signal::SIGKILL);
-        let _ = self.child.wait();
+        let _ = self.0.child.wait();
     }
 
     /// Waits for the probe to exit.
     pub fn wait(mut self, limit: Duration) -> ExitStatus {
-        let begun = Instant::now();
-        loop {
-            if let Some(status) = self.ended() {
-                return status;
-            }
-            assert!(begun.elapsed() < limit, "the probe is still running after {limit:?}:\n{}", self.reported());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        self.0.wait_exit(limit)
     }
 
     /// Reads a file of the probe's `/proc/PID` directory.
     pub fn proc(&self, file: &str) -> String {
         fs::read_to_string(format!("/proc/{}/{file}", self.pid())).unwrap_or_default()
-    }
-}
-
-impl Drop for Probe {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("--- the probe logged:\n{}", self.reported());
-        }
-        if self.child.try_wait().is_ok_and(|s| s.is_none()) {
-            let _ = self.child.kill();
-            let _ = self.child.wait();
-        }
     }
 }
 

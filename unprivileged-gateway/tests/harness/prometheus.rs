@@ -3,15 +3,15 @@
 //! Float samples are read by remote read, which preserves every bit and every stale marker. Native histograms are read
 //! from the query API, because 2.42 omits them from remote read, so their stale markers are not visible.
 
-use crate::{http, wait_for};
+use crate::{Process, http, now_ms, skip};
 use loadgen::sink::decode::decompress;
 use loadgen::wire::{Fields, Value, messages, put_bytes, put_int};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 /// The bits of Prometheus' stale marker.
@@ -32,10 +32,15 @@ pub enum Sample {
 /// Every sample of every series, by Unix milliseconds.
 pub type Stored = BTreeMap<Labels, BTreeMap<i64, Sample>>;
 
-/// Returns the path in `BULKHEAD_PROMETHEUS_BIN`, or else that of Debian's binary in `BULKHEAD_PROMETHEUS`.
-pub fn binary() -> Result<PathBuf, String> {
-    let named = ["BULKHEAD_PROMETHEUS_BIN", "BULKHEAD_PROMETHEUS"].into_iter().find_map(std::env::var_os);
-    named.map(PathBuf::from).ok_or_else(|| "BULKHEAD_PROMETHEUS is not set; `make test` unpacks Debian's".to_owned())
+/// Returns the path in `BULKHEAD_PROMETHEUS_BIN`, or else that of Debian's binary in `BULKHEAD_PROMETHEUS`. If neither
+/// is set, prints SKIP for `scenario`.
+pub fn binary(scenario: &str) -> Option<PathBuf> {
+    let named = ["BULKHEAD_PROMETHEUS_BIN", "BULKHEAD_PROMETHEUS"].into_iter().filter_map(std::env::var_os);
+    let path = named.map(PathBuf::from).find(|path| path != Path::new(""));
+    if path.is_none() {
+        skip(scenario, "BULKHEAD_PROMETHEUS is not set; `make test` unpacks Debian's");
+    }
+    path
 }
 
 /// Returns the major and minor version of a binary.
@@ -49,9 +54,8 @@ pub fn version(binary: &Path) -> Result<(u32, u32), String> {
 
 /// A Prometheus process that is killed when dropped.
 pub struct Prometheus {
-    child: Child,
+    _process: Process,
     pub at: SocketAddr,
-    log: PathBuf,
 }
 
 impl Prometheus {
@@ -77,20 +81,16 @@ impl Prometheus {
 
     fn run(binary: &Path, dir: &Path, config: &str, at: SocketAddr, flags: &[&str]) -> Prometheus {
         fs::create_dir_all(dir).expect("create the directory");
-        let (file, log) = (dir.join("prometheus.yaml"), dir.join("log"));
+        let file = dir.join("prometheus.yaml");
         fs::write(&file, config).expect("write the file");
-        let out = File::create(&log).expect("create the file");
         let mut command = Command::new(binary);
         command.arg(format!("--config.file={}", file.display()));
         command.arg(format!("--web.listen-address={at}"));
         command.args(flags);
-        let child =
-            command.stdin(Stdio::null()).stdout(out.try_clone().expect("duplicate the descriptor")).stderr(out).spawn();
-        let prometheus = Prometheus { child: child.expect("start the process"), at, log };
-        wait_for("Prometheus is ready", Duration::from_secs(30), || {
-            http::get(at, "/-/ready").ok().filter(|response| response.status == 200)
-        });
-        prometheus
+        let mut process = Process::spawn_logged(&mut command, &dir.join("log"));
+        let is_ready = || http::get(at, "/-/ready").is_ok_and(|response| response.status == 200);
+        process.wait_until("Prometheus is ready", Duration::from_secs(60), is_ready);
+        Prometheus { _process: process, at }
     }
 
     /// Returns the result of an instant query, or Prometheus' error message.
@@ -125,18 +125,14 @@ impl Prometheus {
 
     /// Reads the float samples by remote read (`prometheus.ReadRequest`, snappy).
     fn plain(&self, label: &str, value: &str) -> Stored {
-        let now_ms = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .expect("the clock should be after 1970")
-            .as_millis();
         let (mut matcher, mut query, mut request) = (Vec::new(), Vec::new(), Vec::new());
         put_bytes(&mut matcher, 2, label.as_bytes());
         put_bytes(&mut matcher, 3, value.as_bytes());
-        put_int(&mut query, 1, now_ms as u64 - 900_000);
-        put_int(&mut query, 2, now_ms as u64 + 3_600_000);
+        put_int(&mut query, 1, now_ms() - 900_000);
+        put_int(&mut query, 2, now_ms() + 3_600_000);
         put_bytes(&mut query, 3, &matcher);
         put_bytes(&mut request, 1, &query);
-        let body = snappy(&request);
+        let body = snap::raw::Encoder::new().compress_vec(&request).expect("compress the request");
         let headers = [("content-encoding", "snappy"), ("x-prometheus-remote-read-version", "0.1.0")];
         let response = http::request(self.at, "POST", "/api/v1/read", &headers, &body).expect("send the HTTP request");
         assert_eq!(response.status, 200, "{}", response.text());
@@ -184,22 +180,6 @@ impl Prometheus {
     }
 }
 
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let reported = fs::read_to_string(&self.log).unwrap_or_default();
-            let last: Vec<&str> = reported.lines().rev().take(5).collect();
-            eprintln!(
-                "--- Prometheus at {} logged:\n{}",
-                self.at,
-                last.into_iter().rev().collect::<Vec<_>>().join("\n")
-            );
-        }
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 fn labels_of(object: &Json) -> Labels {
     let pairs = object.as_object().into_iter().flatten();
     pairs.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
@@ -207,21 +187,5 @@ fn labels_of(object: &Json) -> Labels {
 
 /// Percent-encodes text for a URL's query.
 pub fn encoded(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        })
-        .collect()
-}
-
-/// Encodes bytes in Snappy's block format without compression: the length, then literals of at most 256 bytes.
-fn snappy(raw: &[u8]) -> Vec<u8> {
-    assert!(raw.len() < 16_384, "a longer request needs a real compressor");
-    let mut out = vec![(raw.len() & 127) as u8 | 128, (raw.len() >> 7) as u8];
-    for chunk in raw.chunks(256) {
-        out.extend([60 << 2, (chunk.len() - 1) as u8]);
-        out.extend_from_slice(chunk);
-    }
-    out
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }

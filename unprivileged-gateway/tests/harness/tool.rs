@@ -3,13 +3,13 @@
 //! A stamp file records the installed versions, so each list is installed only once. The first use needs the package
 //! registries; without them the test prints SKIP.
 
-use crate::{free_port, http, tools, wait_for, workspace};
+use crate::{Process, free_address, http, local, tools, workspace};
+use parking_lot::Mutex;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 static INSTALLING: Mutex<()> = Mutex::new(());
@@ -44,7 +44,7 @@ fn interpreter() -> Result<PathBuf, String> {
     let requirements = senders().join("python/requirements.txt");
     let list = fs::read_to_string(&requirements).map_err(|e| e.to_string())?;
     // Tests run concurrently, and only one may install at a time.
-    let _one = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _one = INSTALLING.lock();
     if !installed(&venv, &list) {
         call(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
         let pip = venv.join("bin/pip");
@@ -71,30 +71,19 @@ pub fn python_metrics(form: &str, endpoint: &str, steps: usize) -> Result<serde_
 
 /// A process that serves `/metrics`. It is killed when dropped.
 pub struct Served {
-    child: Child,
+    _process: Process,
     pub at: SocketAddr,
 }
 
 impl Served {
     fn start(command: &mut Command) -> Result<Served, String> {
         let shown = format!("{command:?}");
-        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-        let mut served = Served { child: child.map_err(|e| format!("{shown}: {e}"))?, at: ([127, 0, 0, 1], 0).into() };
-        let mut line = String::new();
-        if let Some(reported) = served.child.stdout.take() {
-            BufReader::new(reported).read_line(&mut line).map_err(|e| format!("{shown}: {e}"))?;
-        }
-        served
-            .at
-            .set_port(line.trim().parse().map_err(|_| format!("{shown} printed `{}` instead of a port", line.trim()))?);
-        Ok(served)
-    }
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut process = Process::spawn(command).map_err(|e| format!("{shown}: {e}"))?;
+        let (stdout, mut line) = (process.child.stdout.take().expect("stdout should be piped"), String::new());
+        BufReader::new(stdout).read_line(&mut line).map_err(|e| format!("{shown}: {e}"))?;
+        let port = line.trim().parse().map_err(|_| format!("{shown} printed `{}` instead of a port", line.trim()))?;
+        Ok(Served { _process: process, at: local(port) })
     }
 }
 
@@ -106,18 +95,17 @@ pub fn python_target() -> Result<Served, String> {
 /// Starts Debian's node-exporter from the path in `BULKHEAD_NODE_EXPORTER`.
 pub fn node_exporter() -> Result<Served, String> {
     let binary = std::env::var_os("BULKHEAD_NODE_EXPORTER").ok_or("BULKHEAD_NODE_EXPORTER is not set")?;
-    let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let mut command = Command::new(binary);
-    let child = command.arg(format!("--web.listen-address={at}")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let served = Served { child: child.map_err(|e| e.to_string())?, at };
-    wait_for("node-exporter responds", Duration::from_secs(10), || http::get(at, "/metrics").ok());
-    Ok(served)
+    let (at, mut command) = (free_address(), Command::new(binary));
+    command.arg(format!("--web.listen-address={at}")).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut process = Process::spawn(&mut command).map_err(|e| e.to_string())?;
+    process.wait_until("node-exporter responds", Duration::from_secs(10), || http::get(at, "/metrics"));
+    Ok(Served { _process: process, at })
 }
 
 /// Starts a target that uses client_golang and also serves native histograms over protobuf.
 pub fn go_target() -> Result<Served, String> {
     let binary = tools().join("go/target");
-    let _one = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _one = INSTALLING.lock();
     // No stamp file is needed, because Go detects changes itself.
     let build = ["build", "-buildvcs=false", "-o"];
     call(Command::new("go").current_dir(senders().join("go")).args(build).arg(&binary).arg("."))?;

@@ -267,8 +267,7 @@ mod tests {
     fn a_memory_backed_file_system_is_rejected() {
         let shm = Path::new("/dev/shm");
         if volatile(shm).is_none() {
-            eprintln!("skipped: /dev/shm is not a tmpfs here");
-            return;
+            return testkit::skip("a_memory_backed_file_system_is_rejected", "/dev/shm is not a tmpfs");
         }
         let dir = tempfile::tempdir_in(shm).unwrap();
         let e = Folder::open(dir.path(), &mut || 1).unwrap_err();

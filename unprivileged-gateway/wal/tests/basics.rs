@@ -5,11 +5,8 @@ use std::sync::Arc;
 use wal::*;
 
 fn numbers(seed: u64) -> Box<dyn FnMut() -> u64 + Send> {
-    let mut n = seed;
-    Box::new(move || {
-        n = n.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        n
-    })
+    let mut rng = fastrand::Rng::with_seed(seed);
+    Box::new(move || rng.u64(..))
 }
 
 fn options(space: &Arc<Space>, start: u64) -> LogOptions {

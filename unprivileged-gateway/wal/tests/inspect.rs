@@ -9,11 +9,8 @@ use wal::inspect::{Entry, Found, InspectError, Inspection, LocatedRecord, LogVie
 use wal::*;
 
 fn numbers(seed: u64) -> impl FnMut() -> u64 + Send {
-    let mut n = seed;
-    move || {
-        n = n.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        n
-    }
+    let mut rng = fastrand::Rng::with_seed(seed);
+    move || rng.u64(..)
 }
 
 fn folder(path: &Path) -> Folder {
@@ -209,7 +206,7 @@ fn a_lost_segment_header_loses_no_frame_and_a_missing_segment_is_counted() {
 }
 
 #[test]
-fn frames_that_a_failed_segment_left_twice_are_read_once_and_in_order() {
+fn a_segment_copied_to_another_number_adds_no_frames_and_is_reported_as_damage() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     fill(&open(&held, "logs"));

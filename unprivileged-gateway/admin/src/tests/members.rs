@@ -3,7 +3,7 @@
 use super::*;
 use config::{FakeEnvironment, Request, load};
 use discovery::TargetOwnership;
-use loadgen::certificates::{Authority, Pair};
+use loadgen::certificates::{CertificateAuthority, Pair};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +23,7 @@ async fn wait_for_members(cluster: &Cluster, members: usize) {
 #[tokio::test]
 async fn members_join_over_https_with_client_certificates() {
     let dir = tempfile::tempdir().unwrap();
-    let ca = Authority::new(&dir.path().join("tls")).unwrap();
+    let ca = CertificateAuthority::new(&dir.path().join("tls")).unwrap();
     let key = dir.path().join("key");
     std::fs::write(&key, "a key that all of them know").unwrap();
     let mut first = None;

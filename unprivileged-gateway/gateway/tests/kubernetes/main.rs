@@ -151,7 +151,7 @@ async fn definitions_that_are_installed_late_are_picked_up_and_can_be_removed() 
 async fn a_cluster_without_endpoint_slices_falls_back_to_endpoints() {
     let Some(cluster) = TestCluster::open("old endpoints", Installed).await else { return };
     let Some(fake) = &cluster.fake else {
-        println!("SKIP old endpoints: BULKHEAD_KUBECONFIG names a real server, which always has EndpointSlices");
+        testkit::skip("old endpoints", "BULKHEAD_KUBECONFIG names a real server, which always has EndpointSlices");
         return cluster.close().await;
     };
     fake.fault(Fault { listener: Some("endpointslices".into()), status: Some(404), ..Fault::default() });
@@ -241,7 +241,7 @@ async fn annotated_pods_and_pod_monitors_need_no_service() {
 async fn no_change_is_lost_when_watches_break_or_their_history_expires() {
     let Some(cluster) = TestCluster::open("cuts", Installed).await else { return };
     let Some(fake) = &cluster.fake else {
-        println!("SKIP cuts: BULKHEAD_KUBECONFIG names a real server, but this test needs to inject faults");
+        testkit::skip("cuts", "BULKHEAD_KUBECONFIG names a real server, but this test needs to inject faults");
         return cluster.close().await;
     };
     cluster.monitor("all", "{ selector: { }, endpoints: [ { port: web } ] }").await;

@@ -43,10 +43,7 @@ impl TestCluster {
         static SCENARIOS: AtomicU32 = AtomicU32::new(0);
         let kubeconfig = std::env::var_os("BULKHEAD_KUBECONFIG").map(PathBuf::from);
         if kubeconfig.is_some() && definitions == Definitions::Missing {
-            println!(
-                "SKIP {scenario}: it needs a cluster without the operator's definitions, and BULKHEAD_KUBECONFIG \
-                 names a real one"
-            );
+            testkit::skip(scenario, "it needs a cluster without the operator's definitions, not BULKHEAD_KUBECONFIG");
             return None;
         }
         let (fake, kubernetes) = match kubeconfig {

@@ -2,7 +2,7 @@
 //! that fail regardless of it.
 
 use super::feeder::{BEGIN_MS, SeriesPlan, SeriesSource};
-use super::{faulted, missing, receiver, settle, url};
+use super::{TIMEOUT, faulted, missing, receiver, settle, url};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::series::{Family, OrderingRules, identity};
@@ -12,8 +12,9 @@ use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::{
     Gauge, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, number_data_point,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use store::AT_MOST;
+use testkit::eventually_async;
 
 /// Each target has a hundred series. The receiver fails on exactly one, the culprit.
 const PLAN: SeriesPlan = SeriesPlan { targets: 3, series: 100 };
@@ -21,14 +22,6 @@ const CULPRIT: &str = "m_42\",instance=\"t1\"";
 
 fn requests(sink: &Sink) -> u64 {
     sink.report(false).listeners.get("remote_write").map_or(0, |listener| listener.requests)
-}
-
-async fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !is_true() {
-        assert!(started.elapsed() < Duration::from_secs(180), "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Counts the missing samples of a round, without the culprit's.
@@ -74,7 +67,7 @@ async fn a_series_that_gets_503_is_retried_while_its_target_continues() {
     feeder.feed(&plan, 1).await;
     let healthy = SeriesPlan { series: 1, ..plan };
     feeder.feed(&healthy, 2).await;
-    until("the next scrape overtakes the failing series", || {
+    eventually_async("the next scrape overtakes the failing series", TIMEOUT, || {
         missing(&sink, &healthy, [(0, 1), (0, 2)].into_iter()) == 0
     })
     .await;
@@ -139,10 +132,10 @@ async fn a_receiver_that_fails_most_of_the_time_loses_no_record() {
         for round in first..first + 5 {
             feeder.feed(&plan, round).await;
         }
-        let started = Instant::now();
-        while faulted(&sink) < before + 40 && started.elapsed() < Duration::from_secs(8) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_over = || faulted(&sink) >= before + 40 || feeder.ledger().waiting.records == 0;
+        // The outage lasts at most 8 s, because the backoff can stretch forty failures over minutes.
+        let _ =
+            tokio::time::timeout(Duration::from_secs(8), eventually_async("the outage ends", TIMEOUT, is_over)).await;
         sink.fault(Fault::default());
         let ledger = feeder.drained().await;
         assert!(ledger.waiting.records == 0 && ledger.quarantined.is_empty(), "{status}: {ledger:?}");
@@ -160,7 +153,7 @@ async fn a_receiver_that_is_down_is_reported_and_gets_everything_when_it_recover
     for round in 0..20 {
         feeder.feed(&PLAN, round).await;
     }
-    until("several requests have failed", || faulted(&sink) >= 6).await;
+    eventually_async("several requests have failed", TIMEOUT, || faulted(&sink) >= 6).await;
     let health = feeder.destination().health();
     let suspects = health.suspects.expect("suspects are reported during the failure");
     assert!(suspects.records > 0 && !suspects.others_accepted && suspects.text.contains("503"), "{suspects:?}");
@@ -169,7 +162,7 @@ async fn a_receiver_that_is_down_is_reported_and_gets_everything_when_it_recover
     let all = || (0..20).flat_map(|round| (0..PLAN.targets).map(move |target| (target, round)));
     assert_eq!(missing(&sink, &PLAN, all()), 0);
     assert!(ledger.adds_up() && ledger.quarantined.is_empty(), "{ledger:?}");
-    until("the suspects are cleared", || feeder.destination().health().suspects.is_none()).await;
+    eventually_async("the suspects are cleared", TIMEOUT, || feeder.destination().health().suspects.is_none()).await;
     feeder.stop().await;
 }
 
@@ -179,7 +172,7 @@ async fn failing_records_can_be_set_aside_and_at_most_drops_the_oldest() {
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&PLAN, 0).await;
-    until("a request fails", || feeder.destination().health().suspects.is_some()).await;
+    eventually_async("a request fails", TIMEOUT, || feeder.destination().health().suspects.is_some()).await;
     feeder.destination().set_aside();
     let ledger = feeder.drained().await;
     let all = u64::from(PLAN.targets * PLAN.series);
@@ -188,10 +181,10 @@ async fn failing_records_can_be_set_aside_and_at_most_drops_the_oldest() {
     for round in 1..5 {
         feeder.feed(&PLAN, round).await;
     }
-    until("a request fails again", || feeder.destination().health().suspects.is_some()).await;
+    eventually_async("a request fails again", TIMEOUT, || feeder.destination().health().suspects.is_some()).await;
     let next = feeder.next_seq();
     feeder.destination().drop_below(next - u64::from(2 * PLAN.targets), store::DropRule::AtMost);
-    until("the oldest records are dropped", || feeder.ledger().waiting.records == 2 * all).await;
+    eventually_async("the oldest records are dropped", TIMEOUT, || feeder.ledger().waiting.records == 2 * all).await;
     sink.fault(Fault::default());
     let ledger = feeder.drained().await;
     assert_eq!((ledger.dropped.get(AT_MOST), ledger.quarantined_records()), (Some(&(2 * all)), all), "{ledger:?}");
@@ -258,10 +251,10 @@ async fn metadata_is_sent_separately_and_no_sample_waits_for_it() {
         let left = settle(&sink, || 2_u64.saturating_sub(sink.series(|all| all.counts.series))).await;
         assert_eq!(left, 0, "both series arrive");
         if refuses {
-            until("the metadata is rejected", || faulted(&sink) > 0).await;
+            eventually_async("the metadata is rejected", TIMEOUT, || faulted(&sink) > 0).await;
             feeder.feed_otlp(&gauge("heat", &[(1, 1.0)]), BEGIN_MS + 1_000).await;
         } else {
-            until("the metadata arrives", || sink.series(|all| all.families.len()) >= 2).await;
+            eventually_async("the metadata arrives", TIMEOUT, || sink.series(|all| all.families.len()) >= 2).await;
             let family = |name: &str| sink.series(|all| all.families.get(name).cloned());
             let described = |kind, help: &str| Some(Family { kind, help: help.into(), unit: String::new() });
             assert_eq!(family("lat_seconds"), described(3, "How long it took."));

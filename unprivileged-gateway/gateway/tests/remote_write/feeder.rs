@@ -193,14 +193,11 @@ impl SeriesSource {
 
     /// Waits up to a minute for the backlog to drain, and returns the ledger.
     pub(crate) async fn drained(&self) -> LedgerSnapshot {
-        for _ in 0..1_200 {
-            let ledger = self.ledger();
-            if ledger.waiting.records == 0 {
-                return ledger;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        self.ledger()
+        testkit::eventually_async("the backlog is empty", Duration::from_secs(60), || match self.ledger() {
+            ledger if ledger.waiting.records == 0 => Ok(ledger),
+            ledger => Err(ledger.waiting),
+        })
+        .await
     }
 
     pub(crate) async fn stop(self) {

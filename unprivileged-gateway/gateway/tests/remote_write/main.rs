@@ -15,6 +15,9 @@ use loadgen::sink::{Options, Sink};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+use testkit::eventually_async;
+
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 async fn receiver(order: OrderingRules) -> Sink {
     let any = Some("127.0.0.1:0".parse().expect("an address"));
@@ -46,17 +49,14 @@ fn faulted(sink: &Sink) -> u64 {
 /// Waits until `remaining` returns 0 or the receiver has received nothing for 30 s. Returns the last value.
 async fn settle(sink: &Sink, remaining: impl Fn() -> u64) -> u64 {
     let (mut last, mut since) = (0, Instant::now());
-    loop {
-        let left = remaining();
-        if left == 0 || since.elapsed() > Duration::from_secs(30) {
-            return left;
-        }
+    eventually_async("the receiver is complete or idle", Duration::MAX, || {
         let now = sink.series(|series| series.counts.samples);
         if now != last {
             (last, since) = (now, Instant::now());
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        Some(remaining()).filter(|left| *left == 0 || since.elapsed() > Duration::from_secs(30))
+    })
+    .await
 }
 
 /// Scrapes for two hours while the receiver is down. The receiver then fails intermittently in several ways, and
@@ -83,11 +83,8 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
         for fault in faults {
             let before = faulted(&sink);
             sink.fault(fault);
-            let started = Instant::now();
-            // Wait until the fault has hit a few requests. The timeout covers a backlog that drained first.
-            while faulted(&sink) < before + 3 && started.elapsed() < Duration::from_secs(6) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+            let has_hit = || faulted(&sink) >= before + 3 || feeder.ledger().waiting.records == 0;
+            eventually_async("the fault hits three requests, or the backlog is empty", TIMEOUT, has_hit).await;
         }
         sink.fault(Fault::default());
         let healed = Instant::now();
@@ -172,7 +169,7 @@ fn the_process_that_is_killed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
-    let kills: u64 = std::env::var("BULKHEAD_KILLS").ok().and_then(|v| v.parse().ok()).unwrap_or(10);
+    let kills = u64::from(testkit::rounds("BULKHEAD_KILLS", 10));
     let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
     for round in 0..kills {
         sink.fault(match round % 5 {

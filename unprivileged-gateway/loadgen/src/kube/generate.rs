@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 
 /// The number of pods per service.
-pub const PODS_A_SERVICE: usize = 10;
+pub const PODS_PER_SERVICE: usize = 10;
 /// The number of pods per node.
-pub const PODS_A_NODE: usize = 50;
+pub const PODS_PER_NODE: usize = 50;
 
 /// The address of pod `at`, in 10.0.0.0/8.
 pub fn address(at: usize) -> Ipv4Addr {
@@ -14,17 +14,17 @@ pub fn address(at: usize) -> Ipv4Addr {
 }
 
 fn namespace(at: usize) -> String {
-    format!("team-{}", at / PODS_A_SERVICE % 20)
+    format!("team-{}", at / PODS_PER_SERVICE % 20)
 }
 
 fn app(at: usize) -> String {
-    format!("app-{}", at / PODS_A_SERVICE)
+    format!("app-{}", at / PODS_PER_SERVICE)
 }
 
 /// Returns a running pod with one container and a port `http`. With managed fields it is about 5 KiB of JSON.
 pub fn pod(at: usize) -> Value {
     let (app, ip) = (app(at), address(at).to_string());
-    let node = format!("node-{}", at / PODS_A_NODE);
+    let node = format!("node-{}", at / PODS_PER_NODE);
     let name = format!("{app}-5d9f8b7c6d-{at:05}");
     let condition = |kind: &str| {
         json!({
@@ -86,14 +86,14 @@ fn managed(by: &str) -> Value {
             "fieldsType": "FieldsV1", "fieldsV1": { "f:metadata": fields } })
 }
 
-/// Returns the service and the EndpointSlice for the pods from `at * PODS_A_SERVICE` on.
+/// Returns the service and the EndpointSlice for the pods from `at * PODS_PER_SERVICE` on.
 pub fn service(at: usize) -> [Value; 2] {
-    let first = at * PODS_A_SERVICE;
+    let first = at * PODS_PER_SERVICE;
     let (app, namespace) = (app(first), namespace(first));
     let endpoint = |at: usize| {
         json!({ "addresses": [address(at).to_string()],
                 "conditions": { "ready": true, "serving": true, "terminating": false },
-                "nodeName": format!("node-{}", at / PODS_A_NODE),
+                "nodeName": format!("node-{}", at / PODS_PER_NODE),
                 "targetRef": { "kind": "Pod", "namespace": namespace, "name": format!("{app}-5d9f8b7c6d-{at:05}") } })
     };
     let slice = json!({
@@ -101,7 +101,7 @@ pub fn service(at: usize) -> [Value; 2] {
         "metadata": { "name": format!("{app}-x7k2p"), "namespace": namespace,
                       "labels": { "kubernetes.io/service-name": app } },
         "ports": [{ "name": "http", "port": 8080, "protocol": "TCP" }],
-        "endpoints": (first..first + PODS_A_SERVICE).map(endpoint).collect::<Vec<_>>(),
+        "endpoints": (first..first + PODS_PER_SERVICE).map(endpoint).collect::<Vec<_>>(),
     });
     let service = json!({
         "apiVersion": "v1", "kind": "Service",

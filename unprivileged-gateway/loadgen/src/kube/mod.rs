@@ -12,13 +12,15 @@ pub mod store;
 
 mod serve;
 
+use crate::server::accept_loop;
 use crate::sink::fault::{Fault, Faults};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use store::{Refused, Store};
 use tokio::net::TcpListener;
@@ -70,14 +72,10 @@ pub(crate) struct Shared {
     watch_max: Duration,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Shared {
     fn change<T>(&self, act: impl FnOnce(&mut Store) -> T) -> T {
         let (done, version) = {
-            let mut store = lock(&self.store);
+            let mut store = self.store.lock();
             let done = act(&mut store);
             (done, store.version())
         };
@@ -117,7 +115,8 @@ impl Api {
             watch_max: options.watch_max,
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn(serve::serve(listener, shared.clone()));
+        let state = shared.clone();
+        tasks.spawn(accept_loop(listener, move |socket| serve::connection(socket, state.clone())));
         Ok(Api { shared, _tasks: tasks, address })
     }
 
@@ -165,7 +164,7 @@ impl Api {
 
     /// Responds with 403 outside these namespaces, as for a client that has only Roles. `None` allows everything again.
     pub fn grant_only(&self, namespaces: Option<&[&str]>) {
-        *lock(&self.shared.granted) = namespaces.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+        *self.shared.granted.lock() = namespaces.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
     }
 
     /// Sets the active fault; its `listener` is the plural name of a kind, such as `pods`.
@@ -180,7 +179,7 @@ impl Api {
 
     /// Returns the recorded requests as `METHOD /path?query`.
     pub fn requests(&self) -> Vec<String> {
-        lock(&self.shared.requests).clone()
+        self.shared.requests.lock().clone()
     }
 }
 

@@ -28,7 +28,7 @@ impl Selector {
         Ok(Selector { labels: parse(labels)?, fields: parse(fields)? })
     }
 
-    pub fn chooses(&self, object: &Value) -> bool {
+    pub fn matches(&self, object: &Value) -> bool {
         let label = |name: &str| object["metadata"]["labels"].get(name).and_then(Value::as_str);
         let field = |path: &str| {
             let found = path.split('.').try_fold(object, |at, key| at.get(key));
@@ -120,7 +120,7 @@ mod tests {
         ];
         for (labels, fields, expected) in cases {
             let selector = Selector::parse(labels, fields).unwrap();
-            assert_eq!(selector.chooses(&pod), expected, "labels `{labels}`, fields `{fields}`");
+            assert_eq!(selector.matches(&pod), expected, "labels `{labels}`, fields `{fields}`");
         }
         assert!(Selector::parse("app in web", "").is_err());
     }

@@ -6,7 +6,8 @@
 
 use super::select::Selector;
 use super::store::{Kind, Refused, StoredObject, refused};
-use super::{REQUESTS_KEPT, Shared, lock};
+use super::{REQUESTS_KEPT, Shared};
+use crate::server::query_parameter;
 use crate::sink::fault::{Fault, FaultDecision, InvalidResponse};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri, header};
@@ -22,9 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 /// The maximum size of a request's body in bytes. A real server accepts 3 MiB.
 const BODY_MAX: usize = 16 << 20;
@@ -33,22 +33,7 @@ const EVENT_QUEUE_CAPACITY: usize = 64;
 
 type ApiResponse = Response<UnsyncBoxBody<Bytes, io::Error>>;
 
-pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => drop(connections.spawn(connection(socket, shared.clone()))),
-                // The likely cause is a lack of file descriptors, so wait for other connections to close.
-                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-            },
-            Some(_) = connections.join_next() => {}
-        }
-    }
-}
-
-async fn connection(socket: TcpStream, shared: Arc<Shared>) {
-    let _ = socket.set_nodelay(true);
+pub(super) async fn connection(socket: TcpStream, shared: Arc<Shared>) {
     let service = service_fn(move |request| handle_request(request, shared.clone()));
     let mut http1 = hyper::server::conn::http1::Builder::new();
     // Errors of a client's connection are ignored.
@@ -62,7 +47,7 @@ async fn handle_request(request: Request<Incoming>, shared: Arc<Shared>) -> io::
         return Ok(control(&parts.method, verb, &body, &shared));
     }
     {
-        let mut requests = lock(&shared.requests);
+        let mut requests = shared.requests.lock();
         if requests.len() < REQUESTS_KEPT {
             requests.push(format!("{} {}", parts.method, parts.uri));
         }
@@ -120,13 +105,13 @@ impl Path {
     }
 
     fn serve(self, method: &Method, uri: &Uri, body: &[u8], shared: &Arc<Shared>) -> Result<ApiResponse, Refused> {
-        if lock(&shared.granted).as_ref().is_some_and(|granted| !granted.contains(&self.namespace)) {
+        if shared.granted.lock().as_ref().is_some_and(|granted| !granted.contains(&self.namespace)) {
             return Err(refused(403, "Forbidden", format!("{} is forbidden in this scope", self.plural)));
         }
-        let kind = lock(&shared.store).kind(&self.api_version, &self.plural)?;
+        let kind = shared.store.lock().kind(&self.api_version, &self.plural)?;
         match (method.as_str(), &self.name) {
             ("GET", Some(name)) => {
-                let found = lock(&shared.store).get(&self.plural, &self.namespace, name)?;
+                let found = shared.store.lock().get(&self.plural, &self.namespace, name)?;
                 Ok(json_response(StatusCode::OK, found.json.clone()))
             }
             ("GET", None) => {
@@ -158,11 +143,11 @@ impl Path {
         let text = std::str::from_utf8(body).map_err(|e| bad(&e))?;
         let mut object: Value = serde_saphyr::from_str(text).map_err(|e| bad(&e))?;
         if let (Some(name), Some("status")) = (name, self.subresource.as_deref()) {
-            let mut whole = lock(&shared.store).get(&self.plural, &self.namespace, name)?.value.clone();
+            let mut whole = shared.store.lock().get(&self.plural, &self.namespace, name)?.value.clone();
             whole["status"] = object["status"].take();
             object = whole;
         } else if let Some(known) =
-            name.and_then(|name| lock(&shared.store).get(&self.plural, &self.namespace, name).ok())
+            name.and_then(|name| shared.store.lock().get(&self.plural, &self.namespace, name).ok())
             && object["status"].is_null()
             && !known.value["status"].is_null()
         {
@@ -197,14 +182,7 @@ struct Query {
 
 impl Query {
     fn read(uri: &Uri) -> Result<Query, Refused> {
-        let given = |name: &str| {
-            let pairs = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
-            pairs
-                .into_iter()
-                .find(|(known, _)| *known == name)
-                .map(|(_, value)| decode(value))
-                .filter(|v| !v.is_empty())
-        };
+        let given = |name: &str| query_parameter(uri, name).filter(|value| !value.is_empty());
         let flag = |name: &str| given(name).is_some_and(|value| value == "true" || value == "1");
         let number = |name: &str| given(name).and_then(|value| value.parse::<u64>().ok());
         let selector =
@@ -221,23 +199,9 @@ impl Query {
     }
 }
 
-/// Decodes the percent escapes and `+` in a query value.
-fn decode(text: &str) -> String {
-    let (mut out, mut bytes) = (Vec::new(), text.bytes());
-    while let Some(byte) = bytes.next() {
-        let hex = |byte: Option<u8>| byte.and_then(|byte| char::from(byte).to_digit(16));
-        out.push(match byte {
-            b'%' => (hex(bytes.next()).unwrap_or(0) * 16 + hex(bytes.next()).unwrap_or(0)) as u8,
-            b'+' => b' ',
-            byte => byte,
-        });
-    }
-    String::from_utf8_lossy(&out).into_owned()
-}
-
 fn list(kind: &Kind, namespace: &str, query: &Query, shared: &Shared) -> Result<ApiResponse, Refused> {
     let page =
-        lock(&shared.store).page(&kind.plural, namespace, &query.selector, query.limit, query.from.as_deref())?;
+        shared.store.lock().page(&kind.plural, namespace, &query.selector, query.limit, query.from.as_deref())?;
     let mut metadata = json!({ "resourceVersion": page.version.to_string() });
     if let Some(next) = page.next {
         metadata["continue"] = json!(next);
@@ -262,7 +226,7 @@ fn list(kind: &Kind, namespace: &str, query: &Query, shared: &Shared) -> Result<
 fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Result<ApiResponse, Refused> {
     let (sender, receiver) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (mut version, mut cuts) = (shared.version.subscribe(), shared.cuts.subscribe());
-    let mut at = query.version.unwrap_or_else(|| lock(&shared.store).version());
+    let mut at = query.version.unwrap_or_else(|| shared.store.lock().version());
     let silences = shared.silences.load(Ordering::SeqCst);
     tokio::spawn(async move {
         let end = tokio::time::sleep(query.timeout.min(shared.watch_max));
@@ -272,7 +236,7 @@ fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Re
         loop {
             version.borrow_and_update();
             let (changes, now) = {
-                let store = lock(&shared.store);
+                let store = shared.store.lock();
                 (store.since(at, &kind.plural, &namespace), store.version())
             };
             if shared.silences.load(Ordering::SeqCst) != silences {
@@ -372,7 +336,7 @@ fn control(method: &Method, verb: &str, body: &[u8], shared: &Shared) -> ApiResp
             shared.change(super::Store::forget_history);
             done()
         }
-        ("GET", "requests") => json_response(StatusCode::OK, json!(*lock(&shared.requests)).to_string()),
+        ("GET", "requests") => json_response(StatusCode::OK, json!(*shared.requests.lock()).to_string()),
         _ => status(&refused(404, "NotFound", "POST /control/fault, cut or forget; GET /control/requests")),
     }
 }

@@ -82,7 +82,7 @@ impl Change {
     /// receives.
     pub(super) fn notified(&self, selector: &Selector) -> Option<(&'static str, &StoredObject)> {
         let chosen =
-            |stored: &Option<Arc<StoredObject>>| stored.as_ref().is_some_and(|stored| selector.chooses(&stored.value));
+            |stored: &Option<Arc<StoredObject>>| stored.as_ref().is_some_and(|stored| selector.matches(&stored.value));
         match (&self.before, &self.after) {
             (_, Some(after)) if chosen(&self.after) => {
                 Some((if chosen(&self.before) { "MODIFIED" } else { "ADDED" }, after))
@@ -242,7 +242,7 @@ impl Store {
         let mut rest = all.iter().filter(|(key, stored)| {
             after.as_ref().is_none_or(|after| *key > after)
                 && (namespace.is_empty() || key.0 == namespace)
-                && selector.chooses(&stored.value)
+                && selector.matches(&stored.value)
         });
         let page: Vec<_> = rest.by_ref().take(limit).collect();
         let remaining = rest.count();

@@ -10,6 +10,7 @@ use super::listeners::{SinkResponse, plain, typed};
 use super::record::RecordKind;
 use super::settings::Settings;
 use crate::sequence_set;
+use crate::server::query_parameter;
 use http::{Method, StatusCode, Uri};
 use serde::Serialize;
 use serde_json::json;
@@ -18,10 +19,7 @@ use serde_json::json;
 const RUNS_LISTED: usize = 1_000;
 
 pub(super) fn handle_request(method: &Method, uri: &Uri, body: &[u8], shared: &Shared) -> SinkResponse {
-    let query = |name: &str| {
-        let pairs = uri.query().unwrap_or("").split('&').filter_map(|p| p.split_once('='));
-        pairs.into_iter().find(|(n, _)| *n == name).map(|(_, v)| v.to_owned())
-    };
+    let query = |name: &str| query_parameter(uri, name);
     match (method.as_str(), uri.path()) {
         ("POST", "/fault") => match serde_json::from_slice::<Fault>(if body.is_empty() { b"{}" } else { body }) {
             Ok(fault) => {
@@ -40,16 +38,16 @@ pub(super) fn handle_request(method: &Method, uri: &Uri, body: &[u8], shared: &S
         ("GET", "/settings") => json_response(&shared.settings()),
         ("GET", "/fault") => json_response(&shared.faults.current()),
         ("POST", "/reset") => {
-            shared.record().reset();
+            shared.record.lock().reset();
             plain(StatusCode::OK, "reset\n")
         }
-        ("GET", "/report") => json_response(&shared.record().report(query("runs").as_deref() == Some("1"))),
-        ("GET", "/profiles") => json_response(&shared.record().profiles),
-        ("GET", "/series") => json_response(&shared.series().counts),
+        ("GET", "/report") => json_response(&shared.record.lock().report(query("runs").as_deref() == Some("1"))),
+        ("GET", "/profiles") => json_response(&shared.record.lock().profiles),
+        ("GET", "/series") => json_response(&shared.series.lock().counts),
         ("GET", "/missing") => missing(&query, shared),
         ("GET", "/recent") => {
             let limit = query("limit").and_then(|l| l.parse().ok()).unwrap_or(usize::MAX);
-            let record = shared.record();
+            let record = shared.record.lock();
             let kept: Vec<_> = record.kept().collect();
             json_response(&kept[kept.len().saturating_sub(limit)..])
         }
@@ -70,7 +68,7 @@ fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &Shared) -> SinkRespo
             "required parameters: lane=loki|otlp_logs|otlp_traces, sender=NUMBER, upto=NUMBER\n",
         );
     };
-    let record = shared.record();
+    let record = shared.record.lock();
     let presence = u32::try_from(sender).ok().and_then(|s| record.presence(lane, s));
     let runs = presence.map_or(vec![(0, upto)], |p| p.missing(upto));
     json_response(&json!({ "missing": sequence_set::count(&runs), "runs": &runs[..runs.len().min(RUNS_LISTED)] }))

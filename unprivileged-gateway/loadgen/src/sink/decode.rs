@@ -156,7 +156,7 @@ fn count_record(
     lane: RecordKind,
     id: Option<(u32, u64)>,
 ) {
-    if faults.forgets() {
+    if faults.discards_next() {
         return;
     }
     let counters = record.listener(listener);

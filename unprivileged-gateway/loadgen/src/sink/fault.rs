@@ -3,8 +3,8 @@
 //! One fault is active at a time. Posting another replaces it, and posting `{}` or the end of `for_s` clears it. Ratios
 //! are applied by counting instead of at random, so that a run is repeatable.
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -86,12 +86,12 @@ impl Default for Faults {
 impl Faults {
     pub fn set(&self, fault: Fault) {
         let until = fault.for_s.map(|s| Instant::now() + Duration::from_secs_f64(s.clamp(0.0, 86_400.0)));
-        *self.lock() = Active { fault, until, seen: 0, lost: 0 };
+        *self.active.lock() = Active { fault, until, seen: 0, lost: 0 };
         self.changes.send_modify(|n| *n += 1);
     }
 
     pub fn current(&self) -> Fault {
-        self.lock().fault.clone()
+        self.active.lock().fault.clone()
     }
 
     /// Applies the fault's delay or stall, and returns whether the request must then fail.
@@ -119,7 +119,7 @@ impl Faults {
     }
 
     fn evaluate(&self, listener: &str, streams: &[String]) -> (FaultDecision, Option<Instant>) {
-        let mut active = self.lock();
+        let mut active = self.active.lock();
         if active.until.is_some_and(|t| t <= Instant::now()) {
             active.fault = Fault::default();
             active.until = None;
@@ -140,15 +140,11 @@ impl Faults {
     }
 
     /// Whether the next record must be discarded although the response reports success.
-    pub fn forgets(&self) -> bool {
-        let mut active = self.lock();
-        let forgets = active.lost < active.fault.lose;
-        active.lost += u64::from(forgets);
-        forgets
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Active> {
-        self.active.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    pub fn discards_next(&self) -> bool {
+        let mut active = self.active.lock();
+        let discards = active.lost < active.fault.lose;
+        active.lost += u64::from(discards);
+        discards
     }
 }
 

@@ -1,36 +1,20 @@
 //! Formats times, sizes and quoted strings as the real servers do, which are written in Go.
 
+use jiff::Timestamp;
 use std::fmt::Write as _;
 
-const SECOND_NS: i64 = 1_000_000_000;
-
-/// Returns the year, month, day, hour, minute and second in UTC.
-fn civil(seconds: i64) -> [i64; 6] {
-    let (days, of_day) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // Years are counted from March, in eras of 400 years.
-    let from_march = days + 719_468;
-    let (era, day) = (from_march.div_euclid(146_097), from_march.rem_euclid(146_097));
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let of_year = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year + era * 400 + i64::from(month <= 2);
-    [year, month, day, of_day / 3_600, of_day / 60 % 60, of_day % 60]
+fn timestamp(at_ns: i64) -> Timestamp {
+    Timestamp::from_nanosecond(at_ns.into()).expect("every i64 is within the range of a timestamp")
 }
 
 /// Formats a time like `2026-12-24T15:13:11Z`.
 pub(super) fn rfc3339(at_ns: i64) -> String {
-    let [year, month, day, hour, minute, second] = civil(at_ns.div_euclid(SECOND_NS));
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+    timestamp(at_ns).strftime("%FT%TZ").to_string()
 }
 
 /// Formats a time like `2026-12-24 14:25:49.95 +0000 UTC`, without trailing zeros in the fraction.
 pub(super) fn time(at_ns: i64) -> String {
-    let [year, month, day, hour, minute, second] = civil(at_ns.div_euclid(SECOND_NS));
-    let fraction = format!(".{:09}", at_ns.rem_euclid(SECOND_NS));
-    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}{fraction} +0000 UTC")
+    timestamp(at_ns).strftime("%F %T%.f +0000 UTC").to_string()
 }
 
 /// Formats a size like `100KB` or `202B`, in the largest unit that divides it.

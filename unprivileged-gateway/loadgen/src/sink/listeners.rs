@@ -7,6 +7,7 @@ use super::decode::{self, Decoded};
 use super::fault::{Fault, FaultDecision, InvalidResponse, loki_text};
 use super::record::RecordKind;
 use super::{Shared, control, profile, pyroscope, series, server};
+use crate::server::accept_loop;
 use crate::wire::{self, Malformed};
 use bytes::Bytes;
 use http::request::Parts;
@@ -22,7 +23,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 
 /// The maximum size of a request's body in bytes, before decompression.
 const BODY_MAX: usize = 128 << 20;
@@ -65,21 +65,10 @@ impl std::fmt::Display for ConnectionClosed {
 impl std::error::Error for ConnectionClosed {}
 
 pub(super) async fn serve(listener: TcpListener, kind: ListenerKind, shared: Arc<Shared>) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => drop(connections.spawn(connection(socket, kind, shared.clone()))),
-                // The likely cause is a lack of file descriptors, so wait for other connections to close.
-                Err(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
-            },
-            Some(_) = connections.join_next() => {}
-        }
-    }
+    accept_loop(listener, |socket| connection(socket, kind, shared.clone())).await;
 }
 
 async fn connection(socket: TcpStream, kind: ListenerKind, shared: Arc<Shared>) {
-    let _ = socket.set_nodelay(true);
     let io = TokioIo::new(socket);
     let service = service_fn(move |request| handle_request(request, kind, shared.clone()));
     // Errors of a client's connection are ignored; its requests are recorded already.
@@ -116,14 +105,14 @@ async fn handle_request(
             _ => plain(StatusCode::NOT_FOUND, "unknown path\n"),
         });
     };
-    shared.record().listener(kind.name()).requests += 1;
+    shared.record.lock().listener(kind.name()).requests += 1;
     let wire_bytes = body.len() as u64;
     let decoded = decode_request(kind, lane, &parts.headers, &body);
     drop(body);
     let request = match decoded {
         Ok(request) => request,
         Err(malformed) => {
-            shared.record().listener(kind.name()).malformed += 1;
+            shared.record.lock().listener(kind.name()).malformed += 1;
             return Ok(server::malformed(&shared, kind, &parts.headers, &malformed.to_string()));
         }
     };
@@ -149,7 +138,7 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<SinkRe
     if parts.method != Method::POST || !ingested && parts.uri.path() != "/push.v1.PusherService/Push" {
         return Ok(plain(StatusCode::NOT_FOUND, "unknown path\n"));
     }
-    shared.record().listener(kind.name()).requests += 1;
+    shared.record.lock().listener(kind.name()).requests += 1;
     let (query, content_type) = (parts.uri.query().unwrap_or(""), parts.headers.get("content-type"));
     let content_type = content_type.and_then(|kind| kind.to_str().ok()).unwrap_or("");
     let pushed = match ingested {
@@ -157,7 +146,7 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<SinkRe
         false => pyroscope::decode(body),
     };
     let Ok(pushed) = pushed else {
-        shared.record().listener(kind.name()).malformed += 1;
+        shared.record.lock().listener(kind.name()).malformed += 1;
         return Ok(connect_error(400, "not a push.v1.PushRequest"));
     };
     let sent =
@@ -167,7 +156,7 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<SinkRe
         FaultDecision::Serve => Ok(server::profiles(shared, &pushed, body.len() as u64)),
         FaultDecision::Fail(fault) => {
             let status = fault.status.unwrap_or(503);
-            let mut record = shared.record();
+            let mut record = shared.record.lock();
             if fault.stores && ingested {
                 record.profiles.ingest(sent());
             } else if fault.stores {
@@ -195,7 +184,7 @@ async fn metrics(
     if method != Method::POST || !matches!(path, "/api/v1/write" | "/api/v1/push") {
         return Ok(plain(StatusCode::NOT_FOUND, "unknown path\n"));
     }
-    shared.record().listener(kind.name()).requests += 1;
+    shared.record.lock().listener(kind.name()).requests += 1;
     let content = headers.get(http::header::CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let is_v2 = content.ends_with("io.prometheus.write.v2.Request");
     let is_named = shared.faults.current().stream.is_some();
@@ -204,19 +193,19 @@ async fn metrics(
         Ok((raw.len(), series::read(is_v2, &raw)?, named))
     });
     let Ok((decoded_bytes, written, named)) = read else {
-        shared.record().listener(kind.name()).malformed += 1;
+        shared.record.lock().listener(kind.name()).malformed += 1;
         return Ok(plain(StatusCode::BAD_REQUEST, "not a remote-write request with sorted labels\n"));
     };
     let items = written.samples + written.histograms;
     let store = || {
-        let mut record = shared.record();
+        let mut record = shared.record.lock();
         let listener = record.listener(kind.name());
         listener.wire_bytes += body.len() as u64;
         listener.decoded_bytes += decoded_bytes as u64;
         listener.records += items;
         record.touch();
         drop(record);
-        shared.series().store(&written)
+        shared.series.lock().store(&written)
     };
     let stored = match shared.faults.apply(kind.name(), &named).await {
         FaultDecision::Serve => store(),
@@ -225,7 +214,7 @@ async fn metrics(
                 let _ = store();
             }
             let status = fault.status.unwrap_or(503);
-            *shared.record().listener(kind.name()).faulted.entry(status).or_default() += 1;
+            *shared.record.lock().listener(kind.name()).faulted.entry(status).or_default() += 1;
             return match fault.invalid {
                 Some(InvalidResponse::Close) => Err(ConnectionClosed),
                 _ => Ok(refusal(
@@ -314,7 +303,7 @@ pub(super) fn keep(
     wire_bytes: u64,
     stored: &dyn Fn(&str) -> bool,
 ) {
-    let mut record = shared.record();
+    let mut record = shared.record.lock();
     let listener = record.listener(kind.name());
     listener.wire_bytes += wire_bytes;
     listener.decoded_bytes += request.bytes.len() as u64;
@@ -342,7 +331,7 @@ fn fail(
         Some(InvalidResponse::Endless) => 400,
         _ => 0,
     });
-    *shared.record().listener(kind.name()).faulted.entry(status).or_default() += 1;
+    *shared.record.lock().listener(kind.name()).faulted.entry(status).or_default() += 1;
     match fault.invalid {
         Some(InvalidResponse::Close) => return Err(ConnectionClosed),
         Some(InvalidResponse::Html) => {

@@ -21,11 +21,12 @@ mod server;
 
 use crate::sequence_set;
 use fault::{Fault, Faults};
+use parking_lot::Mutex;
 use record::{RecordKind, Report, SinkState};
 use settings::Settings;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -59,28 +60,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    fn record(&self) -> MutexGuard<'_, SinkState> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn settings(&self) -> Settings {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.settings.lock().clone()
     }
 
     fn set(&self, settings: Settings) {
-        *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = settings;
-    }
-
-    fn loki(&self) -> MutexGuard<'_, loki::Loki> {
-        self.loki.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn pyroscope(&self) -> MutexGuard<'_, pyroscope::Pyroscope> {
-        self.pyroscope.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn series(&self) -> MutexGuard<'_, series::Series> {
-        self.series.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.settings.lock() = settings;
     }
 }
 
@@ -145,29 +130,29 @@ impl Sink {
     }
 
     pub fn report(&self, runs: bool) -> Report {
-        self.shared.record().report(runs)
+        self.shared.record.lock().report(runs)
     }
 
     pub fn recent(&self) -> Vec<serde_json::Value> {
-        self.shared.record().kept().cloned().collect()
+        self.shared.record.lock().kept().cloned().collect()
     }
 
     /// Calls `inspect` with the series that were received by remote write.
     pub fn series<T>(&self, inspect: impl FnOnce(&series::Series) -> T) -> T {
-        inspect(&self.shared.series())
+        inspect(&self.shared.series.lock())
     }
 
     /// Returns the received profiles.
     pub fn profiles(&self) -> profile::Profiles {
-        self.shared.record().profiles.clone()
+        self.shared.record.lock().profiles.clone()
     }
 
     pub fn reset(&self) {
-        self.shared.record().reset();
+        self.shared.record.lock().reset();
     }
 
     /// Returns how many of a sender's numbers in `0..upto` are missing.
     pub fn missing(&self, lane: RecordKind, sender: u32, upto: u64) -> u64 {
-        self.shared.record().presence(lane, sender).map_or(upto, |p| sequence_set::count(&p.missing(upto)))
+        self.shared.record.lock().presence(lane, sender).map_or(upto, |p| sequence_set::count(&p.missing(upto)))
     }
 }

@@ -246,8 +246,7 @@ pub(super) fn decode(body: &[u8]) -> Result<Vec<Pushed>, Malformed> {
 
 /// Extracts the pprof profile from an SDK's body or form. Returns `None` for another format or a form without one.
 pub(super) fn ingested(query: &str, content_type: &str, body: &[u8]) -> Option<Pushed> {
-    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    let query: BTreeMap<_, _> = pairs.map(|(name, value)| (name, unescape(value))).collect();
+    let query: BTreeMap<_, _> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
     let raw = match query.get("format").map(String::as_str) {
         None if content_type.contains("multipart/form-data") => part(content_type, body, "profile")?,
         Some("pprof") => body,
@@ -304,16 +303,4 @@ fn part<'a>(content_type: &str, form: &'a [u8], name: &str) -> Option<&'a [u8]> 
         }
         rest = &body[end + 2..];
     }
-}
-
-fn unescape(text: &str) -> String {
-    let (bytes, mut out, mut at) = (text.as_bytes(), Vec::with_capacity(text.len()), 0);
-    while let Some(byte) = bytes.get(at) {
-        let escaped = (*byte == b'%')
-            .then(|| text.get(at + 1..at + 3).and_then(|hex| u8::from_str_radix(hex, 16).ok()))
-            .flatten();
-        out.push(escaped.unwrap_or(if *byte == b'+' { b' ' } else { *byte }));
-        at += if escaped.is_some() { 3 } else { 1 };
-    }
-    String::from_utf8_lossy(&out).into_owned()
 }

@@ -44,7 +44,7 @@ fn not_sniffed(mut response: SinkResponse) -> SinkResponse {
 }
 
 fn refused(shared: &Shared, kind: ListenerKind, status: u16) -> StatusCode {
-    *shared.record().listener(kind.name()).refused.entry(status).or_default() += 1;
+    *shared.record.lock().listener(kind.name()).refused.entry(status).or_default() += 1;
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
@@ -67,14 +67,14 @@ pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> SinkR
     };
     let limits = shared.settings().loki;
     let checked = streams.and_then(|streams| {
-        let verdict = shared.loki().push(&limits, &streams, now);
+        let verdict = shared.loki.lock().push(&limits, &streams, now);
         Ok((verdict.map_err(|_| "couldn't parse labels: parse error")?, streams))
     });
     let (verdict, streams) = match checked {
         Ok(checked) => checked,
         Err(text) => (Verdict { status: 400, text, ..Verdict::default() }, Vec::new()),
     };
-    let mut record = shared.record();
+    let mut record = shared.record.lock();
     for (reason, records) in &verdict.discarded {
         record.discard(reason, *records);
     }
@@ -200,9 +200,9 @@ pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> S
     let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
     let (stored, error) = match settings.accept_all {
         true => (pyroscope::unchecked(pushed), None),
-        false => shared.pyroscope().push(&settings.pyroscope, pushed, now()),
+        false => shared.pyroscope.lock().push(&settings.pyroscope, pushed, now()),
     };
-    let mut record = shared.record();
+    let mut record = shared.record.lock();
     let listener = record.listener(kind.name());
     listener.wire_bytes += wire_bytes;
     listener.records += stored.len() as u64;
@@ -218,13 +218,13 @@ pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> S
 pub(super) fn ingest(shared: &Shared, pushed: Option<&Pushed>, ingested: Ingested) -> SinkResponse {
     let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
     if let Some(pushed) = pushed.filter(|_| !settings.accept_all)
-        && let Err(text) = shared.pyroscope().ingest(&settings.pyroscope, pushed, now())
+        && let Err(text) = shared.pyroscope.lock().ingest(&settings.pyroscope, pushed, now())
     {
-        shared.record().discard("profiles", 1);
+        shared.record.lock().discard("profiles", 1);
         let body = format!("{}\n", serde_json::json!({ "code": "unknown", "message": text }));
         return not_sniffed(typed(refused(shared, kind, 422), "application/json", body.into_bytes()));
     }
-    let mut record = shared.record();
+    let mut record = shared.record.lock();
     let listener = record.listener(kind.name());
     listener.wire_bytes += ingested.body.len() as u64;
     listener.records += 1;

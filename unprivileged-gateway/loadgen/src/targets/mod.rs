@@ -10,6 +10,7 @@ mod requests;
 
 pub use requests::{Report, Scraper};
 
+use crate::server::{accept_loop, query_parameter};
 use bytes::Bytes;
 use generated::BodyTemplate;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, USER_AGENT};
@@ -152,21 +153,10 @@ impl Targets {
 }
 
 async fn serve(listener: TcpListener, server: Arc<TargetServer>, control: bool) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => drop(connections.spawn(connection(socket, server.clone(), control))),
-                // The likely cause is a lack of file descriptors, so wait for other connections to close.
-                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-            },
-            Some(_) = connections.join_next() => {}
-        }
-    }
+    accept_loop(listener, |socket| connection(socket, server.clone(), control)).await;
 }
 
 async fn connection(socket: TcpStream, server: Arc<TargetServer>, control: bool) {
-    let _ = socket.set_nodelay(true);
     let Ok(destination) = socket.local_addr() else { return };
     let service = service_fn(move |request: Request<Incoming>| {
         let server = server.clone();
@@ -228,7 +218,7 @@ impl TargetServer {
     fn control(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         match (request.method().as_str(), request.uri().path()) {
             ("GET", "/report") => {
-                let query = request.uri().query().and_then(|q| q.strip_prefix("interval_ms="));
+                let query = query_parameter(request.uri(), "interval_ms");
                 let interval = Duration::from_millis(query.and_then(|ms| ms.parse().ok()).unwrap_or(0));
                 plain(StatusCode::OK, serde_json::to_vec(&self.report(interval)).unwrap_or_default())
             }

@@ -3,10 +3,10 @@
 //! A scraper requests a target at the same offset in every interval, so lateness is measured from the earliest offset
 //! that was seen. A scraper that is always late by the same time therefore appears punctual.
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The maximum number of times that are kept per scraper and target. Further requests are only counted.
@@ -42,13 +42,9 @@ struct ScraperRequests {
 pub(super) struct RequestLog(Mutex<HashMap<String, HashMap<Ipv4Addr, ScraperRequests>>>);
 
 impl RequestLog {
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, HashMap<Ipv4Addr, ScraperRequests>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a request, and returns the number of earlier requests from this scraper to this target.
     pub(super) fn note(&self, scraper: &str, target: Ipv4Addr, at: Duration) -> usize {
-        let mut by_scraper = self.lock();
+        let mut by_scraper = self.0.lock();
         if !by_scraper.contains_key(scraper) {
             by_scraper.insert(scraper.to_owned(), HashMap::new());
         }
@@ -62,11 +58,11 @@ impl RequestLog {
     }
 
     pub(super) fn forget(&self) {
-        self.lock().clear();
+        self.0.lock().clear();
     }
 
     pub(super) fn report(&self, interval: Duration, scripts: &HashMap<Ipv4Addr, String>) -> Report {
-        let by_scraper = self.lock();
+        let by_scraper = self.0.lock();
         let scrapers = by_scraper.iter().map(|(name, by_target)| {
             let mut late: Vec<f64> = by_target.values().flat_map(|seen| lateness(&seen.times, interval)).collect();
             late.sort_by(f64::total_cmp);

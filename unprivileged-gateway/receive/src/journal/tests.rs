@@ -18,9 +18,10 @@ fn writer() -> Option<PathBuf> {
     let found = named.into_iter().chain(["/lib/systemd/systemd-journal-remote".into()]).find(starts);
     let reads = Command::new("journalctl").arg("--version").stdout(Stdio::null()).status().is_ok();
     if found.is_none() || !reads {
-        println!(
-            "skipped: journal: systemd-journal-remote or journalctl is missing; install Debian's \
-             systemd-journal-remote and systemd, or set BULKHEAD_JOURNAL_REMOTE"
+        testkit::skip(
+            "journal",
+            "systemd-journal-remote or journalctl is missing; install Debian's systemd-journal-remote and systemd, or \
+             set BULKHEAD_JOURNAL_REMOTE",
         );
     }
     found.filter(|_| reads)
@@ -128,12 +129,8 @@ impl Node {
         }
     }
 
-    fn until(&self, count: usize) {
-        let end = Instant::now() + TIMEOUT;
-        while self.messages().len() < count {
-            assert!(Instant::now() < end, "only {} of {count} entries were stored", self.messages().len());
-            std::thread::sleep(POLL_INTERVAL);
-        }
+    fn wait_for_entries(&self, count: usize) {
+        testkit::eventually(&format!("{count} entries are stored"), TIMEOUT, || self.messages().len() >= count);
     }
 }
 
@@ -144,14 +141,14 @@ fn a_growing_journal_is_read_exactly_once_across_restarts() {
     let directory = node.dir.path().join("j");
     write(&remote, &directory, "a.journal", 0, 200);
     let (stop, thread) = node.start();
-    node.until(200);
+    node.wait_for_entries(200);
     write(&remote, &directory, "b.journal", 200, 300);
-    node.until(300);
+    node.wait_for_entries(300);
     stop.token().cancel();
     thread.join().expect("the reader stops");
     write(&remote, &directory, "c.journal", 300, 1_800);
     let (stop, thread) = node.start();
-    node.until(1_800);
+    node.wait_for_entries(1_800);
     stop.token().cancel();
     thread.join().expect("the reader stops");
     let messages = node.messages();
@@ -166,7 +163,7 @@ fn the_reader_stops_while_it_retries_a_missing_directory() {
     let node = Node::new();
     std::fs::remove_dir(node.dir.path().join("j")).expect("the directory is removed");
     let (stop, thread) = node.start();
-    // This is usually long enough for a first attempt. The reader must stop both before and after one.
+    // A failed attempt changes no counter. This sleep usually covers one, and the reader must stop in either case.
     std::thread::sleep(POLL_INTERVAL);
     stop.token().cancel();
     thread.join().expect("the reader stops although journalctl fails");
@@ -185,7 +182,7 @@ fn entries_with_large_or_repeated_fields_arrive() {
     ];
     write_with(&remote, &node.dir.path().join("j"), "a.journal", 0..4, |i| more[i as usize].clone());
     let (stop, thread) = node.start();
-    node.until(4);
+    node.wait_for_entries(4);
     stop.token().cancel();
     thread.join().expect("the reader stops");
     for (message, end) in node.messages().iter().zip(["entry 0\"", "x...[cut]\"", "x...[cut]\"", "entry 3\\ntoo\""]) {

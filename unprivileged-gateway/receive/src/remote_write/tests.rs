@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::listener::DRAIN;
-use crate::otlp::tests::{FakeIntake, Outcome, Tally, dial, eventually, post, send, zstd};
+use crate::otlp::tests::{FakeIntake, Outcome, SOON, Tally, dial, post, send, zstd};
 use config::{Auth, Secret, SecretSource};
 use http::{HeaderMap, Method, StatusCode};
 use model::series::{SeriesWriter, put_label, put_sample};
@@ -10,6 +10,7 @@ use model::wire::put_bytes;
 use std::net::SocketAddr;
 use std::time::Duration;
 use store::budget::{Budget, BudgetShare};
+use testkit::eventually_async;
 use tokio::io::AsyncWriteExt;
 
 type Header = (&'static str, &'static str);
@@ -190,7 +191,7 @@ async fn a_request_whose_sender_gave_up_before_the_sync_is_stored_once() -> Outc
     receiver.tally.open.subscribe().wait_for(|open| *open == 0).await?;
     assert_eq!(receiver.write(&[], body.clone()).await.0, 503, "nothing is acknowledged before the sync");
     receiver.intake.open(true);
-    eventually("the first attempt is stored", || *receiver.tally.accepted.lock().unwrap() == 1).await;
+    eventually_async("the first attempt is stored", SOON, || *receiver.tally.accepted.lock().unwrap() == 1).await;
     let (status, headers, _) = receiver.write(&[], body).await;
     assert_eq!((status, written(&headers)), (204, ["1", "0", "0"]));
     assert_eq!((receiver.intake.got().len(), *receiver.tally.repeated.lock().unwrap()), (1, 1));

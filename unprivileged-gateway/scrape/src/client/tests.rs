@@ -379,13 +379,11 @@ async fn response_that_arrived_in_time_counts_even_if_read_late() {
         socket.write_all(&ok("", b"a 1\n")).unwrap();
         responded.send(socket).unwrap();
     });
-    let begun = std::time::Instant::now();
     let busy = async {
         was_requested.await.unwrap();
         let socket = has_responded.recv().unwrap();
-        while begun.elapsed() < 2 * target.timeout {
-            std::hint::spin_loop();
-        }
+        // This sleep blocks the runtime's only thread until the timeout has passed, as an overloaded machine does.
+        std::thread::sleep(2 * target.timeout);
         socket
     };
     let (client, settings, mut connection) = (client(), Settings::default(), TargetConnection::default());

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use telemetry::StatusSnapshot;
+use testkit::{Process, free_port, skip};
 
 /// The values by `name{label="value",...}`, and the types by name.
 type Values = BTreeMap<String, f64>;
@@ -119,15 +120,8 @@ fn no_byte_in_any_file_causes_a_panic() {
 
 /// Debian's exporter on a free loopback port. It is stopped on drop.
 struct Exporter {
-    child: Child,
+    _process: Process,
     port: u16,
-}
-
-impl Drop for Exporter {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Exporter {
@@ -136,26 +130,18 @@ impl Exporter {
     fn start() -> Option<Exporter> {
         let binary = std::env::var_os("BULKHEAD_NODE_EXPORTER_BIN").map(PathBuf::from).or_else(unpacked);
         let Some(binary) = binary else {
-            // `println!` would be captured by the test harness while the test passes.
-            let skip = "\nSKIP names_labels_types_and_values_are_those_of_debians_node_exporter: no \
-                prometheus-node-exporter; let apt-get download it, or set BULKHEAD_NODE_EXPORTER_BIN\n";
-            std::io::stdout().write_all(skip.as_bytes()).unwrap();
+            skip(
+                "comparing host metrics with node-exporter",
+                "let apt-get download it, or set BULKHEAD_NODE_EXPORTER_BIN",
+            );
             return None;
         };
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let child = Command::new(binary)
-            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .stderr(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let exporter = Exporter { child, port };
-        let deadline = Instant::now() + Duration::from_secs(20);
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < deadline, "node-exporter does not listen");
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Some(exporter)
+        let (port, mut command) = (free_port(), Command::new(binary));
+        command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stderr(Stdio::null()).stdout(Stdio::null());
+        let mut process = Process::spawn(&mut command).unwrap();
+        process
+            .wait_until("node-exporter listens", Duration::from_secs(20), || TcpStream::connect(("127.0.0.1", port)));
+        Some(Exporter { _process: process, port })
     }
 
     fn scrape(&self) -> (Values, Types) {

@@ -4,12 +4,12 @@
 //! empty list leaves the whole dashboard empty, and an alert on a missing metric never fires. So every list must have
 //! entries, and every alert must find its metrics and not fire.
 
-use super::{TIMEOUT, local};
+use super::TIMEOUT;
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
 use e2e::prometheus::{Prometheus, binary, encoded};
-use e2e::{free_port, skip, wait_for};
+use e2e::{eventually, free_address};
 use loadgen::{Protocol, Signal};
 use std::collections::BTreeMap;
 
@@ -86,12 +86,11 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire() {
     let _guard = shared().await;
-    let binary = match binary() {
-        Ok(binary) => binary,
-        Err(why) => return skip("alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire", &why),
+    let Some(binary) = binary("alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not_fire") else {
+        return;
     };
     let sink = sink().await;
-    let (at, gateway) = (local(free_port()), local(free_port()));
+    let (at, gateway) = (free_address(), free_address());
     let mut setup =
         Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces, metrics ]");
     setup.http = gateway;
@@ -117,7 +116,7 @@ async fn alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not
         let filters: Vec<String> = narrowed.iter().map(filter).collect();
         let path =
             format!("/api/v1/label/{label}/values?match[]={}", encoded(&format!("{metric}{{{}}}", filters.join(","))));
-        let first = wait_for(&format!("an entry in the list `{list}`: {metric} by {label}"), TIMEOUT, || {
+        let first = eventually(&format!("an entry in the list `{list}`: {metric} by {label}"), TIMEOUT, || {
             let entries = prometheus.send_request(&path).expect("query Prometheus");
             entries
                 .as_array()?
@@ -129,9 +128,9 @@ async fn alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not
         chosen.insert(list, first);
     }
     assert!(chosen["component"].starts_with("prometheus.remote_write."), "{chosen:?}");
-    wait_for("the panel `WAL delay`", TIMEOUT, || prometheus.query(DELAY).expect(DELAY).pop());
+    eventually("the panel `WAL delay`", TIMEOUT, || prometheus.query(DELAY).expect(DELAY).pop());
     // Rates need two scrapes after the load.
-    wait_for("the rate query has a result", TIMEOUT, || {
+    eventually("the rate query has a result", TIMEOUT, || {
         prometheus.query("rate(otelcol_receiver_accepted_spans_total[1m])").ok()?.pop()
     });
     for (alert, expression, needs) in alerts() {

@@ -12,7 +12,7 @@ use differences::{INTENDED, JobSeries, Verdict, compare};
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{Prometheus, Stored, binary, version};
 use e2e::tool::{go_target, node_exporter, python_target};
-use e2e::{Scratch, free_port, http, print_line, skip, wait_for, workspace};
+use e2e::{Scratch, eventually, free_address, http, print_line, skip, workspace};
 use loadgen::targets::script::Script;
 use loadgen::targets::{self, Targets};
 use std::fmt::Write as _;
@@ -24,10 +24,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of scrapes of a live target that are compared.
 const LIVE: usize = 4;
-
-fn local(port: u16) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], port))
-}
 
 /// One target, which is a separate job in both scrapers.
 #[derive(Clone)]
@@ -99,7 +95,7 @@ impl ComparisonSetup {
     /// Returns `None` and prints SKIP if Prometheus is missing. `list` is a `file_sd` file that both scrapers read as
     /// job `leaving`.
     fn start(scenario: &str, jobs: &[Job], list: Option<&Path>) -> Option<ComparisonSetup> {
-        let binary = binary().map_err(|why| skip(scenario, &why)).ok()?;
+        let binary = binary(scenario)?;
         let version = version(&binary).unwrap_or_else(|e| panic!("{e}"));
         // Later versions need settings for the default behaviour of 2.42, and can keep classic buckets as the gateway
         // does.
@@ -122,7 +118,7 @@ impl ComparisonSetup {
                 writeln!(theirs, "  - {{ job_name: leaving, file_sd_configs: [ {{ files: [ \"{list}\" ] }} ]{more} }}");
             let _ = writeln!(ours, "  files:\n    leaving: {{ paths: [ \"{list}\" ], interval: 1s, timeout: 1s }}");
         }
-        let (at, receiver) = (local(free_port()), local(free_port()));
+        let (at, receiver) = (free_address(), free_address());
         let _ =
             writeln!(ours, "send: {{ remote_write: {{ prometheus: {{ url: \"http://{receiver}/api/v1/write\" }} }} }}");
         ours += "local_view: {}\n";
@@ -138,7 +134,9 @@ impl ComparisonSetup {
     /// Waits until `form` finds enough data in both databases, and compares the job.
     fn compare(&self, job: &str, form: impl Fn(Stored) -> Option<JobSeries>) -> Verdict {
         let read_series = |prometheus: &Prometheus, scraper: &str| {
-            wait_for(&format!("the series of {job} from {scraper}"), TIMEOUT, || form(prometheus.stored("script", job)))
+            eventually(&format!("the series of {job} from {scraper}"), TIMEOUT, || {
+                form(prometheus.stored("script", job))
+            })
         };
         let (theirs, ours) = (read_series(&self.reference, "Prometheus"), read_series(&self.receiver, "the gateway"));
         compare(job, self.version, &theirs, &ours)
@@ -226,9 +224,9 @@ async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
     write(leaving.file_sd().to_string());
     let all: Vec<Job> = jobs.iter().chain(&quoted).cloned().collect();
     let Some(comparison) = ComparisonSetup::start(scenario, &all, Some(&list)) else { return };
-    wait_for("both scrapers have scraped the target that will be removed", TIMEOUT, || {
+    eventually("both scrapers have scraped the target that will be removed", TIMEOUT, || {
         let came = leaving.report(Duration::ZERO);
-        (came.len() == 2 && came.values().all(|scraper| scraper.requests >= 2)).then_some(())
+        came.len() == 2 && came.values().all(|scraper| scraper.requests >= 2)
     });
     write("[]".into());
     let mut verdict = comparison.compare_all(&jobs);
@@ -237,11 +235,11 @@ async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
     assert!(verdict.series > 150, "too few series were compared: {verdict}");
     // 2.42 cannot parse quoted names, but it stores the escaped names that the gateway sends, as with Alloy.
     let names = ["plain", "http_requests", "plain_quoted"];
-    wait_for("the series with quoted names arrive", TIMEOUT, || {
+    eventually("the series with quoted names arrive", TIMEOUT, || {
         let stored = comparison.receiver.stored("script", "utf8");
         let named = |name: &&str| stored.keys().any(|labels| labels.get("__name__").is_some_and(|known| known == name));
         let code = stored.keys().any(|labels| labels.get("status_code").is_some_and(|code| code == "200"));
-        (code && names.iter().all(named)).then_some(())
+        code && names.iter().all(named)
     });
 }
 
@@ -249,8 +247,8 @@ async fn misbehaving_targets_end_up_as_prometheus_stores_them() {
 async fn live_exporters_end_up_as_prometheus_stores_them() {
     let _guard = shared().await;
     let scenario = "live_exporters_end_up_as_prometheus_stores_them";
-    if let Err(why) = binary() {
-        return skip(scenario, &why);
+    if binary(scenario).is_none() {
+        return;
     }
     let started = [("go", go_target(), false), ("python", python_target(), false), ("node", node_exporter(), true)];
     let (mut jobs, mut running) = (Vec::new(), Vec::new());

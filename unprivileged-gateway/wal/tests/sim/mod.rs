@@ -59,9 +59,7 @@ pub struct Written {
 pub struct SimCounters {
     pub cuts: u64,
     pub kills: u64,
-    pub faults: u64,
     pub acked: u64,
-    pub lost: u64,
     pub duplicates: u64,
     pub duplicates_allowed: u64,
     pub refused: u64,
@@ -98,7 +96,6 @@ pub struct Sim {
     pub tally: SimCounters,
     /// A hook that is called with the reopened WAL at every start, to attach the index.
     pub on_start: Option<OnStart>,
-    pub allows_damage: bool,
 }
 
 const HOP_NODE: NodeId = NodeId([7; 16]);
@@ -168,7 +165,6 @@ impl Sim {
             hop_fids: BTreeMap::new(),
             tally: SimCounters::default(),
             on_start: None,
-            allows_damage: false,
         }
     }
 

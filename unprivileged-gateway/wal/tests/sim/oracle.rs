@@ -35,7 +35,7 @@ impl Sim {
             let after: u64 = holes.iter().filter(|h| h.from >= cursor.seq).map(|h| h.items).sum();
             let around: u64 = holes.iter().filter(|h| h.to > cursor.seq).map(|h| h.items).sum();
             let reported = log.waiting(&log_id(&log, id)).items;
-            if !(items + after..=items + around).contains(&reported) && !self.allows_damage {
+            if !(items + after..=items + around).contains(&reported) {
                 return Err(format!("I8 {id}: the backlog has {} records, but {reported} are reported", items + after));
             }
         }
@@ -64,7 +64,7 @@ impl Sim {
 
     /// A torn tail may lose only frames that were never acknowledged.
     pub(super) fn may_be_missing(&self, skipped: &[Skipped], owed_from: u64) -> Check {
-        for s in skipped.iter().filter(|_| !self.allows_damage) {
+        for s in skipped {
             let acked = self.acked.iter().find(|f| (s.from.max(owed_from)..s.to).contains(&self.frames[*f].seq));
             if let Some(fid) = acked {
                 return Err(format!("I1 frame {fid} was acknowledged but is missing: {s:?}"));

@@ -1,7 +1,7 @@
 //! Tests which watches jobs start on the test API, and which problems they report when a watch is refused.
 
 use super::super::*;
-use super::{clients, short_delays, until};
+use super::{TIMEOUT, clients, eventually_async, short_delays};
 use crate::Job;
 use loadgen::kube::{Api, Options, generate};
 use loadgen::sink::fault::Fault;
@@ -100,7 +100,7 @@ async fn jobs_share_one_watch_of_each_kind() {
     for (name, count) in [("a", 2), ("b", 3), ("c", 1), ("d", 0)] {
         scenario.targets(&format!("kubernetes/{name}"), count).await;
     }
-    until(|| scenario.lists().len() >= 6).await;
+    eventually_async("six lists are requested", TIMEOUT, || scenario.lists().len() >= 6).await;
     assert_eq!(scenario.lists(), ["endpointslices", "nodes?", "podmonitors", "pods", "servicemonitors", "services"]);
     let status = json!({
         "addresses": [{ "type": "Hostname", "address": "h" }],
@@ -132,7 +132,10 @@ async fn roles_in_some_namespaces_suffice_for_monitors_that_are_limited_to_them(
     // With full permissions, one watch of each kind takes over, and the job keeps its target throughout.
     scenario.api.grant_only(None);
     scenario.targets("serviceMonitor/infra/wide/0", 1).await;
-    until(|| scenario.outputs.status.look().kinds["services"].objects == 2).await;
+    eventually_async("both services are known", TIMEOUT, || {
+        scenario.outputs.status.look().kinds["services"].objects == 2
+    })
+    .await;
     assert_eq!(scenario.targets("serviceMonitor/infra/chosen/0", 1).await.targets, job.targets);
 }
 
@@ -200,8 +203,9 @@ async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
     scenario.problem("scrapeConfig/shop/all", "`scrape.probes.files: false`").await;
     assert_eq!(scenario.job("scrapeConfig/shop/all", |_| true).await.targets.len(), 4);
     scenario.api.delete("scrapeconfigs", "shop", "all").unwrap();
-    until(|| scenario.outputs.status.look().kinds["ingresses"].objects == 0).await;
-    until(|| scenario.outputs.registry.jobs().is_empty()).await;
+    eventually_async("no ingress is known", TIMEOUT, || scenario.outputs.status.look().kinds["ingresses"].objects == 0)
+        .await;
+    eventually_async("all jobs are removed", TIMEOUT, || scenario.outputs.registry.jobs().is_empty()).await;
 }
 
 #[tokio::test]
@@ -214,5 +218,8 @@ async fn probes_and_scrape_configs_are_off_unless_they_are_configured() {
     scenario.targets("podMonitor/shop/m/0", 1).await;
     assert_eq!(scenario.lists(), ["endpointslices", "podmonitors", "pods", "servicemonitors", "services"]);
     scenario.run(&[], json!({ "podmonitors": {} })).await;
-    until(|| scenario.outputs.registry.jobs().keys().map(|id| &**id).eq(["podMonitor/shop/m/0"])).await;
+    eventually_async("only the monitor's job exists", TIMEOUT, || {
+        scenario.outputs.registry.jobs().keys().map(|id| &**id).eq(["podMonitor/shop/m/0"])
+    })
+    .await;
 }

@@ -9,6 +9,7 @@ use loadgen::sink::fault::Fault;
 use pods::object::{Key, Pod};
 use serde_json::{Value, json};
 use telemetry::kubernetes::{ApiState, KubernetesSnapshot};
+use testkit::eventually_async;
 
 /// Longer than any step of these tests takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -82,15 +83,7 @@ impl WatchSetup {
 
     /// Waits until `holds` returns true.
     async fn until(&self, what: &str, holds: impl Fn(&WatchSetup) -> bool) {
-        let mut changes = self.outputs.pods.changes();
-        let waiting = async {
-            while !holds(self) {
-                // The status has no change notification.
-                let _ = tokio::time::timeout(Duration::from_millis(20), changes.changed()).await;
-            }
-        };
-        let in_time = tokio::time::timeout(TIMEOUT, waiting).await;
-        assert!(in_time.is_ok(), "timed out waiting until {what}; {:#?}", self.snapshot());
+        eventually_async(what, TIMEOUT, || if holds(self) { Ok(()) } else { Err(self.snapshot()) }).await;
     }
 
     fn lists(&self) -> usize {
@@ -217,23 +210,17 @@ async fn unreachable_server_is_watched_once_it_appears() {
     let outputs = WatchOutputs::default();
     let (task_outputs, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
     watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
-    until(|| matches!(outputs.status.look().reach, ApiState::Unreachable(_))).await;
+    eventually_async("the server is unreachable", TIMEOUT, || {
+        matches!(outputs.status.look().reach, ApiState::Unreachable(_))
+    })
+    .await;
     assert!(outputs.status.awaited().is_some(), "readiness must wait for the first list");
     assert!(!outputs.pods.is_watched(), "records must not wait for pods while the API is unreachable");
     let api = Api::start(Options { listen, ..Options::default() }).await.unwrap();
     api.apply(pod("a", "10.0.0.1")).unwrap();
-    until(|| outputs.pods.by_name("default", "a").is_some()).await;
+    eventually_async("pod a is known", TIMEOUT, || outputs.pods.by_name("default", "a").is_some()).await;
     assert_eq!((outputs.status.look().reach, outputs.status.awaited()), (ApiState::Reachable, None));
     assert!(outputs.pods.is_watched());
-}
-
-pub(super) async fn until(holds: impl Fn() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
 }
 
 #[tokio::test]
@@ -294,10 +281,10 @@ async fn a_stalled_watch_is_reported_and_replaced() {
     let (outputs, mut watches) = (WatchOutputs::default(), tokio::task::JoinSet::new());
     let (task_outputs, delays) = (outputs.clone(), RetryDelays { watch_seconds: 2, ..short_delays() });
     watches.spawn(async move { run(&config, task_outputs, clients(), delays).await });
-    until(|| api.bookmarks() > 0).await;
+    eventually_async("a bookmark is sent", TIMEOUT, || api.bookmarks() > 0).await;
     api.silence_watches();
     with_pod_a(&api);
-    until(|| outputs.pods.by_name("default", "a").is_some()).await;
+    eventually_async("pod a is known", TIMEOUT, || outputs.pods.by_name("default", "a").is_some()).await;
     assert_eq!(outputs.status.look().failures, 1, "a stalled watch must count as a failure");
     assert_eq!(
         api.requests().iter().filter(|request| !request.contains("watch=true")).count(),

@@ -9,11 +9,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use testkit::{Process, free_address, skip};
 
 /// Returns `BULKHEAD_PROMETHEUS_BIN`, or the binary next to `BULKHEAD_PROMTOOL`, since one package holds both.
 fn program() -> Option<PathBuf> {
@@ -51,15 +52,6 @@ fn job<E: Kind + Clone + DeserializeOwned>(
     })
 }
 
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn get(address: &str, path: &str) -> Option<Value> {
     let mut stream = TcpStream::connect(address).ok()?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").ok()?;
@@ -75,36 +67,25 @@ fn kept(program: &Path, jobs: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
     let global = json!({"scrape_interval": "1d", "scrape_timeout": "1d"});
     std::fs::write(&config, json!({"global": global, "scrape_configs": jobs}).to_string())
         .expect("failed to write the configuration");
-    let free = TcpListener::bind("127.0.0.1:0")
-        .and_then(|listener| listener.local_addr())
-        .expect("failed to find a free port");
-    let address = free.to_string();
-    let command = Command::new(program)
+    let address = free_address().to_string();
+    let mut command = Command::new(program);
+    command
         .arg(format!("--config.file={}", config.display()))
         .arg(format!("--storage.tsdb.path={}", directory.path().join("data").display()))
-        .arg(format!("--web.listen-address={address}"))
-        .stderr(Stdio::null())
-        .spawn();
-    let mut server = Server(command.expect("failed to start prometheus"));
+        .arg(format!("--web.listen-address={address}"));
+    let mut server = Process::spawn_logged(&mut command, &directory.path().join("log"));
     let wanted: usize = jobs.iter().filter_map(|job| Some(job["static_configs"].as_array()?.len())).sum();
-    let started = Instant::now();
-    loop {
-        assert!(server.0.try_wait().is_ok_and(|status| status.is_none()), "prometheus exited: {}", json!(jobs));
-        assert!(started.elapsed() < Duration::from_secs(60), "timed out waiting for prometheus to list all targets");
-        let response = get(&address, "/api/v1/targets").unwrap_or_default();
+    let active = server.wait_until("Prometheus lists all targets", Duration::from_secs(60), || {
+        let response = get(&address, "/api/v1/targets")?;
         let list = |key: &str| response["data"][key].as_array().cloned().unwrap_or_default();
-        let (active, dropped) = (list("activeTargets"), list("droppedTargets"));
-        if active.len() + dropped.len() == wanted {
-            let mut kept = BTreeMap::<String, BTreeSet<String>>::new();
-            for target in active {
-                let pool = target["scrapePool"].as_str().unwrap_or_default().to_owned();
-                kept.entry(pool).or_default().insert(target["labels"].to_string());
-            }
-            return kept;
-        }
-        // There is no event to wait for: the API is polled until discovery has finished.
-        std::thread::sleep(Duration::from_millis(200));
+        Some(list("activeTargets")).filter(|active| active.len() + list("droppedTargets").len() == wanted)
+    });
+    let mut kept = BTreeMap::<String, BTreeSet<String>>::new();
+    for target in active {
+        let pool = target["scrapePool"].as_str().unwrap_or_default().to_owned();
+        kept.entry(pool).or_default().insert(target["labels"].to_string());
     }
+    kept
 }
 
 fn ours(jobs: &Jobs) -> BTreeMap<String, BTreeSet<String>> {
@@ -116,8 +97,7 @@ fn ours(jobs: &Jobs) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn a_real_prometheus_with_the_generated_rules_keeps_the_same_targets_with_the_same_labels() {
     let Some(program) = program() else {
-        eprintln!("\nSKIP comparing monitors with a real Prometheus: set BULKHEAD_PROMETHEUS_BIN to run it\n");
-        return;
+        return skip("comparing monitors with a real Prometheus", "set BULKHEAD_PROMETHEUS_BIN to run it");
     };
     let own = json!([
         {"sourceLabels": ["__meta_kubernetes_pod_label_app", "endpoint"], "separator": "/", "targetLabel": "path"},

@@ -24,7 +24,10 @@ async fn all_signals_arrive_once_in_order_and_unchanged() {
         }
     }
     for signal in Signal::ALL {
-        until("the edge has marked everything as delivered", || edge.ledger(signal).waiting.records == 0).await;
+        eventually_async("the edge has marked everything as delivered", TIMEOUT, || {
+            edge.ledger(signal).waiting.records == 0
+        })
+        .await;
         let (there, here) = (core.frames(signal), edge.frames(signal));
         assert_eq!(comparable(&there), comparable(&here), "{signal}");
         assert!(there.iter().all(|f| f.hops == 1), "{signal}");
@@ -59,12 +62,15 @@ async fn either_end_may_stop_and_start_again() {
             core.end(Vec::new()).await;
             listening.await.expect("the listener stops cleanly");
             // Quinn closes its socket a moment after the last connection.
-            until("the port is free", || std::net::UdpSocket::bind(address).is_ok()).await;
+            eventually_async("the port is free", TIMEOUT, || std::net::UdpSocket::bind(address).is_ok()).await;
             (core, _, listening) = scenario.core(address.port());
         }
     }
-    until("the core has all frames", || core.frames(Signal::Logs).len() >= n as usize).await;
-    until("the edge has marked everything as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    eventually_async("the core has all frames", TIMEOUT, || core.frames(Signal::Logs).len() >= n as usize).await;
+    eventually_async("the edge has marked everything as delivered", TIMEOUT, || {
+        edge.ledger(Signal::Logs).waiting.records == 0
+    })
+    .await;
     let items: Vec<u32> = core.frames(Signal::Logs).iter().map(|f| f.items).collect();
     assert_eq!(items, (1..=n).collect::<Vec<_>>(), "every frame arrives once and in order");
     edge.end(threads).await;
@@ -87,8 +93,10 @@ async fn every_shard_of_an_edge_arrives_once_across_its_restarts() {
         }
         assert!(edge.store.shards(Signal::Logs).iter().filter(|shard| shard.log.stats().items > 0).count() > 2);
         if round == 2 {
-            until("everything is delivered", || Signal::ALL.iter().all(|of| edge.ledger(*of).waiting.records == 0))
-                .await;
+            eventually_async("everything is delivered", TIMEOUT, || {
+                Signal::ALL.iter().all(|of| edge.ledger(*of).waiting.records == 0)
+            })
+            .await;
         }
         edge.end(threads).await;
     }

@@ -115,7 +115,7 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     let quarantined = [("leaver", "second"), ("leaver", "first"), ("successor", "its own")];
     assert_eq!(successor.quarantined(), quarantined.map(|(node, text)| (node.to_owned(), text.to_owned())));
     one.finish(Some(wire::UndeliveredRest { records: 5, bytes: 50, life: 1 })).await;
-    until("the remaining backlog is listed as orphaned", || orphans.all().len() == 1).await;
+    eventually_async("the remaining backlog is listed as orphaned", TIMEOUT, || orphans.all().len() == 1).await;
     leaving_node.end(Vec::new()).await;
 
     // Restoring the disk from before the cursors moved simulates a kill in the middle of the hand-over.

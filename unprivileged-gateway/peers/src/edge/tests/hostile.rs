@@ -116,7 +116,7 @@ async fn an_edge_without_a_valid_certificate_is_refused_with_the_reason() {
     let (core, address, _listening) = scenario.core(0);
     let edge = scenario.edge("edge", address);
     // The edge's certificate files are replaced before it first reads them.
-    let other = Authority::new(&scenario.dir.path().join("others")).expect("the second CA is created");
+    let other = CertificateAuthority::new(&scenario.dir.path().join("others")).expect("the second CA is created");
     let unknown = other.issue("edge", &["edge.example"]).expect("the certificate is issued");
     let mine = scenario.dir.path().join("tls/edge");
     for file in ["pem", "key"] {
@@ -124,12 +124,15 @@ async fn an_edge_without_a_valid_certificate_is_refused_with_the_reason() {
     }
     edge.offer(Signal::Logs, 1, body(1, 10)).await;
     let threads = edge.send();
-    until("the edge reports the reason", || edge.last_error(Signal::Logs).contains("rejected our certificate")).await;
+    eventually_async("the edge reports the reason", TIMEOUT, || {
+        edge.last_error(Signal::Logs).contains("rejected our certificate")
+    })
+    .await;
     let expired = scenario.authority.issue_expired("old", &["old.example"]).expect("the certificate is issued");
     let (_endpoint, connection) = scenario.dial(&expired, address).await;
     let why = connection.closed().await.to_string();
     assert!(why.contains("crypto") || why.contains("certificate"), "{why}");
-    until("the core counts both", || core.refused("handshake") >= 2).await;
+    eventually_async("the core counts both", TIMEOUT, || core.refused("handshake") >= 2).await;
     assert!(core.frames(Signal::Logs).is_empty());
     assert_eq!(edge.ledger(Signal::Logs).waiting.records, 1, "the record stays in the backlog");
     edge.end(threads).await;
@@ -220,7 +223,10 @@ async fn an_acknowledgement_of_unsent_frames_is_rejected() {
             }
         }
     });
-    until("the false acknowledgement is counted", || edge.telemetry.edges().distrusted_by("edge/core") > 0).await;
+    eventually_async("the false acknowledgement is counted", TIMEOUT, || {
+        edge.telemetry.edges().distrusted_by("edge/core") > 0
+    })
+    .await;
     let error = edge.last_error(Signal::Logs);
     assert!(error.contains("nothing is marked as delivered"), "{error}");
     assert_eq!((edge.ledger(Signal::Logs).waiting.records, edge.ledger(Signal::Logs).sent), (3, 0));
@@ -251,7 +257,7 @@ async fn frames_that_no_core_can_accept_are_quarantined_and_block_nothing() {
     edge.offer(Signal::Logs, 4, noise.collect()).await;
     edge.offer(Signal::Logs, 8, body(1, 10)).await;
     let threads = edge.send();
-    until("the backlog is empty", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    eventually_async("the backlog is empty", TIMEOUT, || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let ledger = edge.ledger(Signal::Logs);
     let aside: Vec<(&str, u64)> = ledger.quarantined.iter().map(|(why, loss)| (why.as_str(), loss.records)).collect();
     assert_eq!((ledger.sent, aside), (9, vec![("hops", 2), ("unfit", 4)]));

@@ -28,7 +28,7 @@ async fn a_restarted_edge_sends_only_the_records_within_max_age() {
 
     let edge = scenario.edge_with("edge", address, "max_age: 20m");
     let threads = edge.send();
-    until("the backlog is empty", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    eventually_async("the backlog is empty", TIMEOUT, || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let ledger = edge.ledger(Signal::Logs);
     assert_eq!((ledger.accepted, ledger.sent, ledger.dropped.get(MAX_AGE)), (36, 30, Some(&6)));
     assert_eq!(core.frames(Signal::Logs).iter().map(|frame| frame.items).collect::<Vec<_>>(), [10]);
@@ -46,7 +46,8 @@ async fn records_expire_while_no_core_responds() {
     (1..=3).for_each(|items| store_young(&edge, items, &[]));
     let ledgers = edge.store.log(Signal::Logs).expect("logs have a WAL").ledgers();
     ledgers.values().for_each(|ledger| ledger.drop_below(3, DropRule::MaxAge));
-    until("two frames are dropped", || edge.ledger(Signal::Logs).dropped.get(MAX_AGE) == Some(&3)).await;
+    eventually_async("two frames are dropped", TIMEOUT, || edge.ledger(Signal::Logs).dropped.get(MAX_AGE) == Some(&3))
+        .await;
     assert_eq!(edge.ledger(Signal::Logs).waiting.records, 3);
     edge.end(threads).await;
 }

@@ -10,7 +10,7 @@ mod slow_path;
 
 use super::receive::{Listener, Parts};
 use config::{Config, EdgeReceiver, FakeEnvironment, Request, load};
-use loadgen::certificates::{Authority, Pair};
+use loadgen::certificates::{CertificateAuthority, Pair};
 use model::envelope::{IntakeMetadata, Kind};
 use model::signal::Signal;
 use std::fmt::Write;
@@ -22,6 +22,7 @@ use store::budget::Budget;
 use store::intake::IncomingFrame;
 use telemetry::Telemetry;
 use telemetry::source::Source;
+use testkit::eventually_async;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wal::Frame;
 
@@ -34,7 +35,7 @@ const SENDERS: u32 = 8;
 /// The certificates and directories of one test.
 struct TestSetup {
     dir: tempfile::TempDir,
-    authority: Authority,
+    authority: CertificateAuthority,
     /// The number of shards of the gateways that are opened from now on.
     shards: usize,
 }
@@ -50,7 +51,7 @@ struct Gateway {
 impl TestSetup {
     fn new() -> TestSetup {
         let dir = tempfile::tempdir().expect("the directory is created");
-        let authority = Authority::new(&dir.path().join("tls")).expect("the CA is created");
+        let authority = CertificateAuthority::new(&dir.path().join("tls")).expect("the CA is created");
         TestSetup { authority, dir, shards: 1 }
     }
 
@@ -190,14 +191,6 @@ impl Gateway {
             store.close();
         });
         closed.await.expect("the store closes");
-    }
-}
-
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 

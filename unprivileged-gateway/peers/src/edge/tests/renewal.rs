@@ -26,7 +26,10 @@ fn flow(edge: &Arc<Gateway>) -> (DropGuard, tokio::task::JoinHandle<u32>) {
 async fn assert_delivered_once(core: &Gateway, edge: &Gateway, offered: u32) {
     assert!(offered > 100, "only {offered} frames were offered");
     for (at, signal) in Signal::ALL.into_iter().enumerate() {
-        until("the edge has marked everything as delivered", || edge.ledger(signal).waiting.records == 0).await;
+        eventually_async("the edge has marked everything as delivered", TIMEOUT, || {
+            edge.ledger(signal).waiting.records == 0
+        })
+        .await;
         let items: Vec<u32> = core.frames(signal).iter().map(|frame| frame.items).collect();
         assert_eq!(items, (1..=offered).filter(|n| *n as usize % 4 == at).collect::<Vec<_>>(), "{signal}");
     }
@@ -44,7 +47,7 @@ async fn a_renewed_certificate_applies_to_new_connections_only() {
     let edge = Arc::new(scenario.edge("edge", address));
     let threads = edge.send();
     let (enough, offering) = flow(&edge);
-    until("the edge is connected", || core.telemetry.edges().peers().len() == 1).await;
+    eventually_async("the edge is connected", TIMEOUT, || core.telemetry.edges().peers().len() == 1).await;
     let before = core.telemetry.edges().peers();
 
     let old = der(&scenario.dir.path().join("tls/core.pem"));
@@ -60,11 +63,12 @@ async fn a_renewed_certificate_applies_to_new_connections_only() {
             shown == old && begun.elapsed() < TIMEOUT,
             "the core presents an unknown certificate, or the renewal timed out"
         );
+        // This is a poll interval. Only a handshake shows which certificate the core has loaded.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // Records keep flowing on the connection opened under the old certificate.
     let sent = edge.ledger(Signal::Logs).sent;
-    until("more records are sent", || edge.ledger(Signal::Logs).sent > sent).await;
+    eventually_async("more records are sent", TIMEOUT, || edge.ledger(Signal::Logs).sent > sent).await;
     assert_eq!(core.telemetry.edges().peers(), before, "the connection is unchanged");
 
     drop(enough);
@@ -84,14 +88,14 @@ async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     let (enough, offering) = flow(&edge);
     let peer = || core.telemetry.edges().peers().into_values().next();
     let mut ports = std::collections::BTreeSet::new();
-    until("the edge has reconnected five times", || {
+    eventually_async("the edge has reconnected five times", TIMEOUT, || {
         ports.extend(peer().map(|peer| peer.address));
         ports.len() > 5
     })
     .await;
     // The edge reads its own certificate for each connection.
     scenario.authority.issue("edge", &["edge.example", "renewed.example"]).expect("the certificate is issued");
-    until("the core sees the edge's new certificate", || {
+    eventually_async("the core sees the edge's new certificate", TIMEOUT, || {
         peer().is_some_and(|peer| peer.certificate == ["edge.example", "renewed.example"])
     })
     .await;

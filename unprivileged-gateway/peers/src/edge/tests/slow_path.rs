@@ -50,6 +50,7 @@ fn forward(
     });
     tokio::spawn(async move {
         while let Some((at, datagram)) = due.recv().await {
+            // This sleep is the simulated delay of the path.
             sleep_until(at.into()).await;
             let target = *target.borrow();
             let _ = onto.send_to(&datagram, target).await;
@@ -73,7 +74,10 @@ async fn frames_are_bundled_on_a_narrow_path_and_arrive_unchanged() {
         edge.offer(Signal::Logs, n, [noise.clone(), rest].concat()).await;
     }
     let threads = edge.send();
-    until("the edge has marked everything as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    eventually_async("the edge has marked everything as delivered", TIMEOUT, || {
+        edge.ledger(Signal::Logs).waiting.records == 0
+    })
+    .await;
     let (there, here) = (core.frames(Signal::Logs), edge.frames(Signal::Logs));
     assert_eq!(comparable(&there), comparable(&here));
     assert!([Codec::Raw, Codec::Lz4].iter().all(|codec| there.iter().any(|f| f.codec == *codec)));
@@ -157,7 +161,10 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
         bundles
     });
     let threads = edge.send();
-    until("the edge has marked everything as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    eventually_async("the edge has marked everything as delivered", TIMEOUT, || {
+        edge.ledger(Signal::Logs).waiting.records == 0
+    })
+    .await;
     assert_eq!(edge.ledger(Signal::Logs).sent, 400);
     edge.end(threads).await;
     assert_eq!(core.await.expect("the fake core stops"), 1, "only one bundle is sent");

@@ -51,7 +51,7 @@ async fn an_export_is_stored_unchanged_and_gets_an_empty_partial_success() -> Ou
     assert_eq!((got[0].peer.as_str(), &got[0].body[..]), ("127.0.0.1", &logs(3, 20).encode_to_vec()[..]));
     let _: ExportTraceServiceResponse = call(&mut grpc, TRACES, traces(2)).await?;
     assert_eq!((listeners.intake.got()[1].signal, listeners.intake.got()[1].items), (Signal::Traces, 2));
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -68,7 +68,7 @@ async fn gzip_zstd_and_large_messages_are_accepted() -> Outcome {
     let bodies: Vec<usize> = listeners.intake.got().iter().map(|got| got.body.len()).collect();
     assert_eq!(bodies[0], logs(12_000, 1000).encoded_len());
     assert_eq!(bodies[1..], [logs(500, 20).encoded_len(); 2]);
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -219,6 +219,6 @@ async fn broken_framing_is_a_status_and_not_a_closed_connection() -> Outcome {
     let (code, _) = raw(listeners.grpc, &[("content-type", "application/grpcx")], framed(0, &whole)).await?;
     assert_eq!(code, 415);
     assert_eq!(listeners.intake.got().len(), 5);
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }

@@ -40,7 +40,7 @@ async fn decompression_bombs_are_refused_in_every_compression() -> Outcome {
     let (code, headers) = raw(listeners.grpc, &[("grpc-encoding", "gzip")], framed(1, &bomb(gzip))).await?;
     assert_eq!((code, headers.get("grpc-status-details-bin")), (8, None));
     assert!(listeners.intake.got().is_empty());
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -111,7 +111,7 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
     }
     assert_eq!(listeners.intake.got().len(), kept);
     assert!((200..1800).contains(&fine), "{fine} of 2000 were accepted; the mutations do not test both outcomes");
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -135,7 +135,7 @@ async fn mutated_compressed_bodies_are_accepted_or_refused_cleanly() -> Outcome 
         let codes = [StatusCode::OK, StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE];
         assert!(codes.contains(&status), "{name}: {status}");
     }
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 

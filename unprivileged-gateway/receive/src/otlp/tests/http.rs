@@ -29,7 +29,7 @@ async fn a_protobuf_export_is_stored_unchanged_and_gets_an_empty_partial_success
     assert_eq!(*listeners.tally.accepted.lock().unwrap(), 3);
     let (status, ..) = send(listeners.http, post("/v1/traces", &[], traces(2).encode_to_vec())).await?;
     assert_eq!((status, listeners.intake.got()[1].items), (StatusCode::OK, 2));
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -72,7 +72,7 @@ async fn every_compression_is_decoded_before_the_body_is_stored() -> Outcome {
         assert_eq!(status, StatusCode::OK, "{name}");
         assert_eq!(&listeners.intake.got()[n].body[..], &body[..], "{name}");
     }
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 

@@ -8,7 +8,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tonic::client::Grpc;
 
-const SOON: Duration = Duration::from_secs(5);
+/// Moves tokio's clock forward.
+async fn advance(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+/// Waits until the listeners have read what was written to their two connections. They run on this test's only thread,
+/// so they have done that once they have served a later request.
+async fn wait_for_first_bytes(listeners: &TestReceiver) -> Outcome {
+    listeners.tally.open.subscribe().wait_for(|open| *open == 2).await?;
+    send(listeners.http, post("/v1/logs", &[], logs(1, 1).encode_to_vec())).await.map(drop)
+}
 
 fn aged(age: Duration) -> TestReceiver {
     open_with(config::Otlp { max_connection_age: age, ..config() }, &[], 64 << 20, FakeIntake::new())
@@ -46,27 +58,27 @@ async fn an_old_grpc_connection_finishes_its_requests_and_accepts_no_more() -> O
     listeners.tally.open.subscribe().wait_for(|open| *open == 0).await?;
     // A client with a channel reconnects for its next request.
     let mut grpc = Grpc::new(channel(listeners.grpc).await?);
-    for _ in 0..5 {
+    for _ in 0..3 {
         // The client cancels a request that it had queued on a connection which then closes, and senders retry it.
         match export_logs(&mut grpc, logs(1, 1)).await {
             Err(status) if status.code() == tonic::Code::Cancelled => export_logs(&mut grpc, logs(1, 1)).await?,
             result => result?,
         };
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        timeout(SOON, listeners.tally.open.subscribe().wait_for(|open| *open == 0)).await??;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn an_old_http_connection_announces_its_close() -> Outcome {
-    let listeners = aged(Duration::from_millis(300));
+    let listeners = aged(Duration::from_secs(30));
     let socket = dial(listeners.http).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
     let driver = tokio::spawn(connection);
     let request = || post("/v1/logs", &[], logs(1, 1).encode_to_vec());
     let (status, headers, _) = read(sender.send_request(request()).await?).await?;
     assert_eq!((status, headers.get(header::CONNECTION)), (StatusCode::OK, None));
-    tokio::time::sleep(Duration::from_millis(400)).await;
+    advance(Duration::from_secs(40)).await;
     let (status, headers, _) = read(sender.send_request(request()).await?).await?;
     assert_eq!((status, headers[header::CONNECTION].as_bytes()), (StatusCode::OK, &b"close"[..]));
     timeout(SOON, driver).await??.ok();
@@ -86,7 +98,7 @@ async fn a_stop_lets_requests_in_flight_finish_and_accepts_no_new_ones() -> Outc
     let idle = dial(listeners.http).await?;
     listeners.intake.offers().wait_for(|offers| *offers == 2).await?;
     listeners.stop.take().map(|stop| stop.send(()));
-    eventually("the listeners are closed", || std::net::TcpStream::connect(listeners.grpc).is_err()).await;
+    eventually_async("the listeners are closed", SOON, || std::net::TcpStream::connect(listeners.grpc).is_err()).await;
     assert!(!listeners.served.is_finished());
     listeners.intake.open(true);
     grpc.await??;
@@ -115,11 +127,8 @@ async fn a_slow_request_head_times_out_and_an_idle_connection_does_not() -> Outc
     let mut idle = dial(listeners.http).await?;
     let mut slow = dial(listeners.http).await?;
     slow.write_all(b"POST /v1/lo").await?;
-    listeners.tally.open.subscribe().wait_for(|open| *open == 2).await?;
-    tokio::time::sleep(Duration::from_millis(100)).await; // Lets the first bytes reach the listener.
-    tokio::time::pause();
-    tokio::time::advance(header_timeout::HEAD + Duration::from_millis(1)).await;
-    tokio::time::resume();
+    wait_for_first_bytes(&listeners).await?;
+    advance(header_timeout::HEAD + Duration::from_millis(1)).await;
     assert_eq!(timeout(SOON, slow.read(&mut [0; 100])).await??, 0, "closed without a response");
     let body = logs(1, 1).encode_to_vec();
     let head = format!(
@@ -139,11 +148,8 @@ async fn a_silent_grpc_connection_is_closed_and_http_1_is_referred_to_the_other_
     let mut silent = dial(listeners.grpc).await?;
     let mut slow_client = dial(listeners.grpc).await?;
     slow_client.write_all(b"PRI * HT").await?;
-    listeners.tally.open.subscribe().wait_for(|open| *open == 2).await?;
-    tokio::time::sleep(Duration::from_millis(100)).await; // Lets the first bytes reach the listener.
-    tokio::time::pause();
-    tokio::time::advance(connection::HANDSHAKE + Duration::from_millis(1)).await;
-    tokio::time::resume();
+    wait_for_first_bytes(&listeners).await?;
+    advance(connection::HANDSHAKE + Duration::from_millis(1)).await;
     assert_eq!(timeout(SOON, silent.read(&mut [0; 10])).await??, 0);
     assert_eq!(timeout(SOON, slow_client.read(&mut [0; 10])).await??, 0);
     let mut lost = dial(listeners.grpc).await?;

@@ -27,12 +27,17 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message;
 use std::net::SocketAddr;
 use std::sync::Mutex;
+use std::time::Duration;
 use store::budget::Budget;
 use store::intake::{IncomingFrame, Refusal};
 use telemetry::attribution::RequestAttribution;
+use testkit::eventually_async;
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+
+/// The timeout of waits. It is shorter than the listener's own timeouts, which would also release a request's memory.
+pub(crate) const SOON: Duration = Duration::from_secs(5);
 
 pub(crate) type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
@@ -160,6 +165,12 @@ pub(crate) struct TestReceiver {
     pub(crate) served: JoinHandle<()>,
 }
 
+impl TestReceiver {
+    async fn permits_released(&self) {
+        eventually_async("the permits are released", SOON, || self.budget.used() == 0).await;
+    }
+}
+
 pub(crate) fn config() -> config::Otlp {
     let any = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
     config::Otlp { grpc: any, http: any, ..Default::default() }
@@ -184,17 +195,6 @@ pub(crate) fn open_with(config: config::Otlp, hosts: &[&str], budget: u64, intak
 
 pub(crate) fn open_listeners() -> TestReceiver {
     open_with(config(), &[], 64 << 20, FakeIntake::new())
-}
-
-/// Polls for a condition that no event signals, such as a released permit. Panics after 5 s.
-pub(crate) async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
-    for _ in 0..500 {
-        if is() {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    panic!("timed out after 5 s waiting until {what}");
 }
 
 fn text(value: &str) -> Option<AnyValue> {

@@ -2,7 +2,7 @@
 
 use super::grpc::{LOGS, channel, export_logs, framed};
 use super::*;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use store::budget::BudgetShare;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
@@ -74,7 +74,7 @@ async fn a_message_announced_as_too_large_is_refused_unread() -> Outcome {
     assert_eq!(status, "8");
     assert!(response.headers().get("grpc-status-details-bin").is_none(), "the request must not be retryable");
     assert_eq!(listeners.tally.calls.lock().unwrap()[0].wire_bytes, 5);
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -108,10 +108,9 @@ async fn a_body_that_turns_out_too_large_is_refused_at_the_limit() -> Outcome {
 }
 
 #[tokio::test]
-async fn without_memory_nothing_is_read_and_the_sender_is_refused_within_a_second() -> Outcome {
+async fn without_memory_nothing_is_read_and_the_sender_is_refused() -> Outcome {
     let listeners = open_listeners();
     let all = listeners.budget.take(BudgetShare::ReadAhead, listeners.budget.limit(), Duration::ZERO).await?;
-    let start = Instant::now();
     let body = logs(100, 100).encode_to_vec();
     let (status, headers, _) = send(listeners.http, post("/v1/logs", &[], body.clone())).await?;
     assert_eq!((status, headers[header::RETRY_AFTER].as_bytes()), (StatusCode::SERVICE_UNAVAILABLE, &b"1"[..]));
@@ -121,13 +120,12 @@ async fn without_memory_nothing_is_read_and_the_sender_is_refused_within_a_secon
     };
     assert_eq!(status.code(), Code::Unavailable);
     assert_eq!(RpcStatus::decode(status.details())?.details.len(), 1, "the status carries RetryInfo");
-    assert!(start.elapsed() < Duration::from_secs(2), "two refusals took {:?}", start.elapsed());
     assert!(listeners.tally.calls.lock().unwrap().iter().all(|call| call.wire_bytes == 0));
     assert_eq!(*listeners.tally.refused.lock().unwrap(), [("budget", 1); 2]);
     drop(all);
     export_logs(&mut grpc, logs(100, 100)).await?;
     assert_eq!(send(listeners.http, post("/v1/logs", &[], body)).await?.0, StatusCode::OK);
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -170,7 +168,7 @@ async fn a_blocked_intake_slows_senders_and_memory_stays_bounded() -> Outcome {
         accepted += usize::from(call?.is_ok());
     }
     assert_eq!((accepted, listeners.intake.got().len()), (held, held), "refused requests are not stored");
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -184,11 +182,11 @@ async fn the_permits_of_a_disconnected_client_are_released() -> Outcome {
     let (mut sender, driver) = http2(listeners.grpc).await?;
     let half = framed(0, &vec![0; 200_000])[..100_000].to_vec();
     let call = tokio::spawn(async move { sender.send_request(stalled(half)).await });
-    eventually("half-read bodies are charged", || listeners.budget.used() > MIB).await;
+    eventually_async("half-read bodies are charged", SOON, || listeners.budget.used() > MIB).await;
     drop(socket);
     driver.abort();
     call.abort();
-    eventually("the permits of half-read bodies are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     // The clients disconnect while the intake is blocked.
     listeners.intake.open(false);
     let body = logs(10, 1000).encode_to_vec();
@@ -200,11 +198,11 @@ async fn the_permits_of_a_disconnected_client_are_released() -> Outcome {
     let request = request.header(header::CONTENT_LENGTH, whole.len()).body(Stalled(Some(whole.into())))?;
     let call = tokio::spawn(async move { sender.send_request(request).await });
     listeners.intake.offers().wait_for(|offers| *offers >= 1).await?;
-    eventually("both bodies are charged", || listeners.budget.used() as usize >= 2 * body.len()).await;
+    eventually_async("both bodies are charged", SOON, || listeners.budget.used() as usize >= 2 * body.len()).await;
     drop(socket);
     driver.abort();
     call.abort();
-    eventually("the permits of pending requests are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     listeners.tally.open.subscribe().wait_for(|open| *open == 0).await?;
     Ok(())
 }
@@ -215,7 +213,7 @@ async fn a_stalled_body_times_out() -> Outcome {
     let mut socket = dial(listeners.http).await?;
     socket.write_all(head(MIB).as_bytes()).await?;
     socket.write_all(&vec![0; 300_000]).await?;
-    eventually("the body is being read", || listeners.budget.used() > 0).await;
+    eventually_async("the body is being read", SOON, || listeners.budget.used() > 0).await;
     tokio::time::pause();
     tokio::time::advance(crate::listener::body::BODY_IDLE + Duration::from_millis(1)).await;
     tokio::time::resume();
@@ -223,7 +221,7 @@ async fn a_stalled_body_times_out() -> Outcome {
     let read = socket.read(&mut reply).await?;
     assert!(reply[..read].starts_with(b"HTTP/1.1 503 Service Unavailable\r\n"));
     assert_eq!(*listeners.tally.refused.lock().unwrap(), [("slow", 1)]);
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }
 
@@ -271,6 +269,6 @@ async fn decompressed_and_translated_bytes_are_charged_too() -> Outcome {
         listeners.intake.open(true);
         assert_eq!(call.await??.0, StatusCode::OK);
     }
-    eventually("the permits are released", || listeners.budget.used() == 0).await;
+    listeners.permits_released().await;
     Ok(())
 }

@@ -175,7 +175,7 @@ fn a_full_wal_keeps_the_probe_waiting_in_order_and_the_other_stream_continues() 
     connection.stacks(1, 1);
     assert_eq!(connection.durable(), (StreamId::Profiles, 1), "stacks do not wait for space in the logs' WAL");
     let refused = |g: &Gateway| g.telemetry.refused_by_reason(Signal::Logs)["full"];
-    eventually("a refusal is counted", || refused(&gateway) > 0);
+    eventually("a refusal is counted", TIMEOUT, || refused(&gateway) > 0);
     assert_eq!(
         gateway.telemetry.sources().iter().map(|s| s.refused).max(),
         Some(1),
@@ -208,7 +208,9 @@ fn the_status_shows_the_connected_probe_and_the_last_error() {
         connection.emit(0, &Message::Status(Box::new(status)), b"");
     }
     let third = |status: &ipc::Status| status.cpus[0].samples == 291;
-    eventually("three status messages arrive", || gateway.probe_state.shown().status.as_ref().is_some_and(third));
+    eventually("three status messages arrive", TIMEOUT, || {
+        gateway.probe_state.shown().status.as_ref().is_some_and(third)
+    });
     let shown = gateway.probe_state.shown();
     assert!(shown.connected && shown.configured);
     assert_eq!(shown.hello.map(|hello| hello.start), Some("07".repeat(16)));
@@ -217,7 +219,7 @@ fn the_status_shows_the_connected_probe_and_the_last_error() {
     assert_eq!(gateway.telemetry.probe().samples(), (291, 0));
     connection.emit(0, &Message::Hello(hello(7)), b"");
     connection.hung_up();
-    eventually("the probe is disconnected", || !gateway.probe_state.is_connected());
+    eventually("the probe is disconnected", TIMEOUT, || !gateway.probe_state.is_connected());
     let error = gateway.probe_state.shown().last_error.expect("the error is recorded");
     assert!(error.text.contains("second Hello"), "{error:?}");
     gateway.end();

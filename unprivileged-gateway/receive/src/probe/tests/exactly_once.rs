@@ -47,7 +47,7 @@ fn windows_of_one_probe_start_are_stored_exactly_once_across_starts_of_the_gatew
         if round % 2 == 0 {
             connection.until(StreamId::Profiles, sent);
         } else {
-            eventually("something is appended", || connection.durable().1 > 0);
+            eventually("something is appended", TIMEOUT, || connection.durable().1 > 0);
         }
         drop(connection);
         gateway.end();

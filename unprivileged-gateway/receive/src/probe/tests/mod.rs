@@ -24,6 +24,7 @@ use store::Store;
 use store::budget::Budget;
 use store::enrich::lines::LogFileMetadata;
 use telemetry::Telemetry;
+use testkit::eventually;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// No passing test takes this long.
@@ -272,13 +273,4 @@ pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
 /// The metadata source of a gateway without Kubernetes.
 pub(super) fn empty_metadata() -> LogFileMetadata {
     LogFileMetadata::new(PodIndex::default(), TIMEOUT)
-}
-
-/// Waits for something that happens on another thread.
-pub(super) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is() {
-        assert!(begun.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }

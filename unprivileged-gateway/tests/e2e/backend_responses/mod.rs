@@ -11,9 +11,9 @@ mod profiles;
 mod refusals;
 mod traces;
 
+use e2e::eventually;
 use e2e::gateway::{Gateway, Setup};
 use e2e::http::{self, Response};
-use e2e::wait_for;
 use loadgen::sink::Sink;
 use loadgen::sink::record::RecordKind;
 use loadgen::wire::{put_bytes, put_fixed, put_int};
@@ -119,9 +119,7 @@ fn meanwhile<T>(
         }
         assert!(begun.elapsed() < SETTLED, "timed out after {SETTLED:?} waiting for: {what}");
         accepted(setup, signal, &request("steady", &[record(seq)]));
-        wait_for("the following valid record arrives", PROMPT, || {
-            (arrived(sink, lane, STEADY) == (seq + 1, 0)).then_some(())
-        });
+        eventually("the following valid record arrives", PROMPT, || arrived(sink, lane, STEADY) == (seq + 1, 0));
     }
     unreachable!("the loop is infinite")
 }
@@ -133,7 +131,7 @@ fn meanwhile_lines<T>(what: &str, setup: &Setup, sink: &Sink, found: impl FnMut(
 
 /// Waits until a destination is idle and has no backlog, and checks that its ledger adds up.
 fn idle(gateway: &Gateway, kind: &str, name: &str) {
-    let row = wait_for("the backlog is empty", SETTLED, || {
+    let row = eventually("the backlog is empty", SETTLED, || {
         let status = gateway.status();
         let rows = status["destinations"].as_array().cloned().unwrap_or_default();
         let row = rows.into_iter().find(|row| row["kind"] == kind && row["name"] == name)?;

@@ -29,7 +29,7 @@ async fn spans_arrive_once_at_a_server_that_compresses_its_responses() {
         for n in 0..50 {
             accepted(&setup, "traces", &request("shop", &[good(GOOD, 2 * n), good(GOOD, 2 * n + 1)]));
         }
-        wait_for("every span", PROMPT, || (arrived(&sink, RecordKind::OtlpTraces, GOOD).0 == 100).then_some(()));
+        eventually("every span", PROMPT, || arrived(&sink, RecordKind::OtlpTraces, GOOD).0 == 100);
         idle(&gateway, "otlp", "tempo");
         assert_eq!(
             (arrived(&sink, RecordKind::OtlpTraces, GOOD), gateway.destination("otlp", "tempo").sent),

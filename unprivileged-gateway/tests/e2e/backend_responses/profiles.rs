@@ -45,7 +45,7 @@ async fn a_profile_that_pyroscope_refuses_blocks_no_other() {
         push(&setup, "bad", bad);
         let good = format!("good{n}");
         push(&setup, &good, &pprof(0, 0));
-        wait_for("the following valid profile arrives", PROMPT, || (times(&sink, &good) == 1).then_some(()));
+        eventually("the following valid profile arrives", PROMPT, || times(&sink, &good) == 1);
     }
     idle(&gateway, "pyroscope", "p");
     let held = quarantine(&setup);
@@ -63,9 +63,9 @@ async fn a_profile_above_the_burst_blocks_no_other() {
     for n in 0..5 {
         let good = format!("good{n}");
         push(&setup, &good, &pprof(0, 0));
-        wait_for("the following valid profile arrives", PROMPT, || (times(&sink, &good) == 1).then_some(()));
+        eventually("the following valid profile arrives", PROMPT, || times(&sink, &good) == 1);
     }
-    let row = wait_for("the valid profiles are counted as sent", PROMPT, || {
+    let row = eventually("the valid profiles are counted as sent", PROMPT, || {
         Some(gateway.destination("pyroscope", "p")).filter(|row| row.sent == 5)
     });
     assert!(row.adds_up() && row.waiting + row.quarantined == 1, "{row:?}");

@@ -2,15 +2,12 @@
 
 use super::*;
 use crate::shared;
-use e2e::binary;
 use e2e::load::sink;
 use loadgen::sink::fault::Fault;
-use std::process::Command;
 
 /// Runs a command against the gateway of `setup`, and returns its output if it succeeds.
 fn run_command(setup: &Setup, words: &[&str]) -> Option<String> {
-    let output = Command::new(binary("gateway")).args(words).arg("-c").arg(setup.write()).output();
-    let output = output.expect("run the command");
+    let output = setup.run(words);
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -23,7 +20,7 @@ async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
     let setup = Setup::default().loki("logs", sink.loki, "timeout: 3s");
     let gateway = setup.start();
     accepted(&setup, "logs", &request("cart", &lines(1, 1, 0)));
-    let reported = wait_for("`wal set-aside` reports the record", SETTLED, || {
+    let reported = eventually("`wal set-aside` reports the record", SETTLED, || {
         run_command(&setup, &["wal", "set-aside", "loki/logs"])
     });
     assert!(reported.contains("cart"), "{reported}");
@@ -47,8 +44,8 @@ async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_health
         accepted(&setup, "logs", &request("shop", &lines(sender, LINES, 1_000)));
     }
     let all = u64::from(REQUESTS) * LINES;
-    wait_for("the backlog shrinks to its limit", SETTLED, || {
-        (gateway.destination("loki", "archive").waiting <= all * 2 / 3).then_some(())
+    eventually("the backlog shrinks to its limit", SETTLED, || {
+        gateway.destination("loki", "archive").waiting <= all * 2 / 3
     });
     archive.fault(Fault::default());
     idle(&gateway, "loki", "archive");

@@ -2,12 +2,10 @@
 
 use super::*;
 use crate::shared;
-use e2e::binary;
 use e2e::load::sink;
 use loadgen::sink::fault::{Fault, InvalidResponse};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
 
 const GOOD: u32 = 0x600d;
 const BAD: u32 = 0xbad;
@@ -67,7 +65,7 @@ fn row(gateway: &Gateway, name: &str) -> Value {
 }
 
 fn command(setup: &Setup, words: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(binary("gateway")).args(words).arg("-c").arg(setup.write()).output().unwrap();
+    let output = setup.run(words);
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
@@ -87,7 +85,7 @@ async fn a_backend_that_refuses_everything_is_reported_and_waited_for() {
         sink.fault(fault);
         send_round(&setup, round);
         for (_, name) in DESTINATIONS {
-            let row = wait_for("the refusal is reported", SETTLED, || {
+            let row = eventually("the refusal is reported", SETTLED, || {
                 Some(row(&gateway, name)).filter(|row| row["refusal"].is_object())
             });
             let reported = row["refusal"]["text"].as_str().unwrap();
@@ -127,8 +125,8 @@ async fn a_backend_that_fails_every_second_request_gets_everything() {
     let gateway = setup.start();
     for round in 0..20 {
         send_round(&setup, round);
-        wait_for("the records of the round arrive", PROMPT, || {
-            (arrived(&sink, RecordKind::Loki, GOOD).0 == 10 * (round + 1)).then_some(())
+        eventually("the records of the round arrive", PROMPT, || {
+            arrived(&sink, RecordKind::Loki, GOOD).0 == 10 * (round + 1)
         });
     }
     all_arrived(&gateway, &sink, 200);
@@ -144,9 +142,9 @@ async fn a_program_whose_lines_all_fail_is_named_and_delays_no_other() {
     let bad = lines(BAD, 30_000, 0);
     for (seq, bad) in (0..).zip(bad.chunks(1_000)) {
         accepted(&setup, "logs", &[request("cart", bad), request("shop", &[line(GOOD, seq, 0, &[])])].concat());
-        wait_for("the good line", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (seq + 1, 0)).then_some(()));
+        eventually("the good line", PROMPT, || arrived(&sink, RecordKind::Loki, GOOD) == (seq + 1, 0));
     }
-    wait_for("the good lines count as sent", PROMPT, || (gateway.destination("loki", "l").sent == 30).then_some(()));
+    eventually("the good lines count as sent", PROMPT, || gateway.destination("loki", "l").sent == 30);
     assert!(row(&gateway, "l")["summary"].as_str().unwrap().contains("cart"), "{:#}", row(&gateway, "l"));
     sink.fault(Fault::default());
     idle(&gateway, "loki", "l");
@@ -206,7 +204,7 @@ fn flood(setup: &Setup, is_full: impl Fn() -> bool) -> u64 {
         (0..100).map(|i| format!("{:016x}", (seq * 100 + i).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect::<String>()
     };
     let mut sent = 0;
-    wait_for("the quarantine is full", SETTLED, || {
+    eventually("the quarantine is full", SETTLED, || {
         let records: Vec<_> =
             (sent..sent + 300).map(|seq| line(BAD, seq, 0, &[(6, &attribute("a", &noise(seq)))])).collect();
         sent += if post(setup, "logs", &request("cart", &records)).status == 200 { 300 } else { 0 };
@@ -223,9 +221,9 @@ async fn a_full_quarantine_stops_the_destination_and_loses_nothing() {
     let gateway = setup.start();
     let sent = flood(&setup, || row(&gateway, "l")["quarantine_full"] == true);
     sink.fault(Fault::default());
-    wait_for("replays make room for the rest", SETTLED, || {
+    eventually("replays make room for the rest", SETTLED, || {
         command(&setup, &["wal", "quarantine", "replay"]);
-        (arrived(&sink, RecordKind::Loki, BAD).0 == sent).then_some(())
+        arrived(&sink, RecordKind::Loki, BAD).0 == sent
     });
     idle(&gateway, "loki", "l");
     assert_eq!(gateway.destination("loki", "l").dropped, 0);
@@ -242,7 +240,7 @@ async fn with_the_rule_to_drop_a_full_quarantine_keeps_its_records_and_stops_not
     let sent = flood(&setup, || gateway.destination("loki", "l").dropped > 0);
     idle(&gateway, "loki", "l");
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 1, 0)));
-    wait_for("a good line", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (1, 0)).then_some(()));
+    eventually("a good line", PROMPT, || arrived(&sink, RecordKind::Loki, GOOD) == (1, 0));
     let dropped = setup.metric("bulkhead_destination_dropped_records_total", "quarantine_full").unwrap() as u64;
     sink.fault(Fault::default());
     command(&setup, &["wal", "quarantine", "replay"]);
@@ -278,5 +276,5 @@ async fn a_connection_that_only_fails_is_replaced() {
     let setup = Setup::default().loki("l", Some(stale_balancer(sink.loki.unwrap())), "");
     let _gateway = setup.start();
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 1, 0)));
-    wait_for("the line arrives", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (1, 0)).then_some(()));
+    eventually("the line arrives", PROMPT, || arrived(&sink, RecordKind::Loki, GOOD) == (1, 0));
 }

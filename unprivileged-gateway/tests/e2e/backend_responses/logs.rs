@@ -3,10 +3,8 @@
 use super::*;
 use crate::shared;
 use e2e::load::sink;
-use e2e::{binary, free_port};
 use loadgen::sink::fault::Fault;
 use loadgen::sink::settings::{Loki, Settings};
-use std::process::Command;
 
 const BAD: u32 = 0xbad;
 const GOOD: u32 = 0x600d;
@@ -130,7 +128,7 @@ async fn a_loki_that_accepts_no_metadata_gets_lines_without_it_or_the_failure_is
     let (setup, gateway, sink) = scenario(Loki { allow_structured_metadata: false, ..Loki::default() }).await;
     let records: Vec<_> = (0..40).map(|seq| line(GOOD, seq, 0, &[(6, &attribute("a", "b"))])).collect();
     accepted(&setup, "logs", &request("shop", &records));
-    let row = wait_for("the lines arrive or the error is reported", SETTLED, || {
+    let row = eventually("the lines arrive or the error is reported", SETTLED, || {
         let row = gateway.destination("loki", "logs");
         let is_reported = row.last_error.contains("allow_structured_metadata");
         (arrived(&sink, RecordKind::Loki, GOOD).0 == 40 || row.quarantined > 0 || is_reported && row.waiting == 40)
@@ -145,8 +143,8 @@ async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { block_ingestion_until_s: 1 << 32, ..Loki::default() }).await;
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 7, 0)));
-    wait_for("a push to Loki", SETTLED, || sink.report(false).discarded.get("blocked_ingestion").copied());
-    let row = wait_for("the result of the push is reported", PROMPT, || {
+    eventually("a push to Loki", SETTLED, || sink.report(false).discarded.get("blocked_ingestion").copied());
+    let row = eventually("the result of the push is reported", PROMPT, || {
         let row = gateway.destination("loki", "logs");
         (row.sent > 0 || row.last_error.contains("ingestion blocked")).then_some(row)
     });
@@ -169,9 +167,9 @@ async fn only_the_line_that_exceeds_a_limit_is_quarantined_and_can_be_replayed()
         let records = [&good[n * 10..n * 10 + 5], &[bad], &good[n * 10 + 5..(n + 1) * 10]].concat();
         accepted(&setup, "logs", &request("shop", &records));
         let settled = (n as u64 + 1) * 11;
-        wait_for("all records are sent or quarantined", SETTLED, || {
+        eventually("all records are sent or quarantined", SETTLED, || {
             let row = gateway.destination("loki", "logs");
-            (row.waiting == 0 && row.sent + row.quarantined == settled).then_some(())
+            row.waiting == 0 && row.sent + row.quarantined == settled
         });
         let held = quarantine(&setup);
         assert_eq!(assert_alone(&held[n..], &[text]), 1, "{held:#?}");
@@ -181,9 +179,7 @@ async fn only_the_line_that_exceeds_a_limit_is_quarantined_and_can_be_replayed()
     assert_eq!((arrived(&sink, RecordKind::Loki, GOOD), arrived(&sink, RecordKind::Loki, BAD)), ((30, 0), (0, 0)));
 
     sink.set(Settings::default());
-    let mut replay = Command::new(binary("gateway"));
-    replay.args(["wal", "quarantine", "replay", "loki/logs", "-c"]).arg(setup.write());
-    replay.output().expect("run the command");
+    setup.run(&["wal", "quarantine", "replay", "loki/logs"]);
     assert_eq!(
         (arrived(&sink, RecordKind::Loki, GOOD), arrived(&sink, RecordKind::Loki, BAD)),
         ((30, 0), (1, 0)),
@@ -197,9 +193,9 @@ async fn a_line_too_far_behind_its_stream_goes_into_a_separate_stream() {
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let old = line_at(unix_ns() - 3 * 3_600_000_000_000, BAD, 0, 0, &[]);
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 5, 0)));
-    wait_for("the newer lines arrive", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (5, 0)).then_some(()));
+    eventually("the newer lines arrive", PROMPT, || arrived(&sink, RecordKind::Loki, GOOD) == (5, 0));
     accepted(&setup, "logs", &request("shop", &[&[old][..], &lines(GOOD, 10, 0)[5..]].concat()));
-    wait_for("all records arrive", PROMPT, || (arrived(&sink, RecordKind::Loki, BAD) == (1, 0)).then_some(()));
+    eventually("all records arrive", PROMPT, || arrived(&sink, RecordKind::Loki, BAD) == (1, 0));
     assert_eq!(arrived(&sink, RecordKind::Loki, GOOD), (10, 0), "the other lines should not be sent twice");
     let row = gateway.destination("loki", "logs");
     assert_eq!(row.quarantined, 0, "{row:?}");
@@ -214,12 +210,10 @@ async fn a_good_line_behind_3000_refused_ones_waits_for_few_commits() {
     let gateway = setup.start();
     accepted(&setup, "logs", &request("a-service-with-a-name-over-the-limit", &lines(BAD, 3_000, 0)));
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 1, 0)));
-    wait_for("the good line", SETTLED, || (arrived(&sink, RecordKind::Loki, GOOD) == (1, 0)).then_some(()));
+    eventually("the good line", SETTLED, || arrived(&sink, RecordKind::Loki, GOOD) == (1, 0));
     let commits = setup.metric("bulkhead_wal_commit_seconds_count", "\"quarantine\"").expect("the metric should exist");
     assert!(commits < 300.0, "{commits} commits for 3000 records");
-    wait_for("all records are quarantined", SETTLED, || {
-        (gateway.destination("loki", "logs").quarantined == 3_000).then_some(())
-    });
+    eventually("all records are quarantined", SETTLED, || gateway.destination("loki", "logs").quarantined == 3_000);
     idle(&gateway, "loki", "logs");
 }
 
@@ -230,11 +224,11 @@ async fn a_destination_on_loopback_bypasses_the_proxy_from_the_environment() {
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     // Nothing listens on this port.
-    let proxy = format!("http://127.0.0.1:{}", free_port());
+    let proxy = format!("http://{}", e2e::free_address());
     let named = ["HTTP_PROXY", "http_proxy", "ALL_PROXY"].map(|name| format!("{name}={proxy}"));
     let without = ["-u", "NO_PROXY", "-u", "no_proxy"].map(str::to_owned);
     let mut gateway = setup.spawn(&[&["env".to_owned()][..], &without, &named, &setup.command()].concat());
     gateway.wait_ready(e2e::gateway::READY_MAX);
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 10, 0)));
-    wait_for("every line", PROMPT, || (arrived(&sink, RecordKind::Loki, GOOD) == (10, 0)).then_some(()));
+    eventually("every line", PROMPT, || arrived(&sink, RecordKind::Loki, GOOD) == (10, 0));
 }
