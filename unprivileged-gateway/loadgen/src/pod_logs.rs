@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 /// The kubelet's default for `containerLogMaxFiles`.
 const FILES_KEPT: usize = 5;
+const DELETED_KEPT_OPEN: usize = 16;
 const LINES_PER_WRITE: usize = 64;
 /// The runtime splits a longer line into partial records.
 const RECORD_BYTES: usize = 16 << 10;
@@ -127,6 +128,10 @@ struct Container {
     pending: [Vec<u8>; 2],
     rotated: VecDeque<(Instant, PathBuf)>,
     rotated_at: Timestamp,
+    /// The last files that compression deleted. They stay open, so that the file system cannot give their inodes to the
+    /// next live files. Otherwise a name could get its old inode back between a reader's `stat` and `open`, which the
+    /// kubelet's ten seconds between two rotations rule out.
+    deleted: VecDeque<File>,
 }
 
 impl Container {
@@ -139,7 +144,10 @@ impl Container {
         if let Some((_, plain)) = self.rotated.back_mut().filter(|_| behaviour.compress) {
             let [temporary, archive] = ["tmp", "gz"].map(|suffix| plain.with_added_extension(suffix));
             let mut encoder = GzEncoder::new(File::create_new(&temporary)?, flate2::Compression::fast());
-            encoder.write_all(&fs::read(&plain)?)?;
+            let mut original = File::open(&plain)?;
+            io::copy(&mut original, &mut encoder)?;
+            self.deleted.truncate(DELETED_KEPT_OPEN - 1);
+            self.deleted.push_front(original);
             encoder.finish()?;
             fs::rename(temporary, &archive)?;
             fs::remove_file(std::mem::replace(plain, archive))?;
@@ -209,8 +217,9 @@ impl Node {
         let file = fs::create_dir_all(directory)
             .and_then(|()| File::create_new(&path))
             .with_context(|| format!("cannot create {}; use an empty directory", path.display()))?;
-        let (first_sender, (pending, rotated, rotated_at)) = (self.next_sender, Default::default());
-        self.containers.push(Container { path, file, bytes: 0, restarts, first_sender, pending, rotated, rotated_at });
+        let (first_sender, (bytes, pending, rotated, rotated_at, deleted)) = (self.next_sender, Default::default());
+        let container = Container { path, file, bytes, restarts, first_sender, pending, rotated, rotated_at, deleted };
+        self.containers.push(container);
         self.next_sender += STREAMS.len() as u32;
         Ok(())
     }
