@@ -79,8 +79,7 @@ impl FakeConnection {
 fn window(seq: u64, to_ns: u64) -> (Stacks, Table) {
     let mut strings = StringTable::default();
     let functions = ["work", "main"].map(|name| strings.number(name));
-    let location =
-        |function| Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: Kind::User };
+    let location = |function| Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: Kind::User };
     let count = (seq * SAMPLES_PER_WINDOW) as u32;
     let table = Table {
         strings: strings.into_list(),
