@@ -90,7 +90,7 @@ impl UnwindEnd {
 /// The kind of code at a location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum Kind {
+pub enum LocationKind {
     /// Native user code.
     User = 0,
     Kernel = 1,
@@ -104,9 +104,17 @@ pub enum Kind {
     Ruby = 7,
 }
 
-impl Kind {
-    const ALL: [Kind; 8] =
-        [Kind::User, Kind::Kernel, Kind::Python, Kind::Truncated, Kind::Java, Kind::JavaScript, Kind::Php, Kind::Ruby];
+impl LocationKind {
+    const ALL: [LocationKind; 8] = [
+        LocationKind::User,
+        LocationKind::Kernel,
+        LocationKind::Python,
+        LocationKind::Truncated,
+        LocationKind::Java,
+        LocationKind::JavaScript,
+        LocationKind::Php,
+        LocationKind::Ruby,
+    ];
 }
 
 /// A mapped file. Strings are indexes into [`Table::strings`].
@@ -137,7 +145,7 @@ pub struct Location {
     pub file: u32,
     /// The line number, or 0.
     pub line: u32,
-    pub kind: Kind,
+    pub kind: LocationKind,
 }
 
 /// A stack and its number of samples.
@@ -364,8 +372,10 @@ impl Reader<'_> {
         let (address, mapping) = (self.u64(WHAT)?, self.u32(WHAT)?);
         let (function, file, line) = (self.u32(WHAT)?, self.u32(WHAT)?, self.u32(WHAT)?);
         let [number] = self.take::<1>(WHAT)?;
-        let kind =
-            Kind::ALL.get(number as usize).copied().ok_or(Malformed::Number { what: "location kind", number })?;
+        let kind = LocationKind::ALL
+            .get(number as usize)
+            .copied()
+            .ok_or(Malformed::Number { what: "location kind", number })?;
         Ok(Location { address, mapping, function, file, line, kind })
     }
 

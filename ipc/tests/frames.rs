@@ -1,6 +1,6 @@
 //! Tests the decoders with fragmented, truncated, altered and random input.
 
-use ipc::stacks::{Kind, Location, Mapping, Stack, StringTable, Table, UnwindEnd};
+use ipc::stacks::{Location, LocationKind, Mapping, Stack, StringTable, Table, UnwindEnd};
 use ipc::*;
 use proptest::prelude::*;
 
@@ -51,7 +51,7 @@ fn table() -> Table {
     Table {
         strings: strings.into_list(),
         mappings: vec![Mapping { start: 1, limit: 2, offset: 0, file, build_id: 0 }],
-        locations: vec![location(1, 1, function, Kind::User), location(0, 0, cut, Kind::Truncated)],
+        locations: vec![location(1, 1, function, LocationKind::User), location(0, 0, cut, LocationKind::Truncated)],
         stacks: vec![Stack { process: 0, count: 2, end: UnwindEnd::Gap, locations: vec![0, 1] }],
     }
 }

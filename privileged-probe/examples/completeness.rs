@@ -6,7 +6,7 @@
 //! separately, because a process's first samples are taken before its table exists.
 
 use clap::Parser;
-use ipc::stacks::{Kind, Table, UnwindEnd};
+use ipc::stacks::{LocationKind, Table, UnwindEnd};
 use nix::poll::PollTimeout;
 use probe::outbox::Outbox;
 use probe::parser_sandbox::ParserSandbox;
@@ -140,13 +140,13 @@ fn add(rows: &mut BTreeMap<(String, bool), Row>, stacks: &ipc::Stacks, table: &T
         row.complete += if stack.end == UnwindEnd::Complete { n } else { 0 };
         *row.ends.entry(stack.end.name()).or_default() += n;
         let places: Vec<_> = stack.locations.iter().filter_map(|l| table.locations.get(*l as usize)).collect();
-        for place in places.iter().filter(|p| p.kind == Kind::User) {
+        for place in places.iter().filter(|p| p.kind == LocationKind::User) {
             row.frames += n;
             row.named +=
                 if text(place.function).contains("+0x") || text(place.function).starts_with('[') { 0 } else { n };
         }
         if stack.end != UnwindEnd::Complete {
-            let outermost = places.iter().rev().find(|p| p.kind == Kind::User).map_or("", |p| text(p.function));
+            let outermost = places.iter().rev().find(|p| p.kind == LocationKind::User).map_or("", |p| text(p.function));
             *row.cut.entry((stack.end.name(), outermost.to_owned())).or_default() += n;
         }
         *row.stacks.entry(places.iter().map(|p| text(p.function).to_owned()).collect()).or_default() += n;

@@ -43,12 +43,12 @@ pub enum PrivilegeError {
         why: String,
     },
     /// A forbidden operation was not refused after privileges were dropped.
-    #[error("privilege check failed: {what} was not refused ({answer}); refusing to run without dropping privileges")]
+    #[error("privilege check failed: {what} was not refused ({outcome}); refusing to run without dropping privileges")]
     Open {
         /// The operation that was attempted.
         what: String,
         /// The result of the operation.
-        answer: String,
+        outcome: String,
     },
 }
 
@@ -64,21 +64,21 @@ pub struct DropCheck {
     /// Whether the kernel refused it.
     pub refused: bool,
     /// The result of the operation, for the error message.
-    pub answer: String,
+    pub outcome: String,
 }
 
 impl DropCheck {
-    fn of(what: &str, answer: Result<(), Errno>, want: Option<Errno>) -> DropCheck {
-        let refused = match (answer, want) {
+    fn of(what: &str, outcome: Result<(), Errno>, want: Option<Errno>) -> DropCheck {
+        let refused = match (outcome, want) {
             (Err(e), Some(want)) => e == want,
             (Err(_), None) => true,
             (Ok(()), _) => false,
         };
-        let answer = match answer {
+        let outcome = match outcome {
             Ok(()) => "succeeded".to_owned(),
             Err(e) => e.to_string(),
         };
-        DropCheck { what: what.to_owned(), refused, answer }
+        DropCheck { what: what.to_owned(), refused, outcome }
     }
 }
 
@@ -155,21 +155,21 @@ pub fn prove_drop() -> Vec<DropCheck> {
         .into_iter()
         .map(|c| {
             let refused = caps::raise(None, CapSet::Effective, c).is_err() && !holds(c);
-            let answer = if refused { "EPERM" } else { "succeeded" }.to_owned();
-            DropCheck { what: format!("raising {c}"), refused, answer }
+            let outcome = if refused { "EPERM" } else { "succeeded" }.to_owned();
+            DropCheck { what: format!("raising {c}"), refused, outcome }
         })
         .collect();
     proofs.push(DropCheck::of("bpf(MAP_CREATE)", sys::try_map_create(), Some(Errno::EPERM)));
     let root =
         |r: nix::Result<nix::unistd::ResUid>| r.map(|r| [r.real, r.effective, r.saved].iter().any(|u| u.is_root()));
     let is_root = root(getresuid()).unwrap_or(true);
-    let answer = if is_root { "a user ID is 0" } else { "no user ID is 0" }.to_owned();
-    proofs.push(DropCheck { what: "being user 0".into(), refused: !is_root, answer });
+    let outcome = if is_root { "a user ID is 0" } else { "no user ID is 0" }.to_owned();
+    proofs.push(DropCheck { what: "being user 0".into(), refused: !is_root, outcome });
     // In its own PID namespace the probe may be process 1, and it can always read its own memory.
     if std::process::id() != 1 {
         for path in ["/proc/1/mem", "/proc/1/root/etc/shadow"] {
-            let answer = File::open(path).map(|_| ()).map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)));
-            proofs.push(DropCheck::of(&format!("opening {path}"), answer, None));
+            let outcome = File::open(path).map(|_| ()).map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)));
+            proofs.push(DropCheck::of(&format!("opening {path}"), outcome, None));
         }
     }
     proofs
@@ -195,7 +195,7 @@ pub fn prove_filter() -> Vec<DropCheck> {
 pub fn require_refused(proofs: &[DropCheck]) -> Result<(), PrivilegeError> {
     match proofs.iter().find(|p| !p.refused) {
         None => Ok(()),
-        Some(p) => Err(PrivilegeError::Open { what: p.what.clone(), answer: p.answer.clone() }),
+        Some(p) => Err(PrivilegeError::Open { what: p.what.clone(), outcome: p.outcome.clone() }),
     }
 }
 
@@ -216,8 +216,8 @@ mod tests {
 
     #[test]
     fn one_operation_that_is_not_refused_fails_the_start_and_is_named() {
-        let refused_check = DropCheck { what: "a".into(), refused: true, answer: "EPERM".into() };
-        let open = DropCheck { what: "raising CAP_BPF".into(), refused: false, answer: "succeeded".into() };
+        let refused_check = DropCheck { what: "a".into(), refused: true, outcome: "EPERM".into() };
+        let open = DropCheck { what: "raising CAP_BPF".into(), refused: false, outcome: "succeeded".into() };
         assert!(require_refused(std::slice::from_ref(&refused_check)).is_ok());
         let why = require_refused(&[refused_check, open]).expect_err("the check should fail").to_string();
         assert!(why.contains("raising CAP_BPF was not refused (succeeded)"), "{why}");

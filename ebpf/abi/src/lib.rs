@@ -21,7 +21,7 @@ pub const USER_FRAMES_MAX: usize = 640;
 /// How the caller's frame is found (`enum row_kind`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum Kind {
+pub enum UnwindRule {
     /// No rule is known for this address.
     Gap = 0,
     /// CFA = rsp + 8 * cfa.
@@ -42,18 +42,18 @@ pub enum Kind {
     RspDeref = 8,
 }
 
-impl Kind {
+impl UnwindRule {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Kind; 9] = [
-        Kind::Gap,
-        Kind::Rsp,
-        Kind::Rbp,
-        Kind::Plt,
-        Kind::Unsupported,
-        Kind::Signal,
-        Kind::RbpDeref,
-        Kind::End,
-        Kind::RspDeref,
+    pub const ALL: [UnwindRule; 9] = [
+        UnwindRule::Gap,
+        UnwindRule::Rsp,
+        UnwindRule::Rbp,
+        UnwindRule::Plt,
+        UnwindRule::Unsupported,
+        UnwindRule::Signal,
+        UnwindRule::RbpDeref,
+        UnwindRule::End,
+        UnwindRule::RspDeref,
     ];
 }
 
@@ -78,7 +78,7 @@ pub struct UnwindRow {
     pub pc: u32,
     /// The offset of the canonical frame address (CFA), in units of 8 bytes.
     pub cfa: i16,
-    /// A [`Kind`] as a number.
+    /// A [`UnwindRule`] as a number.
     pub kind: u8,
     /// The caller's rbp is stored at CFA - 8 * `rbp`. The value 0 means that rbp is unchanged.
     pub rbp: u8,
@@ -90,7 +90,7 @@ impl UnwindRow {
 
     /// Returns whether the BPF unwinder supports this row's kind.
     pub fn kind_is_known(self) -> bool {
-        usize::from(self.kind) < Kind::ALL.len() || (RSP_FAR..RSP_FAR + FAR_STEPS).contains(&self.kind)
+        usize::from(self.kind) < UnwindRule::ALL.len() || (RSP_FAR..RSP_FAR + FAR_STEPS).contains(&self.kind)
     }
 
     /// Returns the row without its address, encoded as `struct rule`.
@@ -273,15 +273,15 @@ mod tests {
     #[test]
     fn the_kinds_and_counters_of_both_sides_are_equal() {
         for (name, kind) in [
-            ("ROW_GAP", Kind::Gap),
-            ("ROW_RSP", Kind::Rsp),
-            ("ROW_RBP", Kind::Rbp),
-            ("ROW_PLT", Kind::Plt),
-            ("ROW_UNSUPPORTED", Kind::Unsupported),
-            ("ROW_SIGNAL", Kind::Signal),
-            ("ROW_RBP_DEREF", Kind::RbpDeref),
-            ("ROW_END", Kind::End),
-            ("ROW_RSP_DEREF", Kind::RspDeref),
+            ("ROW_GAP", UnwindRule::Gap),
+            ("ROW_RSP", UnwindRule::Rsp),
+            ("ROW_RBP", UnwindRule::Rbp),
+            ("ROW_PLT", UnwindRule::Plt),
+            ("ROW_UNSUPPORTED", UnwindRule::Unsupported),
+            ("ROW_SIGNAL", UnwindRule::Signal),
+            ("ROW_RBP_DEREF", UnwindRule::RbpDeref),
+            ("ROW_END", UnwindRule::End),
+            ("ROW_RSP_DEREF", UnwindRule::RspDeref),
         ] {
             assert_eq!(enumerated(name), kind as u64, "{name}");
         }
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_row_round_trips_through_its_encoding() {
-        let row = UnwindRow { pc: 0xdead_beef, cfa: -3, kind: Kind::Rbp as u8, rbp: 2 };
+        let row = UnwindRow { pc: 0xdead_beef, cfa: -3, kind: UnwindRule::Rbp as u8, rbp: 2 };
         assert_eq!(UnwindRow::from_bytes(row.to_bytes()), row);
     }
 

@@ -48,7 +48,7 @@ pub enum ParseRequest {
 
 /// Handles a request for a file's bytes. Malicious input may terminate the process, but never causes an out-of-bounds
 /// read.
-pub fn answer<'d, R: ReadRef<'d>>(data: R, request: &ParseRequest) -> ParseReply {
+pub fn parse_file<'d, R: ReadRef<'d>>(data: R, request: &ParseRequest) -> ParseReply {
     let got = match request {
         ParseRequest::Layout => parse(data).and_then(|elf| layout(&elf)).map(ParseReply::Layout),
         ParseRequest::Names(addresses) => {

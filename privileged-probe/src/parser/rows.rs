@@ -6,7 +6,7 @@
 //! address can point. See DWARF 5 section 6.4, LSB "Exception Frames", and psABI x86-64 section 3.7.
 
 use super::ROWS_PER_FILE_MAX;
-use ebpf_abi::{FAR_STEP, FAR_STEPS, Kind, RBP_AT_RBP, RBP_LOST, RSP_FAR, UnwindRow};
+use ebpf_abi::{FAR_STEP, FAR_STEPS, RBP_AT_RBP, RBP_LOST, RSP_FAR, UnwindRow, UnwindRule};
 use gimli::{
     BaseAddresses, CfaRule, CieOrFde, CommonInformationEntry, EhFrame, EhFrameOffset, EndianSlice,
     FrameDescriptionEntry, LittleEndian, RegisterRule, UnwindContext, UnwindSection, UnwindTableRow, X86_64,
@@ -76,7 +76,7 @@ pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<UnwindRow>
 
 fn gap(pc: u64) -> UnwindRow {
     // `functions` skips addresses that do not fit into a u32.
-    UnwindRow { pc: pc as u32, cfa: 0, kind: Kind::Gap as u8, rbp: 0 }
+    UnwindRow { pc: pc as u32, cfa: 0, kind: UnwindRule::Gap as u8, rbp: 0 }
 }
 
 /// Appends a row, unless it has the same rule as the last one. A row at the same address replaces the last one.
@@ -124,14 +124,14 @@ pub(crate) fn row<'a>(
     section: &EhFrame<Slice<'a>>,
     signal: bool,
 ) -> UnwindRow {
-    let mut row = UnwindRow { pc: pc as u32, cfa: 0, kind: Kind::Unsupported as u8, rbp: 0 };
+    let mut row = UnwindRow { pc: pc as u32, cfa: 0, kind: UnwindRule::Unsupported as u8, rbp: 0 };
     if signal {
-        row.kind = Kind::Signal as u8;
+        row.kind = UnwindRule::Signal as u8;
         return row;
     }
     match unwind.register(X86_64::RA) {
         Some(RegisterRule::Undefined) => {
-            row.kind = Kind::End as u8;
+            row.kind = UnwindRule::End as u8;
             return row;
         }
         // The walker reads the return address below the frame; it does not support other locations.
@@ -146,27 +146,27 @@ pub(crate) fn row<'a>(
     row
 }
 
-fn cfa<'a>(rule: &CfaRule<usize>, section: &EhFrame<Slice<'a>>) -> Option<(Kind, i16)> {
+fn cfa<'a>(rule: &CfaRule<usize>, section: &EhFrame<Slice<'a>>) -> Option<(UnwindRule, i16)> {
     let eighths = |offset: i64| (offset % 8 == 0).then(|| i16::try_from(offset / 8).ok()).flatten();
     match rule {
         CfaRule::RegisterAndOffset { register, offset } => match *register {
-            X86_64::RSP => Some((Kind::Rsp, eighths(*offset)?)),
-            X86_64::RBP => Some((Kind::Rbp, eighths(*offset)?)),
+            X86_64::RSP => Some((UnwindRule::Rsp, eighths(*offset)?)),
+            X86_64::RBP => Some((UnwindRule::Rbp, eighths(*offset)?)),
             _ => None,
         },
         CfaRule::Expression(expression) => match *expression.get(section).ok()?.0.slice() {
             // rsp + 8 + ((rip & 15) >= N ? 8 : 0) is how GNU ld and lld describe PLT entries. N is 11, or less in other
             // layouts.
             [0x77, 8, 0x80, 0, 0x3f, 0x1a, literal @ 0x30..=0x3f, 0x2a, 0x33, 0x24, 0x22] => {
-                Some((Kind::Plt, i16::from(literal - 0x30)))
+                Some((UnwindRule::Plt, i16::from(literal - 0x30)))
             }
             // *(rbp + N), with N as one byte of SLEB128, is used by functions that realign their stack.
-            [0x76, offset @ 0..=0x7f, 0x06] => Some((Kind::RbpDeref, eighths(sleb7(offset))?)),
+            [0x76, offset @ 0..=0x7f, 0x06] => Some((UnwindRule::RbpDeref, eighths(sleb7(offset))?)),
             // *(rsp + N) + 8, with N as one or two bytes, is used by assembly ciphers and hashes that save rsp in their
             // frame.
-            [0x77, offset @ 0..=0x7f, 0x06, 0x23, 8] => Some((Kind::RspDeref, eighths(sleb7(offset))?)),
+            [0x77, offset @ 0..=0x7f, 0x06, 0x23, 8] => Some((UnwindRule::RspDeref, eighths(sleb7(offset))?)),
             [0x77, low @ 0x80..=0xff, high @ 0..=0x7f, 0x06, 0x23, 8] => {
-                Some((Kind::RspDeref, eighths((sleb7(high) << 7) | i64::from(low & 0x7f))?))
+                Some((UnwindRule::RspDeref, eighths((sleb7(high) << 7) | i64::from(low & 0x7f))?))
             }
             _ => None,
         },

@@ -4,7 +4,7 @@
 mod fuzz;
 
 use super::*;
-use ebpf_abi::{Kind, RBP_AT_RBP, RBP_LOST, UnwindRow};
+use ebpf_abi::{RBP_AT_RBP, RBP_LOST, UnwindRow, UnwindRule};
 use gimli::{CfaRule, EhFrame, EndianSlice, Reader, RegisterRule, UnwindContext, X86_64};
 use std::path::PathBuf;
 use testkit::skip;
@@ -14,7 +14,7 @@ fn read(path: &str) -> Vec<u8> {
 }
 
 fn layout_of(bytes: &[u8]) -> Layout {
-    match answer(bytes, &ParseRequest::Layout) {
+    match parse_file(bytes, &ParseRequest::Layout) {
         ParseReply::Layout(layout) => layout,
         other => panic!("expected a layout, got {other:?}"),
     }
@@ -54,7 +54,7 @@ fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
             for pc in theirs.start_address()..last {
                 let ours = rule_at(&rows, pc).unwrap_or_else(|| panic!("no row for {pc:#x}"));
                 compared += 1;
-                unsupported += usize::from(ours.kind == Kind::Unsupported as u8);
+                unsupported += usize::from(ours.kind == UnwindRule::Unsupported as u8);
                 same(ours, theirs, &frames, signal, pc);
             }
         }
@@ -75,33 +75,33 @@ fn same(
         let offset = 8 * (i64::from(step) * ebpf_abi::FAR_STEP + i64::from(ours.cfa));
         return assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RSP, offset }, "{pc:#x}");
     }
-    let kind = Kind::ALL[usize::from(ours.kind)];
+    let kind = UnwindRule::ALL[usize::from(ours.kind)];
     let offset = i64::from(ours.cfa) * 8;
     match kind {
-        Kind::Signal => assert!(signal, "{pc:#x}"),
-        Kind::End => assert_eq!(theirs.register(X86_64::RA), Some(RegisterRule::Undefined), "{pc:#x}"),
-        Kind::Rsp => assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RSP, offset }, "{pc:#x}"),
-        Kind::Rbp => assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RBP, offset }, "{pc:#x}"),
-        Kind::Plt | Kind::RbpDeref | Kind::RspDeref => {
+        UnwindRule::Signal => assert!(signal, "{pc:#x}"),
+        UnwindRule::End => assert_eq!(theirs.register(X86_64::RA), Some(RegisterRule::Undefined), "{pc:#x}"),
+        UnwindRule::Rsp => assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RSP, offset }, "{pc:#x}"),
+        UnwindRule::Rbp => assert_eq!(*cfa, CfaRule::RegisterAndOffset { register: X86_64::RBP, offset }, "{pc:#x}"),
+        UnwindRule::Plt | UnwindRule::RbpDeref | UnwindRule::RspDeref => {
             let CfaRule::Expression(e) = cfa else { panic!("{pc:#x}: {cfa:?}") };
             let code = e.get(frames).expect("read the expression").0.slice();
-            let first = if kind == Kind::RbpDeref { 0x76 } else { 0x77 };
+            let first = if kind == UnwindRule::RbpDeref { 0x76 } else { 0x77 };
             assert_eq!(code[0], first, "{pc:#x}");
-            if kind != Kind::Plt {
+            if kind != UnwindRule::Plt {
                 let mut operand = EndianSlice::new(&code[1..], gimli::LittleEndian);
                 assert_eq!(operand.read_sleb128().expect("read the operand"), offset, "{pc:#x}");
             }
         }
-        Kind::Unsupported => {
+        UnwindRule::Unsupported => {
             let plain = matches!(cfa, CfaRule::RegisterAndOffset { register, offset }
                 if (*register == X86_64::RSP || *register == X86_64::RBP)
                     && offset % 8 == 0 && offset.unsigned_abs() < 4 << 20);
             let ra = theirs.register(X86_64::RA) == Some(RegisterRule::Offset(-8));
             assert!(!(plain && ra), "{pc:#x}: {cfa:?} should be supported");
         }
-        Kind::Gap => panic!("{pc:#x} has a rule but is marked as a gap"),
+        UnwindRule::Gap => panic!("{pc:#x} has a rule but is marked as a gap"),
     }
-    if !matches!(kind, Kind::Signal | Kind::End | Kind::Unsupported) {
+    if !matches!(kind, UnwindRule::Signal | UnwindRule::End | UnwindRule::Unsupported) {
         match (ours.rbp, theirs.register(X86_64::RBP)) {
             (0, None | Some(RegisterRule::SameValue)) => {}
             (RBP_AT_RBP, Some(RegisterRule::Expression(_))) | (RBP_LOST, Some(_)) => {}
@@ -146,7 +146,7 @@ fn rows_of_hand_written_ciphers_match_gimli_at_every_address() {
     let bytes = read(path);
     let (compared, _) = compare_with_gimli(&bytes);
     assert!(compared > 100_000, "{compared} addresses");
-    let deref = layout_of(&bytes).rows.iter().filter(|r| r.kind == Kind::RspDeref as u8).count();
+    let deref = layout_of(&bytes).rows.iter().filter(|r| r.kind == UnwindRule::RspDeref as u8).count();
     assert!(deref > 20, "only {deref} rows are of kind RspDeref");
 }
 
@@ -173,11 +173,11 @@ fn frames_of_half_a_megabyte_have_rows_too() {
 fn rows_are_ascending_and_include_end_signal_and_plt_rules() {
     let layout = layout_of(&read("/proc/self/exe"));
     assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc));
-    assert!(layout.rows.iter().any(|r| r.kind == Kind::End as u8), "_start should have an End row");
+    assert!(layout.rows.iter().any(|r| r.kind == UnwindRule::End as u8), "_start should have an End row");
     assert!(!layout.build_id.is_empty());
     let libc = layout_of(&read(&libc_path()));
-    assert!(libc.rows.iter().any(|r| r.kind == Kind::Signal as u8), "__restore_rt should have a Signal row");
-    assert!(libc.rows.iter().any(|r| r.kind == Kind::Plt as u8), "libc should have Plt rows");
+    assert!(libc.rows.iter().any(|r| r.kind == UnwindRule::Signal as u8), "__restore_rt should have a Signal row");
+    assert!(libc.rows.iter().any(|r| r.kind == UnwindRule::Plt as u8), "libc should have Plt rows");
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn symbols_give_names_and_stripped_code_gives_function_starts() {
     let exe = read("/proc/self/exe");
     let own = symbols_give_names_and_stripped_code_gives_function_starts as fn() as usize as u64;
     let bias = own_bias();
-    let ParseReply::Names(found) = answer(&exe[..], &ParseRequest::Names(vec![own - bias + 1])) else {
+    let ParseReply::Names(found) = parse_file(&exe[..], &ParseRequest::Names(vec![own - bias + 1])) else {
         panic!("expected a Names reply")
     };
     assert_eq!(found.len(), 1);
@@ -194,7 +194,7 @@ fn symbols_give_names_and_stripped_code_gives_function_starts() {
     let libc = read(&libc_path());
     let rows = layout_of(&libc).rows;
     let some: Vec<u64> = rows.iter().step_by(rows.len() / 500).map(|r| u64::from(r.pc)).collect();
-    let ParseReply::Names(found) = answer(&libc[..], &ParseRequest::Names(some)) else {
+    let ParseReply::Names(found) = parse_file(&libc[..], &ParseRequest::Names(some)) else {
         panic!("expected a Names reply")
     };
     assert!(found.iter().any(|f| f.name.is_empty()), "static functions of a stripped library should have no name");
@@ -265,7 +265,7 @@ fn sections_with_an_invalid_size_or_offset_are_rejected_with_a_reason() {
     for (field, value) in [(32, u64::MAX), (32, 1 << 40), (24, u64::MAX), (24, 1 << 40), (16, u64::MAX)] {
         let mut bytes = original.clone();
         header(&mut bytes, field, value);
-        match answer(&bytes[..], &ParseRequest::Layout) {
+        match parse_file(&bytes[..], &ParseRequest::Layout) {
             ParseReply::Rejected(why) => assert!(!why.is_empty()),
             ParseReply::Layout(layout) => assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc)),
             ParseReply::Names(_) => panic!("expected a layout, got names"),
@@ -273,7 +273,7 @@ fn sections_with_an_invalid_size_or_offset_are_rejected_with_a_reason() {
     }
     for cut in [0, 1, 4, 63, 64, 100, original.len() / 2] {
         assert!(
-            !matches!(answer(&original[..cut], &ParseRequest::Layout), ParseReply::Layout(l) if !l.rows.is_empty())
+            !matches!(parse_file(&original[..cut], &ParseRequest::Layout), ParseReply::Layout(l) if !l.rows.is_empty())
         );
     }
 }

@@ -250,11 +250,11 @@ impl<'a> Reader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ebpf_abi::Kind;
+    use ebpf_abi::UnwindRule;
     use proptest::prelude::*;
 
     fn sample() -> Vec<ParseReply> {
-        let row = |pc| UnwindRow { pc, cfa: 1, kind: Kind::Rsp as u8, rbp: 0 };
+        let row = |pc| UnwindRow { pc, cfa: 1, kind: UnwindRule::Rsp as u8, rbp: 0 };
         let layout = Layout {
             segments: vec![Segment { offset: 0x1000, size: 5, address: 0x2000 }],
             build_id: vec![1; 20],

@@ -140,7 +140,7 @@ fn parse(file: File, mut pipe: File, parse_request: &ParseRequest) -> ! {
     let answer = match PreadFile::new(file) {
         Ok(file) => {
             let cache = ReadCache::new(file);
-            parser::answer(&cache, parse_request)
+            parser::parse_file(&cache, parse_request)
         }
         Err(e) => ParseReply::Rejected(e.to_string()),
     };

@@ -10,7 +10,7 @@ use super::shared::{Program, Shared};
 use super::window::{ProcessInfo, ProcessKey, RawStack, Window};
 use crate::parser_sandbox::ParserSandbox;
 use ebpf_abi::Language;
-use ipc::stacks::{Kind, Location, Mapping, Stack, StringTable, Table, UnwindEnd};
+use ipc::stacks::{Location, LocationKind, Mapping, Stack, StringTable, Table, UnwindEnd};
 use ipc::{Process, Stacks};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Builder {
                 locations.clear();
             }
             // Only the name is exported: kernel addresses are confidential.
-            let location = self.named(0, 0, name.as_deref().unwrap_or("[kernel]"), Kind::Kernel);
+            let location = self.named(0, 0, name.as_deref().unwrap_or("[kernel]"), LocationKind::Kernel);
             locations.push(self.location(location));
         }
         for frame in &raw.user {
@@ -129,7 +129,7 @@ impl Builder {
             locations.push(self.location(location));
         }
         if !matches!(raw.end, UnwindEnd::Complete | UnwindEnd::KernelOnly) {
-            let location = self.named(0, 0, &format!("[truncated: {}]", raw.end.name()), Kind::Truncated);
+            let location = self.named(0, 0, &format!("[truncated: {}]", raw.end.name()), LocationKind::Truncated);
             locations.push(self.location(location));
         }
         self.bytes += 11 + 4 * locations.len();
@@ -147,11 +147,11 @@ impl Builder {
 
     fn runtime_frame(&mut self, language: Language, frame: u64, shared: &Shared) -> Location {
         let (kind, unnamed) = match language {
-            Language::Python => (Kind::Python, "[python]"),
-            Language::Java => (Kind::Java, "[java]"),
-            Language::JavaScript => (Kind::JavaScript, "[javascript]"),
-            Language::Php => (Kind::Php, "[php]"),
-            Language::Ruby => (Kind::Ruby, "[ruby]"),
+            Language::Python => (LocationKind::Python, "[python]"),
+            Language::Java => (LocationKind::Java, "[java]"),
+            Language::JavaScript => (LocationKind::JavaScript, "[javascript]"),
+            Language::Php => (LocationKind::Php, "[php]"),
+            Language::Ruby => (LocationKind::Ruby, "[ruby]"),
         };
         let Some(symbol) = shared.symbols().get(frame) else { return self.named(0, 0, unnamed, kind) };
         Location { file: self.text(&symbol.file), line: symbol.line, ..self.named(0, 0, &symbol.name, kind) }
@@ -165,7 +165,7 @@ impl Builder {
         perf_map: Option<&Executable>,
     ) -> Location {
         let Some((number, part)) = program.and_then(|p| p.part(address)) else {
-            return self.named(address, 0, "[unknown]", Kind::User);
+            return self.named(address, 0, "[unknown]", LocationKind::User);
         };
         let mapping = match self.mappings.get(&(process_key, number)) {
             Some(mapping) => *mapping,
@@ -195,7 +195,7 @@ impl Builder {
                 format!("{base}+{:#x}", address - part.start + part.offset).into()
             }
         };
-        self.named(address, mapping, &name, Kind::User)
+        self.named(address, mapping, &name, LocationKind::User)
     }
 
     fn text(&mut self, text: &str) -> u32 {
@@ -213,7 +213,7 @@ impl Builder {
         self.table.strings.len() as u32
     }
 
-    fn named(&mut self, address: u64, mapping: u32, name: &str, kind: Kind) -> Location {
+    fn named(&mut self, address: u64, mapping: u32, name: &str, kind: LocationKind) -> Location {
         Location { address, mapping, function: self.text(name), file: 0, line: 0, kind }
     }
 
@@ -309,7 +309,7 @@ mod tests {
         assert_eq!((stacks.comm.as_str(), stacks.samples, stacks.hz), ("work", 1, 97));
         let want = ["sys_thing", "[kernel]", "main", "main", "work+0x200", "[jit]", "gone.so+0x10", "[truncated: gap]"];
         assert_eq!(names(table, &table.stacks[0]), want);
-        let kernel = table.locations.iter().filter(|l| l.kind == Kind::Kernel);
+        let kernel = table.locations.iter().filter(|l| l.kind == LocationKind::Kernel);
         assert!(
             kernel.clone().count() == 2 && kernel.into_iter().all(|l| l.address == 0),
             "kernel addresses must not be exported"
@@ -325,7 +325,7 @@ mod tests {
         add(&mut window, &header(5, 0, 1, UnwindEnd::Complete), &[1]);
         add(&mut window, &header(6, 1, 0, UnwindEnd::KernelOnly), &[0xf00]);
         for (_, table) in run(&window, &shared) {
-            assert!(table.locations.iter().all(|l| l.kind != Kind::Truncated));
+            assert!(table.locations.iter().all(|l| l.kind != LocationKind::Truncated));
         }
     }
 

@@ -36,7 +36,7 @@ pub(super) fn copy() -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use crate::parser::{ParseReply, ParseRequest, answer};
+    use crate::parser::{ParseReply, ParseRequest, parse_file};
 
     #[test]
     fn the_vdso_is_an_elf_file_with_rows() {
@@ -44,7 +44,9 @@ mod tests {
         let mut file = super::copy().expect("copy the vDSO");
         std::io::Seek::rewind(&mut file).expect("rewind the file");
         std::io::Read::read_to_end(&mut file, &mut bytes).expect("read the file");
-        let ParseReply::Layout(layout) = answer(&bytes[..], &ParseRequest::Layout) else { panic!("expected a layout") };
+        let ParseReply::Layout(layout) = parse_file(&bytes[..], &ParseRequest::Layout) else {
+            panic!("expected a layout")
+        };
         assert!(!layout.rows.is_empty());
         assert_eq!(layout.segments.len(), 1);
     }

@@ -3,7 +3,7 @@
 use crate::Test;
 use crate::programs::{self, Running, Waiting};
 use caps::{CapSet, Capability};
-use ipc::stacks::{Kind, Table, UnwindEnd};
+use ipc::stacks::{LocationKind, Table, UnwindEnd};
 use ipc::{Stacks, Status};
 use nix::poll::PollTimeout;
 use probe::outbox::Outbox;
@@ -179,19 +179,24 @@ fn add(observed: &mut Observed, running: &[Running], stacks: &Stacks, table: &Ta
         for place in &places {
             let name = text(place.function);
             match place.kind {
-                Kind::User => {
+                LocationKind::User => {
                     seen.user_frames += n;
                     seen.unnamed += if name.starts_with('[') { n } else { 0 };
                 }
-                Kind::Kernel => {
+                LocationKind::Kernel => {
                     observed.kernel_named.1 += n;
                     observed.kernel_named.0 += if name.starts_with('[') { 0 } else { n };
                 }
-                Kind::Python | Kind::Java | Kind::JavaScript | Kind::Php | Kind::Ruby | Kind::Truncated => {}
+                LocationKind::Python
+                | LocationKind::Java
+                | LocationKind::JavaScript
+                | LocationKind::Php
+                | LocationKind::Ruby
+                | LocationKind::Truncated => {}
             }
         }
-        seen.frames += n * places.iter().filter(|p| p.kind == Kind::User).count() as u64;
-        let names = places.iter().filter(|p| p.kind == Kind::User).map(|p| text(p.function)).collect();
+        seen.frames += n * places.iter().filter(|p| p.kind == LocationKind::User).count() as u64;
+        let names = places.iter().filter(|p| p.kind == LocationKind::User).map(|p| text(p.function)).collect();
         *seen.stacks.entry(names).or_default() += n;
     }
 }

@@ -121,7 +121,7 @@ pub(crate) fn busy() -> ! {
     for n in 0..64u64 {
         table.strings.push(format!("function {n}"));
         let function = n as u32;
-        let kind = ipc::stacks::Kind::User;
+        let kind = ipc::stacks::LocationKind::User;
         table.locations.push(ipc::stacks::Location { address: n, mapping: 0, function, file: 0, line: 0, kind });
     }
     loop {

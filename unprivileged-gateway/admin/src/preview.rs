@@ -225,7 +225,7 @@ fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, 
                 origin: None,
             };
             let Ok(processed) = stages.apply(&stored) else { continue };
-            share.dropped += u64::from(processed.offered.map_or(0, |kept| frame.items.saturating_sub(kept.items)));
+            share.dropped += u64::from(processed.modified.map_or(0, |kept| frame.items.saturating_sub(kept.items)));
             share.of += u64::from(frame.items);
         }
         shares.extend((share.of > 0).then_some(share));

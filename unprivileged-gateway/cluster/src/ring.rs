@@ -15,7 +15,7 @@ use xxhash_rust::xxh64::Xxh64;
 pub type Name = Arc<str>;
 
 /// The number of tokens of each participant.
-pub const TOKENS_A_NODE: usize = 512;
+pub const TOKENS_PER_NODE: usize = 512;
 
 /// The owners of all keys, for one set of participants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Ring {
         let mut names: Vec<Name> = participants.into_iter().collect();
         names.sort_unstable();
         names.dedup();
-        let mut tokens = Vec::with_capacity(names.len() * TOKENS_A_NODE);
+        let mut tokens = Vec::with_capacity(names.len() * TOKENS_PER_NODE);
         for (place, name) in (0..).zip(&names) {
             tokens.extend(tokens_of(name).map(|token| (token, place)));
         }
@@ -74,7 +74,7 @@ impl Ring {
         hash.digest()
     }
 
-    /// The number of tokens on the ring, which is [`TOKENS_A_NODE`] per participant.
+    /// The number of tokens on the ring, which is [`TOKENS_PER_NODE`] per participant.
     pub fn tokens(&self) -> usize {
         self.tokens.len()
     }
@@ -89,7 +89,7 @@ impl Ring {
 fn tokens_of(name: &str) -> impl Iterator<Item = u64> {
     let mut hash = Xxh64::new(0);
     hash.update(name.as_bytes());
-    (0..TOKENS_A_NODE).map(move |t| {
+    (0..TOKENS_PER_NODE).map(move |t| {
         hash.update(&[t as u8]);
         hash.digest()
     })

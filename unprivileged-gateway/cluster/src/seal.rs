@@ -31,7 +31,7 @@ pub(crate) const OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 
 /// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MessageKind {
     /// A packet for failure detection, with piggybacked updates.
     Swim = 1,
     /// A packet with member records that have changed.
@@ -52,9 +52,9 @@ pub(crate) enum Kind {
     State = 34,
 }
 
-impl Kind {
-    fn of(byte: u8) -> Option<Kind> {
-        use Kind::{Backlogs, Challenge, Compare, Hello, News, Push, Same, State, Swim};
+impl MessageKind {
+    fn of(byte: u8) -> Option<MessageKind> {
+        use MessageKind::{Backlogs, Challenge, Compare, Hello, News, Push, Same, State, Swim};
         [Swim, News, Backlogs, Hello, Compare, Push, Challenge, Same, State].into_iter().find(|k| *k as u8 == byte)
     }
 }
@@ -62,7 +62,7 @@ impl Kind {
 /// The plaintext part of a message; it is trusted only once the rest has been authenticated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageHeader {
-    pub(crate) kind: Kind,
+    pub(crate) kind: MessageKind,
     /// The sender's session.
     pub(crate) from: u64,
     pub(crate) number: u64,
@@ -137,14 +137,14 @@ impl Seal {
         let mut r = Reader(bytes);
         let mut read = || Some((r.u8()?, r.u8()?, r.u16()?, r.u16()?, r.u64()?, r.u64()?));
         let (version, kind, name_hash, to, from, number) = read().ok_or(Refused::Length)?;
-        let known = Kind::of(kind & !SEALED).filter(|_| version == VERSION).ok_or(Refused::Format)?;
+        let known = MessageKind::of(kind & !SEALED).filter(|_| version == VERSION).ok_or(Refused::Format)?;
         if name_hash != self.name_hash {
             return Err(Refused::Cluster);
         }
         if (kind & SEALED != 0) != self.key.is_some() {
             return Err(Refused::Unsealed);
         }
-        let me = if known == Kind::Hello { 0 } else { me };
+        let me = if known == MessageKind::Hello { 0 } else { me };
         if to != me as u16 {
             return Err(Refused::Stale);
         }
@@ -290,7 +290,7 @@ mod tests {
                 |at: usize| u64::from_str_radix(words[at], 16).expect("the field must be a hexadecimal number");
             let key = crate::settings::Secret::new(bytes(words[0]));
             let seal = Seal::new(&Settings { name: words[1].into(), key, ..Settings::default() });
-            let kind = Kind::of(number(2) as u8).expect("the message kind must be known");
+            let kind = MessageKind::of(number(2) as u8).expect("the message kind must be known");
             let head = MessageHeader { kind, from: number(3), number: number(5) };
             let to = Recipient { session: number(4), request: number(6) };
             let (key, body, sealed) = (seal.session(head.from), bytes(words[7]), bytes(words[8]));

@@ -5,8 +5,8 @@ use crate::connection::{check_route, check_tls};
 use crate::mask::{safe_key, secret_like};
 use crate::validate::join;
 use crate::{
-    Common, Config, Credential, DestinationTls, Loki, OAuth2, OtlpDestination, Protocol, ProxyChoice, Pyroscope,
-    RemoteWrite, SecretSource, Send,
+    Common, Config, Credential, DestinationTls, Destinations, Loki, OAuth2, OtlpDestination, Protocol, ProxyChoice,
+    Pyroscope, RemoteWrite, SecretSource,
 };
 use http::{HeaderName, HeaderValue, Uri};
 use model::quantity::print_size;
@@ -29,7 +29,7 @@ const AT_MOST_MIN: u64 = 4 << 20;
 const OWN_HEADERS: [&str; 8] =
     ["connection", "content-encoding", "content-length", "content-type", "host", "te", "transfer-encoding", "upgrade"];
 
-pub(super) fn send(send: &Send, checker: &mut Checker<'_>) {
+pub(super) fn send(send: &Destinations, checker: &mut Checker<'_>) {
     for (name, loki) in &send.loki {
         let path = format!("send.loki.{name}");
         check_name(checker, &path, name, &loki.common, &send.loki);

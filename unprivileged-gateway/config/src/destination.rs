@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The destinations that records are delivered to, by kind and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Send {
+pub struct Destinations {
     /// Destinations that receive logs through Loki's push API, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub loki: BTreeMap<String, Loki>,
@@ -51,7 +51,7 @@ pub struct Loki {
     /// The format of the line for an OTLP log record. `body` sends the body, with the other fields as structured
     /// metadata. `alloy_json` sends the record as JSON, as Alloy does.
     #[serde(default)]
-    pub line: Line,
+    pub line: LineFormat,
     /// The limits of this Loki. Records that exceed them are truncated or quarantined before they are sent.
     #[serde(default)]
     pub limits: LokiLimits,
@@ -63,7 +63,7 @@ pub struct Loki {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
-pub enum Line {
+pub enum LineFormat {
     #[default]
     Body,
     AlloyJson,
@@ -260,7 +260,7 @@ pub struct Common {
     /// Where a new destination starts in the WAL. `now` sends only records that arrive later, and `oldest` starts at
     /// the oldest stored record. It has no effect on a destination that already has a position.
     #[serde(default)]
-    pub from: From,
+    pub from: StartAt,
     /// The previous name of a renamed destination. The destination takes over that name's position and backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub was: Option<String>,
@@ -297,7 +297,7 @@ impl Default for Common {
             credential: Credential::None,
             headers: BTreeMap::new(),
             timeout: default_timeout(),
-            from: From::default(),
+            from: StartAt::default(),
             was: None,
             intake: true,
             on_remove: OnRemove::default(),
@@ -320,7 +320,7 @@ fn yes() -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
-pub enum From {
+pub enum StartAt {
     #[default]
     Now,
     Oldest,

@@ -4,7 +4,7 @@
 //! place that a new backend has to handle.
 
 use crate::destination::{push_url, url_of};
-use crate::{Common, EdgeDestination, Loki, OtlpDestination, Pyroscope, RemoteWrite, Send};
+use crate::{Common, Destinations, EdgeDestination, Loki, OtlpDestination, Pyroscope, RemoteWrite};
 use model::signal::Signal;
 use std::fmt;
 
@@ -108,10 +108,10 @@ impl<'a> DestinationRef<'a> {
     }
 }
 
-impl Send {
+impl Destinations {
     /// Returns every destination with its name.
     pub fn all(&self) -> impl Iterator<Item = (&String, DestinationRef<'_>)> {
-        let Send { loki, otlp, pyroscope, remote_write, edge } = self;
+        let Destinations { loki, otlp, pyroscope, remote_write, edge } = self;
         (loki.iter().map(|(name, to)| (name, DestinationRef::Loki(to))))
             .chain(otlp.iter().map(|(name, to)| (name, DestinationRef::Otlp(to))))
             .chain(pyroscope.iter().map(|(name, to)| (name, DestinationRef::Pyroscope(to))))

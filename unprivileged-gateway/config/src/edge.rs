@@ -5,7 +5,7 @@
 use crate::ClientTls;
 use crate::Config;
 use crate::checker::Checker;
-use crate::destination::{Common, DestinationTls, From, OnQuarantineFull, OnRemove};
+use crate::destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, StartAt};
 use crate::server::ServerTls;
 use crate::unit::{self, AddressText, DurationText};
 use crate::validate::join;
@@ -95,7 +95,7 @@ struct EdgeForm {
     /// Where a new destination starts in the WAL. `now` sends only records that arrive later, and `oldest` starts at
     /// the oldest stored record. It has no effect on a destination that already has a position.
     #[serde(default)]
-    from: From,
+    from: StartAt,
     /// The previous name of a renamed destination. The destination takes over that name's position and backlog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     was: Option<String>,

@@ -59,8 +59,8 @@ pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKi
 pub use connection::{ClientTls, IpFamily, ProxyChoice, Route, TlsVersion, split_dns_target};
 pub use credential::{Credential, CredentialSecret};
 pub use destination::{
-    Common, Compression, DestinationTls, From, Line, Loki, LokiLimits, OnQuarantineFull, OnRemove, OtlpDestination,
-    OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, Send, served_signals,
+    Common, Compression, DestinationTls, Destinations, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove,
+    OtlpDestination, OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
 };
 pub use destination_kind::{DestinationKind, DestinationRef};
 pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeReceiver};
@@ -153,7 +153,7 @@ pub struct Config {
     pub process: Vec<Stage>,
     /// The destinations that records are delivered to.
     #[serde(default)]
-    pub send: Send,
+    pub send: Destinations,
     /// The cluster of gateways that share scrape targets. If not set, this gateway scrapes every target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Cluster>,
@@ -168,7 +168,7 @@ pub struct Config {
 
 impl Config {
     /// Returns the destinations that send unencrypted because of `tls: off`. They are logged at startup.
-    pub fn sent_in_the_clear(&self) -> Vec<String> {
+    pub fn sent_without_tls(&self) -> Vec<String> {
         let off = |to: &&OtlpDestination| to.common.tls == Some(DestinationTls::Off) && !to.endpoint.contains("://");
         let named = self.send.otlp.iter().filter(|(_, to)| off(to));
         named.map(|(name, to)| format!("send.otlp.{name} ({})", mask_url(&to.endpoint))).collect()

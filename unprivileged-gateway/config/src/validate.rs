@@ -8,7 +8,7 @@ use crate::mask::{may_hold_credential, safe_key, word_of};
 use crate::schema::{self, Field, Form, Schema, list_of};
 use crate::suggest::nearest;
 use crate::yaml_tree::{Entry, Node, Scalar, Value};
-use model::quantity::NotAQuantity;
+use model::quantity::InvalidQuantity;
 use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -225,27 +225,27 @@ fn validate_text(scalar: &Scalar, form: Form, path: &str) -> Result<Json, Box<Fi
     let shape = Schema::Text(form);
     let mismatch =
         || Finding::error("", None, format!("`{path}` must be {}, not {}", form.describe(), quote(scalar, &shape)));
-    let quantity = |result: Result<(), NotAQuantity>, near: Option<String>| match result {
+    let quantity = |result: Result<(), InvalidQuantity>, near: Option<String>| match result {
         Ok(()) => Ok(Json::from(text)),
-        Err(NotAQuantity::NoUnit) => {
+        Err(InvalidQuantity::NoUnit) => {
             let message = format!("`{path}` has no unit: {}", quote(scalar, &shape));
             invalid(Finding::error("", None, message).help(format!("use {}", form.describe())))
         }
-        Err(NotAQuantity::TooLarge) => {
+        Err(InvalidQuantity::TooLarge) => {
             let message = format!("`{path}` is too large: {}", quote(scalar, &shape));
             invalid(Finding::error("", None, message).help("use a smaller number"))
         }
-        Err(NotAQuantity::Malformed) => invalid(mismatch().hint(near.map(|near| format!("did you mean `{near}`?")))),
+        Err(InvalidQuantity::Malformed) => invalid(mismatch().hint(near.map(|near| format!("did you mean `{near}`?")))),
     };
     let visible = !scalar.expanded;
     match form {
         Form::Size => quantity(
             model::quantity::parse_size(text).map(|_| ()),
-            model::quantity::near_size(text).filter(|_| visible),
+            model::quantity::suggest_size(text).filter(|_| visible),
         ),
         Form::Duration => quantity(
             model::quantity::parse_duration(text).map(|_| ()),
-            model::quantity::near_duration(text).filter(|_| visible),
+            model::quantity::suggest_duration(text).filter(|_| visible),
         ),
         Form::AddressOrOff if text == "off" => Ok(Json::from(text)),
         Form::Address | Form::AddressOrOff => match model::quantity::parse_address(text) {

@@ -46,7 +46,7 @@ impl Encoding {
             DestinationRef::Otlp(to) => {
                 Some(Encoding::Otlp((to.series && signal == Signal::Metrics).then(Box::default)))
             }
-            DestinationRef::Pyroscope(to) => Some(Encoding::Pyroscope(Packer::new(to, store.folder().node()))),
+            DestinationRef::Pyroscope(to) => Some(Encoding::Pyroscope(Packer::new(to, store.directory().node()))),
             DestinationRef::RemoteWrite(_) | DestinationRef::Edge(_) => None,
         }
     }
@@ -102,7 +102,7 @@ impl Encoding {
 pub(crate) fn line_assembler(config: &Config, to: DestinationRef<'_>) -> LineAssembler {
     let line_bytes =
         if let DestinationRef::Loki(to) = to { to.limits.line as usize } else { file_lines::OTLP_LINE_BYTES };
-    file_lines::joiner(config, line_bytes)
+    file_lines::assembler(config, line_bytes)
 }
 
 pub(crate) fn retry_options(config: &Config, to: DestinationRef<'_>, signal: Signal) -> Options {

@@ -160,8 +160,8 @@ pub fn options(config: &config::Loki, files: Arc<FileLabels>) -> Options {
         files,
         external_labels: config.external_labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         line: match config.line {
-            config::Line::Body => model::loki::Line::Body,
-            config::Line::AlloyJson => model::loki::Line::AlloyJson,
+            config::LineFormat::Body => model::loki::LineFormat::Body,
+            config::LineFormat::AlloyJson => model::loki::LineFormat::AlloyJson,
         },
         limits: model::loki::Limits {
             line_bytes: config.limits.line as usize,

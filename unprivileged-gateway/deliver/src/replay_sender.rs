@@ -10,7 +10,7 @@ use bytes::Bytes;
 use config::{Config, DestinationRef};
 use model::chunk::FileLabels;
 use model::chunk::join::LineAssembler;
-use model::envelope::{self, IntakeMetadata, Kind};
+use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::signal::Signal;
 use model::wire::{self, WireError};
@@ -192,12 +192,15 @@ fn frame(header: &Header, bytes: &Bytes) -> Option<Frame> {
     };
     let payload = match (header.format.as_str(), header.signal.as_str()) {
         ("frame", _) => bytes.clone(),
-        ("otlp", "logs") => with_envelope(Kind::OtlpLogs, Vec::new()),
-        ("otlp", "traces") => with_envelope(Kind::OtlpTraces, Vec::new()),
-        ("otlp", "metrics") => with_envelope(Kind::OtlpMetrics, Vec::new()),
+        ("otlp", "logs") => with_envelope(FrameKind::OtlpLogs, Vec::new()),
+        ("otlp", "traces") => with_envelope(FrameKind::OtlpTraces, Vec::new()),
+        ("otlp", "metrics") => with_envelope(FrameKind::OtlpMetrics, Vec::new()),
         ("pprof", _) => {
             let labels: Labels = header.labels.parse().ok()?;
-            with_envelope(Kind::Pprof, labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+            with_envelope(
+                FrameKind::Pprof,
+                labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            )
         }
         _ => return None,
     };

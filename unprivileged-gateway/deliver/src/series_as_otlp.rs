@@ -5,7 +5,7 @@
 use crate::checkpoints::Checkpoints;
 use crate::otlp::REQUEST_BYTES;
 use model::Malformed;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::translate::to_otlp::{Origin, Round, SeriesTranslator};
 use std::path::PathBuf;
 use store::frame_codec::{self, DecodedFrame};
@@ -46,7 +46,9 @@ impl SeriesAsOtlp {
     pub(crate) fn skip(&mut self, frames: &[Frame]) {
         for frame in frames {
             self.begin_record(frame.seq);
-            let Ok(DecodedFrame { kind: Kind::Series, intake_meta, raw }) = frame_codec::open(frame) else { continue };
+            let Ok(DecodedFrame { kind: FrameKind::Series, intake_meta, raw }) = frame_codec::open(frame) else {
+                continue;
+            };
             let mut next = Some(0);
             while let Some(from) = next {
                 next = self.round(&intake_meta, &raw, from).ok().and_then(|round| round.next);

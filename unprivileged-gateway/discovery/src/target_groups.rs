@@ -4,7 +4,7 @@
 //! An error names the position and the key. It never quotes a value, because a response may contain a credential.
 
 use crate::lookup::expand_group;
-use model::labels::{Labels, is_unseen};
+use model::labels::{Labels, is_invisible};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
@@ -157,7 +157,7 @@ fn kind(value: &Value) -> &'static str {
 
 /// Quotes the beginning of a key, and names an odd character in it.
 fn shown(key: &str) -> String {
-    let name: String = key.chars().take(40).map(|c| if is_unseen(c) { '?' } else { c }).collect();
+    let name: String = key.chars().take(40).map(|c| if is_invisible(c) { '?' } else { c }).collect();
     odd_character(key).map_or_else(|| format!("`{name}`"), |character| format!("`{name}` with {character}"))
 }
 
@@ -169,7 +169,7 @@ pub(crate) fn odd_character(text: &str) -> Option<String> {
             '\u{a0}' | '\u{202f}' => "a no-break space",
             '\u{2018}'..='\u{201f}' => "a typographic quote",
             '\u{2010}'..='\u{2015}' | '\u{2212}' => "a typographic dash",
-            _ if is_unseen(c) => "an invisible character",
+            _ if is_invisible(c) => "an invisible character",
             _ => return None,
         };
         Some(format!("{name} (U+{:04X})", u32::from(c)))

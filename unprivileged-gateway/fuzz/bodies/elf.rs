@@ -1,11 +1,11 @@
 //! The probe's parser returns for an arbitrary executable, with a reply that the probe can decode.
 
-use super::{ParseReply, ParseRequest, answer};
+use super::{ParseReply, ParseRequest, parse_file};
 
 /// Returns whether the file was parsed.
 pub(crate) fn executable(data: &[u8]) -> bool {
     let addresses = (0..64).map(|step| step * 0x101).collect();
-    let replies = [ParseRequest::Layout, ParseRequest::Names(addresses)].map(|request| answer(data, &request));
+    let replies = [ParseRequest::Layout, ParseRequest::Names(addresses)].map(|request| parse_file(data, &request));
     for reply in &replies {
         assert!(ParseReply::decode(&reply.encode()).is_ok(), "the probe cannot decode a reply");
     }

@@ -4,6 +4,6 @@
 #[path = "../bodies/elf.rs"]
 mod elf;
 
-use probe::parser::{ParseReply, ParseRequest, answer};
+use probe::parser::{ParseReply, ParseRequest, parse_file};
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| _ = elf::executable(data));

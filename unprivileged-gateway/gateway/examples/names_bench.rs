@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use model::attributes::{ResumePoint, splice};
-use model::envelope::{self, IntakeMetadata, Kind};
+use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::loki::{Encoder, Options};
 use model::otlp::{RequestKind, check};
 use model::signal::Signal;
@@ -76,7 +76,7 @@ fn compare(name: &str, rounds: usize, mut work: impl FnMut(bool) -> usize) {
 }
 
 /// Does the listener's work: validates the request, finds its pods, and builds the WAL frame.
-fn receive(pods: &Attributor, signal: Signal, kind: (RequestKind, Kind), request: &[u8]) -> Bytes {
+fn receive(pods: &Attributor, signal: Signal, kind: (RequestKind, FrameKind), request: &[u8]) -> Bytes {
     black_box(check(kind.0, request).expect("a request"));
     let peer = IpAddr::from(Ipv4Addr::new(10, 0, 0, 7));
     let sender = Sender::new(peer, Via::Direct);
@@ -98,7 +98,7 @@ fn receive(pods: &Attributor, signal: Signal, kind: (RequestKind, Kind), request
 fn otlp(pods: &Attributor, request: &[u8]) -> usize {
     let mut sent = 0;
     for _ in 0..REQUESTS {
-        let frame = receive(pods, Signal::Traces, (RequestKind::Traces, Kind::OtlpTraces), black_box(request));
+        let frame = receive(pods, Signal::Traces, (RequestKind::Traces, FrameKind::OtlpTraces), black_box(request));
         let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         let mut body = Vec::with_capacity(raw.len() + 512);
         if intake_meta.resources.is_empty() {
@@ -114,7 +114,7 @@ fn otlp(pods: &Attributor, request: &[u8]) -> usize {
 
 fn loki(pods: &Attributor, request: &[u8], encoder: &mut Encoder) -> usize {
     for seq in 0..REQUESTS {
-        let frame = receive(pods, Signal::Logs, (RequestKind::Logs, Kind::OtlpLogs), black_box(request));
+        let frame = receive(pods, Signal::Logs, (RequestKind::Logs, FrameKind::OtlpLogs), black_box(request));
         let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         black_box(encoder.add(seq as u64, &intake_meta, raw));
     }

@@ -25,7 +25,7 @@ pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[Loc
         println!("  edges       {} (QUIC, with certificates)", local.address);
     }
     println!("  WAL         {} (at most {})", config.storage.path.display(), format_size(config.storage.max));
-    for destination in config.sent_in_the_clear() {
+    for destination in config.sent_without_tls() {
         println!("  no TLS      {destination}");
     }
     for open in open_listeners(config) {

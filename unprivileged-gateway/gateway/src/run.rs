@@ -232,7 +232,7 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     systemd.ready(&format!("serving; the web UI is at {http_address}"));
     // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
-    tokio::spawn(peers::fleet::report(active_config.clone(), store.folder().node(), telemetry.clone()));
+    tokio::spawn(peers::fleet::report(active_config.clone(), store.directory().node(), telemetry.clone()));
     let reloader = Reloader {
         request,
         config: active_config.clone(),
@@ -373,7 +373,7 @@ impl AdminListener {
             targets: targets.clone(),
             cluster: cluster.clone(),
             wal: Arc::new(StoreAdmin::new(store.clone(), active_config.clone(), telemetry.clone())),
-            node: NodeInfo { name: loaded.config.node.name.clone(), id: store.folder().node().to_string(), role },
+            node: NodeInfo { name: loaded.config.node.name.clone(), id: store.directory().node().to_string(), role },
             reloads: reloads.clone(),
             http: http.clone(),
             token,

@@ -115,8 +115,8 @@ impl StatusSource for Status {
             destinations: destinations(store, &processed),
             in_quarantine: store.quarantine().kept(),
             processed,
-            kubernetes: self.0.kubernetes.look(),
-            cluster: self.0.cluster.look(),
+            kubernetes: self.0.kubernetes.snapshot(),
+            cluster: self.0.cluster.snapshot(),
         }
     }
 }
@@ -156,7 +156,7 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
                 condition: Condition { pace: ledger.account().pace(Instant::now()), ..Condition::default() },
             });
             if row.ledgers.last().is_none_or(|row_ledger| row_ledger.signal != served.signal) {
-                row.ledgers.push(ledger.look(store.shards(served.signal), processed));
+                row.ledgers.push(ledger.snapshot(store.shards(served.signal), processed));
             }
             if row.ledgers.last().is_some_and(|row_ledger| row_ledger.waiting.records == 0) {
                 ledger.settled();
@@ -243,7 +243,7 @@ fn rank(state: DestinationState) -> u8 {
 mod tests {
     use super::*;
     use config::{FakeEnvironment, Request, load};
-    use model::envelope::{IntakeMetadata, Kind};
+    use model::envelope::{FrameKind, IntakeMetadata};
     use std::time::Duration;
     use store::intake::{IncomingFrame, Intake};
     use telemetry::Telemetry;
@@ -262,7 +262,7 @@ mod tests {
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
         let (intake_meta, body) = (IntakeMetadata::default(), vec![vec![7_u8; 100].into()]);
-        let (signal, kind, source) = (Signal::Logs, Kind::OtlpLogs, Source::OtlpHttp);
+        let (signal, kind, source) = (Signal::Logs, FrameKind::OtlpLogs, Source::OtlpHttp);
         let frame = IncomingFrame { signal, kind, items: 1, intake_meta, body, source, origin: None };
         store.accept(frame).await.expect("there is space");
         let ledger = |shard: usize| {

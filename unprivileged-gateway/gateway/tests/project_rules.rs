@@ -141,7 +141,7 @@ fn unsafe_code_is_limited_to_the_allowed_files() {
     sources(&root(), "rs", &mut files);
     assert!(files.len() > 30, "too few source files were found");
     let word = concat!("un", "safe");
-    let offenders: Vec<String> = files
+    let rejected_records: Vec<String> = files
         .iter()
         .filter(|p| !ALLOWED.iter().any(|a| p.ends_with(a)))
         .filter(|p| {
@@ -152,7 +152,7 @@ fn unsafe_code_is_limited_to_the_allowed_files() {
         })
         .map(|p| p.display().to_string())
         .collect();
-    assert!(offenders.is_empty(), "{word} code outside the list: {offenders:?}");
+    assert!(rejected_records.is_empty(), "{word} code outside the list: {rejected_records:?}");
 }
 
 #[test]

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 /// The format of the raw bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
-pub enum Kind {
+pub enum FrameKind {
     OtlpLogs = 1,
     OtlpTraces = 2,
     OtlpMetrics = 3,
@@ -35,20 +35,20 @@ pub enum Kind {
     PyroscopeIngest = 8,
 }
 
-impl Kind {
-    const ALL: [Kind; 8] = [
-        Kind::OtlpLogs,
-        Kind::OtlpTraces,
-        Kind::OtlpMetrics,
-        Kind::LogChunk,
-        Kind::Series,
-        Kind::Pprof,
-        Kind::Quarantined,
-        Kind::PyroscopeIngest,
+impl FrameKind {
+    const ALL: [FrameKind; 8] = [
+        FrameKind::OtlpLogs,
+        FrameKind::OtlpTraces,
+        FrameKind::OtlpMetrics,
+        FrameKind::LogChunk,
+        FrameKind::Series,
+        FrameKind::Pprof,
+        FrameKind::Quarantined,
+        FrameKind::PyroscopeIngest,
     ];
 
-    fn from_byte(byte: u8) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|&k| k as u8 == byte)
+    fn from_byte(byte: u8) -> Option<FrameKind> {
+        FrameKind::ALL.into_iter().find(|&k| k as u8 == byte)
     }
 }
 
@@ -88,7 +88,7 @@ impl IntakeMetadata {
 
     /// Returns the enrichment of the resource at this index of an OTLP request, lowest precedence first. The resource's
     /// own attributes override all of it.
-    pub fn known_of(&self, resource: usize) -> impl Iterator<Item = (&str, &str)> {
+    pub fn enrichment_of(&self, resource: usize) -> impl Iterator<Item = (&str, &str)> {
         let frame = self.enrichment.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         frame.chain(attributes::pairs(self.resources.of(resource)))
     }
@@ -156,7 +156,7 @@ const PROMOTED_OVERHEAD_BYTES: usize = 16;
 ///
 /// This cannot fail. The peer's name and the enrichment are truncated to the limits above, so that the logs of a pod
 /// with oversized labels are still accepted.
-pub fn header(kind: Kind, intake_meta: &IntakeMetadata) -> Vec<u8> {
+pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let peer = floor_char(&intake_meta.peer, PEER_BYTES_MAX);
     let file = intake_meta.file.as_ref().map(EncodedFile::new);
     let file_bytes = file.as_ref().map_or(0, |f| FILE_OVERHEAD_BYTES + f.path.len() + f.labels_bytes);
@@ -269,12 +269,12 @@ fn floor_char(s: &str, max: usize) -> &str {
 /// Splits a frame's payload into its kind, its intake metadata and the borrowed raw bytes.
 ///
 /// Fails if the kind or version is unknown, the length exceeds the payload, or the metadata is invalid. Never panics.
-pub fn decode(payload: &[u8]) -> Result<(Kind, IntakeMetadata, &[u8]), Malformed> {
+pub fn decode(payload: &[u8]) -> Result<(FrameKind, IntakeMetadata, &[u8]), Malformed> {
     let malformed = |what, at| Malformed { part: "frame envelope", what, at };
     let Some((&[kind, version, low, high], rest)) = payload.split_first_chunk() else {
         return Err(malformed("the frame is shorter than four bytes", payload.len()));
     };
-    let kind = Kind::from_byte(kind).ok_or(malformed("unknown kind, possibly written by a newer release", 0))?;
+    let kind = FrameKind::from_byte(kind).ok_or(malformed("unknown kind, possibly written by a newer release", 0))?;
     let (fixed, len, rest) = match version {
         VERSION => (FIXED_BYTES, usize::from(u16::from_le_bytes([low, high])), rest),
         VERSION_WIDE => {
@@ -362,7 +362,7 @@ mod tests {
         fn envelope_round_trips(
             intake_meta in intake_metas(),
             raw in prop::collection::vec(any::<u8>(), 0..100),
-            kind in prop::sample::select(Kind::ALL.to_vec()),
+            kind in prop::sample::select(FrameKind::ALL.to_vec()),
         ) {
             let mut payload = header(kind, &intake_meta);
             prop_assert!(payload.len() <= payload.capacity());
@@ -387,7 +387,7 @@ mod tests {
         fn decoding_a_damaged_header_never_panics(
             intake_meta in intake_metas(), at in any::<prop::sample::Index>(), bit in 0..8u32,
         ) {
-            let mut payload = header(Kind::OtlpLogs, &intake_meta);
+            let mut payload = header(FrameKind::OtlpLogs, &intake_meta);
             let at = at.index(payload.len());
             payload[at] ^= 1 << bit;
             let _ = decode(&payload);
@@ -413,7 +413,7 @@ mod tests {
             enrichment: (0..100).map(pair).collect(),
             ..IntakeMetadata::default()
         };
-        let written = header(Kind::OtlpTraces, &intake_meta);
+        let written = header(FrameKind::OtlpTraces, &intake_meta);
         let (_, read, raw) = decode(&written).unwrap();
         assert_eq!(read.peer, "ü".repeat(PEER_BYTES_MAX / 2));
         assert_eq!(read.enrichment, intake_meta.enrichment[..read.enrichment.len()]);
@@ -432,9 +432,9 @@ mod tests {
             enrichment: vec![("host.name".into(), "h".into())],
             ..IntakeMetadata::default()
         };
-        assert_eq!(decode(&payload), Ok((Kind::OtlpTraces, intake_meta.clone(), &b"raw"[..])));
+        assert_eq!(decode(&payload), Ok((FrameKind::OtlpTraces, intake_meta.clone(), &b"raw"[..])));
         assert_eq!(
-            header(Kind::OtlpTraces, &intake_meta),
+            header(FrameKind::OtlpTraces, &intake_meta),
             payload[..payload.len() - 3],
             "without pod attributes the encoding is unchanged"
         );
@@ -442,11 +442,11 @@ mod tests {
 
     #[test]
     fn a_later_writer_may_add_keys() {
-        let mut payload = vec![Kind::Pprof as u8, VERSION, 0, 0];
+        let mut payload = vec![FrameKind::Pprof as u8, VERSION, 0, 0];
         payload.extend_from_slice(b"\x82\xa4next\x93\x01\x02\x03\xabreceived_at\x07raw");
         payload[2] = (payload.len() - FIXED_BYTES - 3) as u8;
         let (kind, intake_meta, raw) = decode(&payload).unwrap();
-        assert_eq!((kind, intake_meta.received_at, raw), (Kind::Pprof, 7, &b"raw"[..]));
+        assert_eq!((kind, intake_meta.received_at, raw), (FrameKind::Pprof, 7, &b"raw"[..]));
     }
 
     #[test]

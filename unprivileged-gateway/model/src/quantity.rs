@@ -29,18 +29,18 @@ const DURATIONS: [(&str, u64); 7] = [
     ("ns", 1),
 ];
 
-fn split_number(text: &str) -> Result<(u64, &str), NotAQuantity> {
+fn split_number(text: &str) -> Result<(u64, &str), InvalidQuantity> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     if digits == 0 {
-        return Err(NotAQuantity::Malformed);
+        return Err(InvalidQuantity::Malformed);
     }
-    let number = text[..digits].parse().map_err(|_| NotAQuantity::TooLarge)?;
+    let number = text[..digits].parse().map_err(|_| InvalidQuantity::TooLarge)?;
     Ok((number, &text[digits..]))
 }
 
 /// The reason why a text is not a valid quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotAQuantity {
+pub enum InvalidQuantity {
     /// The number has no unit.
     NoUnit,
     /// The text is not a number followed by a known unit.
@@ -50,22 +50,22 @@ pub enum NotAQuantity {
 }
 
 /// Parses a size such as `8GiB`, `500MB` or `0B` into bytes. Binary and decimal units are distinct.
-pub fn parse_size(text: &str) -> Result<u64, NotAQuantity> {
+pub fn parse_size(text: &str) -> Result<u64, InvalidQuantity> {
     let (number, unit) = split_number(text)?;
     if unit.is_empty() {
-        return Err(NotAQuantity::NoUnit);
+        return Err(InvalidQuantity::NoUnit);
     }
-    let factor = SIZES.iter().find(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?.1;
-    number.checked_mul(factor).ok_or(NotAQuantity::TooLarge)
+    let factor = SIZES.iter().find(|(name, _)| *name == unit).ok_or(InvalidQuantity::Malformed)?.1;
+    number.checked_mul(factor).ok_or(InvalidQuantity::TooLarge)
 }
 
 /// Parses a duration such as `5ms` or `1h30m`. The units `d h m s ms us ns` may each occur once, in this order.
-pub fn parse_duration(text: &str) -> Result<Duration, NotAQuantity> {
+pub fn parse_duration(text: &str) -> Result<Duration, InvalidQuantity> {
     parse_with_units(text, &DURATIONS).map(Duration::from_nanos)
 }
 
 /// Parses a sum such as `1h30m`. `units` lists names and factors; each may occur once, in the order of the list.
-pub fn parse_with_units(text: &str, units: &[(&str, u64)]) -> Result<u64, NotAQuantity> {
+pub fn parse_with_units(text: &str, units: &[(&str, u64)]) -> Result<u64, InvalidQuantity> {
     let mut rest = text;
     let mut total: u64 = 0;
     let mut smallest_allowed = 0;
@@ -74,17 +74,17 @@ pub fn parse_with_units(text: &str, units: &[(&str, u64)]) -> Result<u64, NotAQu
         let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
         let (unit, next) = tail.split_at(letters);
         if unit.is_empty() {
-            return Err(if next.is_empty() { NotAQuantity::NoUnit } else { NotAQuantity::Malformed });
+            return Err(if next.is_empty() { InvalidQuantity::NoUnit } else { InvalidQuantity::Malformed });
         }
-        let unit_index = units.iter().position(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?;
+        let unit_index = units.iter().position(|(name, _)| *name == unit).ok_or(InvalidQuantity::Malformed)?;
         if unit_index < smallest_allowed {
-            return Err(NotAQuantity::Malformed);
+            return Err(InvalidQuantity::Malformed);
         }
         smallest_allowed = unit_index + 1;
         total = number
             .checked_mul(units[unit_index].1)
             .and_then(|part| total.checked_add(part))
-            .ok_or(NotAQuantity::TooLarge)?;
+            .ok_or(InvalidQuantity::TooLarge)?;
         if next.is_empty() {
             return Ok(total);
         }
@@ -101,7 +101,7 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
 }
 
 /// Suggests a correction for an invalid size such as `8Gi`, `8 gb` or `8G`.
-pub fn near_size(text: &str) -> Option<String> {
+pub fn suggest_size(text: &str) -> Option<String> {
     let (number, unit) = split_number(text).ok()?;
     let unit = match unit.trim().to_ascii_lowercase().as_str() {
         "k" | "ki" | "kib" => "KiB",
@@ -118,7 +118,7 @@ pub fn near_size(text: &str) -> Option<String> {
 }
 
 /// Suggests a correction for an invalid duration such as `5 s`, `5sec` or `5min`.
-pub fn near_duration(text: &str) -> Option<String> {
+pub fn suggest_duration(text: &str) -> Option<String> {
     let (number, unit) = split_number(text).ok()?;
     let unit = match unit.trim().to_ascii_lowercase().as_str() {
         "s" | "sec" | "secs" | "second" | "seconds" => "s",
@@ -174,21 +174,21 @@ mod tests {
 
     #[test]
     fn a_number_without_a_unit_is_rejected() {
-        assert_eq!(parse_size("16"), Err(NotAQuantity::NoUnit));
-        assert_eq!(parse_duration("15"), Err(NotAQuantity::NoUnit));
-        assert_eq!(parse_duration("1h30"), Err(NotAQuantity::NoUnit));
+        assert_eq!(parse_size("16"), Err(InvalidQuantity::NoUnit));
+        assert_eq!(parse_duration("15"), Err(InvalidQuantity::NoUnit));
+        assert_eq!(parse_duration("1h30"), Err(InvalidQuantity::NoUnit));
     }
 
     #[test]
     fn malformed_and_huge_quantities_are_distinguished() {
         for text in ["", "MiB", "-1MiB", "1.5GiB", "8 GiB", "8gib", "8Gi", "1MiB2KiB"] {
-            assert_eq!(parse_size(text), Err(NotAQuantity::Malformed), "{text}");
+            assert_eq!(parse_size(text), Err(InvalidQuantity::Malformed), "{text}");
         }
         for text in ["", "s", "-5s", "1.5h", "5 s", "5min", "5m5m", "5s1h"] {
-            assert_eq!(parse_duration(text), Err(NotAQuantity::Malformed), "{text}");
+            assert_eq!(parse_duration(text), Err(InvalidQuantity::Malformed), "{text}");
         }
-        assert_eq!(parse_size("99999999999TiB"), Err(NotAQuantity::TooLarge));
-        assert_eq!(parse_duration("99999999999d"), Err(NotAQuantity::TooLarge));
+        assert_eq!(parse_size("99999999999TiB"), Err(InvalidQuantity::TooLarge));
+        assert_eq!(parse_duration("99999999999d"), Err(InvalidQuantity::TooLarge));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use common::reference::{Expected, expect, of_entry};
 use common::{Prng, damage, text};
 use model::attributes::{self, ResourceAttributesBuilder};
 use model::envelope::IntakeMetadata;
-use model::loki::{EncodeResult, Encoder, Filled, Limits, Line, Options, Packing, Push, ResumePoint};
+use model::loki::{EncodeResult, Encoder, Filled, Limits, LineFormat, Options, Packing, Push, ResumePoint};
 use model::otlp::{RequestKind, check};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use proptest::prelude::*;
@@ -27,7 +27,12 @@ fn options(rng: &mut Prng) -> Options {
     let external = [("cluster", "c1"), ("job", "outer"), ("zone", "\"z\"")];
     let external_labels = rng.many(3, |rng| rng.pick(&external)).into_iter().map(|(n, v)| (n.to_owned(), v.to_owned()));
     let external_labels: BTreeMap<String, String> = external_labels.collect();
-    Options { external_labels: external_labels.into_iter().collect(), line: Line::Body, limits, ..Options::default() }
+    Options {
+        external_labels: external_labels.into_iter().collect(),
+        line: LineFormat::Body,
+        limits,
+        ..Options::default()
+    }
 }
 
 fn intake_meta(rng: &mut Prng) -> IntakeMetadata {
@@ -62,10 +67,10 @@ fn found(added: Vec<EncodeResult>, pushes: &[Push]) -> Expected {
     let cut = added.iter().map(|a| a.cut).sum();
     let entries: u32 = added.iter().map(|a| a.entries).sum();
     assert_eq!(entries, pushes.iter().map(|p| p.entries).sum::<u32>());
-    let offenders = added.into_iter().flat_map(|a| a.offenders);
+    let rejected_records = added.into_iter().flat_map(|a| a.rejected_records);
     let text = |line: Vec<u8>| String::from_utf8(line).expect("the line is valid UTF-8");
-    let offenders = offenders.map(|o| (o.reason, o.labels.to_string(), text(o.line))).collect();
-    Expected { streams: streams(pushes), offenders, cut }
+    let rejected_records = rejected_records.map(|o| (o.reason, o.labels.to_string(), text(o.line))).collect();
+    Expected { streams: streams(pushes), rejected_records, cut }
 }
 
 proptest! {
@@ -94,7 +99,7 @@ proptest! {
             let one = encoder.add(seq, &intake_meta, &bytes);
             prop_assert_eq!(&one.malformed, &None);
             prop_assert!(one.next.is_none());
-            prop_assert_eq!((one.entries + one.offenders.len() as u32) as usize, items(&decoded));
+            prop_assert_eq!((one.entries + one.rejected_records.len() as u32) as usize, items(&decoded));
             added.push(one);
         }
         let pushes = encoder.finish(&Packing::default());
@@ -104,7 +109,7 @@ proptest! {
     #[test]
     fn the_same_input_gives_the_same_bytes_whatever_came_before(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
-        let options = Options { line: rng.pick(&[Line::Body, Line::AlloyJson]), ..options(rng) };
+        let options = Options { line: rng.pick(&[LineFormat::Body, LineFormat::AlloyJson]), ..options(rng) };
         let (mut fresh, mut used) = (Encoder::new(options.clone()), Encoder::new(options));
         for _ in 0..3 {
             used.add(9, &intake_meta(rng), &common::logs(rng).encode_to_vec());
@@ -156,7 +161,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic_and_every_push_is_valid(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
-        let options = Options { line: rng.pick(&[Line::Body, Line::AlloyJson]), ..options(rng) };
+        let options = Options { line: rng.pick(&[LineFormat::Body, LineFormat::AlloyJson]), ..options(rng) };
         let mut encoder = Encoder::new(options);
         let (whole, other) = (common::logs(rng).encode_to_vec(), common::metrics(rng).encode_to_vec());
         for _ in 0..4 {
@@ -324,7 +329,7 @@ mod tables {
         ];
         let bytes = request(vec![kv("service.name", "s")], Default::default(), records);
         let (added, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
-        assert_eq!((added.entries, added.cut, added.offenders.len()), (5, 2, 0));
+        assert_eq!((added.entries, added.cut, added.rejected_records.len()), (5, 2, 0));
         let sizes: Vec<_> = push.streams[0].entries.iter().map(|entry| entry.metadata.len()).collect();
         assert_eq!(sizes, [0, 128, 2, 128, 100]);
         let large = &push.streams[0].entries[2].metadata;
@@ -338,7 +343,7 @@ mod tables {
         let resource = vec![kv("service.name", &"n".repeat(2_049))];
         let bytes = request(resource.clone(), Default::default(), vec![record.clone()]);
         let (added, _) = push(Options::default(), &IntakeMetadata::default(), &bytes);
-        let [offender] = &added.offenders[..] else { panic!("expected exactly one rejected record") };
+        let [offender] = &added.rejected_records[..] else { panic!("expected exactly one rejected record") };
         assert_eq!((&offender.line[..], offender.seq), (&b"line"[..], 7));
         let again = ExportLogsServiceRequest::decode(&offender.request()[..]).unwrap();
         assert_eq!(again.resource_logs[0].scope_logs[0].log_records, [record]);
@@ -350,7 +355,7 @@ mod tables {
         let resource = vec![kv("service.name", &"n".repeat(2_049))];
         let bytes = request(resource, Default::default(), vec![LogRecord::default(); 3]);
         let (added, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
-        let reasons: Vec<_> = added.offenders.iter().map(|o| o.reason).collect();
+        let reasons: Vec<_> = added.rejected_records.iter().map(|o| o.reason).collect();
         assert_eq!((reasons, push.streams.len()), (vec!["label_value_too_long"; 3], 0));
     }
 
@@ -369,7 +374,7 @@ mod tables {
 
     fn alloy(resource: Vec<KeyValue>, record: LogRecord) -> (String, String) {
         let scope = InstrumentationScope { name: "lib".into(), version: "2".into(), ..Default::default() };
-        let options = Options { line: Line::AlloyJson, ..Default::default() };
+        let options = Options { line: LineFormat::AlloyJson, ..Default::default() };
         let intake_meta =
             IntakeMetadata { enrichment: vec![("k8s.node.name".into(), "n<1>".into())], ..Default::default() };
         let (added, push) = push(options, &intake_meta, &request(resource, scope, vec![record]));

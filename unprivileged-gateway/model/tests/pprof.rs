@@ -2,8 +2,8 @@
 //! against `go tool pprof` if Go is installed.
 
 use model::pprof::{
-    EncodedProfile, Frame, Kind, Limits, Location, Mapping, ProfileHeader, Sample, Stack, Tables, build, period_ns,
-    read,
+    EncodedProfile, Frame, Limits, Location, LocationKind, Mapping, ProfileHeader, Sample, Stack, Tables, build,
+    period_ns, read,
 };
 use proptest::prelude::*;
 use prost::Message;
@@ -16,7 +16,7 @@ mod official;
 const STRINGS: [&str; 9] =
     ["", "/usr/bin/app", "abcd1234", "main", "work", "do_syscall_64", "handler", "/srv/app.py", "[truncated: gap]"];
 
-fn location(address: u64, mapping: u32, function: u32, kind: Kind) -> Location {
+fn location(address: u64, mapping: u32, function: u32, kind: LocationKind) -> Location {
     Location { address, mapping, function, file: 0, line: 0, kind }
 }
 
@@ -27,12 +27,12 @@ fn mappings() -> [Mapping; 1] {
 /// Returns `main`, `work`, a kernel frame, a Python frame, an unnamed frame and a truncation marker.
 fn locations() -> [Location; 6] {
     [
-        location(0x40_1000, 1, 3, Kind::User),
-        location(0x40_2000, 1, 4, Kind::User),
-        location(0xffff_ffff_8100_0000, 0, 5, Kind::Kernel),
-        Location { file: 7, line: 12, ..location(0, 0, 6, Kind::Python) },
-        location(0x7f00_0000_1234, 0, 0, Kind::User),
-        location(0, 0, 8, Kind::Truncated),
+        location(0x40_1000, 1, 3, LocationKind::User),
+        location(0x40_2000, 1, 4, LocationKind::User),
+        location(0xffff_ffff_8100_0000, 0, 5, LocationKind::Kernel),
+        Location { file: 7, line: 12, ..location(0, 0, 6, LocationKind::Python) },
+        location(0x7f00_0000_1234, 0, 0, LocationKind::User),
+        location(0, 0, 8, LocationKind::Truncated),
     ]
 }
 
@@ -105,8 +105,8 @@ fn one_window_is_one_pprof_in_the_form_that_pyroscope_expects() {
     let ours = read(&profiles[0].pprof).unwrap();
     assert_eq!(ours.processes, [(42, "app"), (43, "app worker")]);
     let frames: Vec<Frame<'_>> = ours.samples[1].frames.iter().map(|f| ours.frames[*f as usize]).collect();
-    assert_eq!(frames[0], Frame { name: "handler", file: "/srv/app.py", line: 12, kind: Kind::Python });
-    assert_eq!(frames[2].kind, Kind::Truncated);
+    assert_eq!(frames[0], Frame { name: "handler", file: "/srv/app.py", line: 12, kind: LocationKind::Python });
+    assert_eq!(frames[2].kind, LocationKind::Truncated);
     assert_eq!(ours.samples.iter().map(|s| s.end).collect::<Vec<_>>(), [0, 2, 9]);
 }
 
@@ -132,7 +132,7 @@ fn no_stacks_give_no_profile_and_invalid_index_is_rejected() {
     assert_eq!(build(&header(), tables, [], Limits::default()).unwrap(), []);
     let stack = Stack { pid: 1, count: 1, end: 0, locations: &[6] };
     assert!(build(&header(), tables, [stack], Limits::default()).is_err());
-    let bad = [location(1, 2, 0, Kind::User), location(1, 0, 99, Kind::User)];
+    let bad = [location(1, 2, 0, LocationKind::User), location(1, 0, 99, LocationKind::User)];
     for i in [0, 1] {
         let tables = Tables { locations: &bad, ..tables };
         assert!(
@@ -146,7 +146,12 @@ fn no_stacks_give_no_profile_and_invalid_index_is_rejected() {
 type TestProfile = (Vec<Location>, Vec<(u32, u64, u32, Vec<u32>)>);
 
 fn test_profile() -> impl Strategy<Value = TestProfile> {
-    let kind = prop::sample::select(vec![Kind::User, Kind::Kernel, Kind::Python, Kind::Truncated]);
+    let kind = prop::sample::select(vec![
+        LocationKind::User,
+        LocationKind::Kernel,
+        LocationKind::Python,
+        LocationKind::Truncated,
+    ]);
     let location =
         (any::<u64>(), 0..=1u32, 0..STRINGS.len() as u32, 0..STRINGS.len() as u32, any::<u32>(), kind).prop_map(
             |(address, mapping, function, file, line, kind)| Location { address, mapping, function, file, line, kind },
@@ -172,7 +177,7 @@ proptest! {
         let profiles = build(&header(), tables, given, Limits { samples, bytes }).unwrap();
         prop_assert_eq!(profiles.iter().map(|p| p.samples).sum::<u64>(), stacks.iter().map(|s| s.1).sum::<u64>());
         let name = |l: &Location| match (l.function, l.kind) {
-            (0, Kind::Truncated) => "[truncated: unknown]",
+            (0, LocationKind::Truncated) => "[truncated: unknown]",
             (0, _) => "[unknown]",
             (f, _) => STRINGS[f as usize],
         };

@@ -234,7 +234,7 @@ fn remote_written_series_are_translated_alone_in_rounds_of_any_size() {
     put_series(&mut record, "target_info", &[("zone", "a")], |out| series::put_sample(out, 10, 1.0));
     put_series(&mut record, "n_total", &[], |out| [20, 0].into_iter().for_each(|at| series::put_sample(out, at, 2.0)));
     put_series(&mut record, "n_total", &[], |out| series::put_exemplar(out, &[], 15, 1.0));
-    put_series(&mut record, "stated_total", &[], |out| series::put_counted(out, 10, 1.0, 4));
+    put_series(&mut record, "stated_total", &[], |out| series::put_sample_with_start(out, 10, 1.0, 4));
     series::put_family(&mut record, "h", series::Type::Histogram, "", "");
     let expected = [
         "updown h_bucket{le=1.0} 2 10..10",

@@ -39,7 +39,7 @@ pub struct PodIndex(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     /// Whether any pod was ever inserted.
-    is_fed: AtomicBool,
+    has_source: AtomicBool,
     /// Whether the first list is pending; see [`PodIndex::expect`].
     expected: AtomicBool,
     expected_until: OnceLock<Instant>,
@@ -130,8 +130,8 @@ impl PodIndex {
     }
 
     /// Whether the index has ever been updated.
-    pub fn is_fed(&self) -> bool {
-        self.0.is_fed.load(Relaxed)
+    pub fn has_source(&self) -> bool {
+        self.0.has_source.load(Relaxed)
     }
 
     /// Returns a receiver that is notified of every change.
@@ -196,7 +196,7 @@ impl PodIndex {
     }
 
     fn find(&self, key: &Key<'_>) -> Option<Arc<Pod>> {
-        if !self.is_fed() {
+        if !self.has_source() {
             return None;
         }
         self.0.index.read().find(key)
@@ -207,7 +207,7 @@ impl PodIndex {
         change(&mut index, Instant::now());
         self.0.has_starting_pods.store(index.has_starting_pods(), Release);
         drop(index);
-        self.0.is_fed.store(true, Relaxed);
+        self.0.has_source.store(true, Relaxed);
         self.0.changes.send_replace(());
     }
 }

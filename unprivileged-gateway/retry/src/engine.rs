@@ -175,7 +175,7 @@ impl<R: Request> Engine<R> {
     pub fn suspect(&self, now: Instant) -> Option<Suspect<'_, R>> {
         let failing = self.backlog.entries.values().filter_map(|entry| Some((entry, entry.failed_at?)));
         let (entry, since) = failing.min_by_key(|(entry, since)| (entry.group.is_none(), *since))?;
-        let others_accepted = entry.is_explained && self.health.has_worked_within(SEARCH_FOR, now);
+        let others_accepted = entry.is_explained && self.health.has_succeeded_within(SEARCH_FOR, now);
         Some(Suspect { request: &entry.request, since, others_accepted })
     }
 
@@ -338,7 +338,7 @@ impl<R: Request> Engine<R> {
 
     /// Returns when the next trial is due, if one is needed.
     fn trial_at(&self, now: Instant) -> Option<Instant> {
-        let Health { is_down, awaits_proof, trial_at, worked_at, .. } = self.health;
+        let Health { is_down, awaits_proof, trial_at, succeeded_at, .. } = self.health;
         // The search for a trial record reads the whole backlog, so ordinary traffic gets time to provide the proof
         // first.
         let idle = match self.control {
@@ -348,7 +348,7 @@ impl<R: Request> Engine<R> {
             _ => WORKING_FOR,
         };
         let is_needed = (is_down || awaits_proof) && self.in_flight[Slot::Trial as usize] == 0;
-        is_needed.then(|| trial_at.or(worked_at.map(|at| at + idle)).unwrap_or(now))
+        is_needed.then(|| trial_at.or(succeeded_at.map(|at| at + idle)).unwrap_or(now))
     }
 
     fn trial(&mut self, now: Instant) -> Option<Next<R>> {

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 /// begun, each has a probability of at most 1/4, because the request in between must succeed at its first attempt.
 const PROOF_MIN: u32 = 12;
 /// The number that is proof against further records of a source, once one was rejected for the same response.
-const PROOF_AGAIN_MIN: u32 = 2;
+const REPEAT_PROOF_MIN: u32 = 2;
 /// With noise, proof is a run of failures whose probability is 2^-bits. The noise is underestimated at first, so the
 /// first proof needs many more bits than it otherwise would.
 const PROOF_BITS: f64 = 80.0;
-const PROOF_AGAIN_BITS: f64 = 12.0;
+const REPEAT_PROOF_BITS: f64 = 12.0;
 /// A request becomes a suspect after a run of failures with this chance.
 const SUSPECT_CHANCE: f64 = 0.02;
 /// A part of a suspect is split after a run with this chance. It is below a half, so noise cannot sustain a search.
@@ -104,7 +104,7 @@ impl Noise {
     /// The number of confirmed failures that is proof.
     pub(crate) fn proof(&self, has_precedent: bool) -> u32 {
         if has_precedent {
-            self.run(PROOF_AGAIN_BITS).max(PROOF_AGAIN_MIN)
+            self.run(REPEAT_PROOF_BITS).max(REPEAT_PROOF_MIN)
         } else {
             self.run(PROOF_BITS).max(PROOF_MIN)
         }

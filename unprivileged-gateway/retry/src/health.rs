@@ -45,7 +45,7 @@ pub(crate) struct Health {
     /// The failed trials since the destination last worked.
     pub(crate) trials: u32,
     pub(crate) last_failure: Failure,
-    pub(crate) worked_at: Option<Instant>,
+    pub(crate) succeeded_at: Option<Instant>,
     /// When the last outage ended.
     recovered_at: Option<Instant>,
     /// The failures in a row that no isolated source explains, and [`Serials::sent`] at the last of them.
@@ -67,7 +67,7 @@ impl Health {
             trial_at: None,
             trials: 0,
             last_failure: Failure::Unreachable,
-            worked_at: None,
+            succeeded_at: None,
             recovered_at: None,
             run: (0, 0),
             concurrency: usize::MAX,
@@ -80,7 +80,7 @@ impl Health {
         if std::mem::take(&mut self.is_down) {
             (self.concurrency, self.recovered_at) = (1, Some(now));
         }
-        (self.trial_at, self.trials, self.run.0, self.worked_at) = (None, 0, 0, Some(now));
+        (self.trial_at, self.trials, self.run.0, self.succeeded_at) = (None, 0, 0, Some(now));
         self.awaits_proof = false;
     }
 
@@ -94,8 +94,8 @@ impl Health {
         self.run.0
     }
 
-    pub(crate) fn has_worked_within(&self, period: Duration, now: Instant) -> bool {
-        !self.is_down && self.worked_at.is_some_and(|at| now < at + period)
+    pub(crate) fn has_succeeded_within(&self, period: Duration, now: Instant) -> bool {
+        !self.is_down && self.succeeded_at.is_some_and(|at| now < at + period)
     }
 
     /// Records that request number `serial` was accepted after it had failed `failures` times.

@@ -220,7 +220,7 @@ impl<R: Request> Engine<R> {
         let working_for = if entry.is_explained { EXPLAINED_FOR } else { WORKING_FOR };
         let is_unlikely = entry.failures.count
             >= self.health.noise.unlikely_run(entry.is_suspect || entry.is_explained)
-            && (is_confirmed || self.health.has_worked_within(working_for, now));
+            && (is_confirmed || self.health.has_succeeded_within(working_for, now));
         let is_suspect = failure.is_none() || is_unlikely || self.is_left_over(&entry);
         let records = if is_suspect || entry.group.is_some() { entry.request.records() } else { Vec::new() };
         entry.is_single |= is_suspect && records.len() <= 1;
@@ -301,7 +301,7 @@ impl<R: Request> Engine<R> {
             }
         }
         let is_proven = entry.failures.confirmed >= noise.proof(has_precedent || fails_entirely)
-            || is_flood && has_precedent && self.health.has_worked_within(EXPLAINED_FOR, now)
+            || is_flood && has_precedent && self.health.has_succeeded_within(EXPLAINED_FOR, now)
             || failure == Some(Failure::Refused) && self.is_left_over(entry);
         match failure {
             Some(failure) if !is_proven || failure.is_transient() && !is_overdue => Step::Retry,
@@ -314,7 +314,7 @@ impl<R: Request> Engine<R> {
     fn is_left_over(&self, entry: &Entry<R>) -> bool {
         // A record that first failed after the last accepted request may have failed because of an outage.
         let has_failed_alone =
-            |entry: &Entry<R>| entry.is_single && entry.is_explained && self.health.worked_at > entry.failed_at;
+            |entry: &Entry<R>| entry.is_single && entry.is_explained && self.health.succeeded_at > entry.failed_at;
         self.health.trials >= LEFT_OVER_TRIALS
             && self.health.noise.explains(1)
             && has_failed_alone(entry)

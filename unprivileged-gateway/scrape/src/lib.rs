@@ -7,13 +7,13 @@
 pub mod client;
 mod denied;
 pub mod host;
-mod left_out;
 mod local_scrape;
 mod metrics;
 pub mod profiles;
 pub mod schedule;
 pub mod scrape_loop;
 pub mod self_monitoring;
+mod skipped;
 mod start;
 mod target_set;
 mod unsynced;

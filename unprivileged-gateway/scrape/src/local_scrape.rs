@@ -5,7 +5,7 @@
 
 use crate::unsynced::{self, Unsynced};
 use bytes::Bytes;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::series::{self, Part, SeriesWriter, Type, parts};
 use model::signal::Signal;
 use std::collections::HashSet;
@@ -79,7 +79,7 @@ impl<I: Intake> LocalScrape<I> {
         }
         let frame = IncomingFrame {
             signal: Signal::Metrics,
-            kind: Kind::Series,
+            kind: FrameKind::Series,
             items,
             intake_meta: IntakeMetadata { received_at: scraped.at_ns, ..IntakeMetadata::default() },
             body: vec![Bytes::from(scraped.last.raw.clone())],
@@ -223,7 +223,7 @@ mod tests {
                     retry_after: None,
                 });
             }
-            assert_eq!((frame.signal, frame.kind), (Signal::Metrics, Kind::Series));
+            assert_eq!((frame.signal, frame.kind), (Signal::Metrics, FrameKind::Series));
             self.kept.lock().unwrap().push((frame.items, frame.body.concat()));
             Ok(())
         }

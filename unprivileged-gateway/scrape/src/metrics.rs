@@ -5,14 +5,15 @@
 //! blocking thread.
 
 use crate::client::{Client, FetchError, ScrapeResponse, TargetConnection, negotiate};
-use crate::left_out;
 use crate::scrape_loop::{ScheduledScrape, ScrapeFailure, TargetTask};
+use crate::skipped;
 use crate::unsynced::{self, Unsynced};
 use bytes::Bytes;
 use discovery::{Settings, Target};
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::scrape::{
-    FailureReason, Format, Limits, ScrapeCounts, ScrapeOptions, ScrapeTime, TargetCache, end_cut_page, frames,
+    FailureReason, Format, Limits, ScrapeCounts, ScrapeOptions, ScrapeTime, TargetCache, finish_truncated_response,
+    frames,
 };
 use model::signal::Signal;
 use std::borrow::Cow;
@@ -118,8 +119,8 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
             return Err(failure.into());
         }
         written.map_err(|text| ScrapeFailure::Ours("refused", text))?;
-        match left_out::describe(&sums, is_cut, state.series.name_of_too_large()) {
-            Some(text) => self.report_left_out(scrape, &sums, is_cut, secrets().apply(&text)),
+        match skipped::describe(&sums, is_cut, state.series.name_of_too_large()) {
+            Some(text) => self.report_skipped(scrape, &sums, is_cut, secrets().apply(&text)),
             None => Ok(()),
         }
     }
@@ -140,7 +141,7 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
 impl<I: Intake> MetricsScraper<I> {
     /// Counts the samples that a successful scrape has skipped, and sets the target's warning. Fails if all samples
     /// were skipped.
-    fn report_left_out(
+    fn report_skipped(
         &self,
         scrape: &ScheduledScrape,
         sums: &ScrapeCounts,
@@ -153,7 +154,7 @@ impl<I: Intake> MetricsScraper<I> {
         if is_cut {
             self.telemetry.scrapes().page_cut();
         }
-        if sums.left_out() == sums.kept {
+        if sums.skipped() == sums.kept {
             return Err(ScrapeFailure::Target(format!("no samples were stored: {text}")));
         }
         let _ = scrape.warning.set(text);
@@ -198,7 +199,7 @@ impl<I: Intake> MetricsScraper<I> {
         let length = body.len() as u64;
         let frame = IncomingFrame {
             signal: Signal::Metrics,
-            kind: Kind::Series,
+            kind: FrameKind::Series,
             items,
             intake_meta: IntakeMetadata {
                 received_at: u64::try_from(scrape.at_ms).unwrap_or(0) * 1_000_000,
@@ -241,7 +242,7 @@ pub fn how(settings: &Settings, keep_created_timestamps: bool) -> ScrapeOptions 
         track_timestamps_staleness: settings.track_timestamps_staleness,
         native_histograms: settings.native_histograms,
         classic_histograms: settings.classic_histograms,
-        beginnings: keep_created_timestamps,
+        start_timestamps: keep_created_timestamps,
     }
 }
 
@@ -266,7 +267,7 @@ async fn read(
     let format = negotiate::format(&response.content_type, settings.fallback)?;
     if response.is_cut {
         let mut page = Vec::from(std::mem::take(&mut response.body));
-        end_cut_page(&mut page, format);
+        finish_truncated_response(&mut page, format);
         response.body = page.into();
     }
     if response.body.len() <= INLINE_BYTES {

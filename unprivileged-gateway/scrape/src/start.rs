@@ -30,7 +30,7 @@ pub struct Targets {
     pub registry: JobRegistry,
     pub loop_status: LoopStatus,
     /// Whether any destination accepts created timestamps.
-    pub beginnings: Arc<AtomicBool>,
+    pub start_timestamps: Arc<AtomicBool>,
     /// The client of the scrape loop.
     pub client: Arc<OnceLock<Client>>,
 }
@@ -75,7 +75,7 @@ pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Outp
         client: targets.client(parts).clone(),
         intake: parts.store.clone(),
         telemetry: parts.telemetry.clone(),
-        keep_created_timestamps: targets.beginnings.clone(),
+        keep_created_timestamps: targets.start_timestamps.clone(),
         denied: Default::default(),
     };
     let loop_status = targets.loop_status.clone();

@@ -73,11 +73,11 @@ impl Store {
                 stages.appended(processed, signal_log.signal, &self.0.telemetry);
             }
         };
-        if processed.is_gone && incoming.origin.is_none() {
+        if processed.is_all_dropped && incoming.origin.is_none() {
             count(processed);
             return Ok(AppendResult::Dropped);
         }
-        let incoming = processed.offered.as_ref().unwrap_or(incoming);
+        let incoming = processed.modified.as_ref().unwrap_or(incoming);
         let header = model::envelope::header(incoming.kind, &incoming.intake_meta);
         let mut parts: Vec<&[u8]> = Vec::with_capacity(incoming.body.len() + 1);
         parts.push(&header);
@@ -148,7 +148,7 @@ impl Store {
     }
 
     /// Returns the synced ranges from which a source resumes after a restart, or `None` if the source is unknown.
-    pub fn mark_synced(&self, signal: Signal, stream: &Stream) -> Option<Watermark> {
+    pub fn synced_watermark(&self, signal: Signal, stream: &Stream) -> Option<Watermark> {
         self.log(signal)?.log.synced_watermark(stream)
     }
 
@@ -254,7 +254,7 @@ pub(super) fn unavailable(reason: RefusalReason, message: String) -> Refusal {
 mod tests {
     use super::*;
     use config::{FakeEnvironment, Request, load};
-    use model::envelope::{IntakeMetadata, Kind};
+    use model::envelope::{FrameKind, IntakeMetadata};
     use telemetry::Telemetry;
     use wal::{FileKey, Origin};
 
@@ -275,7 +275,7 @@ mod tests {
         let file = FileKey { id: [7; 16], generation: 1 };
         IncomingFrame {
             signal: Signal::Logs,
-            kind: Kind::LogChunk,
+            kind: FrameKind::LogChunk,
             items: 1,
             intake_meta: IntakeMetadata { received_at: 1, ..IntakeMetadata::default() },
             body: vec![bytes.into()],
@@ -296,7 +296,7 @@ mod tests {
         drop(first);
         let second = store(dir.path(), false);
         let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
-        assert_eq!(second.mark_synced(Signal::Logs, &stream).and_then(|m| m.contiguous_end()), Some(5));
+        assert_eq!(second.synced_watermark(Signal::Logs, &stream).and_then(|m| m.contiguous_end()), Some(5));
         assert_eq!(second.append_and_sync(chunk(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
         let appended = [second.append(&chunk(5, "56\n"), None), second.append(&chunk(8, "89\n"), None)];
         for appended in appended {

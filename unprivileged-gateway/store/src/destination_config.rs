@@ -3,7 +3,7 @@
 use config::{Common, Config, DestinationKind, DestinationRef, Protocol, mask_url};
 use model::signal::Signal;
 use telemetry::{DestinationInfo, ExportProtocol};
-use wal::{Destination, DestinationId, From, OnRemove};
+use wal::{Destination, DestinationId, OnRemove, StartAt};
 
 /// The kind and name of the local view. It is registered like a destination, but its backlog is evicted for space.
 pub const VIEW: (&str, &str) = ("view", "local");
@@ -17,7 +17,7 @@ pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
         out.push(Destination {
             kind: VIEW.0.into(),
             name: VIEW.1.into(),
-            from: From::Now,
+            from: StartAt::Now,
             was: None,
             on_remove: OnRemove::Discard,
         });
@@ -43,8 +43,8 @@ fn destination(kind: &str, name: &str, common: &Common) -> Destination {
         kind: kind.into(),
         name: name.into(),
         from: match common.from {
-            config::From::Now => From::Now,
-            config::From::Oldest => From::Oldest,
+            config::StartAt::Now => StartAt::Now,
+            config::StartAt::Oldest => StartAt::Oldest,
         },
         was: common.was.clone(),
         on_remove: match common.on_remove {

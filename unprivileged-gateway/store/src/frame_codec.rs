@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use model::Malformed;
-use model::envelope::{self, IntakeMetadata, Kind};
+use model::envelope::{self, FrameKind, IntakeMetadata};
 use wal::{Codec, Frame, PAYLOAD_BYTES_MAX};
 
 /// Smaller payloads save less than their decompression costs.
@@ -17,7 +17,7 @@ const RATIO_MAX: usize = 255;
 /// A frame's data and intake metadata. `raw` borrows the frame where that is uncompressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodedFrame {
-    pub kind: Kind,
+    pub kind: FrameKind,
     pub intake_meta: IntakeMetadata,
     pub raw: Bytes,
 }
@@ -53,9 +53,9 @@ pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malf
 }
 
 /// Returns the LZ4 block to store, or `None` if compression is not worthwhile.
-pub(super) fn compress(kind: Kind, is_requested: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
+pub(super) fn compress(kind: FrameKind, is_requested: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let raw_len: usize = parts.iter().map(|part| part.len()).sum();
-    let is_worthwhile = kind == Kind::Series || (is_requested && kind != Kind::Pprof);
+    let is_worthwhile = kind == FrameKind::Series || (is_requested && kind != FrameKind::Pprof);
     if !is_worthwhile || raw_len < COMPRESS_BYTES_MIN {
         return None;
     }
@@ -85,22 +85,23 @@ mod tests {
     use proptest::prelude::*;
 
     fn compressed(raw: &[u8]) -> Bytes {
-        compress(Kind::Series, false, &[raw]).expect("the payload should be compressed").into()
+        compress(FrameKind::Series, false, &[raw]).expect("the payload should be compressed").into()
     }
 
     #[test]
     fn only_series_and_relayed_frames_are_compressed_and_they_read_back() {
         let raw = b"the same label again, ".repeat(100);
         let halves = raw.split_at(1_000);
-        let block = compress(Kind::Series, false, &[halves.0, halves.1]).expect("the payload should be compressed");
+        let block =
+            compress(FrameKind::Series, false, &[halves.0, halves.1]).expect("the payload should be compressed");
         assert!(block.len() * 10 < raw.len());
         assert_eq!(payload(Codec::Lz4, raw.len() as u32, &block.into()), Ok(raw.clone().into()));
-        assert_eq!(compress(Kind::LogChunk, false, &[&raw]), None);
-        assert!(compress(Kind::LogChunk, true, &[&raw]).is_some_and(|block| block.len() * 10 < raw.len()));
-        assert_eq!(compress(Kind::Pprof, true, &[&raw]), None);
-        assert_eq!(compress(Kind::Series, false, &[&raw[..COMPRESS_BYTES_MIN - 1]]), None);
+        assert_eq!(compress(FrameKind::LogChunk, false, &[&raw]), None);
+        assert!(compress(FrameKind::LogChunk, true, &[&raw]).is_some_and(|block| block.len() * 10 < raw.len()));
+        assert_eq!(compress(FrameKind::Pprof, true, &[&raw]), None);
+        assert_eq!(compress(FrameKind::Series, false, &[&raw[..COMPRESS_BYTES_MIN - 1]]), None);
         let noise: Vec<u8> = (0..2_000u32).flat_map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
-        assert_eq!(compress(Kind::Series, false, &[&noise]), None, "incompressible data is stored unchanged");
+        assert_eq!(compress(FrameKind::Series, false, &[&noise]), None, "incompressible data is stored unchanged");
     }
 
     #[test]

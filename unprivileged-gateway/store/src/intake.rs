@@ -1,7 +1,7 @@
 //! The interface between sources and the store: a source hands [`IncomingFrame`] to an [`Intake`].
 
 use bytes::Bytes;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::fmt;
 use std::future::Future;
@@ -15,7 +15,7 @@ use telemetry::source::Source;
 #[derive(Debug)]
 pub struct IncomingFrame {
     pub signal: Signal,
-    pub kind: Kind,
+    pub kind: FrameKind,
     pub items: u32,
     pub intake_meta: IntakeMetadata,
     pub body: Vec<Bytes>,

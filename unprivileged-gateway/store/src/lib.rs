@@ -47,7 +47,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use telemetry::{Processed, Telemetry, now_ns};
-use wal::{DestinationId, Folder, FolderError, Log, LogOptions, Space};
+use wal::{DestinationId, Directory, DirectoryError, Log, LogOptions, Space};
 
 /// The rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
 pub const DISCARDED: &str = "discarded";
@@ -62,7 +62,7 @@ use wal::QUARANTINE;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] DirectoryError),
     #[error("cannot open the {log} WAL in {path}: {source}")]
     Open { log: String, path: String, source: wal::OpenError },
     #[error("cannot register the destinations of the {log} WAL: {source}")]
@@ -90,7 +90,7 @@ pub struct SignalLog {
 pub type Ledgers = BTreeMap<DestinationId, Arc<Ledger>>;
 
 struct Inner {
-    folder: Folder,
+    directory: Directory,
     space: Arc<Space>,
     /// Each signal has one slot, which is filled when the signal is first served and is never emptied.
     logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>>,
@@ -115,7 +115,7 @@ impl Store {
     pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
         let path: &Path = &config.storage.path;
         let shown = path.display().to_string();
-        let folder = open_directory(path)?;
+        let directory = open_directory(path)?;
         let (served, later): (Vec<Signal>, Vec<Signal>) = Signal::ALL.into_iter().partition(|s| serves(config, *s));
         let mut names: Vec<&str> = served.iter().map(|s| s.name()).collect();
         names.push(QUARANTINE);
@@ -123,7 +123,7 @@ impl Store {
         let space = Space::with_later(config.storage.max, &names, &later);
         let intake_shards = config.storage.shards.into();
         let location =
-            LogLocation { path: &shown, folder: &folder, space: &space, telemetry: &telemetry, intake_shards };
+            LogLocation { path: &shown, directory: &directory, space: &space, telemetry: &telemetry, intake_shards };
         let logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
         for signal in served {
             let _ = logs[&signal].set(location.signal(signal, config)?);
@@ -139,7 +139,7 @@ impl Store {
         let indexer_thread = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
         let stages = ArcSwapOption::empty();
         let store = Store(Arc::new(Inner {
-            folder,
+            directory,
             space,
             logs,
             intake_shards,
@@ -157,12 +157,13 @@ impl Store {
     /// on return unless the disk fails. The delivery loop of a removed, renamed or replaced destination must have
     /// stopped.
     pub fn reconfigure(&self, config: &Config) -> Result<(), StoreError> {
-        let Inner { folder, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
+        let Inner { directory, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
         for (signal, slot) in logs {
             match slot.get() {
                 Some(shards) => shards.iter().try_for_each(|shard| shard.register(config, telemetry))?,
                 None if serves(config, *signal) => {
-                    let location = LogLocation { path, folder, space, telemetry, intake_shards: self.0.intake_shards };
+                    let location =
+                        LogLocation { path, directory, space, telemetry, intake_shards: self.0.intake_shards };
                     let shards = location.signal(*signal, config)?;
                     shards.iter().for_each(|shard| indexer_thread.add(shard.log.clone()));
                     let _ = slot.set(shards);
@@ -225,8 +226,8 @@ impl Store {
         &self.0.quarantine
     }
 
-    pub fn folder(&self) -> &Folder {
-        &self.0.folder
+    pub fn directory(&self) -> &Directory {
+        &self.0.directory
     }
 
     /// Commits the pending frames and stops the commit threads. Call it after intake and delivery have stopped.
@@ -240,7 +241,7 @@ impl Store {
 /// The storage directory and the shared state needed to open a WAL in it.
 struct LogLocation<'a> {
     path: &'a str,
-    folder: &'a Folder,
+    directory: &'a Directory,
     space: &'a Arc<Space>,
     telemetry: &'a Telemetry,
     intake_shards: usize,
@@ -249,9 +250,10 @@ struct LogLocation<'a> {
 impl LogLocation<'_> {
     fn open(&self, signal: &'static str, shard: usize, retain: Duration) -> Result<Log, StoreError> {
         let name = &wal::shard_name(signal, shard);
-        let disk = self.folder.disk(name).map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
+        let disk = self.directory.disk(name).map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let nonce = Box::new(|| fastrand::u64(..));
-        let mut options = LogOptions::new(name, self.folder.node(), self.folder.epoch(), self.space.clone(), nonce);
+        let mut options =
+            LogOptions::new(name, self.directory.node(), self.directory.epoch(), self.space.clone(), nonce);
         options.tail_bytes = TAIL_BYTES;
         options.retain_ns = u64::try_from(retain.as_nanos()).unwrap_or(u64::MAX);
         let begun = std::time::Instant::now();
@@ -268,7 +270,7 @@ impl LogLocation<'_> {
     /// Opens the configured shards of a signal, and any others that exist on disk.
     fn signal(&self, signal: Signal, config: &Config) -> Result<Vec<SignalLog>, StoreError> {
         let wanted = if is_sharded(signal) { self.intake_shards } else { 1 };
-        let directory = |shard| self.folder.path().join(wal::shard_name(signal.name(), shard));
+        let directory = |shard| self.directory.path().join(wal::shard_name(signal.name(), shard));
         let exists = |shard: &usize| is_sharded(signal) && directory(*shard).is_dir();
         let count = (wanted..config::SHARDS_MAX.into()).rfind(exists).map_or(wanted, |last| last + 1);
         self.space.activate(signal.name(), count);
@@ -366,11 +368,11 @@ impl SignalLog {
 }
 
 /// Opens the storage directory. It waits briefly for the lock, because a killed process takes a moment to exit.
-fn open_directory(path: &Path) -> Result<Folder, FolderError> {
+fn open_directory(path: &Path) -> Result<Directory, DirectoryError> {
     let begun = std::time::Instant::now();
     loop {
-        match Folder::open(path, &mut || fastrand::u64(..)) {
-            Err(FolderError::InUse { .. }) if begun.elapsed() < LOCK_WAIT => std::thread::sleep(LOCK_WAIT / 20),
+        match Directory::open(path, &mut || fastrand::u64(..)) {
+            Err(DirectoryError::InUse { .. }) if begun.elapsed() < LOCK_WAIT => std::thread::sleep(LOCK_WAIT / 20),
             result => return result,
         }
     }

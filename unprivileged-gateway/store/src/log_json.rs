@@ -246,7 +246,7 @@ pub fn export_page(view: &LogView, from: u64, mut space: usize) -> ExportRespons
     let mut page = ExportResponse::default();
     for found in view.walk(from) {
         match found {
-            Found::Unreadable(u) if page.unreadable.len() < wal::inspect::STRETCHES_MAX => {
+            Found::Unreadable(u) if page.unreadable.len() < wal::inspect::RANGES_MAX => {
                 page.unreadable.push(unreadable(&view.name, &u))
             }
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {

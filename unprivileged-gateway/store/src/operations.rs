@@ -21,7 +21,7 @@ pub const FORGET_RULE: &str = "forget";
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error(transparent)]
-    Folder(#[from] InspectError),
+    Directory(#[from] InspectError),
     #[error("cannot read the {log} WAL: {source}")]
     Log { log: String, source: std::io::Error },
 }
@@ -67,7 +67,7 @@ impl Store {
             let view = LogView::live(log).map_err(|source| ReadError::Log { log: log.name().to_owned(), source })?;
             views.push((view, Some(log)));
         }
-        let seen = Inspection::of_open_folder(self.folder())?;
+        let seen = Inspection::of_open_directory(self.directory())?;
         let open: BTreeSet<&str> = self.open_logs().map(Log::name).collect();
         for name in seen.logs.iter().filter(|name| !open.contains(name.as_str())) {
             views.push((seen.log(name)?, None));
@@ -103,7 +103,7 @@ impl Store {
     }
 
     fn storage_info(&self) -> StorageInfo {
-        let (path, node) = (self.folder().path().display().to_string(), self.folder().node().to_string());
+        let (path, node) = (self.directory().path().display().to_string(), self.directory().node().to_string());
         StorageInfo { path, pid: Some(std::process::id()), node: Some(node), problems: None }
     }
 

@@ -3,7 +3,7 @@
 
 use crate::intake::IncomingFrame;
 use model::chunk::LogFileInfo;
-use model::envelope::Kind;
+use model::envelope::FrameKind;
 use model::wire::{Fields, Value};
 use std::collections::HashMap;
 use telemetry::usage::{Amount, Usage};
@@ -25,7 +25,7 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
     let whole = Amount { bytes: frame.body.iter().map(|part| part.len() as u64).sum(), records: frame.items.into() };
     let top_level = || frame.body.iter().flat_map(|part| children(part, 1));
     match (frame.kind, &meta.file) {
-        (Kind::OtlpLogs | Kind::OtlpTraces | Kind::OtlpMetrics, _) => {
+        (FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::OtlpMetrics, _) => {
             let is_single = top_level().nth(1).is_none();
             for (at, resource) in top_level().enumerate() {
                 let attributes = children(resource, 1).flat_map(|resource| children(resource, 1));
@@ -39,10 +39,10 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
                 } else {
                     Amount { bytes: resource.len() as u64, records: records(frame.kind, resource) }
                 };
-                add(names(meta.known_of(at).chain(pairs)), amount);
+                add(names(meta.enrichment_of(at).chain(pairs)), amount);
             }
         }
-        (Kind::Series, _) if meta.is_pushed() => {
+        (FrameKind::Series, _) if meta.is_pushed() => {
             let mut senders: HashMap<[&str; 3], Amount> = HashMap::new();
             for series in top_level() {
                 let amount = senders.entry(names_of_series(series)).or_default();
@@ -51,16 +51,16 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
             }
             senders.into_iter().for_each(|(names, amount)| add(names, amount));
         }
-        (Kind::Series, _) => {
+        (FrameKind::Series, _) => {
             // All series of a scrape come from one target.
             add(names_of_series(top_level().next().unwrap_or_default()), whole);
         }
         (_, Some(file)) => {
             let info = LogFileInfo::new(file, &meta.enrichment);
             let namespace = info.pod.as_ref().map_or("", |pod| &pod.namespace);
-            add([info.service().unwrap_or(&info.root), namespace, names(meta.known_of(0))[2]], whole);
+            add([info.service().unwrap_or(&info.root), namespace, names(meta.enrichment_of(0))[2]], whole);
         }
-        (_, None) => add(names(meta.known_of(0)), whole),
+        (_, None) => add(names(meta.enrichment_of(0)), whole),
     }
 }
 
@@ -83,14 +83,14 @@ fn names_of_series(series: &[u8]) -> [&str; 3] {
     }))
 }
 
-fn records(kind: Kind, resource: &[u8]) -> u64 {
+fn records(kind: FrameKind, resource: &[u8]) -> u64 {
     /// Fields of a metric: gauge, sum, histogram, exponential histogram, summary.
     const WITH_POINTS: [u32; 5] = [5, 7, 9, 10, 11];
     let items = children(resource, 2).flat_map(|scope| children(scope, 2));
     let points = |metric| {
         WITH_POINTS.into_iter().flat_map(move |field| children(metric, field)).flat_map(|data| children(data, 1))
     };
-    (if kind == Kind::OtlpMetrics { items.flat_map(points).count() } else { items.count() }) as u64
+    (if kind == FrameKind::OtlpMetrics { items.flat_map(points).count() } else { items.count() }) as u64
 }
 
 fn children(message: &[u8], field: u32) -> impl Iterator<Item = &[u8]> {

@@ -123,7 +123,7 @@ mod tests {
     use crate::DISCARDED;
     use crate::intake::{IncomingFrame, Intake};
     use config::{FakeEnvironment, Request, load};
-    use model::envelope::{IntakeMetadata, Kind};
+    use model::envelope::{FrameKind, IntakeMetadata};
     use std::path::Path;
     use telemetry::Telemetry;
     use telemetry::source::Source;
@@ -142,7 +142,7 @@ mod tests {
     }
 
     async fn append(store: &Store, signal: Signal, bytes: usize, minutes_ago: u64) {
-        let kind = if signal == Signal::Logs { Kind::OtlpLogs } else { Kind::OtlpTraces };
+        let kind = if signal == Signal::Logs { FrameKind::OtlpLogs } else { FrameKind::OtlpTraces };
         let received_at = now_ns() - minutes_ago * MINUTE_NS;
         let intake_meta = IntakeMetadata { received_at, ..IntakeMetadata::default() };
         let body = vec![vec![7_u8; bytes].into()];

@@ -2,7 +2,7 @@
 //! their own, and each uses a different destination.
 
 use config::{FakeEnvironment, Request, load};
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use serde_json::Value;
 use std::sync::{Arc, Once};
@@ -37,8 +37,11 @@ impl Fixture {
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let store = Store::open(&config, Telemetry::new()).expect("failed to open the store");
-        let (signal, frame) =
-            if kind == "loki" { (Signal::Logs, Kind::OtlpLogs) } else { (Signal::Metrics, Kind::OtlpMetrics) };
+        let (signal, frame) = if kind == "loki" {
+            (Signal::Logs, FrameKind::OtlpLogs)
+        } else {
+            (Signal::Metrics, FrameKind::OtlpMetrics)
+        };
         let (intake_meta, body) = (IntakeMetadata::default(), vec![vec![7_u8; 100].into()]);
         let source = Source::OtlpHttp;
         let frame = IncomingFrame { signal, kind: frame, items: 7, intake_meta, body, source, origin: None };

@@ -6,7 +6,7 @@ use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{eventually, free_address, free_port, http};
-use ipc::stacks::{Kind, Location, Stack, StringTable, Table, UnwindEnd};
+use ipc::stacks::{Location, LocationKind, Stack, StringTable, Table, UnwindEnd};
 use ipc::{ACK_BYTES, Ack, Hello, Message, Process, Stacks, StreamId, VERSION};
 use loadgen::sink::fault::Fault;
 use std::io::Read;
@@ -79,7 +79,8 @@ impl FakeConnection {
 fn window(seq: u64, to_ns: u64) -> (Stacks, Table) {
     let mut strings = StringTable::default();
     let functions = ["work", "main"].map(|name| strings.number(name));
-    let location = |function| Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: Kind::User };
+    let location =
+        |function| Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: LocationKind::User };
     let count = (seq * SAMPLES_PER_WINDOW) as u32;
     let table = Table {
         strings: strings.into_list(),

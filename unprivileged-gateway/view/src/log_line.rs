@@ -133,7 +133,7 @@ pub(super) fn decode(
             if records.peek().is_none() {
                 continue;
             }
-            let known = intake_meta.known_of(i).filter(|(name, _)| is_on_lines(name, &intake_meta.promoted));
+            let known = intake_meta.enrichment_of(i).filter(|(name, _)| is_on_lines(name, &intake_meta.promoted));
             let group = group(&resource.attributes, &scope_logs.header()?, known, &intake_meta.labels);
             let group = Arc::new(group.with_instance(&intake_meta.peer));
             let mut bytes = 0;

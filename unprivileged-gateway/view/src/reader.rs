@@ -7,7 +7,7 @@ use config::{Config, LocalView};
 use futures_util::future::select_all;
 use model::chunk::FileLabels;
 use model::chunk::join::{Line, LineAssembler};
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -53,7 +53,7 @@ pub fn start(
             view: view.clone(),
             stop: stop.clone(),
             labels: file_lines::labels(config),
-            assembler: file_lines::joiner(config, LINE_BYTES_MAX),
+            assembler: file_lines::assembler(config, LINE_BYTES_MAX),
             idle_lines: IdleLineTimer::default(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
@@ -153,15 +153,15 @@ impl ViewReader {
             Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "skipped a frame in the local view"),
         };
         let shown = match kind {
-            Kind::OtlpLogs => self.view.logs(self.number, &intake_meta, &raw),
-            Kind::OtlpTraces => self.view.traces(self.number, &intake_meta, &raw),
-            Kind::OtlpMetrics => self.view.otlp_metrics(self.number, &intake_meta, &raw),
-            Kind::Series => self.view.series(self.number, &intake_meta, &raw),
-            Kind::Pprof if !is_time_profile(&intake_meta) => return,
-            Kind::Pprof => self.view.profiles(self.number, &intake_meta, &raw),
-            Kind::LogChunk => return self.show_lines(frame),
+            FrameKind::OtlpLogs => self.view.logs(self.number, &intake_meta, &raw),
+            FrameKind::OtlpTraces => self.view.traces(self.number, &intake_meta, &raw),
+            FrameKind::OtlpMetrics => self.view.otlp_metrics(self.number, &intake_meta, &raw),
+            FrameKind::Series => self.view.series(self.number, &intake_meta, &raw),
+            FrameKind::Pprof if !is_time_profile(&intake_meta) => return,
+            FrameKind::Pprof => self.view.profiles(self.number, &intake_meta, &raw),
+            FrameKind::LogChunk => return self.show_lines(frame),
             // Profiles pushed to `/ingest` have many formats, and most lack the data that the view needs.
-            Kind::Quarantined | Kind::PyroscopeIngest => return,
+            FrameKind::Quarantined | FrameKind::PyroscopeIngest => return,
         };
         if let Err(e) = shown {
             tracing::warn!(error = %e, "skipped a frame in the local view");

@@ -122,7 +122,7 @@ pub(super) fn decode(
     for (i, resource_spans) in Encoded::resources(RequestKind::Traces, bytes).enumerate() {
         let resource_spans = resource_spans?;
         let resource: Resource = resource_spans.header()?;
-        let origin = Arc::new(origin(&resource.attributes, intake_meta.known_of(i), &intake_meta.peer));
+        let origin = Arc::new(origin(&resource.attributes, intake_meta.enrichment_of(i), &intake_meta.peer));
         for scope_spans in resource_spans.scopes() {
             let scope_spans = scope_spans?;
             let scope: Arc<str> = cut(&scope_spans.header::<InstrumentationScope>()?.name, VALUE_BYTES_MAX).into();

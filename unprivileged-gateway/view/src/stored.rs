@@ -12,7 +12,7 @@ use crate::search::Search;
 use crate::{LogFilter, MergedProfile, ProfileQuery, TraceQuery, log_line, span, text_search, traces};
 use api::{LogLine, StoredPage};
 use config::Config;
-use model::envelope::Kind;
+use model::envelope::FrameKind;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk};
@@ -167,7 +167,7 @@ pub fn lines(
     cursor: Option<Cursor>,
 ) -> Result<StoredPage<LogLine>, ReadError> {
     let (compiled, labels) = (CompiledFilter::new(filter), file_lines::labels(config));
-    let mut assembler = file_lines::joiner(config, log_line::LINE_BYTES_MAX);
+    let mut assembler = file_lines::assembler(config, log_line::LINE_BYTES_MAX);
     let mut page = Page::read(shards, (filter.from_ms, filter.to_ms), cursor, |frame, page| {
         // Files are in the first shard. The shard's number keeps the ids of lines unique.
         let (has_files, number) = (page.shard == 0, (page.shard as u64) << 56 | frame.seq);
@@ -222,7 +222,9 @@ pub fn spans(
     };
     Page::read(shards, (query.from_ms, query.to_ms), cursor, |frame, page| {
         let decoded = frame_codec::open(frame)?;
-        if decoded.kind == Kind::OtlpTraces && id.is_none_or(|id| memchr::memmem::find(&decoded.raw, &id).is_some()) {
+        if decoded.kind == FrameKind::OtlpTraces
+            && id.is_none_or(|id| memchr::memmem::find(&decoded.raw, &id).is_some())
+        {
             let is_wanted =
                 |span: &&span::HeldSpan| if trace_id.is_empty() { is_listed(span) } else { id == Some(span.trace_id) };
             span::decode(&decoded.intake_meta, &decoded.raw, &mut |spans| {
@@ -242,7 +244,7 @@ pub fn profile(shards: &[Log], query: &ProfileQuery) -> Result<MergedProfile, Re
     loop {
         let page = Page::<()>::read(shards, (query.from_ms, query.to_ms), cursor, |frame, _| {
             let decoded = frame_codec::open(frame)?;
-            if decoded.kind == Kind::Pprof && is_time_profile(&decoded.intake_meta) {
+            if decoded.kind == FrameKind::Pprof && is_time_profile(&decoded.intake_meta) {
                 let window = Window::read(&decoded.intake_meta, &decoded.raw)?;
                 if window.is_within(query) {
                     merged.add(&window, query);

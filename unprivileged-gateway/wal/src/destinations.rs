@@ -7,7 +7,7 @@
 use crate::commit::{AbortOnPanic, CommitFailed, Committer};
 use crate::log::{Inner, Log};
 use crate::record::kind;
-use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, From, OnRemove, RegisteredDestination};
+use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, OnRemove, RegisteredDestination, StartAt};
 
 /// The backlog dropped when a destination is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -127,7 +127,8 @@ impl Inner {
     }
 
     fn add(&self, c: &mut Committer, d: &Destination, now: u64, configured: bool) {
-        let cursor = if d.from == From::Oldest || c.start_unknown_at_oldest { self.oldest(c) } else { self.newest(c) };
+        let cursor =
+            if d.from == StartAt::Oldest || c.start_unknown_at_oldest { self.oldest(c) } else { self.newest(c) };
         let new = RegisteredDestination {
             uid: (c.nonce)(),
             kind: d.kind.clone(),

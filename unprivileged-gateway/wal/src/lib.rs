@@ -1,7 +1,7 @@
 //! The write-ahead log (WAL). An acknowledged frame is on the disk, and stays there until every destination has passed
 //! it.
 //!
-//! The main types are [`Log`], of which a locked [`Folder`] holds one or more per signal, and the [`Disk`] trait
+//! The main types are [`Log`], of which a locked [`Directory`] holds one or more per signal, and the [`Disk`] trait
 //! beneath it. The format is in `docs/wire.md`, and ADR 2 explains why it is a custom one. The caller supplies time
 //! (Unix nanoseconds), nonces and threads.
 //!
@@ -23,8 +23,8 @@ mod commit;
 mod cutoff;
 mod delete;
 mod destinations;
+mod directory;
 mod disk;
-mod folder;
 mod full_disk;
 mod group;
 mod hand_over;
@@ -51,8 +51,8 @@ mod wire;
 pub use commit::{CommitFailed, Synced};
 pub use cutoff::keep_newest;
 pub use destinations::{DroppedBacklog, Registration};
+pub use directory::{Directory, DirectoryError, DirectoryOptions};
 pub use disk::{Disk, DiskFile, RealDisk};
-pub use folder::{Folder, FolderError, FolderOptions};
 pub use hand_over::{
     CursorAdvance, DESTINATIONS_MAX, EpochRange, HandOverItem, HandOverReader, InvalidAck, UNACKED_MAX,
 };
@@ -68,5 +68,5 @@ pub use recover::{Recovery, SeqRange, StateFound};
 pub use relay::StreamProgress;
 pub use shard::{MergedItem, MergedReader, shard_name, split_shard_name};
 pub use space::{Level, Pressure, QUARANTINE, Space};
-pub use state::{Cursor, Destination, DestinationId, From, OnRemove};
+pub use state::{Cursor, Destination, DestinationId, OnRemove, StartAt};
 pub use stats::{DestinationStats, Stats, Waiting};

@@ -46,7 +46,7 @@ impl std::fmt::Display for DestinationId {
 
 /// The position at which a new destination starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum From {
+pub enum StartAt {
     /// The destination starts after the newest stored frame.
     #[default]
     Now,
@@ -72,7 +72,7 @@ pub struct Destination {
     pub kind: String,
     pub name: String,
     /// The start position, which applies only to the first registration.
-    pub from: From,
+    pub from: StartAt,
     /// The previous name, within the same kind.
     pub was: Option<String>,
     pub on_remove: OnRemove,

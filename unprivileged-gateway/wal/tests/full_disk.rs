@@ -141,7 +141,7 @@ fn the_progress_of_a_full_disk_does_not_apply_to_a_later_destination() {
     disk.set_capacity(None);
     log.reopen(4).unwrap();
     assert!(!disk.list().unwrap().contains(&marker));
-    log.register(&[destination("a"), Destination { from: From::Oldest, ..destination("b") }], 5).unwrap();
+    log.register(&[destination("a"), Destination { from: StartAt::Oldest, ..destination("b") }], 5).unwrap();
     // A power cut undoes the removal.
     disk.write_durable(&marker, b"");
     assert_eq!(backlog(&open(&disk, 3).0, "b"), from(1));
@@ -170,7 +170,7 @@ fn destinations_that_change_on_a_full_disk_are_saved_once_there_is_space() {
 
 #[test]
 fn a_new_destination_counts_a_refused_frame_that_is_recovered() {
-    for from in [From::Now, From::Oldest] {
+    for from in [StartAt::Now, StartAt::Oldest] {
         let disk = SimulatedDisk::new(1);
         let (log, _) = open(&disk, 1);
         append(&log).unwrap();

@@ -16,7 +16,7 @@ const T0: u64 = 1_760_000_000_000_000_000;
 const EPOCH: Epoch = Epoch { counter: 3, random: 0x1122_3344_5566_7788 };
 const PEER: Stream = Stream::Gateway(NodeId([0xbb; 16]), Epoch { counter: 7, random: 9 });
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1")
 }
 
@@ -30,7 +30,7 @@ fn open(disk: &SimulatedDisk, epoch: Epoch) -> (Log, Recovery) {
 }
 
 fn sink(name: &str, was: Option<&str>, on_remove: OnRemove) -> Destination {
-    Destination { kind: "loki".into(), name: name.into(), from: From::Now, was: was.map(str::to_string), on_remove }
+    Destination { kind: "loki".into(), name: name.into(), from: StartAt::Now, was: was.map(str::to_string), on_remove }
 }
 
 fn origins() -> Vec<Option<Origin>> {
@@ -105,7 +105,7 @@ fn names(disk: &SimulatedDisk) -> Vec<String> {
 
 fn golden() -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
-    for entry in std::fs::read_dir(folder()).unwrap() {
+    for entry in std::fs::read_dir(directory()).unwrap() {
         let entry = entry.unwrap();
         disk.write_durable(entry.file_name().to_str().unwrap(), &std::fs::read(entry.path()).unwrap());
     }
@@ -155,7 +155,7 @@ fn the_writer_still_writes_the_golden_wal_byte_for_byte() {
     let written = write();
     if std::env::var("BULKHEAD_WRITE_GOLDEN").is_ok() {
         for name in names(&written) {
-            std::fs::write(folder().join(&name), written.content(&name).unwrap()).unwrap();
+            std::fs::write(directory().join(&name), written.content(&name).unwrap()).unwrap();
         }
     }
     let golden = golden();

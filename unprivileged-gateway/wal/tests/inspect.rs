@@ -13,16 +13,18 @@ fn numbers(seed: u64) -> impl FnMut() -> u64 + Send {
     move || rng.u64(..)
 }
 
-fn folder(path: &Path) -> Folder {
-    Folder::open_with(path, FolderOptions { allow_volatile: true }, &mut numbers(7)).unwrap()
+fn directory(path: &Path) -> Directory {
+    Directory::open_with(path, DirectoryOptions { allow_volatile: true }, &mut numbers(7)).unwrap()
 }
 
-fn open(folder: &Folder, name: &str) -> Log {
+fn open(directory: &Directory, name: &str) -> Log {
     let space = Space::new(1 << 30, &["logs", "traces"]);
-    let nonce = Box::new(numbers(folder.epoch().counter));
-    let options =
-        LogOptions { segment_bytes: 64 << 10, ..LogOptions::new(name, folder.node(), folder.epoch(), space, nonce) };
-    Log::open(Arc::new(folder.disk(name).unwrap()), options, 0).unwrap().0
+    let nonce = Box::new(numbers(directory.epoch().counter));
+    let options = LogOptions {
+        segment_bytes: 64 << 10,
+        ..LogOptions::new(name, directory.node(), directory.epoch(), space, nonce)
+    };
+    Log::open(Arc::new(directory.disk(name).unwrap()), options, 0).unwrap().0
 }
 
 fn destination(name: &str) -> Destination {
@@ -79,7 +81,7 @@ fn seqs(view: &LogView, from: u64) -> Vec<u64> {
 #[test]
 fn everything_is_read_and_nothing_is_modified() {
     let dir = tempfile::tempdir().unwrap();
-    let held = folder(dir.path());
+    let held = directory(dir.path());
     fill(&open(&held, "logs"));
     open(&held, "traces").register(&[], 1).unwrap();
     let (node, epoch) = (held.node(), held.epoch());
@@ -115,7 +117,7 @@ fn everything_is_read_and_nothing_is_modified() {
 #[test]
 fn an_open_wal_is_read_up_to_its_synced_end() {
     let dir = tempfile::tempdir().unwrap();
-    let held = folder(dir.path());
+    let held = directory(dir.path());
     let log = open(&held, "logs");
     fill(&log);
     log.append(NewFrame { parts: &[b"not yet synced"], items: 1, ..NewFrame::default() }).unwrap();
@@ -138,14 +140,14 @@ fn an_open_wal_is_read_up_to_its_synced_end() {
 #[test]
 fn inspecting_a_locked_directory_reports_the_holder() {
     let dir = tempfile::tempdir().unwrap();
-    let held = folder(dir.path());
+    let held = directory(dir.path());
     match Inspection::open(dir.path()).unwrap_err() {
         InspectError::InUse { holder_pid, .. } => assert_eq!(holder_pid, Some(std::process::id())),
         other => panic!("{other}"),
     }
     drop(held);
     let inspection = Inspection::open(dir.path()).unwrap();
-    let again = folder(dir.path());
+    let again = directory(dir.path());
     assert!(inspection.still_free().is_err(), "a lock taken during the inspection must be detected");
     drop(again);
     let e = Inspection::open(&dir.path().join("nowhere")).unwrap_err();
@@ -155,7 +157,7 @@ fn inspecting_a_locked_directory_reports_the_holder() {
 #[test]
 fn damage_is_reported_with_file_and_offset_and_the_rest_is_still_read() {
     let dir = tempfile::tempdir().unwrap();
-    let held = folder(dir.path());
+    let held = directory(dir.path());
     fill(&open(&held, "logs"));
     drop(held);
     let whole = Inspection::open(dir.path()).unwrap().log("logs").unwrap();
@@ -190,7 +192,7 @@ fn damage_is_reported_with_file_and_offset_and_the_rest_is_still_read() {
 #[test]
 fn a_lost_segment_header_loses_no_frame_and_a_missing_segment_is_counted() {
     let dir = tempfile::tempdir().unwrap();
-    let held = folder(dir.path());
+    let held = directory(dir.path());
     fill(&open(&held, "logs"));
     drop(held);
     let inspection = Inspection::open(dir.path()).unwrap();
@@ -208,7 +210,7 @@ fn a_lost_segment_header_loses_no_frame_and_a_missing_segment_is_counted() {
 #[test]
 fn a_segment_copied_to_another_number_adds_no_frames_and_is_reported_as_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let held = folder(dir.path());
+    let held = directory(dir.path());
     fill(&open(&held, "logs"));
     drop(held);
     // Copy a segment to the next free number. Its records are invalid there, and must not affect the result.
@@ -224,10 +226,10 @@ fn a_segment_copied_to_another_number_adds_no_frames_and_is_reported_as_damage()
 #[test]
 fn a_walk_from_a_number_begins_near_it() {
     let dir = tempfile::tempdir().unwrap();
-    let folder = folder(dir.path());
+    let directory = directory(dir.path());
     let space = Space::new(1 << 30, &["logs"]);
-    let options = LogOptions::new("logs", folder.node(), folder.epoch(), space, Box::new(numbers(3)));
-    let log = Log::open(Arc::new(folder.disk("logs").unwrap()), options, 0).unwrap().0;
+    let options = LogOptions::new("logs", directory.node(), directory.epoch(), space, Box::new(numbers(3)));
+    let log = Log::open(Arc::new(directory.disk("logs").unwrap()), options, 0).unwrap().0;
     log.register(&[destination("a")], 1).unwrap();
     let payload = vec![7; 64 << 10];
     for i in 1..=100 {

@@ -161,7 +161,7 @@ fn nothing_is_acknowledged_into_a_segment_that_was_removed() {
 #[test]
 fn a_hand_over_charges_each_destination_with_its_own_part_of_a_loss() {
     let (storage, log) = Storage::filled();
-    let b = Destination { from: From::Oldest, ..destination("b") };
+    let b = Destination { from: StartAt::Oldest, ..destination("b") };
     log.register(&[destination("a"), b.clone()], 1).unwrap();
     remove(&storage.segments()[..1]);
     let lost_for_a = deliver(&log).1;
@@ -198,7 +198,7 @@ fn segments_that_are_delivered_and_deleted_during_a_verification_are_not_a_loss(
 #[test]
 fn segments_that_only_the_local_view_has_not_read_are_not_a_loss() {
     let (storage, log) = Storage::filled();
-    let view = Destination { kind: "view".into(), from: From::Oldest, ..destination("local") };
+    let view = Destination { kind: "view".into(), from: StartAt::Oldest, ..destination("local") };
     log.register(&[destination("a"), view], 1).unwrap();
     log.advance(&destination("a").id(), FRAMES + 1, (FRAMES - 2) * ITEMS, 0);
     let _ = log.commit(1).unwrap();

@@ -2,7 +2,7 @@
 
 use super::*;
 use model::envelope::IntakeMetadata;
-use model::pprof::{Kind, Limits, Location, ProfileHeader, Stack, Tables, build, period_ns};
+use model::pprof::{Limits, Location, LocationKind, ProfileHeader, Stack, Tables, build, period_ns};
 use serde_json::json;
 use std::io::Write as _;
 
@@ -14,8 +14,14 @@ fn add_profile(view: &View, at_ms: u64) {
         period_ns: period_ns(97).unwrap(),
         processes: vec![(1, "init")],
     };
-    let locations =
-        [1, 2].map(|function| Location { address: 1, mapping: 0, function, file: 0, line: 0, kind: Kind::User });
+    let locations = [1, 2].map(|function| Location {
+        address: 1,
+        mapping: 0,
+        function,
+        file: 0,
+        line: 0,
+        kind: LocationKind::User,
+    });
     let tables = Tables { strings: &["", "main", "work"], mappings: &[], locations: &locations };
     let stacks = [Stack { pid: 1, count: 5, end: 0, locations: &[1, 0] }];
     let profile = build(&header, tables, stacks, Limits::default()).unwrap().remove(0);

@@ -25,7 +25,7 @@ use crate::bytes::Reader;
 use crate::counters::Refused;
 use crate::entry::Entry;
 use crate::id::Id;
-use crate::seal::{Kind, MessageHeader, Recipient, ReplayWindow};
+use crate::seal::{MessageHeader, MessageKind, Recipient, ReplayWindow};
 use crate::settings::EXCHANGE_BYTES_MAX;
 
 /// An exchange that is waiting for a response.
@@ -48,28 +48,28 @@ const DISPUTES_MAX: usize = 8;
 
 impl Node {
     /// Starts an exchange, unless one with this address is in progress.
-    pub(super) fn start_exchange(&mut self, now: Duration, to: SocketAddr, kind: Kind) {
+    pub(super) fn start_exchange(&mut self, now: Duration, to: SocketAddr, kind: MessageKind) {
         self.start_exchange_with_dispute(now, to, kind, None);
     }
 
-    fn start_exchange_with_dispute(&mut self, now: Duration, to: SocketAddr, kind: Kind, disputed: Option<Id>) {
+    fn start_exchange_with_dispute(&mut self, now: Duration, to: SocketAddr, kind: MessageKind, disputed: Option<Id>) {
         if self.left || to == self.me.addr || self.pending_exchanges.contains_key(&to) {
             return;
         }
         let session = self.foca.iter_membership_state().find(|m| m.id().addr == to).map_or(0, |m| m.id().session);
-        let kind = if session == 0 { Kind::Hello } else { kind };
+        let kind = if session == 0 { MessageKind::Hello } else { kind };
         self.request(to, kind, PendingExchange { number: 0, at: now, session, cookie: 0, rounds: 0, disputed });
     }
 
-    fn request(&mut self, to: SocketAddr, kind: Kind, requested: PendingExchange) {
+    fn request(&mut self, to: SocketAddr, kind: MessageKind, requested: PendingExchange) {
         let body = match kind {
-            Kind::Compare => self.digest().to_le_bytes().to_vec(),
-            Kind::Push => {
+            MessageKind::Compare => self.digest().to_le_bytes().to_vec(),
+            MessageKind::Push => {
                 [&requested.cookie.to_le_bytes()[..], &self.digest().to_le_bytes(), &self.full_state()].concat()
             }
             _ => Vec::new(),
         };
-        let session = if kind == Kind::Hello { 0 } else { requested.session };
+        let session = if kind == MessageKind::Hello { 0 } else { requested.session };
         let request = self.seal_message(kind, Recipient { session, request: 0 }, &body);
         self.counters.exchanges_out += 1;
         self.counters.exchange_bytes_out += request.len() as u64;
@@ -87,36 +87,41 @@ impl Node {
             return Err(Refused::Length);
         }
         let head = self.seal.head(request, self.me.session)?;
-        let session = if head.kind == Kind::Hello { 0 } else { self.me.session };
+        let session = if head.kind == MessageKind::Hello { 0 } else { self.me.session };
         let body = self.open(head, Recipient { session, request: 0 }, request)?;
         let (kind, body) = match head.kind {
-            Kind::Hello => self.challenge(now, head.from),
-            Kind::Compare if !self.peers.contains_key(&head.from) => self.challenge(now, head.from),
-            Kind::Compare => {
+            MessageKind::Hello => self.challenge(now, head.from),
+            MessageKind::Compare if !self.peers.contains_key(&head.from) => self.challenge(now, head.from),
+            MessageKind::Compare => {
                 self.check_replay(now, head)?;
                 let theirs = Reader(&body).u64().ok_or(Refused::Malformed)?;
                 self.handle_compare(theirs)
             }
-            Kind::Push => self.handle_push(now, head, &body)?,
+            MessageKind::Push => self.handle_push(now, head, &body)?,
             _ => return Err(Refused::Format),
         };
         Ok(self.seal_message(kind, Recipient { session: head.from, request: head.number }, &body))
     }
 
-    fn challenge(&self, now: Duration, session: u64) -> (Kind, Vec<u8>) {
-        (Kind::Challenge, self.cookies.issue(session, now).to_le_bytes().to_vec())
+    fn challenge(&self, now: Duration, session: u64) -> (MessageKind, Vec<u8>) {
+        (MessageKind::Challenge, self.cookies.issue(session, now).to_le_bytes().to_vec())
     }
 
-    fn handle_compare(&mut self, theirs: u64) -> (Kind, Vec<u8>) {
+    fn handle_compare(&mut self, theirs: u64) -> (MessageKind, Vec<u8>) {
         let mine = self.digest();
         if mine == theirs {
-            return (Kind::Same, self.incarnation.to_le_bytes().to_vec());
+            return (MessageKind::Same, self.incarnation.to_le_bytes().to_vec());
         }
         self.counters.states_given += 1;
-        (Kind::State, [&mine.to_le_bytes()[..], &self.full_state()].concat())
+        (MessageKind::State, [&mine.to_le_bytes()[..], &self.full_state()].concat())
     }
 
-    fn handle_push(&mut self, now: Duration, head: MessageHeader, body: &[u8]) -> Result<(Kind, Vec<u8>), Refused> {
+    fn handle_push(
+        &mut self,
+        now: Duration,
+        head: MessageHeader,
+        body: &[u8],
+    ) -> Result<(MessageKind, Vec<u8>), Refused> {
         let mut r = Reader(body);
         let (cookie, theirs) = r.u64().zip(r.u64()).ok_or(Refused::Malformed)?;
         if !self.peers.contains_key(&head.from) && !self.cookies.verify(cookie, head.from, now) {
@@ -171,15 +176,15 @@ impl Node {
         }
         let mut r = Reader(&body);
         let again = match head.kind {
-            Kind::Challenge => {
+            MessageKind::Challenge => {
                 let cookie = r.u64().ok_or(Refused::Malformed)?;
                 let requested = PendingExchange { session: head.from, cookie, ..requested.clone() };
                 if requested.rounds < ROUNDS_MAX {
-                    self.request(with, Kind::Push, requested);
+                    self.request(with, MessageKind::Push, requested);
                 }
                 return Ok(());
             }
-            Kind::Same => {
+            MessageKind::Same => {
                 let incarnation = r.u16().ok_or(Refused::Malformed)?;
                 if let Some(peer) = self.peers.get(&head.from) {
                     self.apply(vec![FocaMember::new(peer.id, incarnation, foca::State::Alive)]);
@@ -187,7 +192,7 @@ impl Node {
                 self.store_same_view(now, head.from);
                 false
             }
-            Kind::State => {
+            MessageKind::State => {
                 let theirs = r.u64().ok_or(Refused::Malformed)?;
                 let entries = Entry::read_all(r).ok_or(Refused::Malformed)?;
                 let me = self.me;
@@ -204,7 +209,11 @@ impl Node {
             self.send_message(id, Message::TurnUndead, Vec::new());
         }
         if again && requested.rounds < ROUNDS_MAX {
-            self.request(with, Kind::Push, PendingExchange { session: head.from, disputed: None, ..requested.clone() });
+            self.request(
+                with,
+                MessageKind::Push,
+                PendingExchange { session: head.from, disputed: None, ..requested.clone() },
+            );
         }
         Ok(())
     }
@@ -212,7 +221,11 @@ impl Node {
     pub(super) fn handle_no_response(&mut self, now: Duration, with: SocketAddr, requested: &PendingExchange) {
         if requested.session != 0 && requested.rounds == 1 {
             // The peer may have restarted, and then cannot read a message for its former incarnation.
-            return self.request(with, Kind::Hello, PendingExchange { at: now, session: 0, ..requested.clone() });
+            return self.request(
+                with,
+                MessageKind::Hello,
+                PendingExchange { at: now, session: 0, ..requested.clone() },
+            );
         }
         self.counters.exchanges_failed += 1;
         if let Some(id) = requested.disputed {
@@ -243,7 +256,7 @@ impl Node {
                 // After a partition each side considers the other dead. Gossip alone must not remove a member that can
                 // be probed directly.
                 if self.pending_exchanges.values().filter(|a| a.disputed.is_some()).count() < DISPUTES_MAX {
-                    self.start_exchange_with_dispute(now, update.id().addr, Kind::Push, Some(*update.id()));
+                    self.start_exchange_with_dispute(now, update.id().addr, MessageKind::Push, Some(*update.id()));
                 }
             } else if self.accepts_update(now, update, &mut newcomers) {
                 updates.push(update.clone());

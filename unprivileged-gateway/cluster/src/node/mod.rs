@@ -25,7 +25,7 @@ use crate::entry::MemberRecord;
 use crate::id::{Id, Prng, START_MAX};
 use crate::member::{MemberInfo, MemberState};
 use crate::orphans::BacklogReport;
-use crate::seal::{JoinCookies, Kind, MessageHeader, OVERHEAD, Recipient, Seal, SessionKey};
+use crate::seal::{JoinCookies, MessageHeader, MessageKind, OVERHEAD, Recipient, Seal, SessionKey};
 use crate::settings::{MEMBERS_MAX, PACKET_BYTES_MAX, Settings};
 use crate::swim::Codec;
 use crate::timers::TimerQueue;
@@ -241,7 +241,7 @@ impl Node {
     fn send_backlogs(&mut self, all: &[Id]) {
         let body = self.backlogs.clone();
         if !body.is_empty() {
-            all.iter().for_each(|to| self.send(*to, Kind::Backlogs, &body));
+            all.iter().for_each(|to| self.send(*to, MessageKind::Backlogs, &body));
         }
     }
 
@@ -288,7 +288,7 @@ impl Node {
     }
 
     /// Seals an outgoing message.
-    fn seal_message(&mut self, kind: Kind, to: Recipient, body: &[u8]) -> Vec<u8> {
+    fn seal_message(&mut self, kind: MessageKind, to: Recipient, body: &[u8]) -> Vec<u8> {
         self.number += 1;
         self.seal.seal_message(&self.key, MessageHeader { kind, from: self.me.session, number: self.number }, to, body)
     }

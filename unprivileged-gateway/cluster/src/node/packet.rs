@@ -12,7 +12,7 @@ use crate::counters::Refused;
 use crate::entry::{Entry, MemberRecord};
 use crate::id::Id;
 use crate::orphans::BacklogReport;
-use crate::seal::{Kind, Recipient, ReplayWindow};
+use crate::seal::{MessageKind, Recipient, ReplayWindow};
 use crate::settings::PACKET_BYTES_MAX;
 use crate::swim::Swim;
 
@@ -40,7 +40,7 @@ impl Node {
                 // Over HTTP, `from` is not a listener's address, so a known member is queried instead.
                 let known = self.knows(from) || self.seeds.contains(&from);
                 let target = if known { Some(from) } else { self.random_alive_peer() };
-                target.into_iter().for_each(|to| self.start_exchange(now, to, Kind::Push));
+                target.into_iter().for_each(|to| self.start_exchange(now, to, MessageKind::Push));
             }
             return Err(Refused::Foreign);
         };
@@ -51,14 +51,14 @@ impl Node {
         peer.received_at = now;
         let id = peer.id;
         match head.kind {
-            Kind::Swim => self.handle_swim(now, id, &body),
-            Kind::News => {
+            MessageKind::Swim => self.handle_swim(now, id, &body),
+            MessageKind::News => {
                 let entries = Entry::read_all(Reader(&body)).ok_or(Refused::Malformed)?;
                 self.counters.state_changes += 1;
                 self.merge(now, entries);
                 Ok(())
             }
-            Kind::Backlogs => {
+            MessageKind::Backlogs => {
                 let reports = BacklogReport::read_all(Reader(&body)).ok_or(Refused::Malformed)?;
                 self.effects.push_back(Effect::Backlogs(reports));
                 Ok(())
@@ -219,15 +219,15 @@ impl Node {
         for update in swim.updates.iter_mut().filter(|update| update.id().session == self.me.session && !self.left) {
             *update = mine.clone();
         }
-        self.send(to, Kind::Swim, &swim.pack());
+        self.send(to, MessageKind::Swim, &swim.pack());
     }
 
     pub(super) fn send_message(&mut self, to: Id, message: Message<Id>, updates: Vec<FocaMember<Id>>) {
         let header = Header { src: self.me, src_incarnation: self.incarnation, dst: to, message };
-        self.send(to, Kind::Swim, &Swim { header, updates }.pack());
+        self.send(to, MessageKind::Swim, &Swim { header, updates }.pack());
     }
 
-    pub(super) fn send(&mut self, to: Id, kind: Kind, body: &[u8]) {
+    pub(super) fn send(&mut self, to: Id, kind: MessageKind, body: &[u8]) {
         let bytes = self.seal_message(kind, Recipient { session: to.session, request: 0 }, body);
         self.counters.packets_out += 1;
         self.counters.packet_bytes_out += bytes.len() as u64;

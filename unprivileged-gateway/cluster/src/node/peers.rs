@@ -13,7 +13,7 @@ use crate::entry::{Entry, MemberRecord};
 use crate::id::Id;
 use crate::member::{Member, MemberInfo, MemberState, PeerView};
 use crate::ring::Name;
-use crate::seal::{Kind, ReplayWindow, SessionKey};
+use crate::seal::{MessageKind, ReplayWindow, SessionKey};
 
 /// A session whose messages this node accepts.
 pub(super) struct Peer {
@@ -52,7 +52,7 @@ impl Node {
     /// Queries the views of all members concurrently; [`Node::views`] has the responses.
     pub fn request_views(&mut self, now: Duration) {
         let all: Vec<Id> = self.living().collect();
-        all.into_iter().for_each(|id| self.start_exchange(now, id.addr, Kind::Compare));
+        all.into_iter().for_each(|id| self.start_exchange(now, id.addr, MessageKind::Compare));
         self.run_detector(now);
     }
 
@@ -150,7 +150,7 @@ impl Node {
             let mut body = Vec::new();
             self.my_entry().write(&mut body);
             let all: Vec<Id> = self.living().collect();
-            all.into_iter().for_each(|to| self.send(to, Kind::News, &body));
+            all.into_iter().for_each(|to| self.send(to, MessageKind::News, &body));
             self.counters.broadcasts += 1;
         }
     }

@@ -8,7 +8,7 @@ use foca::{Member as FocaMember, Message, Timer};
 use super::{Effect, FAN_OUT, Node};
 use crate::id::Id;
 use crate::member::MemberState;
-use crate::seal::{Kind, OVERHEAD};
+use crate::seal::{MessageKind, OVERHEAD};
 use crate::settings::PACKET_BYTES_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +82,7 @@ impl Node {
                 let suspect = self.foca.iter_members().find(suspected).cloned();
                 if let Some(suspect) = suspect {
                     self.send_message(*suspect.id(), Message::Gossip, vec![suspect]);
-                    self.start_exchange(now, addr, Kind::Push);
+                    self.start_exchange(now, addr, MessageKind::Push);
                 }
             }
             Task::Gossip => {
@@ -93,7 +93,7 @@ impl Node {
             Task::Sync => {
                 self.timers.add(now + self.settings.sync_every, Task::Sync);
                 if let Some(one) = self.random_alive_peer() {
-                    self.start_exchange(now, one, Kind::Compare);
+                    self.start_exchange(now, one, MessageKind::Compare);
                 }
             }
             Task::Cleanup => {
@@ -109,7 +109,7 @@ impl Node {
             && self.awaits_ack(probed_id)
         {
             self.counters.health = (self.counters.health + 1).min(8);
-            self.start_exchange(now, probed_id.addr, Kind::Push);
+            self.start_exchange(now, probed_id.addr, MessageKind::Push);
         }
         if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
             // A restart, or a packet that arrived meanwhile, outweighs a missed probe.
@@ -142,7 +142,7 @@ impl Node {
             let body = self.encode_pending_gossip();
             if !body.is_empty() {
                 self.counters.broadcasts += 1;
-                self.send(to, Kind::News, &body);
+                self.send(to, MessageKind::News, &body);
             }
         }
     }
@@ -176,7 +176,7 @@ impl Node {
     pub(super) fn contact_seeds(&mut self, now: Duration) {
         let missing = self.seeds.iter().copied().filter(|seed| !self.living().any(|id| id.addr == *seed)).collect();
         for seed in self.rng.sample(missing, CONCURRENT_SEEDS) {
-            self.start_exchange(now, seed, Kind::Push);
+            self.start_exchange(now, seed, MessageKind::Push);
         }
     }
 
@@ -218,7 +218,7 @@ impl Node {
                 self.send_message(id, Message::Gossip, Vec::new());
             }
             if place == 0 {
-                self.start_exchange(now, addr, Kind::Push);
+                self.start_exchange(now, addr, MessageKind::Push);
             }
         }
     }

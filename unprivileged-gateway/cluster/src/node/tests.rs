@@ -39,7 +39,7 @@ fn join(a: &mut Node, b: &mut Node) {
 }
 
 /// Returns bodies of every kind, as real members write them.
-fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
+fn bodies(a: &Node, b: &Node) -> Vec<(MessageKind, Vec<u8>)> {
     let third = Id { addr: SocketAddr::from(([10, 0, 0, 77], 1)), start: 5, session: 6 };
     let (n, probe_number) = (1, 1);
     let messages = [
@@ -58,15 +58,15 @@ fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
     let updates = vec![FocaMember::new(third, 0, foca::State::Alive), FocaMember::new(b.me, 0, foca::State::Suspect)];
     let swim = |message| {
         let header = foca::Header { src: a.me, src_incarnation: 0, dst: b.me, message };
-        (Kind::Swim, Swim { header, updates: updates.clone() }.pack())
+        (MessageKind::Swim, Swim { header, updates: updates.clone() }.pack())
     };
     let mut all: Vec<_> = messages.into_iter().map(swim).collect();
     let mut state = Vec::new();
     a.my_entry().write(&mut state);
     Entry { member: updates[0].clone(), info: Some(a.info.clone()) }.write(&mut state);
-    all.push((Kind::News, state.clone()));
-    all.push((Kind::Push, [vec![0; 16], state].concat()));
-    all.push((Kind::Compare, vec![0; 8]));
+    all.push((MessageKind::News, state.clone()));
+    all.push((MessageKind::Push, [vec![0; 16], state].concat()));
+    all.push((MessageKind::Compare, vec![0; 8]));
     all
 }
 
@@ -90,7 +90,7 @@ fn invalid_messages_from_a_member_break_nothing() {
         }
         let bytes = a.seal_message(kind, Recipient { session: b.me.session, request: 0 }, &body);
         let outcome = match kind {
-            Kind::Swim | Kind::News => b.packet(now, a.me.addr, &bytes).err(),
+            MessageKind::Swim | MessageKind::News => b.packet(now, a.me.addr, &bytes).err(),
             _ => b.exchange(now, a.me.addr, &bytes).err(),
         };
         seen.insert(outcome.map(Refused::reason));
@@ -115,7 +115,7 @@ fn invalid_messages_from_a_member_break_nothing() {
 #[test]
 fn a_message_is_unchanged_by_encoding_and_decoding() {
     let (a, b) = (node(1), node(2));
-    for (kind, body) in bodies(&a, &b).into_iter().filter(|(kind, _)| *kind == Kind::Swim) {
+    for (kind, body) in bodies(&a, &b).into_iter().filter(|(kind, _)| *kind == MessageKind::Swim) {
         let swim = Swim::unpack(&body, a.me, b.me).expect("the message must be valid");
         assert_eq!(swim.pack(), body, "{kind:?}");
         let decoded = Swim::of_foca(&swim.to_foca()).expect("the message must be valid");
@@ -190,7 +190,7 @@ fn a_gossiped_death_is_checked_by_a_probe() {
     let mut rumour = [0; 16].to_vec();
     c.my_entry().write(&mut rumour);
     Entry { member: FocaMember::down(b.me), info: None }.write(&mut rumour);
-    let rumour = c.seal_message(Kind::Push, Recipient { session: a.me.session, request: 0 }, &rumour);
+    let rumour = c.seal_message(MessageKind::Push, Recipient { session: a.me.session, request: 0 }, &rumour);
     a.exchange(NOW, c.me.addr, &rumour).expect("the request must be accepted");
     assert_eq!(a.members().len(), 3, "b is a member until it was probed");
     let requested = std::iter::from_fn(|| a.poll())

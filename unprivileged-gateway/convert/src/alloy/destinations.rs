@@ -66,7 +66,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     let places = alloy.places[at].clone();
     let Some([_, kind, _]) = places.first() else { return };
-    if !alloy.graph.is_fed(at) {
+    if !alloy.graph.has_source(at) {
         return;
     }
     alloy.done.insert(at);

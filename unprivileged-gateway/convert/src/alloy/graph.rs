@@ -200,12 +200,12 @@ impl Graph {
     /// Returns whether series reach this component as OTLP metrics.
     pub(super) fn gets_series(&self, at: usize) -> bool {
         let translates =
-            |from: &usize| self.components[*from].kind == "otelcol.receiver.prometheus" && self.is_fed(*from);
+            |from: &usize| self.components[*from].kind == "otelcol.receiver.prometheus" && self.has_source(*from);
         let translators: Vec<usize> = (0..self.components.len()).filter(translates).collect();
         self.reached(&translators, Some(Signal::Metrics)).contains(&at)
     }
 
-    pub(super) fn is_fed(&self, at: usize) -> bool {
+    pub(super) fn has_source(&self, at: usize) -> bool {
         !self.before[at].is_empty()
     }
 

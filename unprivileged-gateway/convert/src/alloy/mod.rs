@@ -248,7 +248,7 @@ impl<'a> AlloyConversion<'a> {
                 "pyroscope.ebpf",
             ];
             let is_unconnected = match kind {
-                _ if destinations::is_destination(kind) || graph::is_step(kind) => !self.graph.is_fed(at),
+                _ if destinations::is_destination(kind) || graph::is_step(kind) => !self.graph.has_source(at),
                 _ if kind.starts_with("discovery.")
                     || kind == "local.file_match"
                     || kind.starts_with("prometheus.exporter.") =>

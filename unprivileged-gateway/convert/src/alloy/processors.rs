@@ -52,7 +52,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
     let mut copies = 0;
     for at in alloy.graph.downstream() {
         let kind = alloy.graph.components[at].kind.as_str();
-        if !is_step(kind) || !alloy.graph.is_fed(at) {
+        if !is_step(kind) || !alloy.graph.has_source(at) {
             continue;
         }
         let part = alloy.part(at);

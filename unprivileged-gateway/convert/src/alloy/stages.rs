@@ -105,7 +105,7 @@ fn renames(rules: Option<&Yaml>) -> bool {
 fn pipeline(alloy: &AlloyConversion<'_>, step: usize, chosen: Tests) -> StageContext {
     let wraps = |at: &usize| alloy.graph.components[*at].kind == "otelcol.exporter.loki";
     let mut wrappers = (0..alloy.graph.components.len()).filter(wraps);
-    let wrapped = wrappers.any(|at| alloy.graph.is_fed(at) && alloy.graph.reached(&[at], None).contains(&step));
+    let wrapped = wrappers.any(|at| alloy.graph.has_source(at) && alloy.graph.reached(&[at], None).contains(&step));
     StageContext { stem: alloy.name(step), chosen, fixed: alloy.fixed.clone(), wrapped, ..StageContext::default() }
 }
 

@@ -10,7 +10,7 @@ use crate::push::{Push, TargetPart};
 use crate::transform::{PushBatch, RecipientFilter};
 use config::Relabel;
 use model::Malformed;
-use model::envelope::Kind;
+use model::envelope::FrameKind;
 use model::relabel::{Rule, RuleError, Rules};
 use model::remote_write::{Encoder, Options, Part, Protocol, SplitOptions, SplitRecord};
 use model::translate::TranslateOptions;
@@ -97,7 +97,7 @@ impl SeriesEncoder {
     pub(crate) fn skip(&mut self, frames: &[Frame]) {
         for frame in frames {
             self.sums.begin_record(frame.seq);
-            if let Ok(DecodedFrame { kind: Kind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame) {
+            if let Ok(DecodedFrame { kind: FrameKind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame) {
                 let _ = self.sums.request(&raw, &intake_meta, |_| Ok(()));
             }
         }
@@ -126,12 +126,12 @@ impl SeriesEncoder {
         let (remote, received_at_ns) = (&ledger.account().remote, intake_meta.received_at);
         let (mut record, mut queue) = (SplitRecord::default(), OTLP_QUEUE);
         match kind {
-            Kind::Series if intake_meta.is_pushed() => record = encoder.split_pushed(&raw)?,
-            Kind::Series => {
+            FrameKind::Series if intake_meta.is_pushed() => record = encoder.split_pushed(&raw)?,
+            FrameKind::Series => {
                 record = encoder.split(&raw, SplitOptions::default())?;
                 queue = xxh3_64(intake_meta.peer.as_bytes()).max(1);
             }
-            Kind::OtlpMetrics => {
+            FrameKind::OtlpMetrics => {
                 // This holds each round's zeros, with the number of parts that precede them.
                 let mut rounds = Vec::new();
                 let points = sums.request(&raw, &intake_meta, |Round { zeros, series, late }| {

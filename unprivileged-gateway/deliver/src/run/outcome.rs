@@ -103,7 +103,7 @@ impl DestinationLoop {
                 loki::Remedy::None => rejected.push((push, reason, described.text)),
                 loki::Remedy::OtherStream => again.push((push, None)),
                 loki::Remedy::WithoutMetadata => {
-                    if encoder.leave_out_metadata() {
+                    if encoder.omit_metadata() {
                         let (destination, answer) = (&self.setup.id, described.text);
                         tracing::warn!(
                             %destination,
@@ -193,7 +193,7 @@ impl DestinationLoop {
     /// Removes the failing records that an operator has set aside, and the records below `at_most` and `max_age`.
     pub(super) fn apply_operators_rules(&mut self) {
         let ledger = self.setup.ledger.clone();
-        for settled in if ledger.takes_set_aside() { self.engine.withdraw_failing() } else { Vec::new() } {
+        for settled in if ledger.accepts_set_aside() { self.engine.withdraw_failing() } else { Vec::new() } {
             self.set_aside(&settled.request);
             self.finish(&settled);
         }

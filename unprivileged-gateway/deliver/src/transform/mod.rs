@@ -14,7 +14,7 @@ use model::attributes::{self, splice};
 use model::chunk::FileLabels;
 use model::chunk::join::{self, Line, LineAssembler};
 use model::chunk::otlp::Requests;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::loki::{Encoder, Filled, LineAdded, Packing, ResumePoint};
 use model::otlp;
@@ -157,7 +157,7 @@ impl RecipientFilter<'_> {
                     series.into_iter().for_each(|series| series.skip(std::slice::from_ref(frame)));
                     (false, records)
                 }
-                (Some(Ok(decoded)), Some(series)) if decoded.kind == Kind::Series => {
+                (Some(Ok(decoded)), Some(series)) if decoded.kind == FrameKind::Series => {
                     (self.translated(series, (frame, &decoded), position, &mut parts, &mut out), translated)
                 }
                 (Some(decoded), _) => (self.requests((frame, decoded), position, &mut parts, &mut out), records),
@@ -204,8 +204,9 @@ impl RecipientFilter<'_> {
         out: &mut PushBatch,
     ) -> bool {
         match decoded {
-            Ok(DecodedFrame { kind: Kind::OtlpLogs | Kind::LogChunk, .. }) if self.signal == Signal::Logs => {}
-            Ok(DecodedFrame { kind: Kind::Series, .. }) => {
+            Ok(DecodedFrame { kind: FrameKind::OtlpLogs | FrameKind::LogChunk, .. }) if self.signal == Signal::Logs => {
+            }
+            Ok(DecodedFrame { kind: FrameKind::Series, .. }) => {
                 *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
                 return false;
             }
@@ -287,7 +288,7 @@ impl RecipientFilter<'_> {
             return Some(out);
         }
         let converted = frame_codec::open(frame).map_err(|e| e.to_string()).and_then(|decoded| match decoded.kind {
-            Kind::Pprof => {
+            FrameKind::Pprof => {
                 let labels = &decoded.intake_meta.enrichment;
                 let body = store::profiles::to_otlp(labels, &decoded.raw).map_err(|e| e.to_string())?;
                 Ok((body, Labels::new(labels.iter().map(|(name, value)| (&name[..], &value[..]))).to_string()))
@@ -312,8 +313,8 @@ impl RecipientFilter<'_> {
         for frame in frames[position.take_rest()?].iter().filter(|frame| !frame.is_done(self.id)) {
             let items = u64::from(frame.items);
             let DecodedFrame { intake_meta, raw, .. } = match frame_codec::open(frame) {
-                Ok(decoded) if decoded.kind == Kind::Pprof => decoded,
-                Ok(DecodedFrame { kind: Kind::PyroscopeIngest, intake_meta, raw }) => {
+                Ok(decoded) if decoded.kind == FrameKind::Pprof => decoded,
+                Ok(DecodedFrame { kind: FrameKind::PyroscopeIngest, intake_meta, raw }) => {
                     let body = pyroscope_ingest::encode(&intake_meta.enrichment, &raw);
                     let application = pyroscope_ingest::application(&intake_meta.enrichment).unwrap_or_default();
                     out.pushes.push(Push::profile(body, raw.len(), application, frame));
@@ -412,7 +413,7 @@ impl RecipientFilter<'_> {
         if let Some(e) = added.malformed {
             out.rejected.push(self.malformed(frame, &e.to_string()));
         }
-        for offender in added.offenders {
+        for offender in added.rejected_records {
             let item = QuarantineItem::new(self.id, self.signal, frame.seq, offender.reason, &offender.detail, "otlp");
             out.rejected.push(item.with_labels(offender.labels.to_string()).with_payload(offender.request().into(), 1));
         }

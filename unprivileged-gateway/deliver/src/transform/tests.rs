@@ -1,7 +1,7 @@
 //! Encoding in rounds yields every record once, whatever its kind and however often it is repeated.
 
 use super::*;
-use model::envelope::{self, FileRef, IntakeMetadata, Kind};
+use model::envelope::{self, FileRef, FrameKind, IntakeMetadata};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
@@ -24,7 +24,7 @@ fn frame(seq: u64, records: u32, padding: usize) -> Frame {
             ..ResourceLogs::default()
         }],
     };
-    let mut payload = envelope::header(Kind::OtlpLogs, &IntakeMetadata::default());
+    let mut payload = envelope::header(FrameKind::OtlpLogs, &IntakeMetadata::default());
     request.encode(&mut payload).expect("writing to a vector cannot fail");
     Frame {
         seq,
@@ -47,7 +47,7 @@ fn loki() -> Encoder {
         url: "http://127.0.0.1:1/loki/api/v1/push".into(),
         tenant: None,
         external_labels: Default::default(),
-        line: config::Line::Body,
+        line: config::LineFormat::Body,
         limits: config::LokiLimits::default(),
         common: config::Common::default(),
     };
@@ -119,7 +119,7 @@ fn chunk(seq: u64, seconds: u64, offset: u64, raw: &str) -> Frame {
         FileRef { root: "pods".into(), path: format!("shop_cart_{UID}/web/0.log"), offset, ..FileRef::default() };
     let intake_meta =
         IntakeMetadata { received_at: seconds * 1_000_000_000, file: Some(file), ..IntakeMetadata::default() };
-    let mut payload = envelope::header(Kind::LogChunk, &intake_meta);
+    let mut payload = envelope::header(FrameKind::LogChunk, &intake_meta);
     payload.extend_from_slice(raw.as_bytes());
     Frame { items: raw.matches('\n').count() as u32, payload: payload.into(), ..frame(seq, 0, 0) }
 }
@@ -223,7 +223,7 @@ fn a_line_that_stays_open_is_closed_by_any_later_frame_after_five_seconds() {
     let mut late = frame(2, 1, 10);
     let intake_meta = IntakeMetadata { received_at: 9_000_000_000, ..IntakeMetadata::default() };
     let (_, _, raw) = envelope::decode(&late.payload).expect("failed to decode the envelope");
-    late.payload = [envelope::header(Kind::OtlpLogs, &intake_meta), raw.to_vec()].concat().into();
+    late.payload = [envelope::header(FrameKind::OtlpLogs, &intake_meta), raw.to_vec()].concat().into();
     let frames = [chunk(1, 1, 0, &record("P", "begun")), late];
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
@@ -248,8 +248,10 @@ fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
     attributes::put(&mut pod, "k8s.pod.name", "cart-7d9f");
     let pod = table.add(pod);
     (0..resources).for_each(|i| table.next(if i % 2 == 0 { pod } else { 0 }));
-    let mut payload =
-        envelope::header(Kind::OtlpTraces, &IntakeMetadata { resources: table.finish(), ..IntakeMetadata::default() });
+    let mut payload = envelope::header(
+        FrameKind::OtlpTraces,
+        &IntakeMetadata { resources: table.finish(), ..IntakeMetadata::default() },
+    );
     ExportTraceServiceRequest { resource_spans: vec![spans; resources] }
         .encode(&mut payload)
         .expect("writing to a vector cannot fail");

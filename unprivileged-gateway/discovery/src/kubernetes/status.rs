@@ -132,7 +132,7 @@ impl Inner {
 }
 
 impl Status {
-    pub fn look(&self) -> KubernetesSnapshot {
+    pub fn snapshot(&self) -> KubernetesSnapshot {
         let inner = self.0.lock();
         let mut snapshot = inner.snapshot.clone();
         for watch in inner.watches.values() {

@@ -294,7 +294,7 @@ impl Supervisor {
                 tokio::select! {
                     biased;
                     () = ended.cancelled() => listener::DRAIN,
-                    () = stopped.cancelled() => listener::LAST_CALLS,
+                    () = stopped.cancelled() => listener::REPLACED_DRAIN,
                 }
             }));
             match component {
@@ -311,7 +311,7 @@ impl Supervisor {
     fn apply_shared_settings(&self, config: &Config) {
         let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
             || config.send.otlp.values().any(|to| to.series);
-        self.services.targets.beginnings.store(needs_start_times, Ordering::Relaxed);
+        self.services.targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
     }
 }
 

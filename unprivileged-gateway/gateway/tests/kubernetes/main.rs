@@ -78,7 +78,7 @@ async fn a_bad_endpoint_or_monitor_is_rejected_alone_and_gives_the_reason() {
     cluster.monitor("good", "{ selector: { }, endpoints: [ { port: web } ] }").await;
     cluster.until_targets("good", 0, &["10.1.0.1:8080"]).await;
     cluster.until_targets("half", 1, &["10.1.0.1:9090"]).await;
-    let rejected = cluster.outputs.status.look().rejected;
+    let rejected = cluster.outputs.status.snapshot().rejected;
     let why = |id: String| rejected.iter().find(|one| one.id == id).map(|one| one.why.clone()).unwrap_or_default();
     let namespace = &cluster.namespace;
     assert!(why(format!("serviceMonitor/{namespace}/half/0")).contains("relabelings"), "{rejected:?}");
@@ -134,7 +134,7 @@ async fn definitions_that_are_installed_late_are_picked_up_and_can_be_removed() 
         })
         .await;
     assert_eq!(
-        cluster.outputs.status.look().kinds["servicemonitors"].trouble.as_deref(),
+        cluster.outputs.status.snapshot().kinds["servicemonitors"].trouble.as_deref(),
         Some("not installed in this cluster")
     );
     cluster.install().await;

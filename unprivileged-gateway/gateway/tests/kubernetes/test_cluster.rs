@@ -184,7 +184,7 @@ impl TestCluster {
             Ok(found) => found,
             Err(_) => panic!(
                 "timed out waiting until {what}:\n{:#?}\n{:#?}",
-                self.outputs.status.look(),
+                self.outputs.status.snapshot(),
                 self.outputs.registry.jobs()
             ),
         }

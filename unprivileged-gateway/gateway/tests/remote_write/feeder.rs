@@ -2,7 +2,7 @@
 
 use config::{FakeEnvironment, Request, load};
 use deliver::start;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::series::SeriesWriter;
 use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -102,7 +102,7 @@ impl SeriesSource {
         let peer = format!("http://t{target}/metrics");
         IncomingFrame {
             signal: Signal::Metrics,
-            kind: Kind::Series,
+            kind: FrameKind::Series,
             items: writer.samples(),
             intake_meta: IntakeMetadata { received_at: at as u64 * 1_000_000, peer, ..IntakeMetadata::default() },
             body: vec![writer.finish().into()],
@@ -130,7 +130,7 @@ impl SeriesSource {
         let points = model::otlp::check(model::otlp::RequestKind::Metrics, &request.encode_to_vec());
         let frame = IncomingFrame {
             signal: Signal::Metrics,
-            kind: Kind::OtlpMetrics,
+            kind: FrameKind::OtlpMetrics,
             items: points.expect("a valid request").items,
             intake_meta: IntakeMetadata { received_at: received_ms as u64 * 1_000_000, ..IntakeMetadata::default() },
             body: vec![request.encode_to_vec().into()],
@@ -150,7 +150,7 @@ impl SeriesSource {
         let (body, source) = (vec![record.into()], Source::SelfMetrics);
         let frame = IncomingFrame {
             signal: Signal::Metrics,
-            kind: Kind::Series,
+            kind: FrameKind::Series,
             items,
             intake_meta,
             body,
@@ -188,7 +188,7 @@ impl SeriesSource {
     pub(crate) fn ledger(&self) -> LedgerSnapshot {
         let served = self.store.log(Signal::Metrics).expect("metrics are served");
         served.ledgers()[&DestinationId::new("remote_write", "sink")]
-            .look(self.store.shards(Signal::Metrics), &Default::default())
+            .snapshot(self.store.shards(Signal::Metrics), &Default::default())
     }
 
     /// Waits up to a minute for the backlog to drain, and returns the ledger.

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The type of the metrics in a family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Kind {
+pub enum FamilyKind {
     #[default]
     Counter,
     Gauge,
@@ -24,31 +24,31 @@ pub enum Kind {
     GaugeHistogram,
 }
 
-impl Kind {
-    fn of_number(number: u64) -> Option<Kind> {
-        use Kind::{Counter, Gauge, GaugeHistogram, Histogram, Summary, Untyped};
+impl FamilyKind {
+    fn of_number(number: u64) -> Option<FamilyKind> {
+        use FamilyKind::{Counter, Gauge, GaugeHistogram, Histogram, Summary, Untyped};
         [Counter, Gauge, Summary, Untyped, Histogram, GaugeHistogram].get(usize::try_from(number).ok()?).copied()
     }
 
     pub fn type_of(self) -> Type {
         match self {
-            Kind::Counter => Type::Counter,
-            Kind::Gauge => Type::Gauge,
-            Kind::Summary => Type::Summary,
-            Kind::Untyped => Type::Unknown,
-            Kind::Histogram => Type::Histogram,
-            Kind::GaugeHistogram => Type::GaugeHistogram,
+            FamilyKind::Counter => Type::Counter,
+            FamilyKind::Gauge => Type::Gauge,
+            FamilyKind::Summary => Type::Summary,
+            FamilyKind::Untyped => Type::Unknown,
+            FamilyKind::Histogram => Type::Histogram,
+            FamilyKind::GaugeHistogram => Type::GaugeHistogram,
         }
     }
 
     /// Returns the number of the `Metric` field that holds the value.
     fn field(self) -> u32 {
         match self {
-            Kind::Gauge => 2,
-            Kind::Counter => 3,
-            Kind::Summary => 4,
-            Kind::Untyped => 5,
-            Kind::Histogram | Kind::GaugeHistogram => 7,
+            FamilyKind::Gauge => 2,
+            FamilyKind::Counter => 3,
+            FamilyKind::Summary => 4,
+            FamilyKind::Untyped => 5,
+            FamilyKind::Histogram | FamilyKind::GaugeHistogram => 7,
         }
     }
 }
@@ -57,7 +57,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Family<'a> {
     pub name: &'a str,
-    pub kind: Kind,
+    pub kind: FamilyKind,
     pub help: &'a str,
     pub unit: &'a str,
     raw: &'a [u8],
@@ -95,7 +95,7 @@ impl<'a> Family<'a> {
             match field.map_err(WireError::text)? {
                 (1, Value::Bytes(name)) => family.name = text(name)?,
                 (2, Value::Bytes(help)) => family.help = text(help)?,
-                (3, Value::Varint(kind)) => family.kind = Kind::of_number(kind).ok_or("unknown metric type")?,
+                (3, Value::Varint(kind)) => family.kind = FamilyKind::of_number(kind).ok_or("unknown metric type")?,
                 (4, Value::Bytes(_)) => metrics = true,
                 (5, Value::Bytes(unit)) => family.unit = text(unit)?,
                 (1..=5, _) => return Err(WireError::Type.text()),
@@ -164,7 +164,7 @@ pub struct Metric<'a> {
 
 impl<'a> Metric<'a> {
     /// Decodes `raw` into `self`, replacing the previous metric.
-    pub fn read(&mut self, kind: Kind, raw: &'a [u8], seed: u64) -> Result<(), &'static str> {
+    pub fn read(&mut self, kind: FamilyKind, raw: &'a [u8], seed: u64) -> Result<(), &'static str> {
         (self.raw, self.hash, self.at_ms, self.exemplar) = (raw, seed, None, None);
         (self.value, self.count, self.sum, self.began_ms) = (0.0, 0.0, 0.0, None);
         self.steps.clear();
@@ -183,10 +183,10 @@ impl<'a> Metric<'a> {
         }
         let value = value.unwrap_or_default();
         match kind {
-            Kind::Summary => self.summary(value),
-            Kind::Histogram | Kind::GaugeHistogram => {
+            FamilyKind::Summary => self.summary(value),
+            FamilyKind::Histogram | FamilyKind::GaugeHistogram => {
                 self.histogram(value)?;
-                let gauge = kind == Kind::GaugeHistogram;
+                let gauge = kind == FamilyKind::GaugeHistogram;
                 self.native.reset = if gauge { Reset::Gauge } else { Reset::Unknown };
                 Ok(())
             }

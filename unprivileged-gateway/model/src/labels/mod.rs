@@ -6,7 +6,7 @@
 mod text;
 
 pub(crate) use text::quote;
-pub use text::{Unreadable, is_unseen};
+pub use text::{Unreadable, is_invisible};
 
 use std::fmt;
 use xxhash_rust::xxh64::Xxh64;

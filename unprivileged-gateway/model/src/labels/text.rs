@@ -15,10 +15,10 @@ impl fmt::Display for Labels {
             f.write_str(if at > 0 { ", " } else { "" })?;
             match is_legacy_label(name) {
                 true => f.write_str(name)?,
-                false => quote(name, |c| !is_unseen(c), f)?,
+                false => quote(name, |c| !is_invisible(c), f)?,
             }
             f.write_char('=')?;
-            quote(value, |c| !is_unseen(c), f)?;
+            quote(value, |c| !is_invisible(c), f)?;
         }
         f.write_str("}")
     }
@@ -50,7 +50,7 @@ pub(crate) fn quote(text: &str, is_printable: impl Fn(char) -> bool, out: &mut i
 }
 
 /// Whether a character is invisible, or looks like a space but is not one.
-pub fn is_unseen(c: char) -> bool {
+pub fn is_invisible(c: char) -> bool {
     c != ' ' && (c.is_control() || c.is_whitespace())
         || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
         || matches!(c, '\u{2060}'..='\u{206f}' | '\u{feff}')

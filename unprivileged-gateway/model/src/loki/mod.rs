@@ -39,7 +39,7 @@ pub use resource::is_on_lines;
 
 /// The format of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Line {
+pub enum LineFormat {
     /// The line is the body, and the attributes are structured metadata.
     #[default]
     Body,
@@ -80,7 +80,7 @@ impl Default for Limits {
 pub struct Options {
     /// These labels are added to every stream that has no label with the same name.
     pub external_labels: Vec<(String, String)>,
-    pub line: Line,
+    pub line: LineFormat,
     pub limits: Limits,
     /// The labels for lines from files.
     pub files: Arc<FileLabels>,
@@ -149,7 +149,7 @@ pub struct EncodeResult {
     /// The number of entries that were truncated.
     pub cut: u32,
     /// The rejected records, in order.
-    pub offenders: Vec<RejectedRecord>,
+    pub rejected_records: Vec<RejectedRecord>,
     /// The error at which parsing stopped. The records before it are counted above and stay in the push.
     pub malformed: Option<Malformed>,
     /// Set if the push filled up before the request ended. Finish the push, then pass this to [`Encoder::add_from`].

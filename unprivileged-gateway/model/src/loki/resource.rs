@@ -11,7 +11,7 @@ use super::label::{Labels, label_name};
 use super::label_table::{LabelTable, POD_LABELS};
 use super::metadata::{MetadataLevel, lone_string};
 use super::value::{Any, EncodeError, key_value, text};
-use super::{LimitViolation, Line, Options};
+use super::{LimitViolation, LineFormat, Options};
 use crate::envelope::IntakeMetadata;
 use crate::otlp;
 use crate::passthrough_hasher::PassthroughHasher;
@@ -67,7 +67,7 @@ pub(super) struct EncodedResource {
     pub(super) labels_hash: u64,
     /// The attributes that are not labels.
     pub(super) metadata: MetadataLevel,
-    /// A `Resource` with the enrichment first and merged singular fields. It is only set for [`Line::AlloyJson`].
+    /// A `Resource` with the enrichment first and merged singular fields. It is only set for [`LineFormat::AlloyJson`].
     pub(super) enriched: Box<[u8]>,
     /// A limit that every record of this resource exceeds.
     pub(super) violation: Option<LimitViolation>,
@@ -175,7 +175,7 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
     // The enrichment comes first, so the resource's own attributes override it, in labels and in metadata.
     for field in Fields(at_receipt.pod_attributes) {
         if let (1, Value::Bytes(kv)) = field?
-            && (options.line == Line::AlloyJson
+            && (options.line == LineFormat::AlloyJson
                 || str::from_utf8(key_value(kv)?.0).is_ok_and(|name| is_on_lines(name, at_receipt.promoted)))
         {
             attributes.push(kv);
@@ -195,7 +195,7 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
     let enrichment: Vec<Vec<u8>> = at_receipt.enrichment.iter().map(|(name, value)| encode(name, value)).collect();
     for kv in enrichment.iter().map(Vec::as_slice).chain(attributes) {
         let (name, any) = key_value(kv)?;
-        if options.line == Line::AlloyJson {
+        if options.line == LineFormat::AlloyJson {
             put_bytes(&mut enriched, 1, kv);
         }
         match table.iter().position(|l| l.0.as_bytes() == name) {

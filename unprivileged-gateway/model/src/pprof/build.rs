@@ -1,6 +1,6 @@
 //! Encodes folded stacks as pprof.
 
-use super::{END, Kind, OFF_CPU, PID, PROCESS, TRUNCATED, UNKNOWN};
+use super::{END, LocationKind, OFF_CPU, PID, PROCESS, TRUNCATED, UNKNOWN};
 use crate::Malformed;
 use crate::wire::{put_bytes, put_varint, varint_len};
 use std::collections::HashMap;
@@ -29,7 +29,7 @@ pub struct Location {
     pub file: u32,
     /// The line number, or 0 if it is unknown.
     pub line: u32,
-    pub kind: Kind,
+    pub kind: LocationKind,
 }
 
 /// The tables that stacks refer to. String 0 is the empty string.
@@ -278,11 +278,11 @@ impl<'a> ProfileBuilder<'a> {
         let location = *self.tables.locations.get(i).ok_or(missing)?;
         let mapping = match location.kind.mapping() {
             Some(name) => self.builtin_mapping(name),
-            None if location.kind == Kind::User && location.mapping > 0 => self.given_mapping(&location, i)?,
+            None if location.kind == LocationKind::User && location.mapping > 0 => self.given_mapping(&location, i)?,
             None => 0,
         };
         let name = match (location.function, location.kind) {
-            (0, Kind::Truncated) => self.builtin_string("[truncated: unknown]"),
+            (0, LocationKind::Truncated) => self.builtin_string("[truncated: unknown]"),
             (0, _) => self.builtin_string(UNKNOWN),
             (name, _) => self.string(name, i)?,
         };

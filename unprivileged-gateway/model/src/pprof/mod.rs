@@ -25,7 +25,7 @@ pub use read::{Frame, PROFILE_BYTES_MAX, Profile, Sample, read};
 
 /// The kind of code that a frame belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Kind {
+pub enum LocationKind {
     User,
     Kernel,
     Python,
@@ -38,16 +38,16 @@ pub enum Kind {
 }
 
 /// The mapping that marks each kind of frame.
-const MAPPINGS: [(Kind, &str); 6] = [
-    (Kind::Kernel, "[kernel]"),
-    (Kind::Python, "[python]"),
-    (Kind::Java, "[java]"),
-    (Kind::JavaScript, "[javascript]"),
-    (Kind::Php, "[php]"),
-    (Kind::Ruby, "[ruby]"),
+const MAPPINGS: [(LocationKind, &str); 6] = [
+    (LocationKind::Kernel, "[kernel]"),
+    (LocationKind::Python, "[python]"),
+    (LocationKind::Java, "[java]"),
+    (LocationKind::JavaScript, "[javascript]"),
+    (LocationKind::Php, "[php]"),
+    (LocationKind::Ruby, "[ruby]"),
 ];
 
-impl Kind {
+impl LocationKind {
     fn mapping(self) -> Option<&'static str> {
         MAPPINGS.iter().find(|(kind, _)| *kind == self).map(|(_, name)| *name)
     }

@@ -1,6 +1,6 @@
 //! Parses a pprof into frames and counts, for display.
 
-use super::{END, Kind, MAPPINGS, PID, PROCESS, TRUNCATED, malformed, repeated_up_to, wire_error};
+use super::{END, LocationKind, MAPPINGS, PID, PROCESS, TRUNCATED, malformed, repeated_up_to, wire_error};
 use crate::Malformed;
 use crate::wire::{Fields, Value};
 use std::collections::HashMap;
@@ -22,7 +22,7 @@ pub struct Frame<'a> {
     pub file: &'a str,
     /// The line number, or 0 if it is unknown.
     pub line: u32,
-    pub kind: Kind,
+    pub kind: LocationKind,
 }
 
 /// One stack of one process.
@@ -177,8 +177,8 @@ impl<'a> Raw<'a> {
             None => (super::UNKNOWN, ""),
         };
         let kind = match mapped {
-            "" if name.starts_with(TRUNCATED) => Kind::Truncated,
-            _ => MAPPINGS.iter().find(|(_, name)| *name == mapped).map_or(Kind::User, |(kind, _)| *kind),
+            "" if name.starts_with(TRUNCATED) => LocationKind::Truncated,
+            _ => MAPPINGS.iter().find(|(_, name)| *name == mapped).map_or(LocationKind::User, |(kind, _)| *kind),
         };
         Ok(Frame {
             name,

@@ -6,7 +6,7 @@ use super::edit::{EditError, FieldEdit, all, edit};
 use super::field::{Conditions, Field};
 use super::{DropCounts, StagePipeline, StageSignal, add};
 use crate::labels::{LabelsBuilder, NAME};
-use crate::series::{is_carried, put_label};
+use crate::series::{fits_in_record, put_label};
 use crate::wire::{Fields, Value};
 use std::borrow::Cow;
 
@@ -117,7 +117,7 @@ pub(super) fn edit_labels(
 ) -> SeriesEdit {
     let before = labels.clone();
     change(labels, &before);
-    if !is_carried(labels) {
+    if !fits_in_record(labels) {
         *labels = before;
         return SeriesEdit::Keep;
     }

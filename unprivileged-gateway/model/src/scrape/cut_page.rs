@@ -4,7 +4,7 @@ use super::Format;
 use crate::wire;
 
 /// Removes the incomplete line or family at the end of `page`, and appends the terminator that its format requires.
-pub fn end_cut_page(page: &mut Vec<u8>, format: Format) {
+pub fn finish_truncated_response(page: &mut Vec<u8>, format: Format) {
     let length = match format {
         Format::Text | Format::OpenMetrics => memchr::memrchr(b'\n', page).map_or(0, |at| at + 1),
         Format::Protobuf => {
@@ -35,7 +35,7 @@ mod tests {
         ];
         for (format, cut, whole) in table {
             let mut page = cut.to_vec();
-            end_cut_page(&mut page, format);
+            finish_truncated_response(&mut page, format);
             assert_eq!(page, whole);
         }
     }

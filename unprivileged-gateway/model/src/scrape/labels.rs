@@ -6,7 +6,7 @@
 use super::{FailureReason, Limits, ScrapeError, ScrapeOptions};
 use crate::labels::{Labels, LabelsBuilder, NAME};
 use crate::names::{Names, is_legacy_pair};
-use crate::series::{SERIES_LABELS_MAX, is_carried, put_label};
+use crate::series::{SERIES_LABELS_MAX, fits_in_record, put_label};
 use crate::wire;
 use std::borrow::Cow;
 
@@ -145,7 +145,7 @@ pub(super) fn resolve<'a>(
         options.names.escape_all(&mut labels);
     }
     check(&labels, &options.limits)?;
-    Ok(match is_carried(&labels) && !is_cut {
+    Ok(match fits_in_record(&labels) && !is_cut {
         true => Resolved::Labels(encode(&labels, target)),
         false => Resolved::TooLarge(shortened(labels.get(NAME))),
     })

@@ -24,7 +24,7 @@ use series_cache::SeriesCache;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use cut_page::end_cut_page;
+pub use cut_page::finish_truncated_response;
 pub use frames::{Frame, frames};
 pub use scrape_pass::{AHEAD_MAX_MS, REPORT};
 
@@ -60,7 +60,7 @@ pub struct ScrapeOptions {
     /// Whether the classic buckets of a native histogram are kept.
     pub classic_histograms: bool,
     /// Whether the created timestamp is sent with each value. Only remote write 2.0 has this field.
-    pub beginnings: bool,
+    pub start_timestamps: bool,
 }
 
 impl Default for ScrapeOptions {
@@ -74,7 +74,7 @@ impl Default for ScrapeOptions {
             track_timestamps_staleness: false,
             native_histograms: true,
             classic_histograms: true,
-            beginnings: false,
+            start_timestamps: false,
         }
     }
 }
@@ -131,7 +131,7 @@ pub struct ScrapeCounts {
 
 impl ScrapeCounts {
     /// Returns the number of samples that were lost although no rule drops them.
-    pub fn left_out(&self) -> u32 {
+    pub fn skipped(&self) -> u32 {
         self.duplicates + self.out_of_order + self.too_far_ahead + self.too_large + self.too_many
     }
 }

@@ -345,8 +345,8 @@ fn created_timestamp_is_written_where_requested() {
     let mut histogram = vec![1 << 3 | wire::VARINT, 1, 7 << 3 | wire::VARINT, 1];
     wire::put_bytes(&mut histogram, 15, &began);
     let body = [family("a_total", 0, 3, &counter), family("h", 4, 7, &histogram)].concat();
-    for (beginnings, expected) in [(false, vec![]), (true, vec![1_600_000_000_250; 2])] {
-        let mut target = Target::new(ScrapeOptions { beginnings, ..ScrapeOptions::default() });
+    for (start_timestamps, expected) in [(false, vec![]), (true, vec![1_600_000_000_250; 2])] {
+        let mut target = Target::new(ScrapeOptions { start_timestamps, ..ScrapeOptions::default() });
         let (stamp, mut out) = (target.stamp(), Vec::new());
         target.cache.scraped(&target.options, &target.labels, &body, Format::Protobuf, stamp, &mut out).unwrap();
         assert_eq!(target.shown(&out)[..2], ["a_total{} 5", "h{} histogram of 1 sum 0 in 0"]);

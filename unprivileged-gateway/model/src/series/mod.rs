@@ -32,7 +32,7 @@ pub const SERIES_SAMPLES_MAX: usize = 100_000;
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
 /// Whether these labels are within the limits of a series in a WAL record.
-pub fn is_carried(labels: &LabelsBuilder) -> bool {
+pub fn fits_in_record(labels: &LabelsBuilder) -> bool {
     labels.len() <= SERIES_LABELS_MAX && labels.bytes() <= SERIES_BYTES_MAX
 }
 
@@ -206,7 +206,7 @@ pub fn put_sample(out: &mut Vec<u8>, at_ms: i64, value: f64) {
 }
 
 /// Appends a sample with a created timestamp, as in remote write 2.0. Receivers of 1.0 skip that field.
-pub fn put_counted(out: &mut Vec<u8>, at_ms: i64, value: f64, began_ms: i64) {
+pub fn put_sample_with_start(out: &mut Vec<u8>, at_ms: i64, value: f64, began_ms: i64) {
     let at = wire::open(out, 2);
     out.push(1 << 3 | wire::FIXED64);
     out.extend(value.to_le_bytes());

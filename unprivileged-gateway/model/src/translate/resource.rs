@@ -36,7 +36,7 @@ impl Rivals {
         for (at, metrics) in messages(request, 1).enumerate() {
             if has_points(metrics) == Ok(true)
                 && let Ok(resource) = head(metrics)
-                && let Ok(identity) = Identity::read(&resource, intake_meta.known_of(at), options)
+                && let Ok(identity) = Identity::read(&resource, intake_meta.enrichment_of(at), options)
             {
                 let qualifier = identity.qualifier();
                 rivals.0.entry(identity.key(false)).or_insert(Some(qualifier)).take_if(|first| *first != qualifier);
@@ -77,7 +77,7 @@ impl Walk<'_, '_> {
         (intake_meta, index): (&IntakeMetadata, usize),
     ) -> Result<(), EncodeError> {
         let resource = head(metrics)?;
-        let identity = Identity::read(&resource, intake_meta.known_of(index), self.options)?;
+        let identity = Identity::read(&resource, intake_meta.enrichment_of(index), self.options)?;
         let reached = self.state.resource.as_ref().filter(|reached| reached.index >= index);
         let was_qualified = reached.map(|reached| reached.is_qualified);
         let naming = was_qualified.is_none().then(|| self.claim(&identity, metrics));
@@ -88,7 +88,7 @@ impl Walk<'_, '_> {
         let point_labels = &mut *self.writer.point_labels;
         point_labels.back_to(LayerEnd::default());
         let is_service = |name: &[u8]| SERVICE.iter().any(|service| service.as_bytes() == name);
-        for (name, value) in intake_meta.known_of(index).filter(|(name, _)| !is_service(name.as_bytes())) {
+        for (name, value) in intake_meta.enrichment_of(index).filter(|(name, _)| !is_service(name.as_bytes())) {
             point_labels.set(label(name), value.as_bytes());
         }
         each_attribute(

@@ -158,7 +158,8 @@ impl Walk<'_, '_> {
     pub(super) fn is_retry(&mut self) -> bool {
         let (raw, intake_meta) = self.request;
         *self.state.is_retry.get_or_insert_with(|| {
-            let pod = intake_meta.known_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
+            let pod =
+                intake_meta.enrichment_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
             self.series_state.observe(xxh3_128_with_seed(raw, pod).into(), 0).0 == Order::Repeated
         })
     }

@@ -21,7 +21,7 @@ pub(crate) struct Line {
 pub(crate) struct Expected {
     pub(crate) streams: BTreeMap<String, Vec<Line>>,
     /// The reason, labels and line of each rejected record.
-    pub(crate) offenders: Vec<(&'static str, String, String)>,
+    pub(crate) rejected_records: Vec<(&'static str, String, String)>,
     pub(crate) cut: u32,
 }
 
@@ -82,7 +82,7 @@ fn expect_record(
     let was_cut = cut(&mut line, options.limits.line_bytes);
     let quoted = quoted(labels);
     match violation(labels, options) {
-        Some(reason) => out.offenders.push((reason, quoted, line)),
+        Some(reason) => out.rejected_records.push((reason, quoted, line)),
         None => {
             let whole = metadata.clone();
             fit(&mut metadata, options);

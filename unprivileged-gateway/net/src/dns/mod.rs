@@ -149,7 +149,7 @@ impl DnsResolver {
             false => Some(running.finished().await),
         };
         let last = self.0.state.lock().entries.get(&name).and_then(|entry| Some(entry.last.clone()?.1));
-        last.or(outcome).unwrap_or_else(|| Err(LookupError::NoAnswer.describe(host, family)))
+        last.or(outcome).unwrap_or_else(|| Err(LookupError::NoResponse.describe(host, family)))
     }
 
     /// Returns the hosts and ports of an SRV name.

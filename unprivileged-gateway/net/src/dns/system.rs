@@ -11,7 +11,7 @@ pub enum LookupError {
     /// The name does not exist, or has no address of the requested family.
     Unknown,
     /// The name servers did not respond, or failed.
-    NoAnswer,
+    NoResponse,
     Failed(String),
 }
 
@@ -21,7 +21,7 @@ impl LookupError {
             (LookupError::Unknown, None) => "it is not known to DNS or /etc/hosts; check the name",
             (LookupError::Unknown, Some(IpFamily::Ipv4)) => "it has no IPv4 address; check the name and the IP family",
             (LookupError::Unknown, Some(IpFamily::Ipv6)) => "it has no IPv6 address; check the name and the IP family",
-            (LookupError::NoAnswer, _) => "no name server responded; check /etc/resolv.conf and the network",
+            (LookupError::NoResponse, _) => "no name server responded; check /etc/resolv.conf and the network",
             (LookupError::Failed(why), _) => why,
         };
         format!("{host} cannot be resolved: {why}")
@@ -48,7 +48,7 @@ pub(super) fn lookup(host: &str, family: Option<IpFamily>) -> Result<Vec<SocketA
         }]),
         Err(error) => Err(match error.kind() {
             LookupErrorKind::NoName | LookupErrorKind::NoData => LookupError::Unknown,
-            LookupErrorKind::Again => LookupError::NoAnswer,
+            LookupErrorKind::Again => LookupError::NoResponse,
             _ => LookupError::Failed(error.to_string()),
         }),
     }

@@ -26,8 +26,8 @@ async fn a_result_is_renewed_by_its_age_and_outlasts_an_outage_but_not_a_deletio
         (Ok(2), 10, Freshness::Recent, Ok(1)),
         (Ok(2), 0, Freshness::Current, Ok(2)),
         (Ok(3), 30, Freshness::Recent, Ok(3)),
-        (Err(LookupError::NoAnswer), 300, Freshness::Current, Ok(3)),
-        (Err(LookupError::NoAnswer), 301, Freshness::Current, Err("no name server responded")),
+        (Err(LookupError::NoResponse), 300, Freshness::Current, Ok(3)),
+        (Err(LookupError::NoResponse), 301, Freshness::Current, Err("no name server responded")),
         (Ok(4), 1, Freshness::Recent, Ok(4)),
         (Err(LookupError::Unknown), 1, Freshness::Current, Err("db cannot be resolved: it is not known")),
     ] {

@@ -33,7 +33,7 @@ fn peer(member: &Member) -> Peer {
 
 impl Cluster {
     /// Returns `None` for a standalone gateway.
-    pub fn look(&self) -> Option<ClusterSnapshot> {
+    pub fn snapshot(&self) -> Option<ClusterSnapshot> {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
         let count = |state| table.members.iter().filter(|member| member.info.state == state).count() as u64;
@@ -107,10 +107,10 @@ impl Cluster {
         self.0.hand_over.as_ref().map(|hand_over| hand_over.orphans.all()).unwrap_or_default()
     }
 
-    fn each_target(&self, mut look: impl FnMut(&Job, &Target)) {
+    fn each_target(&self, mut visit: impl FnMut(&Job, &Target)) {
         let registries: Vec<_> = self.0.registries.lock().iter().map(|(registry, _)| registry.clone()).collect();
         for job in registries.iter().flat_map(|registry| registry.jobs().into_values()) {
-            job.targets.iter().for_each(|target| look(&job, target));
+            job.targets.iter().for_each(|target| visit(&job, target));
         }
     }
 

@@ -146,12 +146,12 @@ impl ShardConnection {
         (store, shard): (&Store, usize),
         name: &str,
     ) -> Result<ShardConnection, String> {
-        let node = hand_over_id(store.folder().node().of_shard(shard));
+        let node = hand_over_id(store.directory().node().of_shard(shard));
         let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
         let key_proof = cluster_auth
             .prove_key(&connection, HandOverRole::LeavingNode, node)
             .ok_or("the TLS session exports no keying material")?;
-        let hello = Hello { version: VERSION, node, epoch: store.folder().epoch(), name: name.to_owned() };
+        let hello = Hello { version: VERSION, node, epoch: store.directory().epoch(), name: name.to_owned() };
         let reported = [Message::Hello(hello).bytes(0), Message::KeyProof(key_proof).bytes(0)].concat();
         control.write_all(&reported).await.map_err(|e| e.to_string())?;
         let mut responses = MessageReader::new(from, None);

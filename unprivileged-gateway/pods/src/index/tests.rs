@@ -29,9 +29,9 @@ fn ended(uid: &str, ip: &str) -> Arc<Pod> {
 #[test]
 fn pod_is_found_by_each_of_its_keys() {
     let pods = PodIndex::default();
-    assert!(!pods.is_fed() && !pods.is_watched() && pods.by_uid("a").is_none());
+    assert!(!pods.has_source() && !pods.is_watched() && pods.by_uid("a").is_none());
     pods.replace_all(vec![Arc::new(pod("a", "10.0.0.1"))]);
-    assert!(pods.is_fed() && pods.is_watched());
+    assert!(pods.has_source() && pods.is_watched());
     let found = [
         pods.by_ip("10.0.0.1".parse().unwrap()),
         pods.by_ip("::ffff:10.0.0.1".parse().unwrap()),

@@ -12,7 +12,7 @@ mod export;
 use config::{Config, Journal};
 use entry::{Entry, FIELDS};
 use export::Fields;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::loki::JOURNAL_LABELS;
 use model::signal::Signal;
 use prost::Message;
@@ -109,7 +109,7 @@ impl JournalReader {
         let mut command = Command::new("journalctl");
         command.args(["--all", "--output=export", "--follow", "--quiet"]);
         command.arg(format!("--output-fields={}", FIELDS.join(",")));
-        let mark = self.store.mark_synced(Signal::Logs, &Stream::Journal(self.stream)).map(|m| m.text);
+        let mark = self.store.synced_watermark(Signal::Logs, &Stream::Journal(self.stream)).map(|m| m.text);
         match mark.filter(|cursor| !cursor.is_empty()) {
             Some(cursor) => command.arg("--no-tail").arg(format!("--after-cursor={cursor}")),
             None => command.arg(format!("--lines={FIRST_ENTRIES}")),
@@ -201,11 +201,11 @@ impl JournalReader {
         let cursor = batch.last().map(|entry| entry.cursor.clone()).unwrap_or_default();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
-            let mark = self.store.mark_synced(Signal::Logs, &Stream::Journal(self.stream));
+            let mark = self.store.synced_watermark(Signal::Logs, &Stream::Journal(self.stream));
             let seq = mark.and_then(|m| m.contiguous_end()).unwrap_or(0);
             let frame = IncomingFrame {
                 signal: Signal::Logs,
-                kind: Kind::OtlpLogs,
+                kind: FrameKind::OtlpLogs,
                 items,
                 intake_meta: IntakeMetadata {
                     received_at: now_ns(),

@@ -1,6 +1,6 @@
 //! Counts the outcome and the duration of one request.
 
-use super::counters::{Counters, FinishedCall};
+use super::counters::{Counters, FinishedRequest};
 use super::errors::RequestError;
 use model::signal::Signal;
 use std::time::Instant;
@@ -20,9 +20,9 @@ impl<'a> Call<'a> {
         Call { counters, source, signal, started: Instant::now(), wire_bytes: 0 }
     }
 
-    pub(crate) fn answered(&self, code: u16) {
+    pub(crate) fn responded(&self, code: u16) {
         let Call { source, signal, wire_bytes, .. } = *self;
-        self.counters.answered(FinishedCall { source, signal, code, took: self.started.elapsed(), wire_bytes });
+        self.counters.responded(FinishedRequest { source, signal, code, took: self.started.elapsed(), wire_bytes });
     }
 
     pub(crate) fn refused(&self, error: &RequestError) {

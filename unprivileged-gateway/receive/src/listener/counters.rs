@@ -33,7 +33,7 @@ pub mod reason {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct FinishedCall {
+pub struct FinishedRequest {
     pub source: Source,
     /// This is `None` if the path belongs to no signal.
     pub signal: Option<Signal>,
@@ -58,7 +58,7 @@ pub trait Counters: Send + Sync + 'static {
     fn accepted(&self, source: Source, signal: Signal, records: u32, bytes: u64);
     /// A request was refused. `records` is 1 if that happened before its records were counted.
     fn refused(&self, source: Source, signal: Option<Signal>, reason: &'static str, records: u32);
-    fn answered(&self, call: FinishedCall);
+    fn responded(&self, call: FinishedRequest);
     /// The pods of a request were looked up.
     fn attributed(&self, counts: &RequestAttribution);
 }
@@ -95,7 +95,7 @@ impl Counters for Telemetry {
         self.attributions().add(counts);
     }
 
-    fn answered(&self, call: FinishedCall) {
+    fn responded(&self, call: FinishedRequest) {
         if let Some(signal) = call.signal {
             self.call(call.source, signal, &call.code.to_string(), call.took.as_secs_f64());
         }

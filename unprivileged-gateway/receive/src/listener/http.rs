@@ -2,7 +2,7 @@
 //!
 //! Headers, streams, buffers and idle times are limited here. The handler limits the bodies ([`super::body`]).
 
-use super::connection::{BRIEF_IDLE, Connection, HANDSHAKE, LAST_CALLS, Service, Stream};
+use super::connection::{BRIEF_IDLE, Connection, HANDSHAKE, REPLACED_DRAIN, Service, Stream};
 use super::header_timeout::HeaderTimer;
 use super::http2_preface;
 use bytes::Bytes;
@@ -149,7 +149,7 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
     }
     // After GOAWAY, the peer finishes its open requests here and sends new ones on a new connection.
     connection.as_mut().graceful_shutdown();
-    let _ = timeout(LAST_CALLS, connection).await;
+    let _ = timeout(REPLACED_DRAIN, connection).await;
 }
 
 async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<impl Handler>, accepted: Connection) {
@@ -185,5 +185,5 @@ async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<
         () = accepted.stopped() => {}
     }
     connection.as_mut().graceful_shutdown();
-    let _ = timeout(LAST_CALLS, connection).await;
+    let _ = timeout(REPLACED_DRAIN, connection).await;
 }

@@ -21,7 +21,7 @@ mod limits;
 mod sockets;
 mod threads;
 
-pub use connection::{DRAIN, LAST_CALLS};
+pub use connection::{DRAIN, REPLACED_DRAIN};
 pub use http::KeepAlive;
 pub use threads::start_threads;
 

@@ -63,7 +63,7 @@ where
             (error.status().code(), refused(&error))
         }
     };
-    call.answered(code as u16);
+    call.responded(code as u16);
     with_type(response)
 }
 

@@ -84,7 +84,7 @@ where
             }
         },
     };
-    call.answered(response.status().as_u16());
+    call.responded(response.status().as_u16());
     response
 }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use http_body::Body;
 use http_body_util::Full;
-use model::envelope::{CONTENT_TYPE, IntakeMetadata, Kind, QUERY};
+use model::envelope::{CONTENT_TYPE, FrameKind, IntakeMetadata, QUERY};
 use model::signal::Signal;
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -48,7 +48,7 @@ where
             }
         },
     };
-    call.answered(response.status().as_u16());
+    call.responded(response.status().as_u16());
     response
 }
 
@@ -93,7 +93,7 @@ where
     let (signal, source) = (Signal::Profiles, Source::OtlpHttp);
     let frame = IncomingFrame {
         signal,
-        kind: Kind::PyroscopeIngest,
+        kind: FrameKind::PyroscopeIngest,
         items: 1,
         intake_meta,
         body: vec![body],

@@ -9,7 +9,7 @@ use crate::listener::counters::{Counters, reason};
 use crate::listener::errors::RequestError;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::{Repair, RequestKind, check, repaired};
 use model::pod_metadata::MetadataTarget;
 use model::signal::Signal;
@@ -77,9 +77,9 @@ impl<I: Intake> ReceiverContext<I> {
         mut memory: RequestMemory,
     ) -> Result<Accepted, RequestError> {
         let (kind, request) = match signal {
-            Signal::Logs => (Kind::OtlpLogs, RequestKind::Logs),
-            Signal::Traces => (Kind::OtlpTraces, RequestKind::Traces),
-            Signal::Metrics => (Kind::OtlpMetrics, RequestKind::Metrics),
+            Signal::Logs => (FrameKind::OtlpLogs, RequestKind::Logs),
+            Signal::Traces => (FrameKind::OtlpTraces, RequestKind::Traces),
+            Signal::Metrics => (FrameKind::OtlpMetrics, RequestKind::Metrics),
             Signal::Profiles => return self.offer_profiles(source, sender, &bytes, memory).await,
         };
         let Validated { items, bytes, repair } =
@@ -157,7 +157,7 @@ impl<I: Intake> ReceiverContext<I> {
             let body = vec![profile.gzip.into()];
             self.intake.accept(IncomingFrame {
                 signal,
-                kind: Kind::Pprof,
+                kind: FrameKind::Pprof,
                 items: 1,
                 intake_meta,
                 body,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 use ipc::{Closed, Opened, Root};
 use model::chunk::{PODS, PodLogPath};
-use model::envelope::{FileRef, IntakeMetadata, Kind};
+use model::envelope::{FileRef, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
@@ -109,7 +109,7 @@ fn chunk_frame(
     let host = ("host.name".to_owned(), context.host.clone());
     IncomingFrame {
         signal: Signal::Logs,
-        kind: Kind::LogChunk,
+        kind: FrameKind::LogChunk,
         items,
         intake_meta: IntakeMetadata {
             received_at: context.received_at,

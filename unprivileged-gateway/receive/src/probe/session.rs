@@ -170,7 +170,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     /// Sends the initial acknowledgements. The one for logs is 0, because the watermark of each file records its stored
     /// bytes.
     async fn begin(&mut self) -> Result<(), Disconnect> {
-        let mark = self.context.store.mark_synced(Signal::Profiles, &Stream::Stack(self.start));
+        let mark = self.context.store.synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
         let held = mark.and_then(|m| m.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
         self.send_ack(StreamId::Logs, 0).await?;
         self.send_ack(StreamId::Profiles, held).await

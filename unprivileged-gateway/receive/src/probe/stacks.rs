@@ -9,7 +9,7 @@ use super::files::PEER;
 use bytes::Bytes;
 use ipc::Stacks;
 use ipc::stacks::{self, Table};
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::pprof::{self, Limits, Location, Mapping, ProfileHeader, Stack, Tables};
 use model::signal::Signal;
 use pods::PodIndex;
@@ -57,7 +57,7 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limit
     let last = pieces.len().saturating_sub(1);
     let frame = |(at, gzip): (usize, Vec<u8>)| IncomingFrame {
         signal: Signal::Profiles,
-        kind: Kind::Pprof,
+        kind: FrameKind::Pprof,
         items: 1,
         intake_meta: IntakeMetadata {
             received_at: from.received_at,
@@ -108,16 +108,16 @@ fn build(header: &ProfileHeader<'_>, head: &Stacks, table: &Table, limits: Limit
     pieces.iter().map(|piece| gzip(&piece.pprof).map_err(|e| format!("gzip failed: {e}"))).collect()
 }
 
-fn kind(kind: stacks::Kind) -> pprof::Kind {
+fn kind(kind: stacks::LocationKind) -> pprof::LocationKind {
     match kind {
-        stacks::Kind::User => pprof::Kind::User,
-        stacks::Kind::Kernel => pprof::Kind::Kernel,
-        stacks::Kind::Python => pprof::Kind::Python,
-        stacks::Kind::Java => pprof::Kind::Java,
-        stacks::Kind::JavaScript => pprof::Kind::JavaScript,
-        stacks::Kind::Php => pprof::Kind::Php,
-        stacks::Kind::Ruby => pprof::Kind::Ruby,
-        stacks::Kind::Truncated => pprof::Kind::Truncated,
+        stacks::LocationKind::User => pprof::LocationKind::User,
+        stacks::LocationKind::Kernel => pprof::LocationKind::Kernel,
+        stacks::LocationKind::Python => pprof::LocationKind::Python,
+        stacks::LocationKind::Java => pprof::LocationKind::Java,
+        stacks::LocationKind::JavaScript => pprof::LocationKind::JavaScript,
+        stacks::LocationKind::Php => pprof::LocationKind::Php,
+        stacks::LocationKind::Ruby => pprof::LocationKind::Ruby,
+        stacks::LocationKind::Truncated => pprof::LocationKind::Truncated,
     }
 }
 

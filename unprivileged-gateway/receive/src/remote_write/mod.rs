@@ -26,7 +26,7 @@ use config::RemoteWriteReceiver;
 use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::remote_write::Protocol;
 use model::remote_write::incoming::{self, Catalog, Decoded, Overflow};
 use model::signal::Signal;
@@ -145,7 +145,7 @@ impl<I: Intake> Receiver<I> {
         let Decoded { body: series, written, skipped, .. } = decoded;
         let frame = IncomingFrame {
             signal: Signal::Metrics,
-            kind: Kind::Series,
+            kind: FrameKind::Series,
             items: written.items(),
             intake_meta: IntakeMetadata {
                 received_at: now_ns(),
@@ -193,7 +193,7 @@ impl<I: Intake> Receiver<I> {
         let (max, fixed) = (self.max_request.saturating_mul(GROWTH_MAX), body.len() + request.scratch_bytes());
         // An estimate alone must not exceed the budget, since that is reported as a request that is too large.
         let affordable = (self.shared.budget.limit() as usize).saturating_sub(fixed).max(body.len());
-        let mut capacity = request.usual_capacity().min(max).min(affordable);
+        let mut capacity = request.typical_capacity().min(max).min(affordable);
         loop {
             memory.reach((fixed + capacity) as u64).await?;
             match request.decode(capacity) {

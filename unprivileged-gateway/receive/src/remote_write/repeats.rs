@@ -7,7 +7,7 @@
 //! Invariant: a digest counts as stored only once its frame is synced. Limitation: a repeat is stored again if it goes
 //! to another gateway or comes after the limits below.
 
-use model::envelope::Kind;
+use model::envelope::FrameKind;
 use parking_lot::Mutex;
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -85,7 +85,7 @@ impl Repeats {
 }
 
 fn digest_of(frame: &Frame) -> Option<Digest> {
-    let is_other_kind = frame.codec == Codec::Raw && frame.payload.first() != Some(&(Kind::Series as u8));
+    let is_other_kind = frame.codec == Codec::Raw && frame.payload.first() != Some(&(FrameKind::Series as u8));
     if is_other_kind || frame.items == 0 {
         return None;
     }

@@ -6,7 +6,7 @@ use crate::scrape_loop::{ScheduledScrape, ScrapeFailure, TargetTask};
 use bytes::Bytes;
 use discovery::Target;
 use discovery::annotated_profiles::Profile;
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::pprof::PreviousProfile;
 use model::signal::Signal;
 use store::intake::{IncomingFrame, Intake};
@@ -81,7 +81,7 @@ impl<I: Intake> Puller<I> {
         let length = body.len() as u64;
         let frame = IncomingFrame {
             signal: Signal::Profiles,
-            kind: Kind::Pprof,
+            kind: FrameKind::Pprof,
             items: 1,
             intake_meta: IntakeMetadata {
                 received_at: u64::try_from(scrape.at_ms).unwrap_or(0) * 1_000_000,

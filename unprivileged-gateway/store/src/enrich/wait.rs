@@ -46,7 +46,7 @@ impl Attributor {
     ) -> Option<(T, RequestAttribution)> {
         let pods = &self.pods;
         pods.listed().await;
-        if !pods.is_fed() {
+        if !pods.has_source() {
             return None;
         }
         let (result, finder) = PodFinder::run(pods, sender, None, &work);

@@ -10,7 +10,7 @@ use crate::{frame_codec, quarantine};
 use api::{Epoch, ExportedFrame};
 use bytes::Bytes;
 use model::attributes;
-use model::envelope::{self, Kind};
+use model::envelope::{self, FrameKind};
 use model::series::Part;
 use model::signal::Signal;
 use serde::{Serialize, Serializer};
@@ -164,14 +164,18 @@ impl Contents {
         };
         let decoded = raw.slice_ref(decoded);
         let signal = match kind {
-            Kind::OtlpLogs => Some(Signal::Logs),
-            Kind::OtlpTraces => Some(Signal::Traces),
-            Kind::OtlpMetrics => Some(Signal::Metrics),
-            Kind::LogChunk | Kind::Series | Kind::Pprof | Kind::Quarantined | Kind::PyroscopeIngest => None,
+            FrameKind::OtlpLogs => Some(Signal::Logs),
+            FrameKind::OtlpTraces => Some(Signal::Traces),
+            FrameKind::OtlpMetrics => Some(Signal::Metrics),
+            FrameKind::LogChunk
+            | FrameKind::Series
+            | FrameKind::Pprof
+            | FrameKind::Quarantined
+            | FrameKind::PyroscopeIngest => None,
         };
         let opened = match kind {
             _ if decoded.len() > limit => None,
-            Kind::Series => Some(series(&decoded)),
+            FrameKind::Series => Some(series(&decoded)),
             _ => signal.map(|signal| otlp(signal, &decoded)),
         };
         let (payload, problem) = match opened {
@@ -195,16 +199,16 @@ impl Contents {
     }
 }
 
-fn name(kind: Kind) -> &'static str {
+fn name(kind: FrameKind) -> &'static str {
     match kind {
-        Kind::OtlpLogs => "otlp_logs",
-        Kind::OtlpTraces => "otlp_traces",
-        Kind::OtlpMetrics => "otlp_metrics",
-        Kind::LogChunk => "log_chunk",
-        Kind::Series => "series",
-        Kind::Pprof => "pprof",
-        Kind::Quarantined => "quarantined",
-        Kind::PyroscopeIngest => "ingest",
+        FrameKind::OtlpLogs => "otlp_logs",
+        FrameKind::OtlpTraces => "otlp_traces",
+        FrameKind::OtlpMetrics => "otlp_metrics",
+        FrameKind::LogChunk => "log_chunk",
+        FrameKind::Series => "series",
+        FrameKind::Pprof => "pprof",
+        FrameKind::Quarantined => "quarantined",
+        FrameKind::PyroscopeIngest => "ingest",
     }
 }
 
@@ -276,7 +280,7 @@ mod tests {
         let mut writer = SeriesWriter::new(&[("job", "host")]);
         writer.sample("node_load1", &[], 0.5, 7);
         writer.sample("gone", &[], f64::NAN, 7);
-        let mut decoded = envelope::header(Kind::Series, &IntakeMetadata::default());
+        let mut decoded = envelope::header(FrameKind::Series, &IntakeMetadata::default());
         decoded.extend(writer.finish());
         let shown = serde_json::to_value(Contents::open(&Bytes::from(decoded.clone()), usize::MAX)).unwrap();
         let labels = |name: &str| json!({ "__name__": name, "job": "host" });

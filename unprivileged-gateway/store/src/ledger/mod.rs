@@ -152,7 +152,7 @@ impl Ledger {
 
     /// Returns a consistent snapshot over all `shards` of this signal. `processed` has the records that each stage of
     /// `process` dropped; they also count as accepted for this destination.
-    pub fn look(&self, shards: &[SignalLog], processed: &BTreeMap<String, u64>) -> LedgerSnapshot {
+    pub fn snapshot(&self, shards: &[SignalLog], processed: &BTreeMap<String, u64>) -> LedgerSnapshot {
         let mut snapshot = self.account.read(self.signal, || {
             let mut totals = BacklogTotals::default();
             for shard in shards {
@@ -294,7 +294,7 @@ impl Ledger {
         self.set_aside.store(true, Ordering::Relaxed);
     }
 
-    pub fn takes_set_aside(&self) -> bool {
+    pub fn accepts_set_aside(&self) -> bool {
         self.set_aside.swap(false, Ordering::Relaxed)
     }
 

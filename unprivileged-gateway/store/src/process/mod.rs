@@ -9,7 +9,7 @@ use crate::reader::file_lines;
 use bytes::Bytes;
 use config::Config;
 use model::chunk::{FileLabels, LogFileInfo};
-use model::envelope::{FileRef, Kind};
+use model::envelope::{FileRef, FrameKind};
 use model::process::lines::{ContinuedLines, FileChunk};
 use model::process::{DropCounts, EditError, Hasher, StagePipeline, StageSignal};
 use model::signal::Signal;
@@ -63,9 +63,9 @@ impl ContinuedLine {
 #[derive(Default)]
 pub struct ProcessedFrame {
     /// The modified frame, or `None` if it is unchanged.
-    pub offered: Option<IncomingFrame>,
+    pub modified: Option<IncomingFrame>,
     /// Whether every record was dropped.
-    pub is_gone: bool,
+    pub is_all_dropped: bool,
     dropped: DropCounts,
     continued: Option<(String, ContinuedLine)>,
 }
@@ -102,22 +102,26 @@ impl Stages {
     }
 
     /// Applies the stages of the frame's signal. Fails if the result would be too large; a smaller frame may succeed.
-    pub fn apply(&self, offered: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
-        let Some(stage_signal) = stage_signal(offered.signal).filter(|signal| self.pipeline.is_for(*signal)) else {
+    pub fn apply(&self, incoming: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
+        let Some(stage_signal) = stage_signal(incoming.signal).filter(|signal| self.pipeline.is_for(*signal)) else {
             return Ok(ProcessedFrame::default());
         };
-        let raw = match &offered.body[..] {
+        let raw = match &incoming.body[..] {
             [only] => Cow::Borrowed(&only[..]),
             several => Cow::Owned(several.concat()),
         };
         let max = (raw.len() + GROWTH_BYTES_MAX).min(PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
-        let processed = match offered.kind {
-            Kind::OtlpLogs | Kind::OtlpTraces | Kind::OtlpMetrics => self.request(stage_signal, offered, &raw, max),
-            Kind::Series => {
-                self.pipeline.series(&raw, max).map(|passed| processed_frame(offered, passed.body, passed.dropped))
+        let processed = match incoming.kind {
+            FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::OtlpMetrics => {
+                self.request(stage_signal, incoming, &raw, max)
             }
-            Kind::LogChunk => self.lines(offered, &raw, max),
-            Kind::Pprof | Kind::Quarantined | Kind::PyroscopeIngest => return Ok(ProcessedFrame::default()),
+            FrameKind::Series => {
+                self.pipeline.series(&raw, max).map(|passed| processed_frame(incoming, passed.body, passed.dropped))
+            }
+            FrameKind::LogChunk => self.lines(incoming, &raw, max),
+            FrameKind::Pprof | FrameKind::Quarantined | FrameKind::PyroscopeIngest => {
+                return Ok(ProcessedFrame::default());
+            }
         };
         processed.map_err(refused)
     }
@@ -130,33 +134,33 @@ impl Stages {
     fn request(
         &self,
         stage_signal: StageSignal,
-        offered: &IncomingFrame,
+        incoming: &IncomingFrame,
         raw: &[u8],
         max: usize,
     ) -> Result<ProcessedFrame, EditError> {
-        let passed = self.pipeline.otlp(stage_signal, raw, &offered.intake_meta.resources, max)?;
-        let mut processed = processed_frame(offered, passed.body, passed.dropped);
-        if let (Some(modified), Some(resources)) = (&mut processed.offered, passed.resources) {
+        let passed = self.pipeline.otlp(stage_signal, raw, &incoming.intake_meta.resources, max)?;
+        let mut processed = processed_frame(incoming, passed.body, passed.dropped);
+        if let (Some(modified), Some(resources)) = (&mut processed.modified, passed.resources) {
             modified.intake_meta.resources = resources;
         }
         Ok(processed)
     }
 
-    fn lines(&self, offered: &IncomingFrame, raw: &[u8], max: usize) -> Result<ProcessedFrame, EditError> {
-        let Some(file) = &offered.intake_meta.file else { return Ok(ProcessedFrame::default()) };
+    fn lines(&self, incoming: &IncomingFrame, raw: &[u8], max: usize) -> Result<ProcessedFrame, EditError> {
+        let Some(file) = &incoming.intake_meta.file else { return Ok(ProcessedFrame::default()) };
         let id = FileKey { id: file.id, generation: file.generation };
-        let source = LogFileInfo::new(file, &offered.intake_meta.enrichment);
+        let source = LogFileInfo::new(file, &incoming.intake_meta.enrichment);
         let (key, known) = (source.key(file), self.known(&source));
         let open =
             self.open.lock().get(&key).map(|continued| continued.inherited_by(id, file.offset)).unwrap_or_default();
         let chunk = FileChunk { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
         let passed = self.pipeline.lines(&chunk, max)?;
         let is_written = !passed.labels.is_empty();
-        let mut processed = processed_frame(offered, passed.body, passed.dropped);
-        if processed.offered.is_some() || is_written {
+        let mut processed = processed_frame(incoming, passed.body, passed.dropped);
+        if processed.modified.is_some() || is_written {
             let modified =
-                processed.offered.get_or_insert_with(|| with_body(offered, offered.body.clone(), offered.items));
-            let len = file.len.or((modified.body != offered.body).then_some(raw.len() as u64));
+                processed.modified.get_or_insert_with(|| with_body(incoming, incoming.body.clone(), incoming.items));
+            let len = file.len.or((modified.body != incoming.body).then_some(raw.len() as u64));
             let mut labels = file.labels.clone();
             labels.retain(|(name, _)| passed.labels.iter().all(|(written, _)| written != name));
             labels.extend(passed.labels);
@@ -217,24 +221,24 @@ fn signal_of(stage_signal: StageSignal) -> Signal {
     }
 }
 
-fn processed_frame(offered: &IncomingFrame, body: Option<Vec<u8>>, dropped: DropCounts) -> ProcessedFrame {
+fn processed_frame(incoming: &IncomingFrame, body: Option<Vec<u8>>, dropped: DropCounts) -> ProcessedFrame {
     let dropped_count = dropped.iter().fold(0_u32, |sum, (_, records)| sum.saturating_add(*records));
-    let is_gone = body.as_ref().is_some_and(Vec::is_empty);
-    let items = if is_gone { 0 } else { offered.items.saturating_sub(dropped_count) };
-    let offered = body.map(|body| with_body(offered, vec![Bytes::from(body)], items));
-    ProcessedFrame { offered, is_gone, dropped, continued: None }
+    let is_all_dropped = body.as_ref().is_some_and(Vec::is_empty);
+    let items = if is_all_dropped { 0 } else { incoming.items.saturating_sub(dropped_count) };
+    let modified = body.map(|body| with_body(incoming, vec![Bytes::from(body)], items));
+    ProcessedFrame { modified, is_all_dropped, dropped, continued: None }
 }
 
-fn with_body(offered: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame {
-    let IncomingFrame { signal, kind, source, .. } = *offered;
+fn with_body(incoming: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame {
+    let IncomingFrame { signal, kind, source, .. } = *incoming;
     IncomingFrame {
         signal,
         kind,
         items,
-        intake_meta: offered.intake_meta.clone(),
+        intake_meta: incoming.intake_meta.clone(),
         body,
         source,
-        origin: offered.origin.clone(),
+        origin: incoming.origin.clone(),
     }
 }
 

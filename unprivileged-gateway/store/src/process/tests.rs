@@ -37,7 +37,7 @@ fn chunk(offset: u64, text: &str) -> IncomingFrame {
     let file = FileRef { root: "pods".into(), path, id: key.id, generation: 1, offset, ..FileRef::default() };
     IncomingFrame {
         signal: Signal::Logs,
-        kind: Kind::LogChunk,
+        kind: FrameKind::LogChunk,
         items: text.matches('\n').count() as u32,
         intake_meta: IntakeMetadata { received_at: 1, file: Some(file), ..IntakeMetadata::default() },
         body: vec![Bytes::copy_from_slice(text.as_bytes())],
@@ -61,7 +61,7 @@ fn request(lines: &[&str]) -> IncomingFrame {
     put_bytes(&mut resource, 2, &scope);
     put_bytes(&mut all, 1, &resource);
     let intake_meta = IntakeMetadata { received_at: 1, ..IntakeMetadata::default() };
-    let (signal, kind, source) = (Signal::Logs, Kind::OtlpLogs, telemetry::source::Source::OtlpHttp);
+    let (signal, kind, source) = (Signal::Logs, FrameKind::OtlpLogs, telemetry::source::Source::OtlpHttp);
     IncomingFrame { signal, kind, items: lines.len() as u32, intake_meta, body: vec![all.into()], source, origin: None }
 }
 
@@ -115,7 +115,7 @@ async fn a_file_continues_after_dropped_lines_also_after_a_restart() {
     let (second, _) = store(dir.path(), STAGES, &PodIndex::default());
     let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
     let end = (noise.len() + other.len()) as u64;
-    assert_eq!(second.mark_synced(Signal::Logs, &stream).and_then(|mark| mark.contiguous_end()), Some(end));
+    assert_eq!(second.synced_watermark(Signal::Logs, &stream).and_then(|mark| mark.contiguous_end()), Some(end));
     let frames = frames(&second);
     let shown: Vec<_> = frames
         .iter()
@@ -167,8 +167,9 @@ async fn the_journal_continues_after_dropped_entries() {
         IncomingFrame { source: telemetry::source::Source::Journal, origin, ..request(lines) }
     };
     assert_eq!(store.append_and_sync(entries(0, "a", &["noise 1", "noise 2"])).await, Ok(SubmitResult::New));
-    let mark =
-        || store.mark_synced(Signal::Logs, &Stream::Journal([5; 16])).expect("the journal should have a watermark");
+    let mark = || {
+        store.synced_watermark(Signal::Logs, &Stream::Journal([5; 16])).expect("the journal should have a watermark")
+    };
     assert_eq!((mark().text.as_str(), mark().contiguous_end()), ("a", Some(1)));
     assert_eq!(store.append_and_sync(entries(1, "b", &["hello"])).await, Ok(SubmitResult::New));
     assert_eq!(mark().text, "b");

@@ -51,13 +51,13 @@ pub fn inflate(gzip: &[u8]) -> Result<Vec<u8>, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::pprof::{self, Kind, Limits, Location, ProfileHeader, Stack, Tables};
+    use model::pprof::{self, Limits, Location, LocationKind, ProfileHeader, Stack, Tables};
     use opentelemetry_proto::tonic::profiles::v1development::{ProfilesData, Sample};
     use prost::Message;
 
     fn profile() -> (Vec<(String, String)>, Vec<u8>) {
         let at = |function, kind| Location { address: 0, mapping: 0, function, file: 3, line: 7 + function, kind };
-        let locations = &[at(1, Kind::Python), at(2, Kind::User)];
+        let locations = &[at(1, LocationKind::Python), at(2, LocationKind::User)];
         let tables = Tables { strings: &["", "leaf", "main", "app.py"], mappings: &[], locations };
         let header = ProfileHeader { time_ns: 5, duration_ns: 6, period_ns: 1000, ..ProfileHeader::default() };
         let stacks = [Stack { pid: 9, count: 3, end: 0, locations: &[0, 1] }];

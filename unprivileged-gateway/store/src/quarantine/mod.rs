@@ -21,7 +21,7 @@ use crate::Committer;
 use crate::intake::{Refusal, RefusalClass, RefusalReason};
 use bytes::Bytes;
 use config::Config;
-use model::envelope::{self, IntakeMetadata, Kind};
+use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -146,7 +146,7 @@ pub fn open(payload: &[u8]) -> Option<(Header, &[u8])> {
 }
 
 fn read(payload: &[u8]) -> Option<(Header, &[u8])> {
-    let (Kind::Quarantined, _, raw) = envelope::decode(payload).ok()? else { return None };
+    let (FrameKind::Quarantined, _, raw) = envelope::decode(payload).ok()? else { return None };
     let length = u32::from_le_bytes(raw.get(..4)?.try_into().ok()?) as usize;
     let header = rmp_serde::from_slice(raw.get(4..4usize.checked_add(length)?)?).ok()?;
     Some((header, raw.get(4 + length..)?))
@@ -186,7 +186,7 @@ impl QuarantineLog {
         wal::Destination {
             kind: OPERATOR_READER.0.into(),
             name: OPERATOR_READER.1.into(),
-            from: wal::From::Oldest,
+            from: wal::StartAt::Oldest,
             was: None,
             on_remove: wal::OnRemove::Keep,
         }
@@ -389,8 +389,10 @@ fn seq_of(appended: Result<Appended, Refused>) -> Result<u64, Refusal> {
 fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
     let encoded = rmp_serde::to_vec_named(header)
         .map_err(|e| refusal(RefusalReason::Encoding, format!("failed to encode the quarantine header: {e}")))?;
-    let mut head =
-        envelope::header(Kind::Quarantined, &IntakeMetadata { received_at: header.at, ..IntakeMetadata::default() });
+    let mut head = envelope::header(
+        FrameKind::Quarantined,
+        &IntakeMetadata { received_at: header.at, ..IntakeMetadata::default() },
+    );
     head.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
     head.extend_from_slice(&encoded);
     Ok(head)

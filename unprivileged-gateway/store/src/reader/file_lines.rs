@@ -10,7 +10,7 @@ use config::Config;
 use model::Malformed;
 use model::chunk::FileLabels;
 use model::chunk::join::{self, FileChunk, Line, LineAssembler, OPEN_NS};
-use model::envelope::{self, IntakeMetadata, Kind};
+use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ const OPEN_BUDGET_DIVISOR: u64 = 8;
 const OPEN_BYTES_MIN: u64 = 256 << 10;
 
 /// Returns an assembler for a destination that limits lines to `line_bytes`.
-pub fn joiner(config: &Config, line_bytes: usize) -> LineAssembler {
+pub fn assembler(config: &Config, line_bytes: usize) -> LineAssembler {
     let readers = destinations_of(config, Signal::Logs).len();
     let space = (config.memory.budget / OPEN_BUDGET_DIVISOR / readers.max(1) as u64).max(OPEN_BYTES_MIN);
     LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(space).unwrap_or(usize::MAX))
@@ -44,7 +44,7 @@ pub fn labels(config: &Config) -> Arc<FileLabels> {
 /// A decoded frame of the logs WAL.
 pub struct Chunk<'a> {
     frame: &'a Frame,
-    kind: Kind,
+    kind: FrameKind,
     pub intake_meta: IntakeMetadata,
     raw: Bytes,
 }
@@ -62,7 +62,7 @@ impl<'a> Chunk<'a> {
 
     /// Returns the payload if it is an OTLP request.
     pub fn otlp(&self) -> Option<&Bytes> {
-        (self.kind == Kind::OtlpLogs).then_some(&self.raw)
+        (self.kind == FrameKind::OtlpLogs).then_some(&self.raw)
     }
 
     /// Passes lines to `take` until it returns `false`. Returns `true` if lines may remain; then call again with the
@@ -73,12 +73,12 @@ impl<'a> Chunk<'a> {
         place: &mut Option<join::Walk>,
         take: &mut dyn FnMut(Line<'_>) -> bool,
     ) -> bool {
-        let file = self.intake_meta.file.as_ref().filter(|_| self.kind == Kind::LogChunk);
+        let file = self.intake_meta.file.as_ref().filter(|_| self.kind == FrameKind::LogChunk);
         let (seq, received_at) = (self.frame.seq, self.intake_meta.received_at);
         let clock = clock_id(self.frame);
         let Some(file) = file else {
             // The idle marker applies to all open lines.
-            let is_closing = self.kind == Kind::LogChunk && clock == 0;
+            let is_closing = self.kind == FrameKind::LogChunk && clock == 0;
             assembler.advance_time(seq, received_at, (!is_closing).then_some(clock));
             while let Some(line) = assembler.closed() {
                 if !take(line) {
@@ -139,8 +139,10 @@ impl IdleLineTimer {
     pub fn append(&mut self, log: &Log, now: u64) {
         let Some((oldest, _)) = self.since else { return };
         let received_at = now.max(oldest.saturating_add(OPEN_NS));
-        let payload =
-            Bytes::from(envelope::header(Kind::LogChunk, &IntakeMetadata { received_at, ..IntakeMetadata::default() }));
+        let payload = Bytes::from(envelope::header(
+            FrameKind::LogChunk,
+            &IntakeMetadata { received_at, ..IntakeMetadata::default() },
+        ));
         let frame = NewFrame {
             parts: &[&payload],
             codec: Codec::Raw,

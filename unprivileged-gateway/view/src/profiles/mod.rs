@@ -12,7 +12,7 @@ use api::{CoveredRange, CpuTimeline, Instance, ProcessGroup, ProcessSamples, Pro
 use ipc::stacks::UnwindEnd;
 use model::Malformed;
 use model::envelope::IntakeMetadata;
-use model::pprof::{self, Kind, Profile};
+use model::pprof::{self, LocationKind, Profile};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use store::profiles::inflate;
@@ -153,9 +153,9 @@ fn script<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> 
     const RUNTIME_PATHS: [&str; 6] = ["node:", "<", "[", "/lib/python", "/lib/ruby/", "node_modules/"];
     let mut frames = sample.frames.iter().rev().filter_map(|frame| profile.frames.get(*frame as usize));
     let is_own = |frame: &&pprof::Frame<'_>| match frame.kind {
-        Kind::User | Kind::Kernel | Kind::Truncated => false,
-        Kind::Java => frame.name.ends_with(".main") && !frame.file.starts_with('['),
-        Kind::Python | Kind::JavaScript | Kind::Php | Kind::Ruby => {
+        LocationKind::User | LocationKind::Kernel | LocationKind::Truncated => false,
+        LocationKind::Java => frame.name.ends_with(".main") && !frame.file.starts_with('['),
+        LocationKind::Python | LocationKind::JavaScript | LocationKind::Php | LocationKind::Ruby => {
             !RUNTIME_PATHS.iter().any(|part| frame.file.contains(part))
         }
     };

@@ -11,11 +11,11 @@ const STRINGS: [&str; 7] = ["", "main", "work", "[truncated: gap]", "schedule", 
 fn locations() -> Vec<Location> {
     let location = |function, file, kind| Location { address: 1, mapping: 0, function, file, line: 0, kind };
     vec![
-        location(1, 0, pprof::Kind::User),
-        location(2, 0, pprof::Kind::User),
-        location(3, 0, pprof::Kind::Truncated),
-        location(4, 0, pprof::Kind::Kernel),
-        location(5, 6, pprof::Kind::Python),
+        location(1, 0, pprof::LocationKind::User),
+        location(2, 0, pprof::LocationKind::User),
+        location(3, 0, pprof::LocationKind::Truncated),
+        location(4, 0, pprof::LocationKind::Kernel),
+        location(5, 6, pprof::LocationKind::Python),
     ]
 }
 
@@ -187,7 +187,8 @@ fn an_invalid_profile_is_skipped_and_reported() {
 #[test]
 fn processes_do_not_multiply_the_long_name_of_their_script() {
     let file = "x".repeat(100_000);
-    let locations = [Location { address: 1, mapping: 0, function: 1, file: 2, line: 0, kind: pprof::Kind::Python }];
+    let locations =
+        [Location { address: 1, mapping: 0, function: 1, file: 2, line: 0, kind: pprof::LocationKind::Python }];
     let tables = Tables { strings: &["", "main", &file], mappings: &[], locations: &locations };
     let stacks = (1..=1_000).map(|pid| Stack { pid, count: 1, end: 0, locations: &[0] });
     let header = ProfileHeader { period_ns: 1, ..ProfileHeader::default() };

@@ -3,7 +3,7 @@
 //! A tree that is too large loses its smallest nodes, which never orphans a child. While it is built it holds at most
 //! [`BUILD_NODES_MAX`] nodes; beyond that a stack ends at its last known frame.
 
-use model::pprof::{Frame, Kind, Profile, Sample, UNKNOWN};
+use model::pprof::{Frame, LocationKind, Profile, Sample, UNKNOWN};
 use std::collections::HashMap;
 
 /// The maximum number of nodes in a response.
@@ -25,7 +25,7 @@ pub(super) struct Step {
     pub(super) name: u32,
     pub(super) file: u32,
     pub(super) line: u32,
-    pub(super) kind: Kind,
+    pub(super) kind: LocationKind,
 }
 
 #[derive(Clone, Copy)]
@@ -82,7 +82,7 @@ impl Default for Tree {
     fn default() -> Tree {
         let mut texts = Texts::default();
         let empty = texts.number(ROOT);
-        let key = Key { parent: 0, step: Step { name: empty, file: empty, line: 0, kind: Kind::User } };
+        let key = Key { parent: 0, step: Step { name: empty, file: empty, line: 0, kind: LocationKind::User } };
         Tree { texts, nodes: vec![Node { key, own: 0, total: 0 }], node_indices: HashMap::new(), truncated: 0 }
     }
 }
@@ -174,16 +174,16 @@ impl Tree {
     }
 }
 
-fn number(kind: Kind) -> u8 {
+fn number(kind: LocationKind) -> u8 {
     match kind {
-        Kind::User => 0,
-        Kind::Kernel => 1,
-        Kind::Python => 2,
-        Kind::Truncated => 3,
-        Kind::Java => 4,
-        Kind::JavaScript => 5,
-        Kind::Php => 6,
-        Kind::Ruby => 7,
+        LocationKind::User => 0,
+        LocationKind::Kernel => 1,
+        LocationKind::Python => 2,
+        LocationKind::Truncated => 3,
+        LocationKind::Java => 4,
+        LocationKind::JavaScript => 5,
+        LocationKind::Php => 6,
+        LocationKind::Ruby => 7,
     }
 }
 

@@ -11,11 +11,11 @@
 mod verify;
 mod walk;
 
-pub use verify::{STRETCHES_MAX, SegmentCheck, Verified};
+pub use verify::{RANGES_MAX, SegmentCheck, Verified};
 pub use walk::{Entry, Found, LocatedRecord, Unreadable, Walk};
 
+use crate::directory::{self, Directory, DirectoryError};
 use crate::disk::{Disk, DiskFile, RealDisk, RealFile};
-use crate::folder::{self, Folder, FolderError};
 use crate::group::FramePosition;
 use crate::index::Index;
 use crate::log::Log;
@@ -109,22 +109,22 @@ impl Inspection {
 
     /// Lists a directory that this process has locked, to inspect WALs that it has not opened. Use [`LogView::live`]
     /// for open ones.
-    pub fn of_open_folder(folder: &Folder) -> Result<Inspection, InspectError> {
-        Inspection::list_directory(folder.path())
+    pub fn of_open_directory(directory: &Directory) -> Result<Inspection, InspectError> {
+        Inspection::list_directory(directory.path())
     }
 
     fn list_directory(path: &Path) -> Result<Inspection, InspectError> {
         let mut inspection =
             Inspection { path: path.into(), node: None, epoch: None, problems: Vec::new(), logs: Vec::new() };
-        let mut value_or_report = |found: Result<Option<[u8; 16]>, FolderError>| match found {
+        let mut value_or_report = |found: Result<Option<[u8; 16]>, DirectoryError>| match found {
             Ok(bytes) => bytes,
             Err(e) => {
                 inspection.problems.push(e.to_string());
                 None
             }
         };
-        let node = value_or_report(folder::load(path, "identity", folder::IDENTITY_MAGIC)).map(NodeId);
-        let epoch = value_or_report(folder::load(path, "epoch", folder::EPOCH_MAGIC)).and_then(|b| {
+        let node = value_or_report(directory::load(path, "identity", directory::IDENTITY_MAGIC)).map(NodeId);
+        let epoch = value_or_report(directory::load(path, "epoch", directory::EPOCH_MAGIC)).and_then(|b| {
             let mut t = Take(&b);
             Some(Epoch { counter: t.u64()?, random: t.u64()? })
         });
@@ -146,7 +146,7 @@ impl Inspection {
     pub fn log(&self, name: &str) -> Result<LogView, InspectError> {
         let path = self.path.join(name);
         let disk = Arc::new(ReadOnlyDisk { path: path.clone() });
-        LogView::of_folder(name, disk).map_err(|source| InspectError::Unreadable { path, source })
+        LogView::of_directory(name, disk).map_err(|source| InspectError::Unreadable { path, source })
     }
 }
 
@@ -292,7 +292,7 @@ struct SegmentRange {
 }
 
 impl LogView {
-    fn of_folder(name: &str, disk: Arc<dyn Disk>) -> io::Result<LogView> {
+    fn of_directory(name: &str, disk: Arc<dyn Disk>) -> io::Result<LogView> {
         // The temporary file that recovery would remove stays, because this disk is read-only.
         let recovered = recover::run(&*disk)?;
         let mut ends = BTreeMap::new();

@@ -10,7 +10,7 @@ use super::{Entry, Found, LocatedRecord, LogView, SegmentInfo, Unreadable};
 use crate::state::{Cursor, EVICTABLE_KIND, oldest_needed};
 
 /// The maximum number of unreadable ranges that a [`Verified`] lists. Further ones are only counted.
-pub const STRETCHES_MAX: usize = 1_000;
+pub const RANGES_MAX: usize = 1_000;
 
 impl LogView {
     /// Reads every record of the WAL.
@@ -95,7 +95,7 @@ pub struct Verified {
     pub times: Option<(u64, u64)>,
     /// The number of records that were appended and cannot be read, according to the running totals in the frames.
     pub lost_items: u64,
-    /// The first [`STRETCHES_MAX`] unreadable ranges.
+    /// The first [`RANGES_MAX`] unreadable ranges.
     pub stretches: Vec<Unreadable>,
     /// The total number of unreadable ranges.
     pub stretches_found: u64,
@@ -116,7 +116,7 @@ impl Verified {
         *(if u.was_synced { &mut self.damaged_bytes } else { &mut self.torn_bytes }) += bytes;
         self.segments[u.segment].unreadable_bytes += bytes;
         self.stretches_found += 1;
-        if self.stretches.len() < STRETCHES_MAX {
+        if self.stretches.len() < RANGES_MAX {
             self.stretches.push(u);
         }
     }

@@ -121,20 +121,20 @@ pub fn fid_of(p: &[u8]) -> Option<u64> {
     (p.len() as u64 == 16 + bytes && payload(fid, bytes) == p).then_some(fid)
 }
 
-fn d(name: &str, from: From, was: Option<&str>, on_remove: OnRemove) -> Destination {
+fn d(name: &str, from: StartAt, was: Option<&str>, on_remove: OnRemove) -> Destination {
     Destination { kind: "sink".into(), name: name.into(), from, was: was.map(str::to_string), on_remove }
 }
 
 /// Returns configuration `i`. Slot 0 is renamed in the last one and slot 2 is discarded. Slot 1 receives frames only if
 /// a step requires it.
 fn configuration(i: usize) -> Vec<Destination> {
-    let a = d("a", From::Now, None, OnRemove::Keep);
-    let b = d("b", From::Oldest, None, OnRemove::Keep);
+    let a = d("a", StartAt::Now, None, OnRemove::Keep);
+    let b = d("b", StartAt::Oldest, None, OnRemove::Keep);
     match i {
         0 => vec![a],
         1 => vec![a, b],
-        2 => vec![a, b, d("c", From::Now, None, OnRemove::Discard)],
-        _ => vec![d("a2", From::Now, Some("a"), OnRemove::Keep), b],
+        2 => vec![a, b, d("c", StartAt::Now, None, OnRemove::Discard)],
+        _ => vec![d("a2", StartAt::Now, Some("a"), OnRemove::Keep), b],
     }
 }
 

@@ -133,7 +133,7 @@ async fn roles_in_some_namespaces_suffice_for_monitors_that_are_limited_to_them(
     scenario.api.grant_only(None);
     scenario.targets("serviceMonitor/infra/wide/0", 1).await;
     eventually_async("both services are known", TIMEOUT, || {
-        scenario.outputs.status.look().kinds["services"].objects == 2
+        scenario.outputs.status.snapshot().kinds["services"].objects == 2
     })
     .await;
     assert_eq!(scenario.targets("serviceMonitor/infra/chosen/0", 1).await.targets, job.targets);
@@ -203,8 +203,10 @@ async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
     scenario.problem("scrapeConfig/shop/all", "`scrape.probes.files: false`").await;
     assert_eq!(scenario.job("scrapeConfig/shop/all", |_| true).await.targets.len(), 4);
     scenario.api.delete("scrapeconfigs", "shop", "all").unwrap();
-    eventually_async("no ingress is known", TIMEOUT, || scenario.outputs.status.look().kinds["ingresses"].objects == 0)
-        .await;
+    eventually_async("no ingress is known", TIMEOUT, || {
+        scenario.outputs.status.snapshot().kinds["ingresses"].objects == 0
+    })
+    .await;
     eventually_async("all jobs are removed", TIMEOUT, || scenario.outputs.registry.jobs().is_empty()).await;
 }
 

@@ -74,7 +74,7 @@ impl WatchSetup {
     }
 
     fn snapshot(&self) -> KubernetesSnapshot {
-        self.outputs.status.look()
+        self.outputs.status.snapshot()
     }
 
     fn pod(&self, name: &str) -> Option<Arc<Pod>> {
@@ -211,7 +211,7 @@ async fn unreachable_server_is_watched_once_it_appears() {
     let (task_outputs, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
     watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
     eventually_async("the server is unreachable", TIMEOUT, || {
-        matches!(outputs.status.look().reach, ApiState::Unreachable(_))
+        matches!(outputs.status.snapshot().reach, ApiState::Unreachable(_))
     })
     .await;
     assert!(outputs.status.awaited().is_some(), "readiness must wait for the first list");
@@ -219,7 +219,7 @@ async fn unreachable_server_is_watched_once_it_appears() {
     let api = Api::start(Options { listen, ..Options::default() }).await.unwrap();
     api.apply(pod("a", "10.0.0.1")).unwrap();
     eventually_async("pod a is known", TIMEOUT, || outputs.pods.by_name("default", "a").is_some()).await;
-    assert_eq!((outputs.status.look().reach, outputs.status.awaited()), (ApiState::Reachable, None));
+    assert_eq!((outputs.status.snapshot().reach, outputs.status.awaited()), (ApiState::Reachable, None));
     assert!(outputs.pods.is_watched());
 }
 
@@ -285,7 +285,7 @@ async fn a_stalled_watch_is_reported_and_replaced() {
     api.silence_watches();
     with_pod_a(&api);
     eventually_async("pod a is known", TIMEOUT, || outputs.pods.by_name("default", "a").is_some()).await;
-    assert_eq!(outputs.status.look().failures, 1, "a stalled watch must count as a failure");
+    assert_eq!(outputs.status.snapshot().failures, 1, "a stalled watch must count as a failure");
     assert_eq!(
         api.requests().iter().filter(|request| !request.contains("watch=true")).count(),
         1,

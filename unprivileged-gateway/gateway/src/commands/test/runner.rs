@@ -10,7 +10,7 @@ use deliver::remote_write;
 use discovery::{Job, dry_run};
 use model::chunk;
 use model::cri::{self, Stream};
-use model::envelope::{FileRef, IntakeMetadata, Kind};
+use model::envelope::{FileRef, FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::remote_write::{Encoder, Protocol, SplitOptions, body};
 use model::scrape::{Format, ScrapeTime, TargetCache};
@@ -105,11 +105,11 @@ impl<'a> TestRunner<'a> {
     fn process(&self, frame: IncomingFrame) -> Result<IncomingFrame, Outcome> {
         let Some(stages) = &self.stages else { return Ok(frame) };
         let processed = stages.apply(&frame).map_err(|refusal| Outcome::Unusable(refusal.message))?;
-        if processed.is_gone {
+        if processed.is_all_dropped {
             let stage = stages.droppers(&processed).next().unwrap_or_default();
             return Err(Outcome::Dropped(stage.to_owned()));
         }
-        Ok(processed.offered.unwrap_or(frame))
+        Ok(processed.modified.unwrap_or(frame))
     }
 
     fn log(&self, log: &Log) -> Result<RecordOutput, Outcome> {
@@ -124,7 +124,7 @@ impl<'a> TestRunner<'a> {
         let resource = Resource { attributes: attributes(&log.resource), ..Resource::default() };
         let all = ResourceLogs { resource: Some(resource), scope_logs: vec![scope], ..ResourceLogs::default() };
         let request = ExportLogsServiceRequest { resource_logs: vec![all] };
-        let frame = self.process(incoming_frame(Signal::Logs, Kind::OtlpLogs, request.encode_to_vec()))?;
+        let frame = self.process(incoming_frame(Signal::Logs, FrameKind::OtlpLogs, request.encode_to_vec()))?;
         let request: ExportLogsServiceRequest = decoded(&frame)?;
         let mut output = RecordOutput::default();
         for all in request.resource_logs {
@@ -149,7 +149,7 @@ impl<'a> TestRunner<'a> {
         let resource = Resource { attributes: attributes(&span.resource), ..Resource::default() };
         let all = ResourceSpans { resource: Some(resource), scope_spans: vec![scope], ..ResourceSpans::default() };
         let request = ExportTraceServiceRequest { resource_spans: vec![all] };
-        let frame = self.process(incoming_frame(Signal::Traces, Kind::OtlpTraces, request.encode_to_vec()))?;
+        let frame = self.process(incoming_frame(Signal::Traces, FrameKind::OtlpTraces, request.encode_to_vec()))?;
         let request: ExportTraceServiceRequest = decoded(&frame)?;
         let mut output = RecordOutput::default();
         for all in request.resource_spans {
@@ -169,7 +169,7 @@ impl<'a> TestRunner<'a> {
             Some(Ok(path)) => (chunk::PODS, path, format!("{AT_TEXT} {} F {}\n", stream.name(), log.line)),
             _ => (log.file.as_deref().unwrap_or_default(), String::new(), format!("{}\n", log.line)),
         };
-        let mut frame = incoming_frame(Signal::Logs, Kind::LogChunk, raw.into_bytes());
+        let mut frame = incoming_frame(Signal::Logs, FrameKind::LogChunk, raw.into_bytes());
         frame.intake_meta.enrichment = log.attributes.clone().into_iter().collect();
         frame.intake_meta.file = Some(FileRef { root: root.to_owned(), path, ..FileRef::default() });
         let frame = self.process(frame)?;
@@ -207,7 +207,7 @@ impl<'a> TestRunner<'a> {
         }
         let mut request = SeriesWriter::new(&[]);
         request.series(&series.iter().collect::<Vec<_>>(), 1.0, AT_MS);
-        let frame = self.process(incoming_frame(Signal::Metrics, Kind::Series, request.finish()))?;
+        let frame = self.process(incoming_frame(Signal::Metrics, FrameKind::Series, request.finish()))?;
         let record = frame.body.concat();
         let Some(name) = &case.send else { return first_series(&record).map(label_output) };
         let Some(to) = self.config.send.remote_write.get(name) else {
@@ -266,7 +266,7 @@ impl<'a> TestRunner<'a> {
     }
 }
 
-fn incoming_frame(signal: Signal, kind: Kind, body: Vec<u8>) -> IncomingFrame {
+fn incoming_frame(signal: Signal, kind: FrameKind, body: Vec<u8>) -> IncomingFrame {
     let intake_meta = IntakeMetadata { received_at: AT_MS as u64 * 1_000_000, ..IntakeMetadata::default() };
     IncomingFrame {
         signal,

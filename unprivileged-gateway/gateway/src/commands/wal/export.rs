@@ -92,7 +92,7 @@ fn export(
     let mut unreadable = 0;
     for log in wanted {
         unreadable += match source {
-            Source::Folder(inspection) => walk(inspection, log, line, out, err)?,
+            Source::Directory(inspection) => walk(inspection, log, line, out, err)?,
             Source::Gateway(client) => pages(client, log, line, out, err)?,
         };
     }

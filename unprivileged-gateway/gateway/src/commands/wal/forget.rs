@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::operations::{ForgetError, is_configured, listed};
 use telemetry::now_ns;
-use wal::{DestinationId, Folder, FolderOptions, Log, LogOptions, Space};
+use wal::{DestinationId, Directory, DirectoryOptions, Log, LogOptions, Space};
 
 pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Result<ForgetResponse, Failure> {
     let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
@@ -24,7 +24,7 @@ pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Resu
                 e => unavailable(e),
             })
         }
-        Source::Folder(inspection) => {
+        Source::Directory(inspection) => {
             if loaded.built_in() {
                 return Err(Failure(
                     Exit::Usage,
@@ -68,7 +68,7 @@ fn unconfigured(
 
 /// The storage directory of a stopped gateway. It holds the lock, so no gateway can start on the directory meanwhile.
 pub(super) struct StoppedStorage {
-    folder: Folder,
+    directory: Directory,
     space: Arc<Space>,
 }
 
@@ -76,17 +76,17 @@ impl StoppedStorage {
     /// `logs` are the names of all WALs in the directory.
     pub(super) fn lock(config: &Config, logs: &[String]) -> Result<StoppedStorage, Failure> {
         // If the directory already exists on tmpfs, it was put there on purpose.
-        let options = FolderOptions { allow_volatile: true };
-        let folder =
-            Folder::open_with(&config.storage.path, options, &mut || fastrand::u64(..)).map_err(Failure::storage)?;
+        let options = DirectoryOptions { allow_volatile: true };
+        let directory =
+            Directory::open_with(&config.storage.path, options, &mut || fastrand::u64(..)).map_err(Failure::storage)?;
         let names: Vec<&str> = logs.iter().map(String::as_str).collect();
-        Ok(StoppedStorage { folder, space: Space::new(config.storage.max, &names) })
+        Ok(StoppedStorage { directory, space: Space::new(config.storage.max, &names) })
     }
 
     pub(super) fn open(&self, name: &str) -> Result<Log, Failure> {
-        let disk = self.folder.disk(name).map_err(Failure::storage)?;
+        let disk = self.directory.disk(name).map_err(Failure::storage)?;
         let nonce = Box::new(|| fastrand::u64(..));
-        let options = LogOptions::new(name, self.folder.node(), self.folder.epoch(), self.space.clone(), nonce);
+        let options = LogOptions::new(name, self.directory.node(), self.directory.epoch(), self.space.clone(), nonce);
         Log::open(Arc::new(disk), options, now_ns()).map(|(log, _)| log).map_err(Failure::storage)
     }
 }

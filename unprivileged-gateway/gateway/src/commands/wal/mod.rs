@@ -137,7 +137,7 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
             purge::purge(&source, &loaded.config, &selection(destination.as_deref(), *id), *yes, out)?
         }
     };
-    if let Source::Folder(inspection) = &source
+    if let Source::Directory(inspection) = &source
         && let Err(e) = inspection.still_free()
     {
         writeln!(
@@ -194,7 +194,7 @@ fn replay_quarantine(source: &Source, selection: &Selection, out: &mut dyn Write
 
 /// Where the WALs are read from.
 enum Source {
-    Folder(Inspection),
+    Directory(Inspection),
     Gateway(Client),
 }
 
@@ -204,7 +204,9 @@ impl Source {
         let config = &loaded.config;
         let path = &config.storage.path;
         let pid = match holder(path) {
-            Ok(LockHolder::NoObserver) => return Inspection::open(path).map(Source::Folder).map_err(Failure::storage),
+            Ok(LockHolder::NoObserver) => {
+                return Inspection::open(path).map(Source::Directory).map_err(Failure::storage);
+            }
             Ok(LockHolder::Process(pid)) => pid,
             // The directory belongs to another user, but that user's gateway may still respond.
             Err(e @ InspectError::Unreadable { .. }) => {
@@ -238,7 +240,7 @@ impl Source {
     fn stats(&self, loaded: &Loaded) -> Result<WithJson<WalStatsResponse>, Failure> {
         let inspection = match self {
             Source::Gateway(client) => return remote_stats(client).map_err(unavailable),
-            Source::Folder(inspection) => inspection,
+            Source::Directory(inspection) => inspection,
         };
         let mut logs = Vec::new();
         for view in views(inspection)? {
@@ -255,7 +257,7 @@ impl Source {
     fn log_names(&self) -> Result<Vec<String>, Failure> {
         let stats = match self {
             Source::Gateway(client) => remote_stats(client).map_err(unavailable)?.body,
-            Source::Folder(inspection) => return Ok(inspection.logs.clone()),
+            Source::Directory(inspection) => return Ok(inspection.logs.clone()),
         };
         Ok(stats.logs.into_iter().map(|log| log.name).collect())
     }
@@ -263,7 +265,7 @@ impl Source {
     fn verify(&self) -> Result<WithJson<VerifyResponse>, Failure> {
         let inspection = match self {
             Source::Gateway(client) => return client.post("wal/verify", LONG_TIMEOUT).map_err(unavailable),
-            Source::Folder(inspection) => inspection,
+            Source::Directory(inspection) => inspection,
         };
         let logs: Vec<_> = views(inspection)?.iter().map(log_json::verify).collect();
         let ok = inspection.problems.is_empty() && logs.iter().all(|log| log.ok);
@@ -275,7 +277,7 @@ impl Source {
             Source::Gateway(client) => {
                 client.get(&format!("wal/quarantine?limit={limit}"), LONG_TIMEOUT).map_err(unavailable)
             }
-            Source::Folder(inspection) => {
+            Source::Directory(inspection) => {
                 let list = |view| log_json::quarantine_list(&view, &mut Summary::default(), limit, None);
                 Ok(WithJson::new(quarantine_of(inspection)?.map(list).unwrap_or_default()))
             }
@@ -303,7 +305,7 @@ impl Source {
                 ClientError::Refused { status: 404, .. } => missing(),
                 e => unavailable(e),
             }),
-            Source::Folder(inspection) => quarantine_of(inspection)?
+            Source::Directory(inspection) => quarantine_of(inspection)?
                 .and_then(|view| log_json::quarantine_show(&view, &mut Summary::default(), id))
                 .ok_or_else(missing),
         }

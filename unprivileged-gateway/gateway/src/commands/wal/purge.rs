@@ -26,7 +26,7 @@ pub(super) fn purge(
         Source::Gateway(_) => {
             source.post(&format!("quarantine/purge?confirm={is_confirmed}&{}", selection_query(selection)))?
         }
-        Source::Folder(inspection) => match quarantine_of(inspection)? {
+        Source::Directory(inspection) => match quarantine_of(inspection)? {
             Some(_) if is_confirmed => purge_stopped(config, inspection, selection)?,
             Some(view) => preview_purge(&view, selection),
             None => PurgeResponse::default(),

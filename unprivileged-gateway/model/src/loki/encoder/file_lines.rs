@@ -180,7 +180,7 @@ mod tests {
         Line { source: source.clone(), at, stream, text: Cow::Borrowed(text), cut: false }
     }
 
-    fn encoder(line: loki::Line, line_bytes: usize) -> Encoder {
+    fn encoder(line: loki::LineFormat, line_bytes: usize) -> Encoder {
         let external_labels = vec![("cluster".to_owned(), "c1".to_owned())];
         let limits = loki::Limits { line_bytes, ..loki::Limits::default() };
         Encoder::new(Options { external_labels, line, limits, files: Arc::new(FileLabels::default()) })
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn line_is_sent_unchanged_with_its_labels() {
-        for form in [loki::Line::Body, loki::Line::AlloyJson] {
+        for form in [loki::LineFormat::Body, loki::LineFormat::AlloyJson] {
             let mut encoder = encoder(form, 1000);
             let pod = source("pods", PATH);
             assert!(matches!(encoder.add_line(&line(&pod, 7, b"level=warn x")), LineAdded::Entry { cut: false }));
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn long_line_is_truncated_at_a_character_boundary_with_a_marker() {
-        let mut encoder = encoder(loki::Line::Body, 20);
+        let mut encoder = encoder(loki::LineFormat::Body, 20);
         let text = "é".repeat(30);
         let file = source("sys", "/x");
         assert!(matches!(encoder.add_line(&line(&file, 7, text.as_bytes())), LineAdded::Entry { cut: true }));
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn line_is_rejected_if_its_file_name_exceeds_the_label_limit() {
-        let mut encoder = encoder(loki::Line::Body, 1000);
+        let mut encoder = encoder(loki::LineFormat::Body, 1000);
         let added = encoder.add_line(&line(&source("sys", &"p".repeat(3000)), 7, b"x"));
         let LineAdded::Refused(refused) = added else { panic!("{added:?}") };
         assert_eq!(refused.reason, "label_value_too_long");
@@ -243,7 +243,7 @@ mod tests {
     fn more_files_than_cached_headers_give_the_same_bytes() {
         let files: Vec<_> = (0..9).map(|i| source("sys", &format!("/{i}"))).collect();
         let run = |order: &[usize]| {
-            let mut encoder = encoder(loki::Line::Body, 1000);
+            let mut encoder = encoder(loki::LineFormat::Body, 1000);
             for &i in order {
                 encoder.add_line(&line(&files[i], i as u64, b"x"));
             }

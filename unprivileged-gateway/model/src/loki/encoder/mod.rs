@@ -9,8 +9,8 @@ use super::resource::{self, ByHash, Cache, EncodedResource, ResourceEnrichment};
 use super::stream::Stream;
 use super::value::EncodeError;
 use super::{
-    EncodeResult, LimitViolation, Limits, Line, Options, Push, RejectedRecord, ResumePoint, alloy, duplicate_fields,
-    fit,
+    EncodeResult, LimitViolation, Limits, LineFormat, Options, Push, RejectedRecord, ResumePoint, alloy,
+    duplicate_fields, fit,
 };
 use crate::envelope::IntakeMetadata;
 use crate::snappy::Snappy;
@@ -111,7 +111,7 @@ impl Encoder {
     }
 
     /// Disables structured metadata, for a Loki that does not store it. Returns `false` if it was already disabled.
-    pub fn leave_out_metadata(&mut self) -> bool {
+    pub fn omit_metadata(&mut self) -> bool {
         self.file_headers.clear();
         std::mem::take(&mut self.options.limits.metadata_entries) > 0
     }
@@ -260,8 +260,8 @@ impl Encoder {
                 return Ok(Some(at));
             }
             let violation = match self.options.line {
-                Line::Body => self.body_record(&mut context.added, record, encoded, shared, &mut stream),
-                Line::AlloyJson => self.alloy_record(context, record, encoded, scope),
+                LineFormat::Body => self.body_record(&mut context.added, record, encoded, shared, &mut stream),
+                LineFormat::AlloyJson => self.alloy_record(context, record, encoded, scope),
             };
             if let Err((violation, labels, line)) = violation {
                 let rejected = RejectedRecord {
@@ -275,7 +275,7 @@ impl Encoder {
                     record: record.to_vec(),
                 };
                 context.rejected_bytes += rejected.weight();
-                context.added.offenders.push(rejected);
+                context.added.rejected_records.push(rejected);
             }
         }
     }

@@ -88,14 +88,14 @@ fn unreadable_record_is_rejected_and_the_others_are_sent() {
     put_bytes(&mut bytes, 1, &resource_logs);
     let mut encoder = Encoder::new(Options::default());
     let added = encoder.add(1, &IntakeMetadata::default(), &bytes);
-    let reasons: Vec<_> = added.offenders.iter().map(|o| (o.reason, &o.detail[..])).collect();
+    let reasons: Vec<_> = added.rejected_records.iter().map(|o| (o.reason, &o.detail[..])).collect();
     let short = ("malformed", WireError::Short.text());
     assert_eq!((added.entries, reasons), (2, vec![short, ("malformed", WireError::Type.text())]));
     assert_eq!(added.malformed, None);
 
     bytes.push(0x0a); // This truncates the request itself.
     let added = encoder.add(2, &IntakeMetadata::default(), &bytes);
-    assert_eq!((added.entries, added.offenders.len()), (2, 2));
+    assert_eq!((added.entries, added.rejected_records.len()), (2, 2));
     assert!(added.malformed.is_some());
 }
 

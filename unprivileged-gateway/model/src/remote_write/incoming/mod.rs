@@ -132,7 +132,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns a capacity that is sufficient for typical requests.
-    pub fn usual_capacity(&self) -> usize {
+    pub fn typical_capacity(&self) -> usize {
         let growth = match self.protocol {
             Protocol::One => self.body.len() / 4,
             Protocol::Two => self.body.len() * 6,

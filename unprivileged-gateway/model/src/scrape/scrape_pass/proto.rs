@@ -6,11 +6,11 @@
 
 use super::{FLOAT_COUNTS, NATIVE, ScrapePass};
 use crate::exposition::ParseError;
-use crate::exposition::protobuf::{Exemplar, Family, Kind, Metric, bound, families};
+use crate::exposition::protobuf::{Exemplar, Family, FamilyKind, Metric, bound, families};
 use crate::labels::NAME;
 use crate::scrape::labels::shortened;
 use crate::scrape::{FailureReason, ScrapeError, ScrapeOptions};
-use crate::series::{Count, EXEMPLARS_MAX, Histogram, PARTS_MAX, SCHEMA_MAX, put_counted};
+use crate::series::{Count, EXEMPLARS_MAX, Histogram, PARTS_MAX, SCHEMA_MAX, put_sample_with_start};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -73,10 +73,10 @@ impl ScrapePass<'_> {
 
     fn metric<'b>(&mut self, family: &Family<'b>, metric: &mut Metric<'b>) -> Result<(), ScrapeError> {
         match family.kind {
-            Kind::Counter | Kind::Gauge | Kind::Untyped => {
+            FamilyKind::Counter | FamilyKind::Gauge | FamilyKind::Untyped => {
                 return self.write_sample(family, metric, Component::Whole, metric.value, metric.exemplar);
             }
-            Kind::Summary => {
+            FamilyKind::Summary => {
                 self.write_sample(family, metric, Component::Count, metric.count, None)?;
                 self.write_sample(family, metric, Component::Sum, metric.sum, None)?;
                 for step in &metric.steps {
@@ -84,7 +84,7 @@ impl ScrapePass<'_> {
                 }
                 return Ok(());
             }
-            Kind::Histogram | Kind::GaugeHistogram => {}
+            FamilyKind::Histogram | FamilyKind::GaugeHistogram => {}
         }
         if self.options.native_histograms && metric.is_native() {
             self.native(family, metric)?;
@@ -116,9 +116,9 @@ impl ScrapePass<'_> {
         let Some(opened) = self.open(slot, metric.at_ms) else { return Ok(()) };
         match self
             .created_ms(metric)
-            .filter(|_| family.kind != Kind::Gauge && !matches!(component, Component::Quantile(_)))
+            .filter(|_| family.kind != FamilyKind::Gauge && !matches!(component, Component::Quantile(_)))
         {
-            Some(began_ms) => put_counted(self.out, opened.at_ms, value, began_ms),
+            Some(began_ms) => put_sample_with_start(self.out, opened.at_ms, value, began_ms),
             None => self.value(opened.at_ms, value),
         }
         if let Some(exemplar) = exemplar {
@@ -131,7 +131,7 @@ impl ScrapePass<'_> {
 
     /// Returns the metric's created timestamp, if created timestamps are enabled.
     fn created_ms(&self, metric: &Metric<'_>) -> Option<i64> {
-        metric.began_ms.filter(|began_ms| self.options.beginnings && *began_ms > 0)
+        metric.began_ms.filter(|began_ms| self.options.start_timestamps && *began_ms > 0)
     }
 
     fn native<'b>(&mut self, family: &Family<'b>, metric: &mut Metric<'b>) -> Result<(), ScrapeError> {

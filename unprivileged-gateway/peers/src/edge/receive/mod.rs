@@ -95,7 +95,7 @@ impl SessionContext {
             budget: parts.budget.clone(),
             listener,
             connections,
-            node: parts.store.folder().node(),
+            node: parts.store.directory().node(),
             name: parts.name.to_owned(),
             max_age,
             is_replaced: AtomicBool::new(false),
@@ -195,7 +195,7 @@ impl Listener {
             transport::socket(SocketAddr::new(at.ip(), 0))
         });
         let socket = socket.map_err(|e| format!("cannot bind a UDP port on {}: {e}", at.ip()))?;
-        let secret = parts.store.folder().node().0;
+        let secret = parts.store.directory().node().0;
         let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime));
         let members = PeerAuth::Members { cluster_auth, orphans };
         let context = SessionContext::new(parts, members, parts.connections(), MEMBER_AGE);

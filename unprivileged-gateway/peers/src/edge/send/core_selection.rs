@@ -32,9 +32,9 @@ impl CoreSelector {
         let mut ranked = found.to_vec();
         ranked.sort_by_key(|address| std::cmp::Reverse(self.weight(*address)));
         ranked.dedup();
-        let is_gone = self.gone_since.is_some_and(|since| now.duration_since(since) >= STICKY_FOR);
+        let is_all_dropped = self.gone_since.is_some_and(|since| now.duration_since(since) >= STICKY_FOR);
         match self.at.filter(|at| ranked.contains(at)) {
-            Some(at) if !self.drains && !is_gone => Some(at),
+            Some(at) if !self.drains && !is_all_dropped => Some(at),
             Some(at) => {
                 // The others are tried in turn, and then this one again, because it may be the only one running.
                 let others: Vec<SocketAddr> = ranked.into_iter().filter(|other| *other != at).chain([at]).collect();

@@ -88,13 +88,13 @@ pub fn start(
             if senders.is_empty() {
                 break;
             }
-            let node = store.folder().node().of_shard(shard);
+            let node = store.directory().node().of_shard(shard);
             let mut sender = EdgeSender {
                 host: host.trim_matches(['[', ']']).to_owned(),
                 port,
                 node,
                 sends_reports: shard == 0,
-                epoch: store.folder().epoch(),
+                epoch: store.directory().epoch(),
                 name: config.node.name.clone(),
                 telemetry: telemetry.clone(),
                 stop: stop.clone(),

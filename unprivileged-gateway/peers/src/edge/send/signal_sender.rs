@@ -105,7 +105,7 @@ impl SignalSender {
             quarantine: store.quarantine().clone(),
             on_quarantine_full,
             stop: stop.clone(),
-            epoch: store.folder().epoch(),
+            epoch: store.directory().epoch(),
             unfit: None,
             malformed: None,
             under_way: 0,

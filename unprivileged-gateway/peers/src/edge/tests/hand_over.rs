@@ -53,7 +53,7 @@ impl Gateway {
         let (kind, name) = id.split_once('/').expect("the ID has the form kind/name");
         let log = self.store.log(signal).expect("the signal has a WAL");
         let ledger = log.ledger(&DestinationId::new(kind, name)).expect("the destination is registered");
-        ledger.look(self.store.shards(signal), &Default::default())
+        ledger.snapshot(self.store.shards(signal), &Default::default())
     }
 
     /// Returns the node and text of each quarantined item, newest first.

@@ -7,7 +7,7 @@ use wal::{DestinationId, NewFrame};
 /// Stores a frame of `items` records that was received now. Those of [`Gateway::offer`] were received in 1970.
 fn store_young(edge: &Gateway, items: u32, done: &[DestinationId]) {
     let (log, now) = (&edge.store.log(Signal::Logs).expect("logs have a WAL").log, telemetry::now_ns());
-    let header = model::envelope::header(Kind::OtlpLogs, &IntakeMetadata::default());
+    let header = model::envelope::header(FrameKind::OtlpLogs, &IntakeMetadata::default());
     let raw_len = header.len() as u32;
     let frame = NewFrame { parts: &[&header], items, raw_len, done, appended_at: now, ..NewFrame::default() };
     log.append(frame).expect("the WAL has space");

@@ -11,7 +11,7 @@ mod slow_path;
 use super::receive::{Listener, Parts};
 use config::{Config, EdgeReceiver, FakeEnvironment, Request, load};
 use loadgen::certificates::{CertificateAuthority, Pair};
-use model::envelope::{IntakeMetadata, Kind};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -128,10 +128,10 @@ impl Gateway {
 
     async fn offer(&self, signal: Signal, n: u32, body: Vec<u8>) {
         let kind = match signal {
-            Signal::Logs => Kind::OtlpLogs,
-            Signal::Traces => Kind::OtlpTraces,
-            Signal::Metrics => Kind::Series,
-            Signal::Profiles => Kind::Pprof,
+            Signal::Logs => FrameKind::OtlpLogs,
+            Signal::Traces => FrameKind::OtlpTraces,
+            Signal::Metrics => FrameKind::Series,
+            Signal::Profiles => FrameKind::Pprof,
         };
         let intake_meta = IntakeMetadata {
             received_at: n.into(),
@@ -170,7 +170,7 @@ impl Gateway {
             .values()
             .next()
             .expect("the signal has a destination")
-            .look(self.store.shards(signal), &Default::default())
+            .snapshot(self.store.shards(signal), &Default::default())
     }
 
     fn last_error(&self, signal: Signal) -> String {

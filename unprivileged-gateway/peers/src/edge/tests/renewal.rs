@@ -23,15 +23,15 @@ fn flow(edge: &Arc<Gateway>) -> (DropGuard, tokio::task::JoinHandle<u32>) {
 }
 
 /// Asserts that the core has every offered frame once and in order.
-async fn assert_delivered_once(core: &Gateway, edge: &Gateway, offered: u32) {
-    assert!(offered > 100, "only {offered} frames were offered");
+async fn assert_delivered_once(core: &Gateway, edge: &Gateway, appended: u32) {
+    assert!(appended > 100, "only {appended} frames were offered");
     for (at, signal) in Signal::ALL.into_iter().enumerate() {
         eventually_async("the edge has marked everything as delivered", TIMEOUT, || {
             edge.ledger(signal).waiting.records == 0
         })
         .await;
         let items: Vec<u32> = core.frames(signal).iter().map(|frame| frame.items).collect();
-        assert_eq!(items, (1..=offered).filter(|n| *n as usize % 4 == at).collect::<Vec<_>>(), "{signal}");
+        assert_eq!(items, (1..=appended).filter(|n| *n as usize % 4 == at).collect::<Vec<_>>(), "{signal}");
     }
 }
 
@@ -72,8 +72,8 @@ async fn a_renewed_certificate_applies_to_new_connections_only() {
     assert_eq!(core.telemetry.edges().peers(), before, "the connection is unchanged");
 
     drop(enough);
-    let offered = offering.await.expect("the task finishes");
-    assert_delivered_once(&core, &edge, offered).await;
+    let appended = offering.await.expect("the task finishes");
+    assert_delivered_once(&core, &edge, appended).await;
     Arc::into_inner(edge).expect("the edge has no other owner").end(threads).await;
     core.end(Vec::new()).await;
 }
@@ -101,8 +101,8 @@ async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     .await;
 
     drop(enough);
-    let offered = offering.await.expect("the task finishes");
-    assert_delivered_once(&core, &edge, offered).await;
+    let appended = offering.await.expect("the task finishes");
+    assert_delivered_once(&core, &edge, appended).await;
     assert_eq!(edge.last_error(Signal::Logs), "", "reaching the maximum age is not an error");
     Arc::into_inner(edge).expect("the edge has no other owner").end(threads).await;
     core.end(Vec::new()).await;

@@ -9,7 +9,7 @@ mod senders;
 mod tls;
 
 use super::*;
-use crate::listener::counters::{Counters, FinishedCall};
+use crate::listener::counters::{Counters, FinishedRequest};
 use crate::listener::{DRAIN, LocalAddress};
 use ::http::{HeaderMap, Request, Response, StatusCode, header};
 use bytes::Bytes;
@@ -123,7 +123,7 @@ pub(crate) struct Tally {
     pub(crate) repeated: Mutex<u64>,
     pub(crate) refused: Mutex<Vec<(&'static str, u32)>>,
     pub(crate) attributed: Mutex<Vec<RequestAttribution>>,
-    pub(crate) calls: Mutex<Vec<FinishedCall>>,
+    pub(crate) calls: Mutex<Vec<FinishedRequest>>,
     pub(crate) rejected_connections: Mutex<Vec<&'static str>>,
     pub(crate) open: watch::Sender<i64>,
 }
@@ -148,7 +148,7 @@ impl Counters for Tally {
     fn attributed(&self, counts: &RequestAttribution) {
         self.attributed.lock().unwrap().push(*counts);
     }
-    fn answered(&self, call: FinishedCall) {
+    fn responded(&self, call: FinishedRequest) {
         self.calls.lock().unwrap().push(call);
     }
 }

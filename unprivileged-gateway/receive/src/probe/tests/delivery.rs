@@ -1,7 +1,7 @@
 //! Tests how frames get from the probe socket into the WAL, including repeats, overlaps, gaps and a full WAL.
 
 use super::*;
-use model::envelope::Kind as Envelope;
+use model::envelope::FrameKind as Envelope;
 use store::intake::{IncomingFrame, Intake};
 use telemetry::source::Source;
 
@@ -125,7 +125,7 @@ fn a_gap_is_declared_counted_and_passed() {
     let text = String::from_utf8(stats).expect("the text is UTF-8");
     assert!(text.contains("bulkhead_probe_gaps_total{stream=\"log_bytes\"} 100"), "{text}");
     assert!(text.contains("bulkhead_probe_gaps_total{stream=\"stacks\"} 4"), "{text}");
-    let mark = gateway.store.mark_synced(Signal::Profiles, &wal::Stream::Stack([1; 16]));
+    let mark = gateway.store.synced_watermark(Signal::Profiles, &wal::Stream::Stack([1; 16]));
     assert_eq!(mark.and_then(|m| m.contiguous_end()), Some(7), "nothing is requested again");
     gateway.end();
 }

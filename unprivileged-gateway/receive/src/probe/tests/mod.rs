@@ -8,7 +8,7 @@ mod names;
 
 use super::{ProbeState, Setup};
 use config::{FakeEnvironment, Request, load};
-use ipc::stacks::{Kind, Location, Stack, StringTable, Table, UnwindEnd};
+use ipc::stacks::{Location, LocationKind, Stack, StringTable, Table, UnwindEnd};
 use ipc::{
     ACK_BYTES, Ack, AckValidator, Closed, Hello, LogBytes, Message, Opened, Process, Root, Stacks, StreamId, VERSION,
 };
@@ -250,7 +250,7 @@ pub(super) fn opened(file: u32, id: u8, position: u64) -> Opened {
 pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
     let mut strings = StringTable::default();
     let function = strings.number("main");
-    let location = Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: Kind::User };
+    let location = Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: LocationKind::User };
     let table = Table {
         strings: strings.into_list(),
         mappings: vec![],

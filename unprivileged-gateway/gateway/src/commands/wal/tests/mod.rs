@@ -11,7 +11,7 @@ use admin::wal_service::StoreAdmin;
 use admin::{Admin, NodeInfo};
 use arc_swap::ArcSwap;
 use config::{Auth, FakeEnvironment, Override, Request, load};
-use model::envelope::{self, IntakeMetadata, Kind};
+use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use model::wire;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -95,7 +95,7 @@ impl TestGateway {
 
 async fn append(store: &Store, body: bytes::Bytes, items: u32) {
     let intake_meta = IntakeMetadata { received_at: now_ns(), peer: "127.0.0.1:7".into(), ..IntakeMetadata::default() };
-    let kind = Kind::OtlpLogs;
+    let kind = FrameKind::OtlpLogs;
     let (signal, source) = (Signal::Logs, IntakeSource::OtlpHttp);
     let frame = IncomingFrame { signal, kind, items, intake_meta, body: vec![body], source, origin: None };
     store.accept(frame).await.unwrap();

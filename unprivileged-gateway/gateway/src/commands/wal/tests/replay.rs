@@ -72,7 +72,7 @@ async fn replay_delivers_items_that_are_now_accepted_and_keeps_the_rest() {
     let mut fixture = TestGateway::new();
     let (store, _, _open) = serving(&mut fixture, "", &send).await;
     let raw_frame =
-        [&envelope::header(Kind::OtlpLogs, &IntakeMetadata::default()), &request(2).encode_to_vec()[..]].concat();
+        [&envelope::header(FrameKind::OtlpLogs, &IntakeMetadata::default()), &request(2).encode_to_vec()[..]].concat();
     let labels = "{__name__=\"process_cpu\", service_name=\"a \\\"b\\\"\"}";
     let items = [
         quarantine_item("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec()),

@@ -37,16 +37,16 @@ async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
         assert!(outcome.exit == Exit::Failed && outcome.err.contains("nothing to set aside"), "{outcome:?}");
         let outcome = fixture.run(NEW, &set_aside("loki/other"));
         assert!(outcome.exit == Exit::Failed && outcome.err.contains("known destinations: loki/logs"), "{outcome:?}");
-        assert!(!ledger.takes_set_aside());
+        assert!(!ledger.accepts_set_aside());
 
         fails_on_a_record(&ledger);
         let outcome = fixture.run(NEW, &set_aside("loki/logs"));
         assert!(outcome.exit == Exit::Success && outcome.out.contains("1 record from shop/cart"), "{outcome:?}");
-        assert!(ledger.takes_set_aside() && !ledger.takes_set_aside());
+        assert!(ledger.accepts_set_aside() && !ledger.accepts_set_aside());
 
         fixture.run(NEW, &set_aside("loki/logs"));
         ledger.suspects(None);
-        assert!(!ledger.takes_set_aside(), "the request does not apply to later suspects");
+        assert!(!ledger.accepts_set_aside(), "the request does not apply to later suspects");
     });
     store.close();
 }

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 /// The reason why a storage directory cannot be used. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
-pub enum FolderError {
+pub enum DirectoryError {
     /// Another process holds the lock.
     #[error("storage directory {} is in use by process {}; stop it or choose another storage.path", path.display(),
         holder_pid.map_or("(unknown)".to_string(), |p| p.to_string()))]
@@ -54,10 +54,14 @@ pub enum FolderError {
     Corrupt { path: PathBuf, what: &'static str },
 }
 
-impl FolderError {
-    fn of_write(path: &Path, source: io::Error) -> FolderError {
+impl DirectoryError {
+    fn of_write(path: &Path, source: io::Error) -> DirectoryError {
         let path = path.into();
-        if is_full(&source) { FolderError::Full { path, source } } else { FolderError::Unwritable { path, source } }
+        if is_full(&source) {
+            DirectoryError::Full { path, source }
+        } else {
+            DirectoryError::Unwritable { path, source }
+        }
     }
 }
 
@@ -67,14 +71,14 @@ fn unless_full(written: io::Result<()>) -> io::Result<()> {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct FolderOptions {
+pub struct DirectoryOptions {
     /// Whether tmpfs and ramfs are accepted, as in tests and demonstrations.
     pub allow_volatile: bool,
 }
 
 /// The locked storage directory. The lock is released when it is dropped.
 #[derive(Debug)]
-pub struct Folder {
+pub struct Directory {
     path: PathBuf,
     node: NodeId,
     epoch: Epoch,
@@ -84,23 +88,23 @@ pub struct Folder {
 pub(crate) const IDENTITY_MAGIC: [u8; 4] = *b"BHid";
 pub(crate) const EPOCH_MAGIC: [u8; 4] = *b"BHep";
 
-impl Folder {
+impl Directory {
     /// Creates and locks the directory, reads or generates the identity, and increments the epoch. Rejects volatile
     /// file systems.
-    pub fn open(path: &Path, random: &mut dyn FnMut() -> u64) -> Result<Folder, FolderError> {
-        Folder::open_with(path, FolderOptions::default(), random)
+    pub fn open(path: &Path, random: &mut dyn FnMut() -> u64) -> Result<Directory, DirectoryError> {
+        Directory::open_with(path, DirectoryOptions::default(), random)
     }
 
-    /// Like [`Folder::open`], but with options.
+    /// Like [`Directory::open`], but with options.
     pub fn open_with(
         path: &Path,
-        options: FolderOptions,
+        options: DirectoryOptions,
         random: &mut dyn FnMut() -> u64,
-    ) -> Result<Folder, FolderError> {
-        let unwritable = |source| FolderError::of_write(path, source);
+    ) -> Result<Directory, DirectoryError> {
+        let unwritable = |source| DirectoryError::of_write(path, source);
         RealDisk::open(path).map_err(unwritable)?;
         if let Some(fs) = volatile(path).filter(|_| !options.allow_volatile) {
-            return Err(FolderError::Volatile { path: path.into(), fs });
+            return Err(DirectoryError::Volatile { path: path.into(), fs });
         }
         let lock = take_lock(path)?;
         let node = match load(path, "identity", IDENTITY_MAGIC)? {
@@ -121,7 +125,7 @@ impl Folder {
         b[..8].copy_from_slice(&epoch.counter.to_le_bytes());
         b[8..].copy_from_slice(&epoch.random.to_le_bytes());
         unless_full(store(path, "epoch", EPOCH_MAGIC, b)).map_err(unwritable)?;
-        Ok(Folder { path: path.into(), node, epoch, _lock: lock })
+        Ok(Directory { path: path.into(), node, epoch, _lock: lock })
     }
 
     pub fn path(&self) -> &Path {
@@ -142,9 +146,9 @@ impl Folder {
     }
 }
 
-fn take_lock(path: &Path) -> Result<Flock<File>, FolderError> {
+fn take_lock(path: &Path) -> Result<Flock<File>, DirectoryError> {
     let file = path.join("lock");
-    let unwritable = |source| FolderError::of_write(&file, source);
+    let unwritable = |source| DirectoryError::of_write(&file, source);
     let handle =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&file).map_err(unwritable)?;
     match Flock::lock(handle, FlockArg::LockExclusiveNonblock) {
@@ -159,7 +163,7 @@ fn take_lock(path: &Path) -> Result<Flock<File>, FolderError> {
         Err((mut handle, nix::errno::Errno::EWOULDBLOCK)) => {
             let mut text = String::new();
             let _ = Read::by_ref(&mut handle).take(32).read_to_string(&mut text);
-            Err(FolderError::InUse { path: path.into(), holder_pid: text.trim().parse().ok() })
+            Err(DirectoryError::InUse { path: path.into(), holder_pid: text.trim().parse().ok() })
         }
         Err((_, e)) => Err(unwritable(e.into())),
     }
@@ -177,17 +181,17 @@ fn volatile(path: &Path) -> Option<&'static str> {
 }
 
 /// Reads a file that consists of `magic`, 16 bytes and a CRC32C. Returns `None` if it does not exist.
-pub(crate) fn load(path: &Path, name: &'static str, magic: [u8; 4]) -> Result<Option<[u8; 16]>, FolderError> {
+pub(crate) fn load(path: &Path, name: &'static str, magic: [u8; 4]) -> Result<Option<[u8; 16]>, DirectoryError> {
     let path = path.join(name);
     let b = match std::fs::read(&path) {
         Ok(b) => b,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(FolderError::Unwritable { path, source }),
+        Err(source) => return Err(DirectoryError::Unwritable { path, source }),
     };
     let whole = b.len() == 24 && b[..4] == magic && crc32c::crc32c(&b[..20]).to_le_bytes() == b[20..];
     match b.get(4..20).and_then(|v| v.try_into().ok()).filter(|_| whole) {
         Some(v) => Ok(Some(v)),
-        None => Err(FolderError::Corrupt { path, what: "invalid length, magic number or checksum" }),
+        None => Err(DirectoryError::Corrupt { path, what: "invalid length, magic number or checksum" }),
     }
 }
 
@@ -208,9 +212,9 @@ fn store(path: &Path, name: &str, magic: [u8; 4], value: [u8; 16]) -> io::Result
 mod tests {
     use super::*;
 
-    fn open(path: &Path) -> Result<Folder, FolderError> {
+    fn open(path: &Path) -> Result<Directory, DirectoryError> {
         let mut n = 0;
-        Folder::open_with(path, FolderOptions { allow_volatile: true }, &mut || {
+        Directory::open_with(path, DirectoryOptions { allow_volatile: true }, &mut || {
             n += 7;
             n
         })
@@ -221,8 +225,8 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
-        let folder = open(&path).unwrap();
-        folder.disk("logs").unwrap();
+        let directory = open(&path).unwrap();
+        directory.disk("logs").unwrap();
         for created in [path.clone(), path.join("logs")] {
             assert_eq!(
                 std::fs::metadata(&created).unwrap().permissions().mode() & 0o777,
@@ -254,13 +258,13 @@ mod tests {
         assert_eq!(open(dir.path()).unwrap().epoch().counter, 1);
         std::fs::write(dir.path().join("identity"), b"BHid").unwrap();
         let e = open(dir.path()).unwrap_err();
-        assert!(matches!(e, FolderError::Corrupt { .. }) && e.to_string().contains("identity"), "{e}");
+        assert!(matches!(e, DirectoryError::Corrupt { .. }) && e.to_string().contains("identity"), "{e}");
     }
 
     #[test]
     fn an_unwritable_path_is_reported() {
         let e = open(Path::new("/proc/nowhere/storage")).unwrap_err();
-        assert!(matches!(e, FolderError::Unwritable { .. }) && e.to_string().contains("/proc/nowhere"), "{e}");
+        assert!(matches!(e, DirectoryError::Unwritable { .. }) && e.to_string().contains("/proc/nowhere"), "{e}");
     }
 
     #[test]
@@ -270,7 +274,7 @@ mod tests {
             return testkit::skip("a_memory_backed_file_system_is_rejected", "/dev/shm is not a tmpfs");
         }
         let dir = tempfile::tempdir_in(shm).unwrap();
-        let e = Folder::open(dir.path(), &mut || 1).unwrap_err();
-        assert!(matches!(e, FolderError::Volatile { fs: "tmpfs", .. }), "{e}");
+        let e = Directory::open(dir.path(), &mut || 1).unwrap_err();
+        assert!(matches!(e, DirectoryError::Volatile { fs: "tmpfs", .. }), "{e}");
     }
 }

@@ -5,7 +5,7 @@ use model::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
 
 /// Returns `None` if nothing was skipped. `too_large` is the name of a series that was too large, if there was one.
 pub(super) fn describe(sums: &ScrapeCounts, is_cut: bool, too_large: &str) -> Option<String> {
-    if sums.left_out() == 0 && !is_cut {
+    if sums.skipped() == 0 && !is_cut {
         return None;
     }
     let size = format!(
