@@ -36,7 +36,6 @@ pub struct Options {
     pub logs: Option<Logs>,
 }
 
-/// The log files that the probe reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logs {
     /// The directories that contain pod logs.

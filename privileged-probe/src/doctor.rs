@@ -22,9 +22,7 @@ const PARANOID_MAX: i32 = 2;
 pub struct CheckResult {
     /// The name of the check, which identifies the row in the JSON output.
     pub check: &'static str,
-    /// The observed value.
     pub found: String,
-    /// The required value.
     pub needed: &'static str,
     /// How to meet the requirement. Empty if it is met.
     pub fix: String,
@@ -237,7 +235,6 @@ pub fn cpu_profiling_blockers() -> String {
     rows.map(|c| format!("{}: {} (required: {}): {}", c.check, c.found, c.needed, c.fix)).collect::<Vec<_>>().join("; ")
 }
 
-/// Formats the results as a table.
 pub fn table(rows: &[CheckResult]) -> String {
     let mut out = String::new();
     let width = |f: fn(&CheckResult) -> usize| rows.iter().map(f).max().unwrap_or(0).min(48);

@@ -48,7 +48,6 @@ pub enum ExitReason {
 }
 
 impl ExitReason {
-    /// Returns the process exit code.
     pub fn code(&self) -> u8 {
         match self {
             ExitReason::Failed(_) => 1,

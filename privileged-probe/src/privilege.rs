@@ -32,10 +32,7 @@ pub enum PrivilegeError {
          setpriv --reuid ... --ambient-caps +bpf,+perfmon,+sys_ptrace), or add SETUID, SETGID and SETPCAP to the \
          container"
     )]
-    Root {
-        /// The names of the missing capabilities.
-        missing: String,
-    },
+    Root { missing: String },
     #[error("{step}: {why}; refusing to run without dropping privileges")]
     Step {
         /// The step that failed, as the beginning of the message.
@@ -44,12 +41,7 @@ pub enum PrivilegeError {
     },
     /// A forbidden operation was not refused after privileges were dropped.
     #[error("privilege check failed: {what} was not refused ({outcome}); refusing to run without dropping privileges")]
-    Open {
-        /// The operation that was attempted.
-        what: String,
-        /// The result of the operation.
-        outcome: String,
-    },
+    Open { what: String, outcome: String },
 }
 
 fn step<E: std::fmt::Display>(step: &'static str) -> impl FnOnce(E) -> PrivilegeError {

@@ -9,7 +9,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The page size of all supported targets.
 const PAGE_BYTES: u64 = 4096;
 
-/// Returns the current time in Unix nanoseconds.
 pub(crate) fn unix_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX))
 }

@@ -22,14 +22,12 @@ pub enum ArgFilter {
     OwnPid(u8),
 }
 
-/// A system call that the filter allows.
 #[derive(Clone, Copy, Debug)]
 pub struct AllowedCall {
     /// The call's number on this architecture.
     pub number: c_long,
     pub name: &'static str,
     pub only: ArgFilter,
-    /// The reason why the probe needs the call.
     pub why: &'static str,
 }
 

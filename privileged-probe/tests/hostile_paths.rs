@@ -11,7 +11,6 @@ use std::os::unix::net::UnixListener;
 
 const SECRET: &str = "root:secret\n";
 
-/// Asserts that the secret was not sent.
 fn nothing_leaks(gateway: &FakeGateway) {
     gateway.with(|held| {
         for stream in held.streams.values() {

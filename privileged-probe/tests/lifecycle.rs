@@ -89,7 +89,6 @@ struct Running {
 }
 
 impl Running {
-    /// Returns the value of a field in `/proc/PID/status`.
     fn proc_status_field(&self, name: &str) -> String {
         let text = std::fs::read_to_string(format!("/proc/{}/status", self.process.child.id())).expect("read the file");
         let line = text.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':')).expect("the field should exist");

@@ -85,7 +85,6 @@ pub struct UnwindRow {
 }
 
 impl UnwindRow {
-    /// The encoded size of a row.
     pub const BYTES: usize = 8;
 
     /// Returns whether the BPF unwinder supports this row's kind.
@@ -208,7 +207,7 @@ pub enum Counter {
     NoThread = 5,
     /// A runtime's frame is unreadable, or of the wrong type.
     BadFrame = 6,
-    /// The name of such a frame is unreadable.
+    /// The name of a runtime's frame is unreadable.
     BadName = 7,
     /// An interpreter's list of frames did not end.
     TooDeep = 8,

@@ -141,7 +141,6 @@ impl Outbox {
         change(&mut self.lock().status);
     }
 
-    /// Whether [`Outbox::stop`] was called.
     pub fn stopping(&self) -> bool {
         self.shared.stopping.load(Ordering::Acquire)
     }

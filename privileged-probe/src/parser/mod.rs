@@ -27,14 +27,11 @@ pub const FILE_BYTES_MAX: u64 = 16 << 30;
 const SECTION_BYTES_MAX: u64 = 256 << 20;
 /// The maximum number of rows per file. The largest file measured, a compiler's LLVM library, has 1.23 million.
 pub const ROWS_PER_FILE_MAX: usize = 3 << 19;
-/// The maximum number of executable segments per file.
 pub const SEGMENTS_MAX: usize = 64;
-/// The maximum number of addresses per request.
 pub const ADDRESSES_MAX: usize = 4096;
 /// The maximum length of a function name in a reply.
 pub const NAME_BYTES_MAX: usize = 4096;
 
-/// A request about a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseRequest {
     /// Requests the segments, build ID and unwind rows.

@@ -117,7 +117,6 @@ fn one_function<'a>(
     }
 }
 
-/// Converts one unwind rule into a row.
 pub(crate) fn row<'a>(
     pc: u64,
     unwind: &UnwindTableRow<usize>,

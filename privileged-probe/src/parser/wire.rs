@@ -63,7 +63,6 @@ impl Runtime {
     }
 }
 
-/// A function in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
     /// The first ELF virtual address.
@@ -74,7 +73,6 @@ pub struct Function {
     pub name: String,
 }
 
-/// A parser's reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseReply {
     Layout(Layout),
@@ -84,7 +82,6 @@ pub enum ParseReply {
     Rejected(String),
 }
 
-/// The reason why a reply is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Malformed {
     /// The reply is truncated, because the parser crashed or was killed.

@@ -29,7 +29,6 @@ use thiserror::Error;
 pub const PARSER_SECONDS: u32 = 10;
 /// How long the probe waits for a reply: the parser's limit, and a margin for a busy machine.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(PARSER_SECONDS as u64 + 2);
-/// The maximum number of concurrent requests.
 const IN_FLIGHT_MAX: usize = 4;
 /// The size of one read from a reply pipe.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -86,7 +85,6 @@ impl ParserSandbox {
         self.control.as_fd()
     }
 
-    /// Returns whether the sandbox is still running.
     pub fn alive(&self) -> bool {
         let mut fds = [PollFd::new(self.control.as_fd(), PollFlags::empty())];
         !matches!(poll(&mut fds, PollTimeout::ZERO), Ok(1..))

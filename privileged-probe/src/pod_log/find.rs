@@ -31,7 +31,6 @@ pub(super) struct LogRoot {
     pub(super) root: Option<Root>,
 }
 
-/// A file that a scan found.
 #[derive(Clone, Debug)]
 pub(super) struct FoundFile {
     pub(super) place: usize,

@@ -52,7 +52,6 @@ const SAVE_INTERVAL_MS: u64 = 1_000;
 /// The number of descriptors reserved for the rest of the process.
 const OTHER_FILES: u64 = 512;
 
-/// The settings of the log reader.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The values of `--log-root`. If there are none, [`PODS_ROOT`] is used if it exists.
@@ -86,11 +85,9 @@ pub trait LogSink {
     fn take_durable(&self) -> Vec<(u32, u64)>;
     /// Returns a descriptor that is readable when there is a new acknowledgement.
     fn durable_fd(&self) -> BorrowedFd<'_>;
-    /// Returns whether the reader should stop.
     fn stopping(&self) -> bool;
     /// Returns a descriptor that is readable once the reader should stop.
     fn stop_fd(&self) -> BorrowedFd<'_>;
-    /// Updates the status.
     fn status(&self, change: &mut dyn FnMut(&mut Status));
 }
 

@@ -92,7 +92,6 @@ impl Root {
         inode(self) == inode(other)
     }
 
-    /// Returns the target of a symlink.
     pub(super) fn read_link(&self, path: &[u8]) -> Option<OsString> {
         readlinkat(self.resolve(path, OFlag::O_PATH | OFlag::O_NOFOLLOW).ok()?, "").ok()
     }
@@ -164,7 +163,6 @@ impl Root {
 /// The maximum number of `openat2` attempts while it returns EAGAIN.
 const RETRIES: usize = 8;
 
-/// The file type in a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EntryType {
     Directory,

@@ -63,7 +63,6 @@ pub(super) struct TailedFile {
     pub(super) changed_at: u64,
 }
 
-/// The result of a read.
 pub(super) enum Chunk {
     Lines(Vec<u8>),
     /// The end of the file, without a newline.

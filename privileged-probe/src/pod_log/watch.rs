@@ -11,7 +11,6 @@ use std::collections::{HashMap, HashSet};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 
-/// The maximum number of watched directories.
 const WATCHES_MAX: usize = 16_384;
 /// The maximum number of reads per call, of about 100 events each. On a busy node the queue never becomes empty.
 const READS_MAX: usize = 256;

@@ -10,7 +10,6 @@ const ID_DIGITS: usize = 64;
 /// The length of a pod's UID, including dashes.
 const UID_CHARS: usize = 36;
 
-/// The container and pod of a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ContainerRef {
     /// The container ID as 64 hexadecimal digits, or an empty string.

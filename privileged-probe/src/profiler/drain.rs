@@ -16,7 +16,6 @@ use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// The interval at which the ring is read.
 const READ_INTERVAL_MS: u16 = 50;
 /// The interval while few samples arrive and all are from known processes. A wake-up costs more than the read.
 const QUIET_READ_INTERVAL_MS: u16 = 200;

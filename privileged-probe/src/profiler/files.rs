@@ -13,7 +13,6 @@ use std::sync::{Arc, Mutex};
 /// The maximum number of cached functions per file.
 const FUNCTIONS_MAX: usize = 32_768;
 
-/// The cached function names of one file.
 #[derive(Debug, Default)]
 struct FunctionNames {
     /// Maps a function's start to its end and name. The addresses are ELF virtual addresses.

@@ -73,7 +73,6 @@ pub(super) fn fold(
     done
 }
 
-/// Builds one table.
 struct Builder {
     stacks: Stacks,
     strings: StringTable,
@@ -114,7 +113,7 @@ impl Builder {
         for address in &raw.kernel {
             let name = shared.symbols().get(*address).map(|symbol| symbol.name);
             if self.stacks.off_cpu && name.as_deref() == Some("__schedule") {
-                // The frames before it are those of the tracepoint.
+                // The frames before `__schedule` are those of the tracepoint.
                 locations.clear();
             }
             // Only the name is exported: kernel addresses are confidential.

@@ -32,7 +32,6 @@ const KERNEL_TASK_REGS: (u32, u32) = (5, 15);
 const KERNEL_CGROUP_MEMORY: (u32, u32) = (5, 11);
 pub(super) const PROGRAM: &str = "cpu_sample";
 
-/// The loaded programs and their maps.
 pub(super) struct Loaded {
     /// Owns the perf events. Dropping it stops sampling.
     pub(super) ebpf: Ebpf,

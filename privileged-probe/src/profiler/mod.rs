@@ -83,7 +83,6 @@ const RUNTIME_FAULTS: [(&str, Counter); 4] = [
 /// Reduces the default rate of 97 Hz to 19 Hz.
 const REDUCED_RATE_DIVISOR: u64 = 5;
 
-/// The profiler's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The number of samples per second on each CPU.

@@ -57,7 +57,6 @@ impl Opener {
         Ok(Opener { root, exe: std::fs::read_link(&exe_link).ok(), exe_link })
     }
 
-    /// Opens the file of a mapping.
     pub(super) fn open(&self, mapped: &Mapped) -> Result<(File, Key), Refused> {
         let is_exe = self.exe.as_ref().is_some_and(|e| {
             let shown = e.as_os_str().as_bytes();

@@ -14,9 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The maximum number of queued scan requests.
 const REQUESTS_MAX: usize = 4096;
-/// The maximum number of cached cgroups.
 const CGROUPS_MAX: usize = 8192;
 
 /// With cgroup v1 alone every process has this id.
@@ -196,7 +194,6 @@ impl Shared {
         lock(&self.programs).retain(|_, k| k.exited_at.is_none_or(|exited_at| exited_at >= then));
     }
 
-    /// Returns the number of running programs.
     pub(super) fn running(&self) -> u64 {
         lock(&self.programs).values().filter(|k| k.exited_at.is_none()).count() as u64
     }

@@ -35,7 +35,6 @@ pub(super) struct RawStack {
     pub(super) kernel: Vec<u64>,
     /// User frames, leaf first.
     pub(super) user: Vec<UserFrame>,
-    /// The number of samples.
     pub(super) count: u32,
 }
 

@@ -17,17 +17,14 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The maximum number of acknowledgements per read.
 const RECORDS_PER_READ: usize = 64;
 
-/// How a connection ended.
 #[derive(Debug)]
 pub(super) enum Disconnect {
     /// The client violated the protocol.
     ProtocolError(String),
     /// The client disconnected without a protocol error.
     Closed(String),
-    /// The probe is stopping.
     Stopping,
 }
 

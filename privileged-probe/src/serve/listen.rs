@@ -13,7 +13,6 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// The listening probe socket.
 #[derive(Debug)]
 pub struct ListeningSocket {
     pub listener: UnixListener,
@@ -28,7 +27,6 @@ pub enum ListenError {
     Taken(PathBuf),
     #[error("{0} exists and is not a socket; remove it, or choose another path with --socket")]
     Foreign(PathBuf),
-    /// A system call failed.
     #[error("{path}: {what}: {why}; make the directory writable for this user, or choose another path with --socket")]
     Io {
         path: PathBuf,

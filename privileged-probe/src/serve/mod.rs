@@ -22,7 +22,6 @@ use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
-/// The server of the probe socket.
 #[derive(Debug)]
 pub struct SocketServer {
     pub listener: UnixListener,

@@ -23,7 +23,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// One generation of one file.
 pub type Key = ([u8; 16], u32);
 
-/// A message that the gateway received.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     Opened(Opened),

@@ -163,7 +163,6 @@ fn elf_with(frames: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Returns the child processes of `parent`.
 fn children(parent: u32) -> Vec<u32> {
     let stat = |pid: u32| std::fs::read_to_string(format!("/proc/{pid}/stat")).ok();
     let ppid = |text: &str| text.rsplit(')').next()?.split_whitespace().nth(1)?.parse::<u32>().ok();

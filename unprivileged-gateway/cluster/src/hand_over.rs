@@ -32,7 +32,6 @@ pub struct Successor {
     pub is_leaving: bool,
 }
 
-/// The result of an attempt to hand over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOverOutcome {
     All,
@@ -329,7 +328,6 @@ impl ReturnPlan {
         }
     }
 
-    /// Records whether the cursors were synced.
     pub fn cursors_saved(&mut self, is_saved: bool) {
         self.is_saved = Some(is_saved);
     }

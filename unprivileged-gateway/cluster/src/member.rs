@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::ring::Name;
 
-/// A member's role. It only advances in the order below; a viewer may stay one.
+/// A member's role. It only advances in the order below, and may remain `Viewer` permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum MemberState {
     /// The member has joined but owns no targets, either while its configuration loads or permanently.
@@ -46,7 +46,6 @@ pub struct MemberInfo {
     pub config_hash: u64,
 }
 
-/// The maximum length of a member's name.
 pub const NAME_BYTES_MAX: usize = 128;
 
 /// A member as this node sees it.

@@ -29,7 +29,6 @@ const TAG_BYTES: usize = 16;
 /// The number of bytes that sealing adds to a body.
 pub(crate) const OVERHEAD: usize = HEADER_BYTES + TAG_BYTES;
 
-/// The kind of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MessageKind {
     /// A packet for failure detection, with piggybacked updates.

@@ -53,7 +53,6 @@ impl Default for Settings {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 
-/// The minimum length of a cluster key.
 pub const KEY_BYTES_MIN: usize = 16;
 
 impl Secret {

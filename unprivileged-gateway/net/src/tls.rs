@@ -22,7 +22,6 @@ use tokio_rustls::server::TlsStream;
 
 /// How often the files are checked for changes.
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// The ALPN identifiers of the HTTP versions.
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
 pub const ALPN_HTTP2: &[u8] = b"h2";
 
@@ -70,7 +69,6 @@ impl FileVersion {
     }
 }
 
-/// The result of checking the files.
 #[derive(Debug)]
 pub enum ReloadOutcome {
     Unchanged,

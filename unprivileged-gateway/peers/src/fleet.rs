@@ -17,7 +17,7 @@ use url::Url;
 use wal::NodeId;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// By then the node has a status to report.
+/// The first report is delayed so that the node has a status to report.
 pub(crate) const FIRST_REPORT_AFTER: Duration = Duration::from_secs(2);
 /// This equals the default maximum number of cluster members.
 const ADDRESSES_MAX: usize = 128;

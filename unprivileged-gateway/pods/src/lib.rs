@@ -45,7 +45,7 @@ struct Shared {
     expected_until: OnceLock<Instant>,
     /// Whether the watch works, so that waiting for a pod can succeed.
     watched: AtomicBool,
-    /// This is a copy from the index that can be read without its lock.
+    /// Whether the index has starting pods. This copy can be read without the index's lock.
     has_starting_pods: AtomicBool,
     index: RwLock<Index>,
     waits: Mutex<Waits>,

@@ -79,7 +79,6 @@ impl<T: Ord> DueQueue<T> {
         self.0.push(Reverse((at_ms, what)));
     }
 
-    /// Returns the time of the next entry.
     pub fn next_ms(&self) -> Option<i64> {
         self.0.peek().map(|Reverse((at_ms, _))| *at_ms)
     }

@@ -64,7 +64,6 @@ pub struct Parts<'a> {
     pub budget: &'a Budget,
     pub status: Arc<dyn StatusSource>,
     pub telemetry: &'a Telemetry,
-    /// The owner of each target.
     pub owner: Arc<dyn TargetOwnership>,
     pub stopped: &'a CancellationToken,
 }

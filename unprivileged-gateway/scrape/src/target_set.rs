@@ -29,7 +29,6 @@ pub struct ActiveTarget {
     last: Arc<Mutex<LastScrape>>,
 }
 
-/// The result of the last scrape.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LastScrape {
     /// The start of the scrape in Unix milliseconds, or `None` if the target has not been scraped yet.
@@ -73,7 +72,6 @@ impl ActiveTarget {
 /// A target's state between scrapes. A scrape holds the lock.
 pub(super) type SavedState<M> = Arc<tokio::sync::Mutex<M>>;
 
-/// An action that is due.
 pub(super) enum DueAction<M> {
     Request {
         watched: Arc<ActiveTarget>,

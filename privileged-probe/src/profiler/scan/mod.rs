@@ -72,7 +72,6 @@ struct PendingProcess {
     files: Vec<(Mapped, Option<Key>)>,
 }
 
-/// A file that has not been parsed yet.
 struct UnparsedFile {
     file: File,
     /// The path as the first process that mapped the file sees it.

@@ -78,7 +78,6 @@ impl Node {
         self.effects.push_back(Effect::Exchange { to, request });
     }
 
-    /// Returns the response to a request.
     pub(super) fn respond(&mut self, now: Duration, request: &[u8]) -> Result<Vec<u8>, Refused> {
         if self.left {
             return Err(Refused::Left);

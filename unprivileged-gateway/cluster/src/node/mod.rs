@@ -161,7 +161,6 @@ impl Node {
         node
     }
 
-    /// Handles a received datagram.
     pub fn packet(&mut self, now: Duration, from: SocketAddr, bytes: &[u8]) -> Result<(), Refused> {
         self.timers.resumed(now);
         self.counters.packets_in += 1;
@@ -287,7 +286,6 @@ impl Node {
             + self.foca.updates_backlog()
     }
 
-    /// Seals an outgoing message.
     fn seal_message(&mut self, kind: MessageKind, to: Recipient, body: &[u8]) -> Vec<u8> {
         self.number += 1;
         self.seal.seal_message(&self.key, MessageHeader { kind, from: self.me.session, number: self.number }, to, body)

@@ -148,7 +148,6 @@ impl Node {
         }
     }
 
-    /// Switches this node to a new identity.
     fn renewed(&mut self, id: Id) {
         self.me = id;
         self.incarnation = 0;

@@ -190,7 +190,6 @@ impl Node {
         }
     }
 
-    /// Stores another member's view.
     pub(super) fn store_view(&mut self, now: Duration, session: u64, entries: &[Entry]) {
         let seen = entries.iter().filter(|entry| entry.member.state() != foca::State::Down);
         let members = seen.filter_map(|entry| entry.info.as_ref()).map(|info| (info.name.clone(), info.state));

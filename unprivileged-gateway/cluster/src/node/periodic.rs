@@ -213,8 +213,8 @@ impl Node {
             let dead =
                 self.foca.iter_membership_state().find(|m| m.id().addr == addr && m.state() == foca::State::Down);
             if let Some(id) = dead.map(|member| *member.id()) {
-                // If the member is running, this makes it learn that it is considered dead sooner than a stream that
-                // has to time out.
+                // A running member learns from this datagram that it is considered dead. A stream would have to time
+                // out first.
                 self.send_message(id, Message::Gossip, Vec::new());
             }
             if place == 0 {

@@ -8,7 +8,7 @@ mod scenarios;
 
 use std::time::Duration;
 
-/// More seeds: `cargo run --profile ci -p cluster --example simulate -- --seeds 10000`.
+/// To try more seeds, run `cargo run --profile ci -p cluster --example simulate -- --seeds 10000`.
 #[test]
 fn clusters_converge_after_network_faults() {
     for seed in 0..1000 {
@@ -26,7 +26,7 @@ fn six_nodes_know_of_a_crash_within_ten_seconds() {
     }
 }
 
-/// Outside these windows every target has one owner, because all see the same members.
+/// Apart from these brief periods every target has one owner, because all nodes see the same members.
 #[test]
 fn a_target_is_unowned_or_shared_only_briefly() {
     let moment = std::time::Duration::from_millis(250);
@@ -49,7 +49,7 @@ fn an_idle_node_is_quiet() {
     }
 }
 
-/// More seeds: `cargo run --profile ci -p cluster --example simulate -- --hand-overs 10000`.
+/// To try more seeds, run `cargo run --profile ci -p cluster --example simulate -- --hand-overs 10000`.
 #[test]
 fn the_backlog_of_leaving_members_is_delivered() {
     let mut sum = hand_over::Report::default();

@@ -68,7 +68,7 @@ pub(crate) struct Host {
     pub(crate) node: Option<Node>,
     /// The number of starts so far. Events for an earlier start are not delivered.
     start_count: u32,
-    /// Its clock shows `offset + time * (1 + drift / 1e6)`.
+    /// The host's clock shows `offset + time * (1 + drift / 1e6)`.
     offset: Duration,
     drift: u64,
     frozen_until: Duration,

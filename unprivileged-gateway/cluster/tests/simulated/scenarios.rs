@@ -19,7 +19,6 @@ pub(crate) struct Report {
     pub(crate) heal: Option<Duration>,
 }
 
-/// A violated guarantee.
 #[derive(Clone, Debug)]
 pub(crate) struct InvariantViolation {
     pub(crate) seed: u64,

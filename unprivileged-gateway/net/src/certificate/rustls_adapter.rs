@@ -8,7 +8,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
 use std::sync::Arc;
 
-/// Both traits have these three methods.
+/// Implements the three signature methods that the verifiers of servers and of clients have in common.
 macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(

@@ -97,7 +97,7 @@ impl Trust {
         })
     }
 
-    /// The error continues a sentence whose subject is the certificate.
+    /// The error is a phrase to append to the certificate's description, so it has no subject of its own.
     fn verify_chain(
         &self,
         der: &CertificateDer<'_>,

@@ -46,7 +46,7 @@ pub(super) fn of_stack(stack: &ErrorStack) -> String {
     known.map_or_else(|| format!("TLS failed: {}", reason()), str::to_owned)
 }
 
-/// The numbers are those of RFC 8446, section 6.
+/// Explains a TLS alert, numbered as in RFC 8446, section 6.
 fn of_alert(number: i32) -> Option<&'static str> {
     Some(match number {
         40 | 71 => {

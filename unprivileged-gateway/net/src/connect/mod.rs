@@ -110,7 +110,6 @@ impl Step {
     }
 }
 
-/// A failure to connect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ConnectError {
@@ -118,7 +117,6 @@ pub struct ConnectError {
     pub text: String,
 }
 
-/// The reason why a connection could not be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The name is invalid or cannot be resolved.

@@ -40,9 +40,9 @@ const KEEP_MAX: Duration = Duration::from_secs(600);
 /// How old the addresses of a name may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// This is sufficient while connections work.
+    /// Recent addresses are sufficient while connections work.
     Recent,
-    /// This is used after a failure, which may mean that the name has new addresses.
+    /// Current addresses are needed after a failure, which may mean that the name has new ones.
     Current,
 }
 

@@ -28,7 +28,6 @@ use url::{Position, Url};
 /// A connection that only gets errors is kept for this long, so that quick retries do not each cost a handshake.
 const AGE_MIN: Duration = Duration::from_secs(2);
 
-/// The protocol and the limits of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientOptions {
     pub protocol: Alpn,

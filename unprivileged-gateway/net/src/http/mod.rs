@@ -36,7 +36,6 @@ pub fn destination_settings(common: &Common) -> ConnectSettings {
     ConnectSettings::new(tls, &common.route, ProxyChoice::Environment)
 }
 
-/// A response.
 pub struct Reply {
     pub status: u16,
     pub headers: http::HeaderMap,

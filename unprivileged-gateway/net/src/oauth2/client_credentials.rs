@@ -7,7 +7,6 @@ use config::{ProxyChoice, Secret, SecretMask, SecretSource, mask_url};
 use model::base64;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// OAuth 2.0 with client credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuth2 {
     pub client_id: SecretSource,

@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 /// The maximum size of a response. Tokens have a few kilobytes.
 pub(super) const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
-/// A token that a server has issued.
 pub(super) struct IssuedToken {
     pub(super) value: Secret,
     pub(super) lifetime: Option<Duration>,
@@ -40,7 +39,6 @@ pub(super) fn encode(fields: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
 }
 
-/// A request for a token.
 pub(super) struct TokenRequest {
     method: Method,
     url: String,

@@ -29,7 +29,6 @@ pub struct ProxySettings {
     pub connect_headers: Vec<(String, Secret)>,
 }
 
-/// One proxy.
 pub struct Proxy {
     pub(crate) url: ProxyUrl,
     /// The URL as it was written, with its credentials.

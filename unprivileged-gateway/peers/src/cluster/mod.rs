@@ -230,7 +230,6 @@ impl Cluster {
         Ok((cluster, Some(engine)))
     }
 
-    /// Returns true for a standalone gateway.
     pub fn is_alone(&self) -> bool {
         self.0.membership.is_none()
     }

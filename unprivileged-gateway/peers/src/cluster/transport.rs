@@ -36,7 +36,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The number of attempts to find a port that is free for both UDP and TCP, if the configured port is 0.
 const PORT_TRIES: usize = 16;
 
-/// Sends and receives gossip.
 pub(super) struct GossipTransport {
     kind: Backend,
     bound: SocketAddr,

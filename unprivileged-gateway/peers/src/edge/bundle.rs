@@ -12,10 +12,9 @@ use model::Malformed;
 const FRAME_OVERHEAD_BYTES: usize = 64;
 /// A bundle is full at this size. A larger one would save little and delay its first frame.
 const FULL_BYTES: usize = 1 << 20;
-/// This is zstd's default. The next levels take four times as long for 5 % less output.
+/// zstd's default compression level. The next levels take four times as long for 5 % less output.
 const LEVEL: i32 = 3;
 
-/// A bundle that is being filled.
 #[derive(Debug)]
 pub(super) struct BundleBuilder {
     content: Vec<u8>,

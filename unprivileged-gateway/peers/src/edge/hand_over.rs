@@ -29,7 +29,6 @@ use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOver
 
 /// The timeout for a member to accept the connection.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
-/// The timeout for closing the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLOSED: VarInt = VarInt::from_u32(0);
 

@@ -46,7 +46,6 @@ pub(crate) trait Service: Send + Sync + 'static {
     fn serve(&self, stream: impl Stream, connection: Connection) -> impl Future<Output = ()> + Send;
 }
 
-/// One listening socket.
 pub(super) struct Port {
     /// During a reload, the socket is shared with the next listener.
     pub(super) socket: Arc<TcpListener>,

@@ -22,7 +22,6 @@ const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
 const LZ4_BLOCKS: [u64; 4] = [64 << 10, 256 << 10, 1 << 20, 4 << 20];
 const LZ4_BLOCKS_HELD: u64 = 3;
 
-/// How a body is compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ContentCoding {
     Gzip,
@@ -31,7 +30,7 @@ pub(crate) enum ContentCoding {
     Zlib,
     /// A bare block or a stream, distinguished by the first ten bytes.
     Snappy,
-    /// The frame format.
+    /// The LZ4 frame format.
     Lz4,
 }
 

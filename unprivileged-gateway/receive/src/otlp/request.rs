@@ -186,7 +186,6 @@ impl<I: Intake> ReceiverContext<I> {
     }
 }
 
-/// A request that can be stored.
 struct Validated {
     items: u32,
     bytes: Bytes,

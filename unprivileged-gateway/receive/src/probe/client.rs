@@ -27,7 +27,6 @@ const BROKEN_MAX: Duration = Duration::from_secs(60);
 /// A connection that lasted this long resets the backoff.
 const GOOD_AFTER: Duration = Duration::from_secs(60);
 
-/// The configuration and dependencies of the client.
 pub struct Setup {
     pub socket: PathBuf,
     pub node: String,

@@ -30,7 +30,6 @@ const APPEND_RETRY: Duration = Duration::from_millis(500);
 /// The maximum number of distinct warnings that [`ProbeContext::warn_once`] logs.
 const REPORTED_MAX: usize = 64;
 
-/// The reason why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Disconnect {
     Stopped,

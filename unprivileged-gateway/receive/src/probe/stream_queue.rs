@@ -92,7 +92,7 @@ pub(super) struct StreamQueue {
 
 /// The reason why a frame stays at the front of the queue.
 enum BlockedReason {
-    /// Its pod's metadata may arrive in a moment.
+    /// The metadata of the frame's pod may arrive in a moment.
     AwaitsMetadata,
     Refused(Refusal),
     Lost(Disconnect),

@@ -9,11 +9,12 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// This covers the longest `shutdown_delay` and a hand-over. In a large roll-out some member is always leaving.
+/// The wait covers the longest `shutdown_delay` and a hand-over. It is limited because in a large roll-out some member
+/// is always leaving.
 const WAIT_MAX: Duration = Duration::from_secs(90);
 /// A sender that has been silent for this long has probably been sending to another member.
 const FORGET_AFTER: Duration = Duration::from_secs(120);
-/// Further senders are not remembered and never wait.
+/// Senders beyond this number are not remembered and never wait.
 const SENDERS_MAX: usize = 16_384;
 
 #[derive(Default)]

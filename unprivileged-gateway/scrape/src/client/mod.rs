@@ -34,7 +34,6 @@ use store::budget::Budget;
 use tokio::time::{Instant, timeout, timeout_at};
 
 const REDIRECTS_MAX: usize = 10;
-/// The maximum length of an error's text.
 const ERROR_BYTES_MAX: usize = 512;
 /// The media type of a list of targets.
 const TARGET_LIST: &str = "application/json";

@@ -25,7 +25,6 @@ use std::time::Instant;
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
-/// Writes the samples of one scrape into its request.
 pub(crate) struct SampleWriter<'a> {
     writer: &'a mut SeriesWriter,
     at_ms: i64,

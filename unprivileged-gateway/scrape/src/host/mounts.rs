@@ -48,7 +48,6 @@ const EXCLUDED_TYPES: [&str; 24] = [
     "tracefs",
 ];
 
-/// One mounted file system.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Mount {
     device: String,

@@ -121,7 +121,6 @@ pub(super) fn sockets(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), Hos
     Ok(())
 }
 
-/// Returns the size of a memory page.
 fn page_bytes() -> f64 {
     let bytes = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten();
     bytes.map_or(4096.0, |bytes| bytes as f64)

@@ -27,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long running scrapes may take at shutdown. They are awaited because no other member covers their ticks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Why a scrape failed.
 #[derive(Debug)]
 pub enum ScrapeFailure {
     /// The target gave no usable response. The text is for users.

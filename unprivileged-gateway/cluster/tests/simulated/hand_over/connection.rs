@@ -333,5 +333,4 @@ impl HandOverConnection {
     }
 }
 
-/// The timeout of the handshake.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = SECOND.saturating_mul(3);

@@ -165,7 +165,6 @@ impl Binder {
     }
 }
 
-/// The store, the counters and the name of this gateway.
 pub struct Parts<'a> {
     pub store: &'a Store,
     pub telemetry: &'a Telemetry,

@@ -46,7 +46,6 @@ pub(super) struct Origin {
     pub(super) turns: Arc<[Mutex<()>; 4]>,
 }
 
-/// Why a stream has ended.
 enum End {
     /// The edge has finished the stream.
     Finished,

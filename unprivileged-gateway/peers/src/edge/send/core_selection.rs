@@ -58,10 +58,9 @@ impl CoreSelector {
         (self.gone_since, self.drains) = (Some(now), drains);
     }
 
-    /// Records a failed connection attempt.
     pub(super) fn failed(&mut self, now: Instant) {
         self.gone_since.get_or_insert(now);
-        // While it waits for its own core it does not advance in the list of the others.
+        // While the edge waits for its own core, it does not advance in the list of the other cores.
         if self.at.is_none() || self.drains || self.gone_since.is_some_and(|s| now.duration_since(s) >= STICKY_FOR) {
             self.failures += 1;
         }

@@ -45,7 +45,6 @@ pub(super) enum End {
     InvalidAck,
 }
 
-/// Why a stream has ended.
 enum StreamEnd {
     /// Sending continues at once on a new stream.
     Next,

@@ -18,7 +18,6 @@ pub const BODY_BYTES_MAX: usize = 2_048;
 /// The maximum length of a string in a message. Longer ones are truncated.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// The header that precedes a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageHeader {
     kind: u8,

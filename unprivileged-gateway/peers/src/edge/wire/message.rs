@@ -31,7 +31,7 @@ pub enum Message {
     Frame(Frame),
     Gap(Gap),
     Durable(Ack),
-    /// This and the next three belong to the hand-over between members of a cluster.
+    /// This message and the next three belong to the hand-over between members of a cluster.
     KeyProof(KeyProof),
     Waiting(PendingDestination),
     Held(StoredUpTo),
@@ -83,7 +83,6 @@ pub struct Refused {
     pub why: String,
 }
 
-/// The reason of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Reason {

@@ -4,7 +4,6 @@
 //! with the descriptors of the `opentelemetry-proto` crate. Limitation: a field that is added upstream is ignored in
 //! JSON until its row is added here.
 
-/// The type of a field.
 #[derive(Clone, Copy)]
 pub(super) enum Type {
     Text,

@@ -218,7 +218,6 @@ impl FakeConnection<'_> {
         self.emit(seq, &Message::Stacks(head), &table.encode());
     }
 
-    /// Waits for the gateway to hang up.
     pub(super) fn hung_up(mut self) {
         let mut rest = Vec::new();
         let _ = self.stream.read_to_end(&mut rest);

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// The size of a read, which grows with the body.
 const READ_BYTES_MIN: u64 = 8 << 10;
 const READ_BYTES_MAX: u64 = 64 << 10;
-/// The rest of a longer line is skipped.
+/// Any part of a line beyond this length is skipped.
 const LINE_BYTES_KEPT: usize = 64 << 10;
 /// The maximum size of all heads of a response, and of the lines between two chunks. It equals Go's limit for a head.
 const HEAD_BYTES_MAX: usize = 10 << 20;
