@@ -11,7 +11,6 @@ use std::fmt;
 /// The maximum size of a table, enough for 2,000 pods in one request. Further resources get no attributes.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
-/// Appends a string attribute.
 pub fn put(out: &mut Vec<u8>, name: &str, value: &str) {
     let any = field_len(value.len());
     out.push(len_key(1));

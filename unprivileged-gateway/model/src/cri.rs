@@ -5,7 +5,6 @@
 //! The rules are those of Alloy's `stage.cri`: the time can be any word, the tag is optional, and a line in another
 //! format is a plain line. Limitation: a plain line of the form `x stdout y` is mistaken for a record.
 
-/// The output stream to which the program wrote a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stream {
     Stdout,

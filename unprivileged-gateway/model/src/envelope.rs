@@ -94,7 +94,6 @@ impl IntakeMetadata {
     }
 }
 
-/// The identity and the position of a log file chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileRef {

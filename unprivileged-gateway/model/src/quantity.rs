@@ -38,10 +38,8 @@ fn split_number(text: &str) -> Result<(u64, &str), InvalidQuantity> {
     Ok((number, &text[digits..]))
 }
 
-/// The reason why a text is not a valid quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidQuantity {
-    /// The number has no unit.
     NoUnit,
     /// The text is not a number followed by a known unit.
     Malformed,

@@ -8,7 +8,6 @@ use crate::wire::varint_len;
 /// Snappy's block size. Back-references never cross a block boundary.
 pub(crate) const BLOCK: usize = 64 << 10;
 
-/// The compressor and its output buffer.
 pub(crate) struct Snappy {
     encoder: snap::raw::Encoder,
     scratch: Vec<u8>,

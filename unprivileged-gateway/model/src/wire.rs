@@ -176,7 +176,6 @@ pub fn skip(b: &mut &[u8], number: u32, wire: u8, levels: u32) -> Result<(), Wir
     }
 }
 
-/// The value of one field.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value<'a> {
     Varint(u64),
@@ -226,7 +225,6 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Returns the encoded length of a varint.
 #[inline]
 pub fn varint_len(v: u64) -> usize {
     (v.max(1).ilog2() / 7 + 1) as usize

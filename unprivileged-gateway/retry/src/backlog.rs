@@ -26,14 +26,15 @@ pub(crate) struct Key {
 pub(crate) struct Entry<R> {
     pub(crate) request: R,
     pub(crate) group: Option<GroupId>,
-    /// The number of places from its own on that are reserved for its parts.
+    /// The number of places that are reserved for the entry's parts, starting at its own place.
     pub(crate) span: u64,
-    /// This field is when the records began to wait, and the next one is when they were first isolated.
     pub(crate) waiting_since: Instant,
+    /// When the records were first isolated.
     pub(crate) isolated_at: Option<Instant>,
     pub(crate) failures: Failures,
-    /// The first failure of this request or its parent. The next field is the hash of this request's last response.
+    /// The time of the first failure of this request or its parent.
     pub(crate) failed_at: Option<Instant>,
+    /// The hash of this request's last response.
     pub(crate) response: Option<u64>,
     /// Whether this request or its parent has failed more often than chance explains.
     pub(crate) is_suspect: bool,
@@ -88,7 +89,7 @@ pub(crate) struct Backlog<R> {
     pub(crate) isolated_queues: HashSet<u64>,
     pushed_bytes: u64,
     next_id: u64,
-    /// The size of the requests outside of groups, and the size and number of those inside.
+    /// The size of the requests outside of groups. The requests in groups count as isolated.
     bytes: usize,
     isolated_bytes: usize,
     isolated_requests: usize,

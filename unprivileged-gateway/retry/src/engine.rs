@@ -18,7 +18,8 @@ const SEARCH_FOR: Duration = Duration::from_secs(60);
 const BLOCKED_MAX: usize = 64;
 /// While the destination is down, at most one trial in this many repeats an accepted record.
 const CONTROL_EVERY: u32 = 8;
-/// Transient failures are nearly always an outage unless a source is known to fail, and a repeat may be stored twice.
+/// Repeats are rarer after transient failures. Those are nearly always an outage unless a source is known to fail, and
+/// a repeat may be stored twice.
 const CONTROL_EVERY_TRANSIENT: u32 = 64;
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// The number of confirmed failures that is proof while no request fails by chance. When random failures have just
 /// begun, each has a probability of at most 1/4, because the request in between must succeed at its first attempt.
 const PROOF_MIN: u32 = 12;
-/// The number that is proof against further records of a source, once one was rejected for the same response.
+/// The number of confirmed failures that is proof once a record of the source was rejected for the same response.
 const REPEAT_PROOF_MIN: u32 = 2;
 /// With noise, proof is a run of failures whose probability is 2^-bits. The noise is underestimated at first, so the
 /// first proof needs many more bits than it otherwise would.

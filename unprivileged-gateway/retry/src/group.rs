@@ -45,9 +45,9 @@ pub(crate) struct Group {
     /// The series of a [`GroupId::Streams`], and whether each has been accepted since it failed.
     pub(crate) streams: HashMap<u64, bool>,
     pub(crate) failures: Failures,
-    /// This field and the next count the failures of single records with and without a known reason. Neither kind is
-    /// proof of the other.
+    /// The number of single records that failed with a known reason. Neither count is proof for the other.
     invalid_singles: usize,
+    /// The number of single records that failed without a known reason.
     failed_singles: usize,
     /// The number of different records that have failed alone.
     pub(crate) failed_records: usize,

@@ -180,6 +180,5 @@ pub enum Fate {
     Rejected,
     /// The request must be quarantined, because its source was throttled for longer than [`Options::patience`].
     OverLimit,
-    /// The caller has withdrawn the request.
     Withdrawn,
 }

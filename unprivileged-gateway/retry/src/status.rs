@@ -6,7 +6,6 @@
 use crate::Failure;
 use std::ops::RangeInclusive;
 
-/// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     Http(u16),

@@ -106,7 +106,6 @@ pub(crate) struct Committer {
     pub(crate) stale_segments: Vec<u64>,
 }
 
-/// A group that is being committed.
 struct PendingCommit {
     group: Group,
     totals: RunningTotals,
@@ -200,7 +199,7 @@ impl Inner {
             group.push_state(*kind, payload, self.epoch, &totals, now);
         }
         if !roll {
-            // The snapshot already contains them.
+            // A roll needs no cursor records, because its snapshot contains the cursors.
             let written =
                 cursors.iter().filter(|(uid, _)| registry.by_uid.get(uid).is_some_and(|d| d.synced.is_some()));
             for (uid, cursor) in written {

@@ -9,7 +9,6 @@ use crate::log::{Inner, Log};
 use crate::record::kind;
 use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, OnRemove, RegisteredDestination, StartAt};
 
-/// The backlog dropped when a destination is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct DroppedBacklog {
     /// The number of undelivered records.

@@ -28,7 +28,6 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self) -> io::Result<()>;
 }
 
-/// An open file of a [`Disk`].
 pub trait DiskFile: Send + Sync {
     /// Fills `into`, or reads fewer bytes at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;

@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::*};
 
-/// The size of sled's cache.
 const CACHE_BYTES: u64 = 4 << 20;
 /// After this many rebuilds in one process the index stays disabled.
 const REBUILDS_MAX: u64 = 8;

@@ -28,11 +28,9 @@ pub const ROLL_AGE_NS: u64 = 60 * 1_000_000_000;
 /// The default of [`LogOptions::tail_bytes`].
 pub const TAIL_BYTES: usize = 8 << 20;
 
-/// The parameters of a WAL.
 pub struct LogOptions {
     /// The name under which [`Space`] knows the WAL: a signal, "quarantine", or a shard.
     pub name: String,
-    /// The node that owns the WAL.
     pub node: NodeId,
     /// The epoch of the current start.
     pub epoch: Epoch,
@@ -73,7 +71,6 @@ impl LogOptions {
     }
 }
 
-/// A frame to be appended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewFrame<'a> {
     /// The payload as it is stored. The parts are concatenated.
@@ -119,13 +116,11 @@ pub enum Refused {
         /// The used fraction of the WAL's capacity; see [`crate::Pressure`].
         fraction: f64,
     },
-    /// The intake is closed.
     #[error("the {log} WAL does not accept writes: {why}")]
     Closed { log: String, why: String },
     /// The source's previous frame ([`NewFrame::after`]) was refused.
     #[error("the {log} WAL refused the preceding frame {after}; the sender must resend that frame first")]
     Overtakes { log: String, after: u64 },
-    /// The frame exceeds the size limit.
     #[error("a frame of {bytes} bytes is too large for the {log} WAL (maximum {max}); send smaller batches")]
     TooLarge { log: String, bytes: usize, max: usize },
 }
@@ -179,7 +174,7 @@ pub(crate) struct Inner {
     pub(crate) intake: Mutex<AppendState>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) visible: Mutex<VisibleState>,
-    /// All frames below it are synced or refused.
+    /// All frames below this number are synced or refused.
     pub(crate) synced_seq: AtomicU64,
     /// The index speeds up seeks, but may be missing or wrong.
     pub(crate) index: Mutex<Option<Arc<crate::Index>>>,
@@ -197,7 +192,6 @@ pub(crate) struct AppendState {
     pub(crate) spares: Vec<BytesMut>,
 }
 
-/// The registered destinations.
 #[derive(Default)]
 pub(crate) struct Registry {
     pub(crate) by_uid: BTreeMap<u64, RegisteredDestination>,
@@ -345,7 +339,6 @@ impl Log {
         }
     }
 
-    /// The cursor of a registered destination.
     pub fn cursor(&self, d: &DestinationId) -> Option<Cursor> {
         self.0.registry.lock().find(d).map(|r| r.cursor)
     }
@@ -362,7 +355,6 @@ impl Log {
         visible.segments.iter().rev().find(|s| s.first_seq <= seq).map_or(0, |s| s.first_seq)
     }
 
-    /// Whether the intake is closed.
     pub fn is_closed(&self) -> bool {
         self.0.visible.lock().closed.is_some()
     }

@@ -64,7 +64,6 @@ impl Frame {
         }
     }
 
-    /// Whether a destination is in the done set.
     pub fn is_done(&self, d: &DestinationId) -> bool {
         self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX).unwrap_or(id) == d.as_str())
     }
@@ -75,7 +74,6 @@ impl Frame {
     }
 }
 
-/// The reason why frames are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
     /// A checksum was wrong, or bytes or whole files were missing.

@@ -80,7 +80,7 @@ pub(crate) struct Header {
     pub(crate) items: u32,
     pub(crate) raw_len: u32,
     pub(crate) appended_at: u64,
-    /// This field and the next count the records and payload bytes of all earlier frames.
+    /// The totals of all earlier frames, in records and in payload bytes.
     pub(crate) items_before: u64,
     pub(crate) bytes_before: u64,
     pub(crate) hash: u128,
@@ -229,7 +229,7 @@ pub(crate) struct Marker {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     pub(crate) synced: u64,
-    /// This field and the next are the next frame's sequence number and the number of records before it.
+    /// The next frame's sequence number, and the number of records before that frame.
     pub(crate) next_seq: u64,
     pub(crate) items_before: u64,
     /// The previous segment and its end, repeated from the segment header in case that is lost.

@@ -46,7 +46,6 @@ pub enum StateFound {
     Lost,
 }
 
-/// The report of a recovery.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
     pub state: StateFound,

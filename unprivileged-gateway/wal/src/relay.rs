@@ -10,9 +10,9 @@ use crate::record::Epoch;
 /// The sequence numbers up to which a stream is stored without a hole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct StreamProgress {
-    /// Everything below it is on the disk, or declared missing there.
+    /// Everything below this number is on the disk, or is recorded there as missing.
     pub synced: u64,
-    /// Everything below it is synced by the next commit, unless that fails.
+    /// Everything below this number is synced by the next commit, unless that fails.
     pub appended: u64,
 }
 

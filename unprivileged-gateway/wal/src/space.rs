@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub(crate) const GUARANTEE_DIVISOR: u64 = 8;
 /// The quarantine is guaranteed the cap divided by this number.
 pub(crate) const QUARANTINE_DIVISOR: u64 = 50;
-/// The name of the quarantine WAL.
 pub const QUARANTINE: &str = "quarantine";
 /// The maximum reserve for cursors and deletions, for all WALs together. It is also limited to a sixteenth of the cap.
 pub(crate) const RESERVE_BYTES_MAX: u64 = 64 << 20;

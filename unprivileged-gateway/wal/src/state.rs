@@ -44,7 +44,6 @@ impl std::fmt::Display for DestinationId {
     }
 }
 
-/// The position at which a new destination starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum StartAt {
     /// The destination starts after the newest stored frame.
@@ -173,7 +172,6 @@ pub(crate) fn oldest_needed<'a>(
     destinations.into_iter().filter(|d| !evictable.contains(&d.kind)).map(|d| d.cursor).min_by_key(|cursor| cursor.seq)
 }
 
-/// The operation in a destination record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DestinationOp {
     Add,
@@ -250,7 +248,7 @@ pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<ReceivedRange> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct State {
     pub(crate) next_seq: u64,
-    /// This field and the next count the records and payload bytes of all frames ever appended.
+    /// The totals of all frames ever appended, in records and in payload bytes.
     pub(crate) items: u64,
     pub(crate) bytes: u64,
     /// The destinations by UID.

@@ -26,21 +26,18 @@ pub struct DestinationStats {
     pub registered_at: u64,
     /// The cursor in memory, which may be ahead of the one on disk.
     pub cursor: Cursor,
-    /// The destination's backlog.
     pub waiting: Waiting,
     /// The number of closed segments that this destination keeps from being deleted.
     pub holds_segments: usize,
 }
 
-/// The statistics of one WAL.
 #[derive(Clone, Debug)]
 pub struct Stats {
     /// The size of all segment files.
     pub bytes: u64,
     pub segments: usize,
-    /// The next frame's number.
     pub next_seq: u64,
-    /// All frames below it are synced or refused.
+    /// All frames below this number are synced or refused.
     pub synced_seq: u64,
     /// The number of records ever synced.
     pub items: u64,

@@ -12,7 +12,6 @@ use crate::wire::{self, Fields, Value, WireError};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The type of the metrics in a family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FamilyKind {
     #[default]
@@ -118,7 +117,6 @@ impl<'a> Family<'a> {
     }
 }
 
-/// Name and value of a label.
 pub type Pair<'a> = (Cow<'a, str>, Cow<'a, str>);
 
 /// One observation kept as an example.

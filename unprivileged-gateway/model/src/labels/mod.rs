@@ -67,7 +67,6 @@ impl Labels {
         hash.digest()
     }
 
-    /// Returns a builder with the same labels.
     pub fn edit(&self) -> LabelsBuilder {
         let mut from = 0;
         let mut next_range = |to: u32| {

@@ -53,7 +53,6 @@ pub(super) struct EncoderCaches {
     seen: Vec<u64>,
 }
 
-/// The size of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct EntrySize {
     /// The number of structured metadata pairs; `size` is the total length of their names and values.
@@ -64,7 +63,7 @@ pub(super) struct EntrySize {
     pub(super) at: u64,
 }
 
-/// Fields of a record that are written at another position than they are read.
+/// The fields of a record that are held back, because an entry has them in a different order.
 #[derive(Default)]
 pub(super) struct Record<'a> {
     pub(super) time: u64,
@@ -138,7 +137,7 @@ pub(super) fn entry(
     let stamp = reserve_timestamp(out);
     for field in Fields(record) {
         match field? {
-            // Every known encoder writes the body before the attributes, but metadata may as well precede the line.
+            // Every known encoder writes the body before the attributes, but metadata before the line is valid too.
             (5, Value::Bytes(any)) => {
                 if std::mem::replace(&mut body, true) {
                     return Err(EncodeError::DuplicateField);

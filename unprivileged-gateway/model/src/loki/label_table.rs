@@ -29,7 +29,6 @@ pub const JOURNAL: &str = "bulkhead.journal";
 pub const JOURNAL_LABELS: [(&str, &str); 5] =
     [(JOURNAL, "job"), ("systemd.unit", "unit"), ("host.name", "hostname"), ("level", "level"), ("service.name", "")];
 
-/// The labels of one resource.
 pub struct LabelTable<'a> {
     /// Pairs of an attribute and its label. An attribute with an empty label is not sent at all.
     pub rows: Vec<(&'a str, &'a str)>,

@@ -37,7 +37,6 @@ pub use label::metadata_name;
 pub use label_table::{JOURNAL, JOURNAL_LABELS, LabelTable};
 pub use resource::is_on_lines;
 
-/// The format of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LineFormat {
     /// The line is the body, and the attributes are structured metadata.
@@ -86,7 +85,6 @@ pub struct Options {
     pub files: Arc<FileLabels>,
 }
 
-/// A limit that a record exceeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LimitViolation {
     /// Loki's name for the limit, as in `loki_discarded_samples_total{reason}`.

@@ -54,7 +54,6 @@ pub(super) struct ResourceEnrichment<'a> {
     pub(super) pod_attributes: &'a [u8],
 }
 
-/// A resource with its rendered labels and metadata.
 #[derive(Debug)]
 pub(super) struct EncodedResource {
     /// The resource as it was received.

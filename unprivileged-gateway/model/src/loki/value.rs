@@ -112,7 +112,6 @@ pub(crate) fn json(out: &mut Vec<u8>, any: Any, max: usize, html: bool) -> Resul
     Json { out, stop_at, html }.value(any, NESTING_MAX)
 }
 
-/// Appends a quoted JSON string.
 pub(crate) fn json_string(out: &mut Vec<u8>, s: &[u8], html: bool) {
     Json { out, stop_at: usize::MAX, html }.string(s);
 }

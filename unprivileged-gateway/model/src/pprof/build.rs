@@ -17,7 +17,6 @@ pub struct Mapping {
     pub build_id: u32,
 }
 
-/// A code location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
     pub address: u64,
@@ -65,7 +64,6 @@ pub struct ProfileHeader<'a> {
     pub processes: Vec<(u32, &'a str)>,
 }
 
-/// The size limits of one profile.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The maximum number of distinct stacks.

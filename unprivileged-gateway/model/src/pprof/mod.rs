@@ -23,7 +23,6 @@ pub use cumulative::PreviousProfile;
 pub use external::ExternalProfile;
 pub use read::{Frame, PROFILE_BYTES_MAX, Profile, Sample, read};
 
-/// The kind of code that a frame belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum LocationKind {
     User,

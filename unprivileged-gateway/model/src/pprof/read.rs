@@ -97,8 +97,9 @@ struct Raw<'a> {
     time: u64,
     duration: u64,
     period: u64,
-    /// The string indices of the sample types. `period_type` is that of the period's type.
+    /// The string indices of the sample types.
     types: Vec<u64>,
+    /// The string index of the period's type.
     period_type: u64,
     comments: Vec<u64>,
     samples: Vec<&'a [u8]>,

@@ -81,13 +81,11 @@ pub(super) fn each(message: &[u8], number: u8, f: &mut dyn FnMut(&[u8], &[u8])) 
     Ok(())
 }
 
-/// The change to make to an attribute.
 pub(super) enum AttributeEdit {
     Keep,
     Drop,
     /// Replaces the value with this string.
     Value(Vec<u8>),
-    /// Renames the attribute.
     Name(String),
 }
 

@@ -8,7 +8,6 @@ use crate::relabel::Budget;
 /// The maximum total size of the names and values that one stage writes.
 const WRITTEN_BYTES_MAX: usize = 4096;
 
-/// A configuration error in a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StageError {
     /// The index of the stage.

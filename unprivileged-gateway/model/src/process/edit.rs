@@ -29,7 +29,6 @@ impl From<EncodeError> for EditError {
     }
 }
 
-/// The change to make to a field.
 #[derive(Debug)]
 pub(super) enum FieldEdit {
     Keep,

@@ -17,7 +17,6 @@ use std::cell::OnceCell;
 use std::convert::Infallible;
 use std::ops::Range;
 
-/// A chunk of a log file with its metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct FileChunk<'a> {
     pub raw: &'a [u8],
@@ -57,7 +56,6 @@ enum LineDecision {
     Dropped(usize),
 }
 
-/// The result of processing one chunk.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedLines {
     /// The new content, or `None` if it is unchanged. It is empty if all lines were dropped.

@@ -28,7 +28,6 @@ pub(crate) use field::{as_attribute, is_same};
 use kinds::StageKind;
 use std::sync::Arc;
 
-/// The signal that a stage applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StageSignal {
     Logs,
@@ -58,7 +57,6 @@ pub struct Stage {
     pub action: Action,
 }
 
-/// The action that a stage applies to the selected records.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// Drops the records that match all pairs of field and expression.

@@ -12,7 +12,6 @@ use crate::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-/// The result of processing one request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedRequest {
     /// The new request, or `None` if it is unchanged. It is empty if all records were dropped.
@@ -147,7 +146,6 @@ pub(super) trait AttributeRewrite {
     }
 }
 
-/// A list of attributes.
 #[derive(Clone, Copy)]
 pub(super) struct List {
     /// The list's field number in the enclosing message.

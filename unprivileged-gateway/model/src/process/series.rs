@@ -10,7 +10,6 @@ use crate::series::{fits_in_record, put_label};
 use crate::wire::{Fields, Value};
 use std::borrow::Cow;
 
-/// The result of processing one remote-write request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedSeries {
     /// The new request, or `None` if it is unchanged. It is empty if all series were dropped.
@@ -82,7 +81,6 @@ impl StagePipeline {
     }
 }
 
-/// Returns the value of a field from the labels.
 fn get<'a>(labels: &'a LabelsBuilder, field: &Field) -> Cow<'a, [u8]> {
     let value = match field {
         Field::Line | Field::Level => "",

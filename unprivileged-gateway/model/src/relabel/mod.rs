@@ -25,7 +25,6 @@ use crate::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
 use md5::{Digest, Md5};
 use template::Template;
 
-/// The action of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Action {
     /// Writes `replacement` to `target_label` if `regex` matches. An empty result removes the label.

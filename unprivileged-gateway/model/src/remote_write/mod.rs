@@ -39,7 +39,6 @@ pub const HISTOGRAMS_OFF: &str = "native_histograms_off";
 /// The rule under which relabelling drops series.
 pub const RELABELLED: &str = "write_relabel";
 
-/// The version of the remote-write protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// Remote write 1.0, with `prometheus.WriteRequest`.
@@ -64,7 +63,6 @@ pub struct Options {
     pub samples_max: u32,
 }
 
-/// The number of items in a part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ItemCounts {
     pub samples: u32,
@@ -132,7 +130,6 @@ pub struct SplitOptions {
     pub late: bool,
 }
 
-/// The result of splitting a record.
 #[derive(Debug, Default)]
 pub struct SplitRecord {
     /// The parts in order. The receiver must have stored each part before the next is sent.
@@ -171,7 +168,6 @@ pub struct Encoder {
     sends_custom_buckets: bool,
 }
 
-/// The part that is being written.
 #[derive(Default)]
 struct OpenPart {
     raw: Vec<u8>,

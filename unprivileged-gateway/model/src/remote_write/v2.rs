@@ -14,7 +14,6 @@ pub(super) fn family_names(name: &str) -> impl Iterator<Item = &str> {
     std::iter::once(name).chain(SUFFIXES.iter().filter_map(move |suffix| name.strip_suffix(suffix)))
 }
 
-/// The metadata of a family.
 struct Family {
     kind: u64,
     help: String,

@@ -1,6 +1,5 @@
 //! The reasons for which a scrape fails, in fetching the response or in parsing it.
 
-/// The reason why a scrape failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureReason {
     Timeout,

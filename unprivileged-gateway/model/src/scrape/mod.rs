@@ -96,7 +96,6 @@ pub struct Limits {
     pub buckets: u64,
 }
 
-/// The start time and duration of a scrape.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScrapeTime {
     /// The start time in Unix milliseconds.
@@ -104,7 +103,6 @@ pub struct ScrapeTime {
     pub duration: Duration,
 }
 
-/// The counts of one scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrapeCounts {
     /// The samples and histograms written, including markers and report series. If it is 0, append no record.
@@ -271,7 +269,6 @@ impl TargetCache {
         &self.too_large
     }
 
-    /// Returns the number of cached series.
     pub fn series(&self) -> usize {
         self.cache.len() - self.vanished
     }

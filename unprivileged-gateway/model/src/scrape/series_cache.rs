@@ -25,7 +25,6 @@ pub(super) struct SeriesCache {
     blocks: Vec<u32>,
 }
 
-/// A read position in the cache.
 #[derive(Debug, Default)]
 pub(super) struct CacheCursor {
     /// The index and the offset of the next entry.
@@ -128,7 +127,6 @@ impl SeriesCache {
         self.blocks.truncate(end.slots.div_ceil(BLOCK));
     }
 
-    /// Removes the last `count` entries.
     pub(super) fn drop_last(&mut self, count: usize) {
         let slots = self.len() - count;
         let mut cursor = CacheCursor::default();
@@ -138,7 +136,6 @@ impl SeriesCache {
         self.truncate(CacheLength { slots, coded: cursor.offset });
     }
 
-    /// Releases spare capacity.
     pub(super) fn shrink(&mut self) {
         self.keys.shrink_to_fit();
         self.lengths.shrink_to_fit();

@@ -157,7 +157,6 @@ impl SeriesWriter {
         &self.out
     }
 
-    /// Returns the number of samples written.
     pub fn samples(&self) -> u32 {
         self.samples
     }

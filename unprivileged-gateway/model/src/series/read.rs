@@ -7,14 +7,12 @@ use crate::wire::{self, Fields, Value};
 /// The maximum number of exemplars of one series in one request.
 pub(crate) const EXEMPLARS_MAX: usize = 1000;
 
-/// One part of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Part<'a> {
     Family(Family<'a>),
     Series(Series<'a>),
 }
 
-/// The metadata of a family.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Family<'a> {
     pub name: &'a str,
@@ -24,7 +22,6 @@ pub struct Family<'a> {
     pub unit: &'a str,
 }
 
-/// One series with its samples, histograms and exemplars.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series<'a> {
     /// The labels, including [`NAME`], sorted by name and without duplicates.

@@ -20,7 +20,6 @@ pub(super) struct Family<'a> {
     pub(super) name: &'a str,
     /// The number of the `Metric` field that holds the points.
     pub(super) kind: u32,
-    /// Whether the points have delta temporality.
     pub(super) delta: bool,
     /// Whether exemplars are written, which is the case for counters and histograms.
     pub(super) exemplars: bool,
@@ -248,7 +247,6 @@ impl Walk<'_, '_> {
         }
     }
 
-    /// Translates a point of an exponential histogram.
     pub(super) fn native(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let mut histogram = std::mem::take(self.native);
         let result = self.native_into(family, point, &mut histogram);
@@ -327,7 +325,7 @@ impl Walk<'_, '_> {
                 (4, Value::Fixed64(n)) => count = n,
                 (5, Value::Fixed64(bits)) => sum = f64::from_bits(bits),
                 (6, Value::Bytes(quantile)) => {
-                    // Beyond this number the summary is rejected below, whatever its labels are.
+                    // A summary with more quantiles is rejected below, whatever its labels are.
                     let has_space = quantiles.len() <= POINT_BYTES_MAX / 64;
                     quantiles.extend(has_space.then_some(read_quantile(quantile)?));
                 }

@@ -146,7 +146,6 @@ impl Weight for Running {
     }
 }
 
-/// The result of adding a delta.
 pub(super) struct Added {
     /// `false` if the samples are already [`AHEAD_MS`] ahead. The sum is then sent with a later delta.
     pub(super) is_written: bool,

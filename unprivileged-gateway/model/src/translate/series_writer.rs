@@ -23,7 +23,6 @@ pub(super) struct TimeSeriesWriter<'t, 'o> {
     pub(super) zeros: &'t mut Vec<u8>,
     /// The series of points that are older than the last one of their series.
     pub(super) late: &'t mut Vec<u8>,
-    /// Whether the current point is late.
     pub(super) is_late: bool,
     pub(super) counts: TranslateCounts,
 }

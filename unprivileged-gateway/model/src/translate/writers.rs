@@ -83,9 +83,10 @@ impl Weight for Claims {
 struct Description {
     /// The encoded labels of the resource's `target_info`.
     labels: Vec<u8>,
-    /// A hash of the previous labels, the time of the last change, and the number of consecutive changes.
+    /// A hash of the previous labels.
     earlier: u64,
     changed_ms: i64,
+    /// The number of consecutive changes.
     changes: u8,
 }
 

@@ -46,7 +46,6 @@ pub enum InspectError {
         /// The PID in the lock file.
         holder_pid: Option<u32>,
     },
-    /// The directory does not exist.
     #[error("storage directory {} does not exist; check storage.path or --storage", path.display())]
     Missing { path: PathBuf },
     /// The directory or a file in it cannot be read.
@@ -54,7 +53,6 @@ pub enum InspectError {
     Unreadable { path: PathBuf, source: io::Error },
 }
 
-/// The holder of a storage directory's lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockHolder {
     /// The lock is free.
@@ -205,7 +203,6 @@ impl Disk for ReadOnlyDisk {
     }
 }
 
-/// The condition of a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderCondition {
     /// The header is intact.
@@ -218,7 +215,6 @@ pub enum HeaderCondition {
     Later,
 }
 
-/// One segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
     /// The file name within the WAL's directory.
@@ -251,7 +247,6 @@ pub struct DestinationView {
     pub registered_at: u64,
     pub on_remove: OnRemove,
     pub cursor: Cursor,
-    /// The destination's backlog.
     pub waiting: Waiting,
 }
 

@@ -58,7 +58,6 @@ impl LogView {
     }
 }
 
-/// The result of verifying one segment.
 #[derive(Clone, Debug, Default)]
 pub struct SegmentCheck {
     pub info: SegmentInfo,
@@ -73,7 +72,6 @@ pub struct SegmentCheck {
     items_before_first_frame: Option<u64>,
 }
 
-/// The result of verifying a WAL.
 #[derive(Clone, Debug, Default)]
 pub struct Verified {
     /// The result for each segment, oldest first.

@@ -51,7 +51,6 @@ pub enum Entry {
     Cursor {
         /// The destination's UID, which does not change when it is renamed.
         uid: u64,
-        /// The new cursor.
         cursor: Cursor,
     },
     /// A sender declared that it cannot supply `[from, to)`.

@@ -88,7 +88,7 @@ pub struct Sim {
     pub sim_destinations: Vec<SimDestination>,
     hop_next: u64,
     file_next: u64,
-    /// This field and the next are the positions up to which the senders have released their data.
+    /// The positions up to which the two senders have released their data.
     hop_released: u64,
     file_released: u64,
     file_fids: BTreeMap<u64, u64>,

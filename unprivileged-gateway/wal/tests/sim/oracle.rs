@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use wal::*;
 
 impl Sim {
-    /// Checks all invariants.
     pub fn check(&mut self) -> Check {
         let log = self.log();
         if !log.is_writable() {

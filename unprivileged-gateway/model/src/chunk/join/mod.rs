@@ -83,7 +83,7 @@ struct OpenLines {
 
 #[derive(Clone)]
 struct PartialLine {
-    /// The frame in which it began.
+    /// The frame in which the line began.
     seq: u64,
     received_at: u64,
     /// The timestamp of the last fragment.
@@ -179,7 +179,6 @@ impl LineAssembler {
         self.ready.pop_front()
     }
 
-    /// Starts reading a frame.
     pub fn begin(&mut self, chunk: &FileChunk<'_>) -> Walk {
         self.advance_time(chunk.seq, chunk.received_at, Some(chunk.clock_id));
         let source = Arc::new(LogFileInfo::new(chunk.file, chunk.enrichment));

@@ -76,7 +76,6 @@ struct Span {
     quoted: bool,
 }
 
-/// A parser for the lines of one body.
 #[derive(Debug)]
 pub struct Lines<'a> {
     body: &'a [u8],

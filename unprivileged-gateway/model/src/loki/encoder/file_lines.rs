@@ -17,7 +17,6 @@ use std::sync::Arc;
 /// The maximum number of cached stream headers. A chunk needs up to three: stdout, stderr and plain lines.
 const HEADERS_MAX: usize = 3;
 
-/// The result of adding a line.
 #[derive(Debug)]
 pub enum LineAdded {
     /// The line is in the push. `cut` is set if it was truncated.
@@ -26,7 +25,6 @@ pub enum LineAdded {
     Refused(RefusedLine),
 }
 
-/// The reason why a line was not added to a push.
 #[derive(Debug)]
 pub struct RefusedLine {
     /// Loki's name for the limit.

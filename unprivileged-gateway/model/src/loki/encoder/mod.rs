@@ -66,7 +66,6 @@ impl Default for Packing<'_> {
 /// The maximum number of cleared streams that are kept for reuse. Each holds at most 256 KiB.
 const SPARE_STREAMS: usize = 32;
 
-/// The request that is being added.
 struct RequestContext<'a> {
     seq: u64,
     intake_meta: &'a IntakeMetadata,

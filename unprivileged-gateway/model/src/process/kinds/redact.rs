@@ -31,7 +31,6 @@ impl fmt::Debug for Hasher {
     }
 }
 
-/// The replacement of matched text.
 #[derive(Clone, Debug)]
 pub enum Replacement {
     Text(String),
@@ -48,7 +47,6 @@ impl Replacement {
     }
 }
 
-/// A compiled `redact` stage.
 #[derive(Clone, Debug)]
 pub(super) struct Redaction {
     lines: Vec<Search>,

@@ -67,7 +67,6 @@ pub struct Skipped {
     pub first: String,
 }
 
-/// The result of [`Request::decode`].
 #[derive(Debug, Default)]
 pub struct Decoded<'a> {
     /// An uncompressed `prometheus.WriteRequest`, with the families after the series.

@@ -89,7 +89,6 @@ impl ScrapePass<'_> {
         wire::close(self.out, message);
     }
 
-    /// Writes the report series of the scrape.
     pub(in crate::scrape) fn report(&mut self, up: bool, [scraped, kept, added]: [u32; 3]) {
         let seconds = self.time.duration.as_secs_f64();
         let values = [f64::from(u8::from(up)), seconds, scraped.into(), kept.into(), added.into()];

@@ -62,7 +62,6 @@ fn type_seed(kind: Type) -> u64 {
     }
 }
 
-/// The metadata of the current family.
 #[derive(Default)]
 struct FamilyMetadata<'a> {
     family: &'a str,

@@ -54,7 +54,6 @@ pub(super) fn request(
     (out, next)
 }
 
-/// Writes a string attribute as this field.
 fn put_attribute(out: &mut Vec<u8>, field: u8, name: &str, value: &str) {
     let key = out.len();
     attributes::put(out, name, value);

@@ -26,7 +26,6 @@ use state::State;
 
 const CHECKPOINT: &checkpoint::Header = b"bhstart\x01";
 
-/// The origin of a record of series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The record holds complete families with their metadata.
@@ -36,7 +35,6 @@ pub enum Origin {
     RemoteWrite,
 }
 
-/// The result of one round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Round {
     /// An `ExportMetricsServiceRequest`. It is empty if the record has no points.

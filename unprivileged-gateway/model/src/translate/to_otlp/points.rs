@@ -60,7 +60,6 @@ struct Member<'a> {
 
 pub(super) struct Points<'a> {
     pub(super) points: Vec<Point<'a>>,
-    /// The metrics, by index.
     pub(super) metrics: Vec<Metric<'a>>,
     /// The `target_info` of each resource that has one, by the resource's number.
     pub(super) infos: HashMap<usize, &'a Series<'a>>,
