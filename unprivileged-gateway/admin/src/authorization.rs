@@ -24,7 +24,6 @@ pub(super) const RELOAD_PATH: &str = "/-/reload";
 /// How long a credential from a file is cached.
 const CREDENTIAL_CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// The properties of the connection on which a request arrived.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
     pub(super) local: SocketAddr,

@@ -65,7 +65,6 @@ struct EventStream {
     tail: Option<Tail>,
     pending: PendingLines,
     traces_seen: u64,
-    /// Events that are ready to be sent.
     ready: VecDeque<Event>,
     _permit: OwnedSemaphorePermit,
 }

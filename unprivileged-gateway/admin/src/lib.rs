@@ -84,7 +84,6 @@ pub struct NodeInfo {
     pub role: &'static str,
 }
 
-/// The state that the admin API serves.
 pub struct AdminContext {
     pub telemetry: Telemetry,
     pub status: Arc<dyn StatusSource>,
@@ -115,7 +114,7 @@ struct App {
     streams: Arc<Semaphore>,
     /// The latest status as JSON. It is empty until the first tick.
     latest_status: watch::Sender<Arc<str>>,
-    /// It is cancelled when the listener closes, which ends the connections and their endless event streams.
+    /// The token is cancelled when the listener closes, which ends the connections and their endless event streams.
     ended: CancellationToken,
 }
 

@@ -13,7 +13,6 @@ const QUEUE_LEN: usize = 16;
 
 /// The message for the client. After an error, nothing has changed.
 pub type ReloadResult = Result<String, String>;
-/// The receiving end of the reload requests.
 pub type ReloadRequests = mpsc::Receiver<oneshot::Sender<ReloadResult>>;
 
 #[derive(Clone, Debug, Default)]

@@ -75,7 +75,6 @@ pub trait WalAdmin: Send + Sync + 'static {
         Err(no_wal())
     }
 
-    /// Returns the store and the active configuration.
     fn store(&self) -> Result<(store::Store, Arc<config::Config>), ApiError> {
         Err(no_wal())
     }

@@ -111,7 +111,6 @@ pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) 
     out
 }
 
-/// Converts OAuth 2.0 client credentials.
 pub(crate) fn oauth2(conversion: &mut Conversion, oauth2: SourceSection<'_>) -> Map {
     let mut inner = Map::default();
     conversion.put_text(oauth2, "client_id", &mut inner, "client_id");
@@ -146,7 +145,6 @@ pub(crate) fn put_bearer(conversion: &mut Conversion, part: SourceSection<'_>, o
     }
 }
 
-/// Converts the TLS settings of a client.
 pub(crate) fn tls(conversion: &mut Conversion, part: SourceSection<'_>) -> Map {
     let mut out = Map::default();
     for name in ["ca_file", "cert_file", "key_file", "server_name"] {

@@ -8,7 +8,6 @@ use crate::value::Body;
 use crate::yaml_output::Map;
 use crate::{prometheus, promtail, yaml_input};
 
-/// Returns whether a file is for the static mode.
 pub(crate) fn is_static(file: &Body) -> bool {
     ["metrics", "logs", "traces"]
         .iter()

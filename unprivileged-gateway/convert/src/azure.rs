@@ -4,7 +4,6 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::value::{Body, Text};
 use crate::yaml_output::{Map, Yaml};
 
-/// Converts the `azuread` of a destination, if it has one.
 pub(crate) fn put_azuread(conversion: &mut Conversion, destination: SourceSection<'_>, out: &mut Map) {
     let Some(part) = destination.below("azuread") else { return };
     let mut azure = Map::default();
@@ -85,7 +84,7 @@ fn put_identity(
     token_file_key: &str,
     out: &mut Map,
 ) -> bool {
-    // Of several, the Collector uses the first of this list, and the others are reported as unread.
+    // If several are set, the Collector uses the first of this list. The others are reported as unread.
     let keys = [
         (application_key, "oauth"),
         ("managed_identity", "managed_identity"),

@@ -91,7 +91,6 @@ impl Conversion {
         !self.files.is_empty()
     }
 
-    /// Returns the number of stages in `process`.
     pub(crate) fn stage_count(&self) -> usize {
         self.stages.len()
     }

@@ -45,11 +45,9 @@ pub enum SourceFormat {
     AlloyChart,
     Prometheus,
     Promtail,
-    /// The OpenTelemetry Collector.
     Otelcol,
 }
 
-/// The result of a conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Converted {
     /// The content of `gateway.yaml`.

@@ -52,7 +52,7 @@ pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, com
     conversion.put_flag(part, "track_timestamps_staleness", &mut out, "track_timestamps_staleness");
     let native = ["scrape_native_histograms", "enable_protobuf_negotiation"]
         .map(|name| part.body.peek(name).and_then(|_| conversion.flag(part, name)));
-    // Without it the old program scraped only classic buckets.
+    // With native histograms disabled, the old program scraped only classic buckets.
     if native.contains(&Some(false)) && !native.contains(&Some(true)) {
         out.put("native_histograms", Yaml::word(false));
     }

@@ -6,7 +6,6 @@
 use crate::value::looks_secret;
 use std::fmt;
 
-/// One file, as it was read.
 #[derive(Clone, Debug)]
 pub struct Input {
     /// The file name as the user gave it.

@@ -6,7 +6,6 @@
 use crate::source::Position;
 use std::cell::Cell;
 
-/// A value and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
     pub(crate) at: Position,

@@ -6,7 +6,6 @@
 use crate::value::{Piece, Text};
 use std::collections::BTreeMap;
 
-/// A value of the output.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Yaml {
     /// A number, boolean or keyword that is written without quotes.
@@ -60,7 +59,6 @@ impl Map {
         self.index.get(key).map(|at| &self.lines[*at].value)
     }
 
-    /// Returns the value at a path, if there is one.
     pub(crate) fn find(&self, path: &[String]) -> Option<&Yaml> {
         let (last, above) = path.split_last()?;
         let mut map = self;
@@ -109,7 +107,6 @@ impl Map {
         });
     }
 
-    /// Appends items to a list.
     pub(crate) fn extend(&mut self, key: &str, items: Vec<Yaml>) {
         let line = self.slot(key);
         match &mut line.value {

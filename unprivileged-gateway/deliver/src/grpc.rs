@@ -15,7 +15,6 @@ use retry::{Failure, Meaning, Status};
 use std::io::Read;
 use tonic::Code;
 
-/// The URL and the compression of one gRPC method.
 pub(crate) struct GrpcMethod {
     url: String,
     compression: Compression,

@@ -49,7 +49,6 @@ pub(crate) enum Form {
         is_late: bool,
     },
     Otlp(RequestKind),
-    /// One profile.
     Profile,
     Series(Protocol, Arc<[TargetPart]>),
 }

@@ -27,7 +27,6 @@ use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
 /// A replay of the quarantine waits this long for a backend that limits its rate.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(30);
 
-/// The outcome of resending one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Taken,

@@ -19,7 +19,6 @@ use model::relabel::Rules;
 use pods::object::Pod;
 use std::sync::Arc;
 
-/// A type of profile that is pulled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
     Cpu,

@@ -38,7 +38,6 @@ pub trait ListClient: Send + Sync {
     fn get_list<'a>(&'a self, server: &'a Target, settings: &'a Settings) -> BoxFuture<'a, Result<ListBody, String>>;
 }
 
-/// The request for one list.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HttpList {
     pub(crate) url: String,

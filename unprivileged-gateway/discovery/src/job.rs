@@ -153,7 +153,6 @@ pub struct Dropped {
     pub discovered: DiscoveredTarget,
 }
 
-/// An exposition format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     Protobuf,

@@ -63,7 +63,6 @@ impl JobRegistry {
         self.by_provider.subscribe()
     }
 
-    /// Returns the jobs that `provider` has published.
     pub fn jobs_of(&self, provider: &str) -> Jobs {
         self.by_provider.borrow().get(provider).map(|jobs| (**jobs).clone()).unwrap_or_default()
     }

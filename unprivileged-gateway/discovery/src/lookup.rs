@@ -33,7 +33,6 @@ pub(crate) fn expand_group(shared: &Labels, addresses: &[String], bytes: &mut us
     addresses.iter().map(target).collect()
 }
 
-/// The clients that lookups use.
 #[derive(Clone)]
 pub struct LookupClients {
     pub http: Arc<dyn ListClient>,

@@ -30,7 +30,6 @@ struct Group {
     unknown: BTreeMap<String, IgnoredAny>,
 }
 
-/// The content of a list.
 #[derive(Debug, Default)]
 pub(crate) struct Listed {
     pub(crate) targets: Vec<Labels>,

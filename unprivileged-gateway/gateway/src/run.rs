@@ -391,7 +391,6 @@ fn storage(e: StoreError) -> Failure {
     Failure(Exit::Storage, e.to_string())
 }
 
-/// Creates the shared configuration status and the channel for reload requests.
 fn reloads(loaded: &Loaded, request: &Request, listeners: &[LocalAddress]) -> (ReloadHandle, ReloadRequests) {
     let mut config_status = admin::reloads::ConfigStatus {
         at_start: loaded.explain(),

@@ -74,7 +74,6 @@ impl Systemd {
         }
     }
 
-    /// Reports that shutdown has started.
     pub fn stopping(&self) {
         self.notify("STOPPING=1\nSTATUS=shutting down; finishing requests in flight");
     }

@@ -12,7 +12,6 @@ pub struct CertificateAuthority {
     directory: PathBuf,
 }
 
-/// The paths of a certificate and its key.
 #[derive(Clone, Debug)]
 pub struct Pair {
     pub cert: PathBuf,

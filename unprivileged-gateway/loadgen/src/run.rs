@@ -49,7 +49,6 @@ pub struct Options {
     /// Stop after this many records have been sent.
     pub records: Option<u64>,
     pub compression: Compression,
-    /// The timeout of one request.
     pub timeout: Duration,
     /// The sender number of the first connection. The others count up from it.
     pub first_sender: u32,
@@ -182,7 +181,7 @@ struct Shared {
     stop: watch::Receiver<bool>,
 }
 
-/// Sends load until the duration or the number of records is reached, or `stop` batches true. Fails if the ledger
+/// Sends load until the duration or the number of records is reached, or `stop` becomes true. Fails if the ledger
 /// cannot be written.
 pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Summary> {
     let in_flight = if options.endpoint.protocol == Protocol::Http { 1 } else { options.in_flight.max(1) };

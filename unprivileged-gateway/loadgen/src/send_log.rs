@@ -12,7 +12,6 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 
-/// The result of one export request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The response was 2xx or gRPC 0, so the receiver is now responsible for these records.
@@ -32,7 +31,6 @@ pub struct Refusal {
     pub retry_after_ms: Option<u64>,
 }
 
-/// One line of the file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Line {

@@ -86,7 +86,6 @@ struct State {
     capacity_wakers: Vec<Waker>,
 }
 
-/// A request that waits for memory.
 struct QueuedRequest {
     share: BudgetShare,
     permit: u64,

@@ -35,7 +35,6 @@ pub enum RefusalClass {
     Invalid,
 }
 
-/// The cause of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalReason {
     /// The WAL or the quarantine has reached its size limit.

@@ -17,7 +17,6 @@ use wal::{DestinationId, Log, QUARANTINE};
 /// The rule under which the records of a forgotten destination are counted as dropped.
 pub const FORGET_RULE: &str = "forget";
 
-/// Why a WAL could not be inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error(transparent)]
@@ -26,7 +25,6 @@ pub enum ReadError {
     Log { log: String, source: std::io::Error },
 }
 
-/// Why a destination could not be forgotten.
 #[derive(Debug, thiserror::Error)]
 pub enum ForgetError {
     #[error("{destination} is not registered in any WAL; registered destinations: {known}")]

@@ -98,7 +98,7 @@ fn limit_size(store: &Store, id: &DestinationId, at_most: u64) {
     match wal::keep_newest(&backlogs, at_most) {
         Ok(floors) => {
             for (((_, ledger), (_, start)), seq) in ledgers.iter().zip(backlogs).zip(floors) {
-                // A floor that drops nothing new would claim the records that `max_age` drops.
+                // Setting a floor that drops nothing new would count the drops of `max_age` under `at_most`.
                 if seq > start {
                     ledger.drop_below(seq, DropRule::AtMost);
                 }

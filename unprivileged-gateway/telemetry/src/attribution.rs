@@ -71,7 +71,6 @@ impl RequestAttribution {
         self.resources[result as usize] += 1;
     }
 
-    /// Returns the number of resources with this result.
     pub fn count(&self, result: Attribution) -> u32 {
         self.resources[result as usize]
     }

@@ -133,7 +133,6 @@ pub struct CommitTimes {
 /// Records that `process` dropped, by signal and stage.
 pub type Processed = BTreeMap<Signal, BTreeMap<String, u64>>;
 
-/// The totals of one source and signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceTotals {
     pub source: Source,
@@ -286,7 +285,6 @@ impl Telemetry {
         config.ok_at_s = unix_ms() as f64 / 1000.0;
     }
 
-    /// Records a failed configuration load.
     pub fn config_refused(&self) {
         let mut config = self.0.config.lock();
         config.ok = false;

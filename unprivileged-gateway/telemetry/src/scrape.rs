@@ -51,7 +51,6 @@ pub struct Scrapes {
     out_of_order: AtomicU64,
     too_far_ahead: AtomicU64,
     pages_cut: AtomicU64,
-    /// Failed scrapes, by reason.
     failed: Mutex<BTreeMap<&'static str, u64>>,
     durations: OnceLock<Histogram>,
     fanout: OnceLock<Histogram>,
@@ -314,7 +313,6 @@ pub struct DiscoveryCounts {
 #[derive(Default)]
 pub struct Pools {
     pub tally: DiscoveryCounts,
-    /// Skipped scrapes by reason.
     pub missed: BTreeMap<&'static str, u64>,
     pub sync_lengths: Summary,
     /// The number of targets of each job, and its limit.

@@ -291,7 +291,6 @@ pub struct LedgerSnapshot {
     /// Records that `process` dropped before the WAL, by stage.
     pub processed: BTreeMap<String, u64>,
     pub damaged: u64,
-    /// Requests that were retried.
     pub retries: u64,
     /// Lines that were truncated.
     pub cut: u64,

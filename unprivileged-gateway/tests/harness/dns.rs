@@ -17,7 +17,6 @@ use tokio::task::JoinHandle;
 /// The maximum size of a query.
 const DATAGRAM_BYTES_MAX: usize = 4096;
 
-/// A DNS record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DnsRecord {
     Address(IpAddr),
@@ -69,7 +68,6 @@ impl Dns {
         };
     }
 
-    /// Whether this name has been queried.
     pub fn was_requested(&self, name: &str) -> bool {
         self.zone.lock().unwrap_or_else(PoisonError::into_inner).requested.contains(name)
     }

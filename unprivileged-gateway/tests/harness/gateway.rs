@@ -167,7 +167,6 @@ impl Setup {
     }
 }
 
-/// A running gateway process.
 pub struct Gateway {
     process: Process,
     /// The gateway's PID. Under a tracer, the test sets it to the traced process.

@@ -138,7 +138,6 @@ impl Probe {
         let _ = self.0.child.wait();
     }
 
-    /// Waits for the probe to exit.
     pub fn wait(mut self, limit: Duration) -> ExitStatus {
         self.0.wait_exit(limit)
     }

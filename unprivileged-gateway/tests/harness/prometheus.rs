@@ -20,7 +20,6 @@ pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 /// A label set, `__name__` included.
 pub type Labels = BTreeMap<String, String>;
 
-/// One sample of a series.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Sample {
     /// The bits of a float value. Comparing bits makes NaN equal to itself.

@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::net::UdpSocket;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// The maximum size of a datagram in bytes.
 const DATAGRAM_BYTES_MAX: usize = 1 << 16;
 
 pub struct UdpProxy {
@@ -30,7 +29,6 @@ impl UdpProxy {
         UdpProxy { at, blocked, generation, task }
     }
 
-    /// Blocks or unblocks all datagrams.
     pub fn set_blocked(&self, blocked: bool) {
         self.blocked.store(blocked, Relaxed);
     }

@@ -398,7 +398,6 @@ trait SignalBuffer {
     fn bytes(&self) -> usize;
     /// Returns the receive time of the oldest entry in Unix nanoseconds, or `None` if the buffer is empty.
     fn oldest(&self) -> Option<u64>;
-    /// Removes the oldest entry.
     fn drop_oldest(&mut self);
     /// Removes the oldest entry for lack of space, and counts it as evicted.
     fn evict_oldest(&mut self);

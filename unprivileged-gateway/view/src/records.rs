@@ -26,7 +26,6 @@ const HEADER: u32 = 1;
 /// The field number of a resource's scopes, and of a scope's records.
 const ITEMS: u32 = 2;
 
-/// The reason why an OTLP request is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DecodeError {
     #[error("{}", .0.text())]

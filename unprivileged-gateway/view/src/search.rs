@@ -12,7 +12,7 @@
 use regex::bytes::{Regex, RegexBuilder};
 
 const REGEX_BYTES_MAX: usize = 1 << 20;
-/// The last term takes the rest of the query.
+/// The maximum number of terms in a query. The last term takes the rest of the query.
 const TERMS_MAX: usize = 16;
 /// Shorter numbers occur in many ids, so they are matched against ids only as the sole term.
 const ID_DIGITS_MIN: usize = 6;

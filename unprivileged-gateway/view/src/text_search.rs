@@ -1,6 +1,5 @@
 //! Case-insensitive search. ASCII needs no copy; other patterns lowercase each line, which is about five times slower.
 
-/// The text to search for.
 pub(super) struct Needle {
     lower: String,
 }

@@ -3,7 +3,6 @@
 use super::responses::{intake_meta, request};
 use super::*;
 
-/// One open event stream, read event by event.
 struct Stream {
     socket: TcpStream,
     text: String,

@@ -37,7 +37,6 @@ impl<'a> Lexer<'a> {
         Position { file: self.file, byte: self.byte }
     }
 
-    /// Returns the next token and its position.
     pub(super) fn next(&mut self) -> Result<(Position, Token), SyntaxError> {
         self.skip()?;
         let (at, rest) = (self.here(), self.rest());

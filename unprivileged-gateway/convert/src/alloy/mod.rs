@@ -30,7 +30,6 @@ use targets::Tracker;
 /// The maximum number of components. The largest generated configurations have a few hundred.
 const COMPONENTS_MAX: usize = 1_000;
 
-/// The state of the conversion of one Alloy configuration.
 struct AlloyConversion<'a> {
     conversion: Conversion,
     graph: &'a Graph,

@@ -14,7 +14,6 @@ const DEPTH_MAX: usize = 64;
 /// The maximum number of settings and values in one file. The largest generated files have a few thousand.
 const VALUES_MAX: usize = 50_000;
 
-/// Reads one file.
 pub(super) fn parse(text: &str, file: usize) -> Result<Body, SyntaxError> {
     let mut lexer = Lexer::new(text, file);
     let (at, word) = lexer.next()?;
@@ -299,7 +298,6 @@ mod tests {
     use super::*;
     use crate::value::Piece;
 
-    /// Parses an expression and returns its value.
     fn value(text: &str) -> Value {
         let body = parse(&format!("a = {text}\n"), 0).unwrap_or_else(|error| panic!("{text}: {error:?}"));
         body.0[0].value.clone()

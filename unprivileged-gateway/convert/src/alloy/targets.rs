@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 const DEPTH_MAX: usize = 32;
 const STEPS_MAX: usize = 20_000;
 
-/// Where targets come from.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
     /// The targets are listed in the file.

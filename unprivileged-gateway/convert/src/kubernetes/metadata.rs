@@ -41,7 +41,6 @@ pub(crate) fn otlp_target(signal: &str) -> &'static str {
     }
 }
 
-/// The entries that have been collected so far.
 #[derive(Default)]
 pub(crate) struct PodMetadata(Vec<MetadataEntry>);
 
@@ -57,7 +56,6 @@ impl PodMetadata {
         self.0.iter().any(|entry| entry.name == name && entry.to.contains(POD_LOGS))
     }
 
-    /// Writes the entries into the configuration.
     pub(crate) fn write(&self, out: &mut Map) {
         for MetadataEntry { name, from, to } in &self.0 {
             let mut entry = Map::default();

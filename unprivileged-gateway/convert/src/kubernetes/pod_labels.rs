@@ -37,7 +37,7 @@ impl<'a> PodLabels<'a> {
         let mut objects = vec!["pod"];
         if let Some(attach) = discovery.below("attach_metadata") {
             objects.extend(["namespace", "node"].into_iter().filter(|key| conversion.flag(attach, key) == Some(true)));
-            // A rule that uses the other kinds is reported itself.
+            // Other kinds of metadata are not reported here, because each rule that uses one is reported.
             attach.body.mark_all_read();
         }
         PodLabels { objects, labels: BTreeMap::new() }

@@ -11,7 +11,6 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::relabel::Rule;
 use crate::value::{Text, Value};
 
-/// The purpose of a pod discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Logs,

@@ -20,7 +20,6 @@ pub(crate) type Tests = Vec<(String, String)>;
 pub(crate) const UNHIDDEN: &str =
     "the secrets that it redacted now reach the backends; add a `redact` stage to `process` before you switch";
 
-/// The action of a stage.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
     Drop(Tests),
@@ -183,7 +182,8 @@ pub(crate) fn all_except(words: &[String]) -> Option<String> {
         .then(|| others(&words.iter().map(String::as_str).collect::<Vec<_>>()))
 }
 
-/// At each character, a different text either ends, has another character, or has the same one and a different rest.
+/// Builds the expression for [`all_except`]. At each character, a different text either ends, has another character, or
+/// has the same one and a different rest.
 fn others(words: &[&str]) -> String {
     let mut firsts: Vec<char> = words.iter().filter_map(|word| word.chars().next()).collect();
     firsts.sort_unstable();

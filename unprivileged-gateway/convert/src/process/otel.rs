@@ -210,7 +210,7 @@ impl ProcessorContext<'_> {
         let one = singular(self.signal);
         let (mut failed, mut at, mut copies) = (0, part.at, false);
         let name = format!("{one}_statements");
-        // A later form has one block with a list for each signal.
+        // A newer syntax has one `statements` block with a list for each signal.
         let later =
             part.below("statements").into_iter().flat_map(|block| &block.body.0).filter(|entry| entry.name == one);
         for entry in part.body.0.iter().filter(|entry| entry.name == name).chain(later) {

@@ -5,7 +5,6 @@
 
 use super::{Tests, all_except, exactly, within};
 
-/// The effect of a statement.
 #[derive(Debug, PartialEq)]
 pub(super) enum Statement {
     Set(String, String),

@@ -142,7 +142,8 @@ impl SeriesEncoder {
                         record.parts.extend(parts);
                         dropped.into_iter().for_each(|(rule, count)| *record.dropped.entry(rule).or_default() += count);
                     }
-                    // As with late samples, their families are those of the other series.
+                    // Zeros are split like late samples, because the other series already provide their metric
+                    // families.
                     rounds.push((preceding, encoder.split(zeros, SplitOptions { once: true, late: true })?.parts));
                     Ok(())
                 })?;
@@ -204,7 +205,6 @@ impl SeriesEncoder {
     }
 }
 
-/// A request that is being filled.
 #[derive(Default)]
 struct OpenRequest {
     parts: Vec<TargetPart>,

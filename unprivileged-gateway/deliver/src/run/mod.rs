@@ -67,7 +67,7 @@ pub(crate) struct Setup {
     pub(crate) encoding: Encoding,
     pub(crate) sender: Arc<Sender>,
     pub(crate) options: retry::Options,
-    /// If it is set, it adapts the concurrency in `options`.
+    /// The adaptive limit, if any, which adjusts the concurrency in `options`.
     pub(crate) concurrency: Option<ConcurrencyLimit>,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) quarantine: QuarantineLog,

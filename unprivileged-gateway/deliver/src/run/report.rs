@@ -49,7 +49,8 @@ impl DestinationLoop {
         self.reported_at.map(|at| at + REPORT_EVERY)
     }
 
-    /// Without this, one failing record would keep all others of its batch from counting as sent.
+    /// Counts the settled records of unfinished batches, so that one failing record does not keep the others of its
+    /// batch from counting as sent.
     fn count_settled(&mut self) {
         // The engine does not hold all unfinished records of these batches.
         let deferred = self.deferred.iter().filter_map(|deferred| deferred.first_batch());

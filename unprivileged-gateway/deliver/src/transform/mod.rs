@@ -145,7 +145,7 @@ impl RecipientFilter<'_> {
             return None;
         }
         let (mut out, mut round_bytes) = (PushBatch::default(), 0);
-        // The two count their records differently, so they share no request.
+        // OTLP records and translated series are counted differently, so they never share a request.
         let mut open = [Content::Records, Content::TranslatedSeries].map(|content| Joined::new(self.kind(), content));
         while position.at < position.part.frames.end && round_bytes < PUSH_BYTES {
             let frame = &frames[position.at];

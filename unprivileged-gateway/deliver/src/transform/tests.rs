@@ -263,7 +263,7 @@ fn pod_attributes_are_added_and_an_oversized_request_is_split_between_resources(
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
     let filter = RecipientFilter { id: &id, signal: Signal::Traces, files: &labels };
-    // The second is 12 MB: several requests, and more than one round.
+    // The second frame has 12 MB, which needs several requests and more than one round.
     let frames = [traces(1, 2, 10), traces(2, 120, 100_000), traces(3, 1, 10)];
     let rounds = || {
         let mut position =

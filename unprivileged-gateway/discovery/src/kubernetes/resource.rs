@@ -16,7 +16,6 @@ pub(crate) trait KindVisitor {
 
 macro_rules! resources {
     ($($kind:ident => $cache:ident),* $(,)?) => {
-        /// A kind of object that can be watched.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub(crate) enum Resource {
             $($kind),*

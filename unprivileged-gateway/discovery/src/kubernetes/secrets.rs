@@ -155,7 +155,6 @@ impl crate::monitor::Secrets for SecretCache {
 /// The values of one object by key.
 pub(super) type Read = Result<BTreeMap<String, Secret>, ListWatchError>;
 
-/// Reads objects, several concurrently.
 pub(super) async fn read(
     client: &Client,
     places: BTreeMap<ObjectRef, BTreeSet<String>>,

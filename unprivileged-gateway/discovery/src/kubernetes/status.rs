@@ -12,7 +12,6 @@ use telemetry::kubernetes::{ApiState, KubernetesSnapshot, RejectedMonitor};
 /// How long `/-/ready` waits for the first list of pods.
 const FIRST_LIST_MAX: Duration = Duration::from_secs(10);
 
-/// The reason why a list or a watch failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListWatchError {
     /// The server responded with 404, because it does not know the kind (yet).
@@ -153,7 +152,6 @@ impl Status {
         self.0.lock().connecting = None;
     }
 
-    /// Records that connecting to `server` has begun.
     pub fn connecting(&self, server: &str) {
         let mut inner = self.0.lock();
         inner.snapshot.server = server.to_owned();

@@ -86,7 +86,6 @@ pub(super) struct Change<O> {
     pub(super) new: Option<Arc<O>>,
 }
 
-/// An event of a watch.
 #[derive(Clone, Debug)]
 pub(super) enum WatchEvent<O> {
     /// A complete list, which is sent at the start and whenever the watch had to restart.
@@ -136,7 +135,6 @@ impl<O: PartialEq> ObjectMap<O> {
     }
 }
 
-/// The parameters of one watch.
 #[derive(Clone)]
 pub(super) struct Watch {
     pub(super) client: Client,

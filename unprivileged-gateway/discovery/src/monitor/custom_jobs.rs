@@ -45,7 +45,6 @@ pub(crate) struct Translation<'a> {
     pub(super) notices: Vec<String>,
 }
 
-/// One source of a job's targets.
 pub(super) enum TargetSource {
     Listed(Vec<Arc<Labels>>),
     Role(RoleQuery),

@@ -44,7 +44,7 @@ pub(super) fn of_services(plan: &CompiledEndpoint, cluster: &Cluster) -> String 
     let services = || cluster.services.within(&plan.namespaces);
     let matching: Vec<&Service> =
         services().filter(|one| plan.label_selector.matches(&one.meta.labels)).map(|one| &**one).collect();
-    // The service that has the port got furthest, so its reason is the most useful.
+    // A service that has the port passed the most checks, so its reason is the most useful.
     let Some(service) = matching.iter().find(|service| has_port(plan, cluster, service)).or(matching.first()) else {
         let missing = none_matches("service", &cluster.services, &plan.label_selector, &plan.namespaces);
         return match services().find(|one| !one.selector.is_empty() && plan.label_selector.matches(&one.selector)) {

@@ -53,7 +53,7 @@ struct Parameter {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Targets {
-    /// It takes precedence over `ingress`.
+    /// Static targets take precedence over `ingress`.
     static_config: Option<StaticTargets>,
     ingress: Option<IngressTargets>,
 }

@@ -189,7 +189,6 @@ pub struct AttachMetadata {
     pub node: bool,
 }
 
-/// A name or a number.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
 pub enum Port {
@@ -280,7 +279,7 @@ pub struct ScrapeSpec {
     pub basic_auth: Option<BasicAuth>,
     pub authorization: Option<Authorization>,
     pub oauth2: Option<OAuth2>,
-    /// It takes precedence over `bearer_token_secret`.
+    /// The file takes precedence over `bearer_token_secret`.
     pub bearer_token_file: Option<String>,
     pub bearer_token_secret: Option<KeySelector>,
     pub tls_config: Option<TlsConfig>,

@@ -6,7 +6,6 @@
 use config::{Finding, Layer, Override, OverrideValue};
 use std::ffi::OsString;
 
-/// How an Alloy flag is translated.
 enum Translation {
     /// Sets a configuration key. Holds the key and the recommended replacement.
     Path(&'static str, &'static str),

@@ -29,7 +29,6 @@ pub(super) enum Component {
     StaticTargets,
     /// File-based service discovery.
     Files,
-    /// HTTP service discovery.
     HttpTargets,
     /// The statically configured targets of `profiles.pull`.
     ProfiledPrograms,
@@ -37,7 +36,7 @@ pub(super) enum Component {
     Kubernetes,
     /// The scrape loop. It tracks each target's series, so it is never restarted.
     Scrapes,
-    /// The loop that fetches profiles. It is never restarted either.
+    /// The loop that fetches profiles. It is never restarted.
     Pulls,
 }
 
@@ -63,7 +62,6 @@ impl fmt::Display for Component {
 }
 
 impl Component {
-    /// Returns the components that `config` enables.
     pub(super) fn enabled_in(config: &Config) -> BTreeSet<Component> {
         let has_destination = |signal| !destinations_of(config, signal).is_empty();
         let mut components: BTreeSet<Component> =

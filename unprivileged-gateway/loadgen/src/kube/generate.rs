@@ -3,9 +3,7 @@
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 
-/// The number of pods per service.
 pub const PODS_PER_SERVICE: usize = 10;
-/// The number of pods per node.
 pub const PODS_PER_NODE: usize = 50;
 
 /// The address of pod `at`, in 10.0.0.0/8.

@@ -76,7 +76,6 @@ async fn handle_request(request: Request<Incoming>, shared: Arc<Shared>) -> io::
     Ok(served.unwrap_or_else(|refused| status(&refused)))
 }
 
-/// The parts of a request's path.
 struct Path {
     api_version: String,
     plural: String,
@@ -169,7 +168,6 @@ impl Path {
     }
 }
 
-/// The query parameters of a list or a watch.
 struct Query {
     selector: Selector,
     limit: usize,

@@ -53,7 +53,6 @@ pub(super) fn refused(code: u16, reason: &'static str, message: impl Into<String
     Refused { code, reason, message: message.into() }
 }
 
-/// An object and its serialised JSON.
 #[derive(Debug)]
 pub struct StoredObject {
     pub value: Value,
@@ -107,7 +106,6 @@ pub struct Store {
     version: u64,
 }
 
-/// One page of a list.
 pub(super) struct Page {
     pub(super) items: Vec<Arc<StoredObject>>,
     /// The version from which a watch continues after the last page.

@@ -142,7 +142,6 @@ impl Sink {
         inspect(&self.shared.series.lock())
     }
 
-    /// Returns the received profiles.
     pub fn profiles(&self) -> profile::Profiles {
         self.shared.record.lock().profiles.clone()
     }

@@ -36,7 +36,6 @@ pub struct Ingested {
 /// The maximum number of `/ingest` requests that are kept.
 const INGESTED_MAX: usize = 1_000;
 
-/// The stored profiles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profiles {
     pub by_id: BTreeMap<String, Profile>,

@@ -38,7 +38,6 @@ impl RecordKind {
     }
 }
 
-/// Counters of one listener.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct ListenerCounts {
     /// The requests that were read completely, whatever the response.

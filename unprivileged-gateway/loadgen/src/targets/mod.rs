@@ -34,7 +34,6 @@ pub const COUNT_MAX: usize = 100_000;
 /// The listen backlog is large, because a starting scraper opens many connections at once.
 const BACKLOG: u32 = 4_096;
 
-/// The targets to simulate.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The port of all targets. 0 picks a free port.

@@ -64,7 +64,6 @@ impl Script {
         Ok(Script { name: name.to_owned(), steps })
     }
 
-    /// Returns the number of steps.
     pub fn count(&self) -> usize {
         self.steps.len()
     }

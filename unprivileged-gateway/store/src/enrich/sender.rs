@@ -180,7 +180,7 @@ impl<'a> PodFinder<'a> {
         if identity.may_come_from(pod) {
             return Ok(pod.clone());
         }
-        // The kubelet reports the id of a container that was restarted as late as the address of a new pod.
+        // The kubelet reports the new id of a restarted container with the same delay as the address of a new pod.
         self.needs_container |= Identity { container_id: "", ..*identity }.may_come_from(pod);
         Err(Attribution::OtherOrigin)
     }

@@ -13,7 +13,6 @@ use std::sync::Arc;
 const SERVICE: [&str; 3] =
     ["profiles.grafana.com/service_name", "pyroscope.io/service_name", "resource.opentelemetry.io/service.name"];
 
-/// A container's names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
     pub namespace: Arc<str>,

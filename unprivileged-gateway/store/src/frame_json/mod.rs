@@ -98,7 +98,6 @@ pub struct Line<'a> {
     contents: Contents,
 }
 
-/// One quarantined item, decoded.
 pub struct DecodedItem {
     /// The item's sequence number in the quarantine WAL.
     pub id: u64,
@@ -140,7 +139,6 @@ pub enum Payload {
     Otlp(otlp::Otlp),
     /// One scrape, or one request of remote write.
     Series(#[serde(serialize_with = "write_series")] Bytes),
-    /// A Loki push.
     Loki(loki::Push),
     Text(String),
     Frame(Box<Contents>),

@@ -60,7 +60,6 @@ impl DropRule {
     }
 }
 
-/// The destination's current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     pub state: DestinationState,

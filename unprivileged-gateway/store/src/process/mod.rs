@@ -59,7 +59,6 @@ impl ContinuedLine {
     }
 }
 
-/// The result of applying the stages to a frame.
 #[derive(Default)]
 pub struct ProcessedFrame {
     /// The modified frame, or `None` if it is unchanged.

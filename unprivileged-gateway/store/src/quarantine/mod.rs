@@ -74,7 +74,6 @@ impl Clone for SyncedFlag {
     }
 }
 
-/// An item to be quarantined.
 #[derive(Clone, Debug)]
 pub struct QuarantineItem {
     header: Header,

@@ -32,7 +32,6 @@ pub fn assembler(config: &Config, line_bytes: usize) -> LineAssembler {
     LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(space).unwrap_or(usize::MAX))
 }
 
-/// Returns the configured labels of log files.
 pub fn labels(config: &Config) -> Arc<FileLabels> {
     let logs = config.logs.clone().unwrap_or_default();
     Arc::new(FileLabels {

@@ -268,7 +268,6 @@ fn bounds_as_floats(labels: &Labels) -> Labels {
     labels
 }
 
-/// The result of a comparison.
 #[derive(Default)]
 pub(super) struct Verdict {
     pub(super) series: usize,

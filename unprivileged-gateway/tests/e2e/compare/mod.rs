@@ -30,7 +30,6 @@ const LIVE: usize = 4;
 struct Job {
     name: String,
     at: SocketAddr,
-    /// The number of scrapes to compare.
     scrapes: usize,
     /// Whether the values change over time, in which case only names and labels are compared.
     moving: bool,

@@ -24,7 +24,6 @@ pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout().lock(), "\n{line}");
 }
 
-/// Reads a number of rounds from an environment variable.
 pub fn rounds(variable: &str, default: u32) -> u32 {
     std::env::var(variable).ok().and_then(|v| v.parse().ok()).unwrap_or(default)
 }
@@ -42,12 +41,10 @@ pub fn free_port() -> u16 {
     ports.find(|port| TcpListener::bind(local(*port)).is_ok()).unwrap_or_else(|| panic!("no free port near {base}"))
 }
 
-/// Returns the loopback address with this port.
 pub fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// Returns the loopback address with a [`free_port`].
 pub fn free_address() -> SocketAddr {
     local(free_port())
 }

@@ -61,7 +61,6 @@ impl TargetWire {
     }
 }
 
-/// The marker type for the kind `EndpointSlice`.
 pub(crate) struct EndpointSlices;
 
 impl Kind for EndpointSlices {
@@ -123,7 +122,6 @@ struct AddressWire {
     target_ref: Option<TargetWire>,
 }
 
-/// The marker type for the kind `Endpoints`.
 pub(crate) struct Endpoints;
 
 impl Kind for Endpoints {

@@ -49,7 +49,6 @@ struct Path {
     path: String,
 }
 
-/// The marker type for the kind `Ingress`.
 pub(crate) struct Ingresses;
 
 impl Kind for Ingresses {

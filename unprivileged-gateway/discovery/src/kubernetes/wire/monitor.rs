@@ -18,7 +18,6 @@ pub(crate) struct MonitorWire {
     spec: Value,
 }
 
-/// The marker type for the kind `ServiceMonitor`.
 pub(crate) struct ServiceMonitors;
 
 impl Kind for ServiceMonitors {
@@ -35,7 +34,6 @@ impl Kind for ServiceMonitors {
     }
 }
 
-/// The marker type for the kind `PodMonitor`.
 pub(crate) struct PodMonitors;
 
 impl Kind for PodMonitors {
@@ -52,7 +50,6 @@ impl Kind for PodMonitors {
     }
 }
 
-/// The marker type for the kind `Probe`.
 pub(crate) struct Probes;
 
 impl Kind for Probes {
@@ -69,7 +66,6 @@ impl Kind for Probes {
     }
 }
 
-/// The marker type for the kind `ScrapeConfig`.
 pub(crate) struct ScrapeConfigs;
 
 impl Kind for ScrapeConfigs {

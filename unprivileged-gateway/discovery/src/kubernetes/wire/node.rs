@@ -53,7 +53,6 @@ struct DaemonEndpoint {
     port: i64,
 }
 
-/// The marker type for the kind `Node`.
 pub(crate) struct Nodes;
 
 impl Kind for Nodes {

@@ -123,7 +123,6 @@ fn container(wire: ContainerWire, init: bool, statuses: &mut [ContainerStatusWir
     }
 }
 
-/// The marker type for the kind `Pod`.
 pub(crate) struct Pods;
 
 impl Kind for Pods {

@@ -4,7 +4,6 @@ use super::{Kind, MetadataOnly, ObjectMetadata};
 use crate::objects::{Namespace, PodOwner};
 use pods::object::Meta;
 
-/// The marker type for the kind `Namespace`.
 pub(crate) struct Namespaces;
 
 impl Kind for Namespaces {
@@ -29,7 +28,6 @@ fn pod_owner(wire: MetadataOnly) -> (ObjectMetadata, PodOwner) {
     (metadata, PodOwner { meta, controller })
 }
 
-/// The marker type for the kind `ReplicaSet`.
 pub(crate) struct ReplicaSets;
 
 impl Kind for ReplicaSets {
@@ -44,7 +42,6 @@ impl Kind for ReplicaSets {
     }
 }
 
-/// The marker type for the kind `Job`.
 pub(crate) struct Jobs;
 
 impl Kind for Jobs {

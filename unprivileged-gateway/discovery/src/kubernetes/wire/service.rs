@@ -54,7 +54,6 @@ struct LoadBalancerAddress {
     ip: String,
 }
 
-/// The marker type for the kind `Service`.
 pub(crate) struct Services;
 
 impl Kind for Services {

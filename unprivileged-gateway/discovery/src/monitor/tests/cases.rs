@@ -205,7 +205,6 @@ fn a_rotated_secret_changes_the_settings_and_no_target() {
     assert!(Arc::ptr_eq(&first.targets[0], &second.targets[0]) && Arc::ptr_eq(&second, &third));
 }
 
-/// Denies access to all local files.
 struct NoFiles;
 
 impl Secrets for NoFiles {

@@ -50,7 +50,6 @@ impl Failure {
 
 enum CommandError {
     Failed(Failure),
-    /// The output could not be written.
     Output(io::Error),
 }
 
@@ -74,7 +73,6 @@ pub fn run(loaded: &Loaded, command: &WalCommand) -> ExitCode {
     run_with_output(loaded, command, &mut out, &mut Escaping(io::stderr().lock())).into()
 }
 
-/// Runs a command with the given output streams.
 pub fn run_with_output(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     let result = perform(loaded, command, out, err).and_then(|exit| Ok(out.flush().map(|()| exit)?));
     match result {

@@ -24,7 +24,6 @@ const STREAMS_MAX: usize = 1 << 20;
 const NAMED_MAX: usize = 10;
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// One stream of a push.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stream<'a> {
     /// The labels as they were sent.
@@ -39,7 +38,6 @@ pub(super) struct Entry<'a> {
     pub(super) metadata: Vec<(Cow<'a, str>, Cow<'a, str>)>,
 }
 
-/// The result of a push.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Verdict {
     /// The HTTP status of the error, or 0 for success.
