@@ -181,7 +181,9 @@ async fn failing_records_can_be_set_aside_and_at_most_drops_the_oldest() {
     for round in 1..5 {
         feeder.feed(&PLAN, round).await;
     }
-    eventually_async("a request fails again", TIMEOUT, || feeder.destination().health().suspects.is_some()).await;
+    // The receiver may count as down by now. Then only trials are sent, and they name no suspects.
+    let before = requests(&sink);
+    eventually_async("the new rounds are tried", TIMEOUT, || requests(&sink) > before).await;
     let next = feeder.next_seq();
     feeder.destination().drop_below(next - u64::from(2 * PLAN.targets), store::DropRule::AtMost);
     eventually_async("the oldest records are dropped", TIMEOUT, || feeder.ledger().waiting.records == 2 * all).await;

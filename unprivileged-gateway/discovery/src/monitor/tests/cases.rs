@@ -75,7 +75,7 @@ fn an_invalid_endpoint_is_rejected_alone_with_a_reason() {
     assert_eq!((problem(0), problem(6)), ((2, String::new()), (2, String::new())));
     for (index, expected) in [
         (1, "`interval: soon` is not a valid duration"),
-        (2, "`relabelings`: rule 2: the regex `(` has a ( that is never closed"),
+        (2, "`relabelings`: rule 2: the regex `(` has an unclosed ("),
         (3, "cannot parse the endpoint"),
         (4, "`basicAuth.username`: there is no key `u` in the Secret `s`"),
         (5, "`metricRelabelings`: rule 1: `frob` is not a valid action"),

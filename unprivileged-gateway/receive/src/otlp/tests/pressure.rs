@@ -154,14 +154,19 @@ async fn a_blocked_intake_slows_senders_and_memory_stays_bounded() -> Outcome {
     }
     // Requests without memory are refused while the intake is still blocked.
     let (mut refused, mut accepted, mut peak) = (0, 0, 0);
-    while let Ok(Some(call)) = tokio::time::timeout(Duration::from_millis(1500), calls.join_next()).await {
-        assert!(call?.is_err(), "a request was accepted while the intake was blocked");
-        refused += 1;
+    let mut offers = listeners.intake.offers();
+    while *offers.borrow_and_update() + refused < 30 {
+        tokio::select! {
+            Some(call) = calls.join_next() => {
+                assert!(call?.is_err(), "a request was accepted while the intake was blocked");
+                refused += 1;
+            }
+            changed = offers.changed() => changed?,
+        }
         peak = peak.max(listeners.budget.used());
     }
     assert!(peak <= budget, "{peak} bytes held with a budget of {budget}");
-    let held = *listeners.intake.offers().borrow();
-    assert_eq!(held + refused, 30);
+    let held = *offers.borrow();
     assert!((3..=16).contains(&held), "{held} requests of half a MiB in a budget of 8 MiB");
     listeners.intake.open(true);
     while let Some(call) = calls.join_next().await {
