@@ -40,7 +40,7 @@ images:
 # -- Destinations for both workloads, in the form of `send` in the gateway's configuration. An entry with the same kind
 # and name in `gateway.config.send` or `collector.config.send` replaces it for that workload. A `remote_write` receiver
 # needs an out-of-order window.
-# @schema { $ref: "#/definitions/Send" }
+# @schema { $ref: "#/definitions/Destinations" }
 send: {}
 
 # -- Labels and annotations of pods, namespaces and nodes that both workloads add to their records, in the form of

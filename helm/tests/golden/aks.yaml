@@ -4,20 +4,20 @@ Applications send OTLP to
     bulkhead.telemetry.svc:4317  (otlp-grpc)
     bulkhead.telemetry.svc:4318  (otlp-http)
 
-The page:
+To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead-ui 12345:http-metrics
     echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
 
-Who belongs to the cluster, over the same port-forward:
+To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-The collectors read the nodes' logs and processes, which takes the Pod Security level `privileged`:
+The collectors read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
-Each probe logs what its node lacks for profiles:
+If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
 
-The receiver of remote_write needs an out-of-order window that is longer than its longest outage. Without one, it rejects
+The remote_write receiver needs an out-of-order window that is longer than its longest outage. Without one, it rejects
 part of the backlog after scaling or a restart, and those samples go to quarantine. In Prometheus' configuration:
     storage: { tsdb: { out_of_order_time_window: 1h } }
 
@@ -25,7 +25,7 @@ The identity 00000000-0000-0000-0000-000000000000 needs a federated credential f
     system:serviceaccount:telemetry:bulkhead
     system:serviceaccount:telemetry:bulkhead-collector
 
-No registry is set (global.imageRegistry): the nodes must already hold bulkhead-gateway:0.1.0 and bulkhead-probe:0.1.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.3.0 and bulkhead-probe:0.3.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -36,9 +36,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -189,9 +189,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -204,9 +204,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -223,7 +223,7 @@ spec:
           value: telemetry
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -231,7 +231,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -248,7 +248,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -256,7 +256,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -291,9 +291,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     fleet:
@@ -348,9 +348,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
 ---
@@ -362,9 +362,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ namespaces, nodes, pods ], verbs: [ list, watch ] }
 ---
@@ -376,9 +376,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -390,9 +390,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -412,9 +412,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -429,19 +429,19 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
         azure.workload.identity/use: "true"
       annotations:
         checksum/config: 371b7f214ef1b10c46ffa31e3ce42f7184a197ad73c1d13e61c8964654a57f38
         azure.workload.identity/skip-containers: prepare;probe
     spec:
       serviceAccountName: bulkhead-collector
-      # The gateway gets a token below; the probe, which has privileges, gets none.
+      # Only the gateway gets a token, through a volume below. The privileged probe gets none.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Whose stack a sample is: the probe reads /proc of every process.
+      # The probe reads /proc of every process to attribute stack samples.
       hostPID: true
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -462,9 +462,9 @@ spec:
                 values:
                 - virtual-kubelet
       initContainers:
-        # Folders on the node belong to user 0; each process gets one of its own. It has one capability and ends before the others start.
+        # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -480,11 +480,11 @@ spec:
             capabilities: { drop: [ ALL ], add: [ CHOWN ] }
           volumeMounts:
             - { name: state, mountPath: /state }
-            # This one setting, and nothing else below /proc/sys.
+            # Only this one setting is mounted from /proc/sys.
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -519,7 +519,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -606,9 +606,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000000
 ---
@@ -620,9 +620,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ namespaces, nodes, pods ], verbs: [ list, watch ] }
   - { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] }
@@ -636,9 +636,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -650,9 +650,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -667,9 +667,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -682,9 +682,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     cluster:
@@ -788,9 +788,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -856,9 +856,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   parentRefs:
     - name: internal
@@ -876,11 +876,11 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
-    # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would refuse.
+    # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would reject.
     validations.keda.sh/hpa-ownership: "false"
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: bulkhead }
@@ -889,7 +889,7 @@ spec:
   advanced:
     horizontalPodAutoscalerConfig:
       behavior:
-        # One at a time: a replica that leaves hands over what it holds, and the next one should not be the one that took it.
+        # Remove one replica at a time, so that a backlog is not handed over to a replica that is leaving too.
         scaleDown:
           stabilizationWindowSeconds: 300
           policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
@@ -913,9 +913,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   minAvailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -935,9 +935,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     service.beta.kubernetes.io/azure-load-balancer-internal: "true"
     service.beta.kubernetes.io/port_4318_health-probe_protocol: Tcp
@@ -961,9 +961,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     app.kubernetes.io/name: bulkhead
@@ -972,7 +972,7 @@ spec:
   ports:
     - { name: http-metrics, port: 12345, targetPort: http-metrics, protocol: TCP }
 ---
-# How replicas find each other, before they are ready: each address separately.
+# A headless Service through which replicas discover each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -981,9 +981,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -1005,9 +1005,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -1015,9 +1015,9 @@ spec:
       app.kubernetes.io/instance: bulkhead
       app.kubernetes.io/component: gateway
   serviceName: bulkhead-cluster
-  # Replicas do not wait for each other: each has its own volume, and they meet whenever they come.
+  # Replicas can start in any order, because each has its own volume and joins the cluster by itself.
   podManagementPolicy: Parallel
-  # What a replica had not sent waits on its volume until the same replica comes back.
+  # An undelivered backlog stays on the volume until the same replica starts again.
   persistentVolumeClaimRetentionPolicy: { whenScaled: Retain, whenDeleted: Retain }
   volumeClaimTemplates:
     - metadata: { name: storage }
@@ -1031,15 +1031,15 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
         azure.workload.identity/use: "true"
       annotations:
         checksum/config: 22d650878466147d324b95ffe072d1871e476d4d99f394911d10244fe14b4ab7
     spec:
       serviceAccountName: bulkhead
-      # Variables of a Service called bulkhead would look like settings.
+      # The environment variables of a Service named bulkhead would be mistaken for settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 35
       securityContext:
@@ -1066,7 +1066,7 @@ spec:
           whenUnsatisfiable: DoNotSchedule
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -1138,9 +1138,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -1161,9 +1161,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:

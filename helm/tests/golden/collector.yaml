@@ -1,13 +1,13 @@
 ---
 # templates/NOTES.txt
-The collectors read the nodes' logs and processes, which takes the Pod Security level `privileged`:
+The collectors read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
-Each probe logs what its node lacks for profiles:
+If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
 
-No backend is set (send): what comes in is shown on the page for some minutes, and goes nowhere else.
+No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-No registry is set (global.imageRegistry): the nodes must already hold bulkhead-gateway:0.1.0 and bulkhead-probe:0.1.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.3.0 and bulkhead-probe:0.3.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -18,9 +18,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -57,9 +57,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -72,9 +72,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -97,7 +97,7 @@ spec:
                 - virtual-kubelet
       containers:
         - name: collector
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -105,7 +105,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -136,9 +136,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     http:
@@ -171,9 +171,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -183,9 +183,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -197,9 +197,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -211,9 +211,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -233,9 +233,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -250,17 +250,17 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
       annotations:
         checksum/config: 91ac66b49eecd432957a3ac7070e4bf6017aeac1de038ce6856d91ed5b1e3b31
     spec:
       serviceAccountName: bulkhead-collector
-      # The gateway gets a token below; the probe, which has privileges, gets none.
+      # Only the gateway gets a token, through a volume below. The privileged probe gets none.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Whose stack a sample is: the probe reads /proc of every process.
+      # The probe reads /proc of every process to attribute stack samples.
       hostPID: true
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -281,9 +281,9 @@ spec:
                 values:
                 - virtual-kubelet
       initContainers:
-        # Folders on the node belong to user 0; each process gets one of its own. It has one capability and ends before the others start.
+        # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -299,11 +299,11 @@ spec:
             capabilities: { drop: [ ALL ], add: [ CHOWN ] }
           volumeMounts:
             - { name: state, mountPath: /state }
-            # This one setting, and nothing else below /proc/sys.
+            # Only this one setting is mounted from /proc/sys.
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -338,7 +338,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

@@ -4,21 +4,22 @@ Applications send OTLP to
     bulkhead.telemetry.svc:4317  (otlp-grpc)
     bulkhead.telemetry.svc:4318  (otlp-http)
 
-The page:
+To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-It cannot be opened: its token is on the volume only. Make a Secret with the keys cluster-key and page-token, and set existingSecret to its name.
+The web UI is not accessible, because its token exists only on the volume. Create a Secret with the keys cluster-key and
+page-token, and set existingSecret to its name.
 
-No cluster: each replica scrapes all targets, and one that leaves hands nothing over.
+Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
 
-The collectors read the nodes' logs and processes, which takes the Pod Security level `privileged`:
+The collectors read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
-Each probe logs what its node lacks for profiles:
+If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
 Ubuntu nodes deliver no profiles until you set collector.perfEventParanoid=2.
 
-No backend is set (send): what comes in is shown on the page for some minutes, and goes nowhere else.
+No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-No registry is set (global.imageRegistry): the nodes must already hold bulkhead-gateway:0.1.0 and bulkhead-probe:0.1.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.3.0 and bulkhead-probe:0.3.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -29,9 +30,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -94,9 +95,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -109,9 +110,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -123,7 +124,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -131,7 +132,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -148,7 +149,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -156,7 +157,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -191,9 +192,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     http:
@@ -226,9 +227,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -238,9 +239,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -252,9 +253,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -266,9 +267,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -288,9 +289,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -305,17 +306,17 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
       annotations:
         checksum/config: 8ded000a454f85f2e7e230eddabf8cc5d6acb43ebdf112b8eea41ea24bdc5dcb
     spec:
       serviceAccountName: bulkhead-collector
-      # The gateway gets a token below; the probe, which has privileges, gets none.
+      # Only the gateway gets a token, through a volume below. The privileged probe gets none.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Whose stack a sample is: the probe reads /proc of every process.
+      # The probe reads /proc of every process to attribute stack samples.
       hostPID: true
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -336,9 +337,9 @@ spec:
                 values:
                 - virtual-kubelet
       initContainers:
-        # Folders on the node belong to user 0; each process gets one of its own. It has one capability and ends before the others start.
+        # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -355,7 +356,7 @@ spec:
             - { name: state, mountPath: /state }
       containers:
         - name: probe
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -390,7 +391,7 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -465,9 +466,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -477,9 +478,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
 ---
@@ -491,9 +492,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -506,9 +507,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     http:
@@ -546,9 +547,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -575,9 +576,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: bulkhead }
   minReplicas: 2
@@ -588,7 +589,7 @@ spec:
     - type: Resource
       resource: { name: memory, target: { type: Utilization, averageUtilization: 80 } }
   behavior:
-    # One at a time: a replica that leaves hands over what it holds, and the next one should not be the one that took it.
+    # Remove one replica at a time, so that a backlog is not handed over to a replica that is leaving too.
     scaleDown:
       stabilizationWindowSeconds: 300
       policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
@@ -601,9 +602,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   maxUnavailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -623,9 +624,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -637,7 +638,7 @@ spec:
     - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
     - { name: otlp-http, port: 4318, targetPort: otlp-http, protocol: TCP, appProtocol: http }
 ---
-# How replicas find each other, before they are ready: each address separately.
+# A headless Service through which replicas discover each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -646,9 +647,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -666,9 +667,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -676,9 +677,9 @@ spec:
       app.kubernetes.io/instance: bulkhead
       app.kubernetes.io/component: gateway
   serviceName: bulkhead-cluster
-  # Replicas do not wait for each other: each has its own volume, and they meet whenever they come.
+  # Replicas can start in any order, because each has its own volume and joins the cluster by itself.
   podManagementPolicy: Parallel
-  # What a replica had not sent waits on its volume until the same replica comes back.
+  # An undelivered backlog stays on the volume until the same replica starts again.
   persistentVolumeClaimRetentionPolicy: { whenScaled: Retain, whenDeleted: Retain }
   volumeClaimTemplates:
     - metadata: { name: storage }
@@ -691,14 +692,14 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
       annotations:
         checksum/config: 576ed87a626f8963df8019429e1e185256e49b4fe7d78287a6e31fcc4506e332
     spec:
       serviceAccountName: bulkhead
-      # Variables of a Service called bulkhead would look like settings.
+      # The environment variables of a Service named bulkhead would be mistaken for settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 35
       securityContext:
@@ -728,7 +729,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

@@ -4,15 +4,16 @@ Applications send OTLP to
     bulkhead.telemetry.svc:4317  (otlp-grpc)
     bulkhead.telemetry.svc:4318  (otlp-http)
 
-The page:
+To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-It cannot be opened: its token is on the volume only. Make a Secret with the keys cluster-key and page-token, and set existingSecret to its name.
+The web UI is not accessible, because its token exists only on the volume. Create a Secret with the keys cluster-key and
+page-token, and set existingSecret to its name.
 
-No cluster: each replica scrapes all targets, and one that leaves hands nothing over.
+Clustering is disabled. Each replica scrapes all targets, and a replica that leaves does not hand over its backlog.
 
-No backend is set (send): what comes in is shown on the page for some minutes, and goes nowhere else.
+No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-No registry is set (global.imageRegistry): the nodes must already hold bulkhead-gateway:0.1.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.3.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -23,9 +24,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -70,9 +71,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -85,9 +86,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -99,7 +100,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -107,7 +108,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -128,7 +129,7 @@ spec:
           projected:
             sources:
               - configMap: { name: bulkhead-check, items: [ { key: gateway.yaml, path: 10-chart.yaml } ] }
-              # One that comes with this very release is not there yet.
+              # The ConfigMap does not exist yet if this release creates it.
               - configMap: { name: bulkhead-extra, optional: true }
 ---
 # templates/extra.yaml
@@ -149,9 +150,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -161,9 +162,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ endpoints, namespaces, nodes, pods, services ], verbs: [ list, watch ] }
   - { apiGroups: [ "discovery.k8s.io" ], resources: [ endpointslices ], verbs: [ list, watch ] }
@@ -181,9 +182,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -196,9 +197,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     http:
@@ -240,9 +241,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -254,7 +255,7 @@ spec:
     - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
     - { name: otlp-http, port: 4318, targetPort: otlp-http, protocol: TCP, appProtocol: http }
 ---
-# How replicas find each other, before they are ready: each address separately.
+# A headless Service through which replicas discover each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -263,9 +264,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -283,9 +284,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   replicas: 1
   selector:
@@ -294,7 +295,7 @@ spec:
       app.kubernetes.io/instance: bulkhead
       app.kubernetes.io/component: gateway
   serviceName: bulkhead-cluster
-  # Replicas do not wait for each other: each has its own volume, and they meet whenever they come.
+  # Replicas can start in any order, because each has its own volume and joins the cluster by itself.
   podManagementPolicy: Parallel
   template:
     metadata:
@@ -302,14 +303,14 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
       annotations:
         checksum/config: 7baa7194bbf083cde9e0b353bc8424e7f8a0c7643498abdd8c6c316e67c23491
     spec:
       serviceAccountName: bulkhead
-      # Variables of a Service called bulkhead would look like settings.
+      # The environment variables of a Service named bulkhead would be mistaken for settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 35
       securityContext:
@@ -322,7 +323,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

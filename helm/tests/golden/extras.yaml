@@ -6,21 +6,21 @@ Applications send OTLP to
 Prometheus writes to
     bulkhead.telemetry.svc:9201/api/v1/write
 
-The page:
+To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
     echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
-Who belongs to the cluster, over the same port-forward:
+To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-The collectors read the nodes' logs and processes, which takes the Pod Security level `privileged`:
+The collectors read the nodes' logs and processes, which requires the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged --overwrite
-Each probe logs what its node lacks for profiles:
+If a node cannot be profiled, its probe logs the reason:
     kubectl -n telemetry logs -l app.kubernetes.io/instance=bulkhead,app.kubernetes.io/component=collector -c probe --prefix --tail=-1
 
-No backend is set (send): what comes in is shown on the page for some minutes, and goes nowhere else.
+No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-No registry is set (global.imageRegistry): the nodes must already hold bulkhead-gateway:0.1.0 and bulkhead-probe:0.1.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.3.0 and bulkhead-probe:0.3.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -31,9 +31,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -116,9 +116,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -131,9 +131,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -145,7 +145,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -156,7 +156,7 @@ spec:
           envFrom:
             - secretRef:
                 name: site
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -173,7 +173,7 @@ spec:
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -181,7 +181,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -216,9 +216,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     http:
@@ -259,9 +259,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -271,9 +271,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
   - apiGroups:
@@ -291,9 +291,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead-collector" }
 subjects: [ { kind: ServiceAccount, name: bulkhead-collector, namespace: telemetry } ]
 ---
@@ -306,9 +306,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   internalTrafficPolicy: Local
   selector:
@@ -326,9 +326,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -350,9 +350,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: collector
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -367,17 +367,17 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: collector
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
       annotations:
         checksum/config: c45afbe17786ce45e317e26a8d76dae0e5637184e950628b2baff1a0cf555666
     spec:
       serviceAccountName: bulkhead-collector
-      # The gateway gets a token below; the probe, which has privileges, gets none.
+      # Only the gateway gets a token, through a volume below. The privileged probe gets none.
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Whose stack a sample is: the probe reads /proc of every process.
+      # The probe reads /proc of every process to attribute stack samples.
       hostPID: true
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -400,9 +400,9 @@ spec:
                 values:
                 - virtual-kubelet
       initContainers:
-        # Folders on the node belong to user 0; each process gets one of its own. It has one capability and ends before the others start.
+        # Host directories belong to root, so this container gives the probe and the gateway one directory each.
         - name: prepare
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - prepare
@@ -418,11 +418,11 @@ spec:
             capabilities: { drop: [ ALL ], add: [ CHOWN ] }
           volumeMounts:
             - { name: state, mountPath: /state }
-            # This one setting, and nothing else below /proc/sys.
+            # Only this one setting is mounted from /proc/sys.
             - { name: perf-event-paranoid, mountPath: /node/perf_event_paranoid }
       containers:
         - name: probe
-          image: bulkhead-probe:0.1.0
+          image: bulkhead-probe:0.3.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -461,7 +461,7 @@ spec:
               name: azure
               readOnly: true
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -553,9 +553,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -565,9 +565,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
   - nonResourceURLs:
@@ -583,9 +583,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -597,9 +597,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -614,9 +614,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -629,9 +629,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     cluster:
@@ -681,9 +681,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -727,9 +727,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: bulkhead }
   minReplicas: 2
@@ -738,7 +738,7 @@ spec:
     - type: Pods
       pods: { metric: { name: bulkhead_backlog_seconds }, target: { type: AverageValue, averageValue: "20" } }
   behavior:
-    # One at a time: a replica that leaves hands over what it holds, and the next one should not be the one that took it.
+    # Remove one replica at a time, so that a backlog is not handed over to a replica that is leaving too.
     scaleDown:
       stabilizationWindowSeconds: 300
       policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
@@ -751,9 +751,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   maxUnavailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -773,12 +773,12 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   type: ClusterIP
-  # Each replica has a queue of its own, so the samples of a series stay in order only if their sender stays with one.
+  # Each replica has its own WAL, so a series stays in order only if its sender stays with one replica.
   sessionAffinity: ClientIP
   selector:
     app.kubernetes.io/name: bulkhead
@@ -791,7 +791,7 @@ spec:
     - { name: remote-write, port: 9201, targetPort: remote-write, protocol: TCP, appProtocol: http }
     - { name: extra-edge, port: 4319, targetPort: extra-edge, protocol: UDP }
 ---
-# How replicas find each other, before they are ready: each address separately.
+# A headless Service through which replicas discover each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -800,9 +800,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -824,9 +824,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -834,9 +834,9 @@ spec:
       app.kubernetes.io/instance: bulkhead
       app.kubernetes.io/component: gateway
   serviceName: bulkhead-cluster
-  # Replicas do not wait for each other: each has its own volume, and they meet whenever they come.
+  # Replicas can start in any order, because each has its own volume and joins the cluster by itself.
   podManagementPolicy: Parallel
-  # What a replica had not sent waits on its volume until the same replica comes back.
+  # An undelivered backlog stays on the volume until the same replica starts again.
   persistentVolumeClaimRetentionPolicy: { whenScaled: Retain, whenDeleted: Retain }
   volumeClaimTemplates:
     - metadata: { name: storage }
@@ -849,14 +849,14 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
       annotations:
         checksum/config: 6cd5d881f25cd1b57ff4b4c80e9eaa7b324e669b303a2f1a4b7e4e29624a8383
     spec:
       serviceAccountName: bulkhead
-      # Variables of a Service called bulkhead would look like settings.
+      # The environment variables of a Service named bulkhead would be mistaken for settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 35
       securityContext:
@@ -886,7 +886,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:
@@ -963,9 +963,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -990,9 +990,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: monitoring
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:

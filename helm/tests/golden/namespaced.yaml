@@ -4,17 +4,17 @@ Applications send OTLP to
     bulkhead.telemetry.svc:4317  (otlp-grpc)
     bulkhead.telemetry.svc:4318  (otlp-http)
 
-The page:
+To open the web UI:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
     echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 Within the cluster, this token is sent without TLS until you set gateway.config.http.tls.
 
-Who belongs to the cluster, over the same port-forward:
+To list the cluster's members through the same port-forward:
     curl -s http://localhost:12345/api/v0/web/peers
 
-No backend is set (send): what comes in is shown on the page for some minutes, and goes nowhere else.
+No destination is configured in `send`. Received data is shown in the web UI for a few minutes, but is not forwarded.
 
-No registry is set (global.imageRegistry): the nodes must already hold bulkhead-gateway:0.1.0.
+global.imageRegistry is not set, so the nodes must already have bulkhead-gateway:0.3.0.
 ---
 # templates/check.yaml
 apiVersion: v1
@@ -25,9 +25,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -89,9 +89,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: check
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -104,9 +104,9 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: check
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
@@ -118,7 +118,7 @@ spec:
         kubernetes.io/os: linux
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:
@@ -126,7 +126,7 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # Its output is shown by `kubectl describe pod` too.
+          # This makes `kubectl describe pod` show the error too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
@@ -157,9 +157,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -170,9 +170,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ endpoints, pods, services ], verbs: [ list, watch ] }
   - { apiGroups: [ "discovery.k8s.io" ], resources: [ endpointslices ], verbs: [ list, watch ] }
@@ -188,9 +188,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -203,9 +203,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   - { apiGroups: [ "" ], resources: [ endpoints, pods, services ], verbs: [ list, watch ] }
 ---
@@ -218,9 +218,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -232,9 +232,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 rules:
   # Replicas find each other through the API, which knows a new address before the DNS cache does.
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list ] }
@@ -249,9 +249,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: bulkhead }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
@@ -264,9 +264,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
     cluster:
@@ -325,9 +325,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   podSelector:
     matchLabels:
@@ -367,9 +367,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: bulkhead }
   minReplicas: 2
@@ -380,7 +380,7 @@ spec:
     - type: Resource
       resource: { name: memory, target: { type: Utilization, averageUtilization: 80 } }
   behavior:
-    # One at a time: a replica that leaves hands over what it holds, and the next one should not be the one that took it.
+    # Remove one replica at a time, so that a backlog is not handed over to a replica that is leaving too.
     scaleDown:
       stabilizationWindowSeconds: 300
       policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
@@ -393,9 +393,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   maxUnavailable: 1
   # A replica that is not ready must not block the upgrade of its node.
@@ -415,9 +415,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   type: ClusterIP
   selector:
@@ -429,7 +429,7 @@ spec:
     - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
     - { name: otlp-http, port: 4318, targetPort: otlp-http, protocol: TCP, appProtocol: http }
 ---
-# How replicas find each other, before they are ready: each address separately.
+# A headless Service through which replicas discover each other, even before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -438,9 +438,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -462,9 +462,9 @@ metadata:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: bulkhead-0.1.0
+    helm.sh/chart: bulkhead-0.3.0
 spec:
   selector:
     matchLabels:
@@ -472,9 +472,9 @@ spec:
       app.kubernetes.io/instance: bulkhead
       app.kubernetes.io/component: gateway
   serviceName: bulkhead-cluster
-  # Replicas do not wait for each other: each has its own volume, and they meet whenever they come.
+  # Replicas can start in any order, because each has its own volume and joins the cluster by itself.
   podManagementPolicy: Parallel
-  # What a replica had not sent waits on its volume until the same replica comes back.
+  # An undelivered backlog stays on the volume until the same replica starts again.
   persistentVolumeClaimRetentionPolicy: { whenScaled: Retain, whenDeleted: Retain }
   volumeClaimTemplates:
     - metadata: { name: storage }
@@ -487,14 +487,14 @@ spec:
         app.kubernetes.io/name: bulkhead
         app.kubernetes.io/instance: bulkhead
         app.kubernetes.io/component: gateway
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: bulkhead-0.1.0
+        helm.sh/chart: bulkhead-0.3.0
       annotations:
         checksum/config: bb2bf227d031fcad303c172dbcbae84ff8050d16f4fe7da1a001e03cfaff0cf0
     spec:
       serviceAccountName: bulkhead
-      # Variables of a Service called bulkhead would look like settings.
+      # The environment variables of a Service named bulkhead would be mistaken for settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 35
       securityContext:
@@ -524,7 +524,7 @@ spec:
               app.kubernetes.io/component: gateway
       containers:
         - name: gateway
-          image: bulkhead-gateway:0.1.0
+          image: bulkhead-gateway:0.3.0
           imagePullPolicy: IfNotPresent
           args: [ run, -c, /etc/bulkhead/config ]
           env:

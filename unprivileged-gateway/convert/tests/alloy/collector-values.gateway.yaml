@@ -24,6 +24,6 @@ collector:
           url: "http://pyroscope.monitoring.svc:4040"
     local_view: null
 
-# the other half of the chart; convert the values of the other release for it
+# the chart's other workload; convert the values of your other Alloy release to configure it
 gateway:
   enabled: false

@@ -18,7 +18,7 @@ gateway:
       otlp:
         grpc: "0.0.0.0:4317"
         http: "0.0.0.0:4318"
-        # as before: every client that reaches these ports may send
+        # as before, any client that reaches these ports may send
         auth: none
     scrape:
       # prometheus.operator.servicemonitors.default
@@ -75,7 +75,7 @@ gateway:
         default:
           url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
           tenant: demo
-          # otelcol.exporter.loki.default: as it wrote OTLP logs; without this key the line is the record's body
+          # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
           line: alloy_json
           external_labels:
             cluster: demo
@@ -122,7 +122,7 @@ gateway:
       tolerationSeconds: 300
   secrets: [ from-alloy ]
 
-# the other half of the chart; convert the values of the other release for it
+# the chart's other workload; convert the values of your other Alloy release to configure it
 collector:
   enabled: false
 

@@ -1,6 +1,6 @@
 # Converted from gateway.alloy
 
-# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
+# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -12,7 +12,7 @@ receive:
   otlp:
     grpc: "0.0.0.0:4317"
     http: "0.0.0.0:4318"
-    # as before: every client that reaches these ports may send
+    # as before, any client that reaches these ports may send
     auth: none
 
 scrape:
@@ -72,7 +72,7 @@ send:
     default:
       url: "http://loki-gateway.monitoring.svc/loki/api/v1/push"
       tenant: demo
-      # otelcol.exporter.loki.default: as it wrote OTLP logs; without this key the line is the record's body
+      # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
       line: alloy_json
       external_labels:
         cluster: demo
@@ -104,7 +104,7 @@ send:
     default:
       url: "http://pyroscope.monitoring.svc:4040"
 
-# until it is enabled and `join` names the others, every gateway scrapes every target
+# until this is enabled and `join` lists the other members, every gateway scrapes every target
 cluster:
   enabled: false
   join: []

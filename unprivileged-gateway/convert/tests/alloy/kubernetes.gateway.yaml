@@ -1,10 +1,10 @@
 # Converted from kubernetes.alloy
 
-# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
+# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
-# the privileged process beside the gateway: it reads the logs and stacks of this node
+# the privileged process that reads the log files and samples the stacks of this node
 probe: {}
 
 # otelcol.processor.k8sattributes.default
@@ -27,7 +27,7 @@ receive:
   # otelcol.receiver.otlp.default
   otlp:
     grpc: "0.0.0.0:4317"
-    # as before: every client that reaches these ports may send
+    # as before, any client that reaches these ports may send
     auth: none
 
 logs:
@@ -96,7 +96,7 @@ send:
     # loki.write.main
     main:
       url: "http://loki.example.org/loki/api/v1/push"
-      # otelcol.exporter.loki.default: as it wrote OTLP logs; without this key the line is the record's body
+      # otelcol.exporter.loki.default: keeps its JSON format for OTLP logs; without this key, the line is the record's body
       line: alloy_json
   remote_write:
     # prometheus.remote_write.azure

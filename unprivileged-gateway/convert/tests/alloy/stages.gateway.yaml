@@ -1,10 +1,10 @@
 # Converted from stages.alloy
 
-# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
+# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
-# the privileged process beside the gateway: it reads the logs and stacks of this node
+# the privileged process that reads the log files and samples the stacks of this node
 probe: {}
 
 kubernetes:
@@ -14,7 +14,7 @@ receive:
   # otelcol.receiver.otlp.default
   otlp:
     grpc: "0.0.0.0:4317"
-    # as before: every client that reaches these ports may send
+    # as before, any client that reaches these ports may send
     auth: none
 
 logs:
@@ -121,7 +121,7 @@ process:
     signal: logs
     where:
       app: shop
-      # everything but what the old file names
+      # matches everything except the values in the old file
       pod: "(?:|[^s].*|s(?:|[^h].*|h(?:|[^o].*|o(?:|[^p].*|p(?:|[^\\-].*|-(?:|[^0].*|0.+))))))"
       line: card
     redact:
@@ -136,7 +136,7 @@ process:
   - name: pods-6
     signal: logs
     where:
-      # everything but what the old file names
+      # matches everything except the values in the old file
       app: "(?:|[^s].*|s(?:|[^h].*|h(?:|[^o].*|o(?:|[^p].*|p.+))))"
     sample: 25%
   # loki.process.pods

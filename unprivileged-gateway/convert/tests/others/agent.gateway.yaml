@@ -1,10 +1,10 @@
 # Converted from agent.yml
 
-# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
+# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
-# the privileged process beside the gateway: it reads the logs and stacks of this node
+# the privileged process that reads the log files and samples the stacks of this node
 probe: {}
 
 kubernetes:

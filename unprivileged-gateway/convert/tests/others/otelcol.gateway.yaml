@@ -1,6 +1,6 @@
 # Converted from otelcol.yml
 
-# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
+# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
 http:
   auth: none
 
@@ -9,7 +9,7 @@ receive:
   otlp:
     grpc: "0.0.0.0:4317"
     http: "127.0.0.1:4318"
-    # as before: every client that reaches these ports may send
+    # as before, any client that reaches these ports may send
     auth: none
 
 scrape:
