@@ -37,7 +37,7 @@ PHRASES = {
 KEPT = {'"log folder"', '"state folder"'}
 
 # These files are generated, or hold what other programs and earlier releases wrote.
-EXEMPT = re.compile(r"/(dist|golden|contract/[0-9.]+)/|\.report\.md$")
+EXEMPT = re.compile(r"/(dist|golden|contract/[0-9.]+)/|convert/tests/.*\.(report\.md|gateway\.yaml)$")
 
 STRING = r'"(?:\\.|[^"\\])*"'
 QUOTED = r"'(?:\\.|[^'\\\n])*'"

@@ -214,7 +214,7 @@ fn leave(setup: &Setup, mut gateway: Gateway, kill: bool, begun: impl Fn() -> bo
     let process = Command::new(binary("gateway")).arg("leave").arg("-c").arg(setup.write()).spawn();
     let mut process = process.expect("run the gateway command");
     if kill {
-        eventually("the hand-over begins", TIMEOUT, || begun());
+        eventually("the hand-over begins", TIMEOUT, begun);
         gateway.signal(Signal::SIGKILL);
     }
     let status = gateway.wait_exit(TIMEOUT);

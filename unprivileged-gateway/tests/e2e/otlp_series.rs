@@ -224,7 +224,7 @@ async fn translated_series_keep_their_start_times_through_kills_and_can_be_quara
     let run = |setup: &Setup| {
         let (gateway, before) = (setup.start(), backend.points("hits_total", 7).len());
         let has_more = || backend.points("hits_total", 7).len() >= before + 2;
-        eventually("two more scrapes arrive", TIMEOUT, || has_more());
+        eventually("two more scrapes arrive", TIMEOUT, has_more);
         gateway
     };
     // Each start begins a segment, so the third one reads a checkpoint.
