@@ -313,7 +313,7 @@ struct PrintArgs {
 
 #[derive(Args)]
 struct DemoArgs {
-    /// OTLP/HTTP URL of the gateway [default: http://127.0.0.1:4318].
+    /// URL of the gateway's OTLP/HTTP listener [default: http://127.0.0.1:4318].
     #[arg(long, value_name = "URL", env = "BULKHEAD_ENDPOINT", hide_env_values = true)]
     endpoint: Option<String>,
 }

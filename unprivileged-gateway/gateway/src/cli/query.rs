@@ -73,7 +73,7 @@ pub struct LogsQuery {
     /// Show only the lines of this trace.
     #[arg(long, value_name = "ID", env = "BULKHEAD_TRACE", hide_env_values = true, value_parser = trace_id)]
     pub trace: Option<String>,
-    /// Group the lines of the local view by pattern and count them.
+    /// Count the lines of the local view by pattern.
     #[arg(
         long,
         env = "BULKHEAD_PATTERNS",
