@@ -1,4 +1,4 @@
-//! The protocol between gateways over QUIC.
+//! Fuzzes the protocol between gateways.
 #![no_main]
 
 #[path = "../bodies/edge_protocol.rs"]

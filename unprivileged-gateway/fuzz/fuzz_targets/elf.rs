@@ -6,4 +6,6 @@ mod elf;
 
 use probe::parser::{ParseReply, ParseRequest, parse_file};
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| _ = elf::executable(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    elf::executable(data);
+});

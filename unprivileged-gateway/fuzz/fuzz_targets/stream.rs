@@ -1,7 +1,8 @@
-//! Gossip over streams: requests, and responses to the member's own.
+//! Fuzzes gossip over streams, with both requests and responses.
 #![no_main]
 
 #[path = "../bodies/gossip.rs"]
+#[allow(dead_code, reason = "two targets share this body")]
 mod gossip;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| gossip::streams(data));
