@@ -1,5 +1,5 @@
 //! Acknowledgements, the only messages from gateway to probe: 16 bytes that name a stream and its synced sequence
-//! number.
+//! number, or that ask the probe to keep the end of a file ([`Ack::keep`]).
 //!
 //! Invariant: the number never decreases and never exceeds the last one sent. [`AckValidator`] checks this, and an
 //! [`InvalidAck`] closes the connection. Within these bounds the gateway is trusted.
@@ -9,21 +9,41 @@ use std::fmt;
 
 /// The size of an encoded [`Ack`].
 pub const ACK_BYTES: usize = 16;
+/// The index of an [`Ack::keep`].
+const KEEP_INDEX: u32 = 2;
+/// The offset in an [`Ack::keep`] that lets acknowledgements cover all bytes of the file again.
+pub const KEEP_NOTHING: u64 = u64::MAX;
+/// The maximum number of bytes that a gateway may ask the probe to keep, in all files together.
+pub const KEPT_BYTES_MAX: usize = 16 << 20;
 
 /// An acknowledgement. It is encoded as index (u32), zero (u32) and seq (u64), all little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// The number of a [`StreamId`].
+    /// The number of a [`StreamId`], or 2 in an [`Ack::keep`].
     pub index: u32,
-    /// A reserved field, which must be 0.
+    /// A reserved field, which must be 0. An [`Ack::keep`] has the file's number here.
     pub zero: u32,
-    /// All frames up to this one are synced.
+    /// All frames up to this one are synced. An [`Ack::keep`] has the offset here.
     pub seq: u64,
 }
 
 impl Ack {
     pub fn new(index: StreamId, seq: u64) -> Ack {
         Ack { index: index as u32, zero: 0, seq }
+    }
+
+    /// Asks the probe to keep the bytes of a file from `offset` on, even when their frames are acknowledged. They
+    /// belong to a record that is not complete, and are not in the WAL yet.
+    ///
+    /// It replaces the previous keep of that file at once, and ends with the connection. It is not for
+    /// [`AckValidator::validate`].
+    pub fn keep(file: u32, offset: u64) -> Ack {
+        Ack { index: KEEP_INDEX, zero: file, seq: offset }
+    }
+
+    /// Returns the file and the offset, if this is an [`Ack::keep`].
+    pub fn as_keep(self) -> Option<(u32, u64)> {
+        (self.index == KEEP_INDEX).then_some((self.zero, self.seq))
     }
 
     pub fn to_bytes(self) -> [u8; ACK_BYTES] {

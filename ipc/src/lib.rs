@@ -12,7 +12,7 @@ pub mod stacks;
 mod sys;
 mod text;
 
-pub use ack::{ACK_BYTES, Ack, AckValidator, InvalidAck};
+pub use ack::{ACK_BYTES, Ack, AckValidator, InvalidAck, KEEP_NOTHING, KEPT_BYTES_MAX};
 pub use frame::{
     CONTROL_BYTES_MAX, CONTROL_DEPTH_MAX, Decoder, Frame, HEADER_BYTES, LOG_BULK_BYTES_MAX, Malformed,
     STACKS_BULK_BYTES_MAX, TooLarge, encode_head, write_frame,
@@ -22,7 +22,7 @@ pub use message::{
     ParserSandboxStatus, Process, Root, Stacks, Status, UNREADABLE,
 };
 
-pub use text::{ByteOrder, Mark, Text, container_log_base, whole_lines};
+pub use text::{ByteOrder, Mark, Text, container_log_base, whole_cr_lines, whole_lines};
 
 /// The protocol version, which is sent in every frame header and in [`Hello`].
 pub const VERSION: u8 = 1;

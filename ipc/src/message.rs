@@ -62,6 +62,9 @@ pub struct Hello {
     /// The requested number of samples per second and CPU.
     pub hz: u32,
     pub features: Vec<Feature>,
+    /// Whether the probe accepts [`crate::Ack::keep`].
+    #[serde(default)]
+    pub can_keep: bool,
 }
 
 /// The state of one feature of the probe on this machine, such as `cpu`, `tables`, `kernel_names` or `logs`.
@@ -129,8 +132,8 @@ pub struct Closed {
     pub file: u32,
     /// The file offset after the last byte sent.
     pub end: u64,
-    /// `deleted`, `rotated`, `truncated`, `evicted`, `quiet` (the text before `end` is a line), [`DAMAGED`],
-    /// [`UNREADABLE`].
+    /// `deleted`, `rotated`, `truncated`, `evicted`, `quiet` (the text before `end` is a line), `hole` (NUL bytes
+    /// follow and are skipped), [`DAMAGED`], [`UNREADABLE`].
     pub reason: String,
 }
 
@@ -197,7 +200,7 @@ pub struct LogCounts {
     pub sent: u64,
     /// Bytes that were acknowledged.
     pub durable: u64,
-    /// Bytes that were read and are not yet acknowledged.
+    /// Bytes that were read and are not yet acknowledged, or are kept for a record that is not complete.
     pub waiting: u64,
     pub files_open: u64,
     /// The number of files with a stored position.

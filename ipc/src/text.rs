@@ -8,8 +8,12 @@ use serde::{Deserialize, Serialize};
 pub struct Text {
     /// The file begins with this byte order mark.
     pub mark: Option<Mark>,
-    /// The text before this offset was sent as a line, so a newline at the offset does not end another one.
+    /// The text before this offset was sent as a line, or was skipped on purpose. A newline at the offset does not
+    /// end another line, and a gap that ends there is not a loss.
     pub flushed_at: Option<u64>,
+    /// A carriage return without a line feed also ends a line.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_cr_line_ends: bool,
 }
 
 impl Text {
@@ -65,6 +69,15 @@ pub fn whole_lines(utf16: Option<ByteOrder>, offset: u64, bytes: &[u8]) -> Optio
     let misalignment = (offset % 2) as usize;
     let units = bytes.get(misalignment..)?.as_chunks::<2>().0;
     units.iter().rposition(|unit| *unit == order.newline()).map(|at| misalignment + 2 * at + 2)
+}
+
+/// Returns the length of the complete lines like [`whole_lines`], for a file with [`Text::has_cr_line_ends`].
+pub fn whole_cr_lines(utf16: Option<ByteOrder>, offset: u64, bytes: &[u8]) -> Option<usize> {
+    let Some(order) = utf16 else { return bytes.iter().rposition(|b| b"\r\n".contains(b)).map(|at| at + 1) };
+    let ends = [order.newline(), order.newline().map(|byte| if byte == b'\n' { b'\r' } else { byte })];
+    let misalignment = (offset % 2) as usize;
+    let units = bytes.get(misalignment..)?.as_chunks::<2>().0;
+    units.iter().rposition(|unit| ends.contains(unit)).map(|at| misalignment + 2 * at + 2)
 }
 
 /// Returns `7.log` for `7.log`, `7.log.20260101-101010` and `7.log.20260101-101010.gz`, and `None` for a file that is

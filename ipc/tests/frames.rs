@@ -14,6 +14,7 @@ fn samples() -> Vec<(u64, Message, Vec<u8>)> {
         cpus: 2,
         hz: 97,
         features: vec![Feature { name: "cpu".into(), on: false, reason: "no BTF".into() }],
+        can_keep: true,
     };
     let opened = Opened {
         file: 3,

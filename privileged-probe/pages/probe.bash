@@ -47,7 +47,7 @@ _probe() {
 
     case "${cmd}" in
         probe)
-            opts="-c -h -V --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help --version run doctor prepare help"
+            opts="-c -h -V --config --socket --state --log-root --link-root --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help --version run doctor prepare help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -73,7 +73,23 @@ _probe() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --link-root)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --files)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --exclude)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --start-at)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-age)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -113,7 +129,7 @@ _probe() {
             return 0
             ;;
         probe__subcmd__doctor)
-            opts="-c -h --json --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
+            opts="-c -h --json --config --socket --state --log-root --link-root --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -139,7 +155,23 @@ _probe() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --link-root)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --files)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --exclude)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --start-at)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-age)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -271,7 +303,7 @@ _probe() {
             return 0
             ;;
         probe__subcmd__run)
-            opts="-c -h --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
+            opts="-c -h --config --socket --state --log-root --link-root --files --exclude --start-at --max-age --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -297,7 +329,23 @@ _probe() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --link-root)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --files)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --exclude)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --start-at)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --max-age)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_probe_global_optspecs
-    string join \n c/config= socket= state= log-root= files= hz= window= no-cpu no-logs no-tables no-languages rows-mib= off-cpu-ms= peer-uid= peer-group= log-format= h/help V/version
+    string join \n c/config= socket= state= log-root= link-root= files= exclude= start-at= max-age= hz= window= no-cpu no-logs no-tables no-languages rows-mib= off-cpu-ms= peer-uid= peer-group= log-format= h/help V/version
 end
 
 function __fish_probe_needs_command
@@ -28,7 +28,11 @@ complete -c probe -n "__fish_probe_needs_command" -s c -l config -d 'Path of the
 complete -c probe -n "__fish_probe_needs_command" -l socket -d 'Path of the Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l state -d 'Directory that stores the read positions of log files [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods]' -r -F
+complete -c probe -n "__fish_probe_needs_command" -l link-root -d 'Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l files -d 'Read the log files that match GLOB, under the name NAME. Can be repeated' -r
+complete -c probe -n "__fish_probe_needs_command" -l exclude -d 'Skip the files of NAME, or of `pods`, that match GLOB. Can be repeated' -r
+complete -c probe -n "__fish_probe_needs_command" -l start-at -d 'Where to start in the files that exist when NAME, or `pods`, is first seen: at the `beginning` (the default) or at the `end`. Can be repeated' -r
+complete -c probe -n "__fish_probe_needs_command" -l max-age -d 'Skip the content of new files of NAME, or of `pods`, that were not modified for AGE, such as 12h or 7d. Can be repeated' -r
 complete -c probe -n "__fish_probe_needs_command" -l hz -d 'Samples per second on each CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_needs_command" -l window -d 'Length of one profile, from 1s to 60s [default: 15s]' -r
 complete -c probe -n "__fish_probe_needs_command" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
@@ -52,7 +56,11 @@ complete -c probe -n "__fish_probe_using_subcommand run" -s c -l config -d 'Path
 complete -c probe -n "__fish_probe_using_subcommand run" -l socket -d 'Path of the Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l state -d 'Directory that stores the read positions of log files [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods]' -r -F
+complete -c probe -n "__fish_probe_using_subcommand run" -l link-root -d 'Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l files -d 'Read the log files that match GLOB, under the name NAME. Can be repeated' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l exclude -d 'Skip the files of NAME, or of `pods`, that match GLOB. Can be repeated' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l start-at -d 'Where to start in the files that exist when NAME, or `pods`, is first seen: at the `beginning` (the default) or at the `end`. Can be repeated' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l max-age -d 'Skip the content of new files of NAME, or of `pods`, that were not modified for AGE, such as 12h or 7d. Can be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l hz -d 'Samples per second on each CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l window -d 'Length of one profile, from 1s to 60s [default: 15s]' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
@@ -71,7 +79,11 @@ complete -c probe -n "__fish_probe_using_subcommand doctor" -s c -l config -d 'P
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l socket -d 'Path of the Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l state -d 'Directory that stores the read positions of log files [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-root -d 'Directory that contains pod logs. Can be repeated [default: /var/log/pods]' -r -F
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l link-root -d 'Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l files -d 'Read the log files that match GLOB, under the name NAME. Can be repeated' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l exclude -d 'Skip the files of NAME, or of `pods`, that match GLOB. Can be repeated' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l start-at -d 'Where to start in the files that exist when NAME, or `pods`, is first seen: at the `beginning` (the default) or at the `end`. Can be repeated' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l max-age -d 'Skip the content of new files of NAME, or of `pods`, that were not modified for AGE, such as 12h or 7d. Can be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l hz -d 'Samples per second on each CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l window -d 'Length of one profile, from 1s to 60s [default: 15s]' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r

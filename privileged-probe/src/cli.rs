@@ -2,6 +2,7 @@
 //!
 //! The flags of `run` and `doctor` override the configuration file, and each has a `BULKHEAD_...` environment variable.
 
+use crate::pod_log::{Exclusion, StartAt, split_at_commas};
 use crate::prepare::Prepare;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
@@ -56,9 +57,23 @@ pub struct Flags {
     /// Directory that contains pod logs. Can be repeated [default: /var/log/pods].
     #[arg(long = "log-root", value_name = "DIR", env = "BULKHEAD_LOG_ROOT", value_delimiter = ',')]
     pub log_root: Vec<PathBuf>,
+    /// Directory into which links below a log root may point, such as /var/lib/docker/containers. Can be repeated.
+    #[arg(long = "link-root", value_name = "DIR", env = "BULKHEAD_LINK_ROOT", value_delimiter = ',')]
+    pub link_root: Vec<PathBuf>,
     /// Read the log files that match GLOB, under the name NAME. Can be repeated.
-    #[arg(long, value_name = "NAME=GLOB", env = "BULKHEAD_FILES", value_delimiter = ',', value_parser = named_glob)]
-    pub files: Vec<(String, String)>,
+    #[arg(long, value_name = "NAME=GLOB", env = "BULKHEAD_FILES", value_parser = named_globs)]
+    pub files: Vec<Named<String>>,
+    /// Skip the files of NAME, or of `pods`, that match GLOB. Can be repeated.
+    #[arg(long, value_name = "NAME=GLOB", env = "BULKHEAD_EXCLUDE", value_parser = named_exclusions)]
+    pub exclude: Vec<Named<Exclusion>>,
+    /// Where to start in the files that exist when NAME, or `pods`, is first seen: at the `beginning` (the default) or
+    /// at the `end`. Can be repeated.
+    #[arg(long, value_name = "NAME=WHERE", env = "BULKHEAD_START_AT", value_parser = named_starts)]
+    pub start_at: Vec<Named<StartAt>>,
+    /// Skip the content of new files of NAME, or of `pods`, that were not modified for AGE, such as 12h or 7d. Can be
+    /// repeated.
+    #[arg(long, value_name = "NAME=AGE", env = "BULKHEAD_MAX_AGE", value_parser = named_ages)]
+    pub max_age: Vec<Named<Duration>>,
     /// Samples per second on each CPU [default: 97].
     #[arg(long, value_name = "N", env = "BULKHEAD_HZ", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub hz: Option<u32>,
@@ -116,11 +131,57 @@ pub(crate) fn window(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("invalid duration {text:?}; expected 1s to 60s, for example 15s"))
 }
 
-fn named_glob(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, glob)) if !name.is_empty() && glob.starts_with('/') => Ok((name.to_owned(), glob.to_owned())),
-        _ => Err("expected NAME=GLOB with an absolute path, for example syslog=/var/log/syslog*".into()),
+/// Parses a positive duration such as `90s`, `7d` or `1h30m`.
+pub(crate) fn age(text: &str) -> Result<Duration, String> {
+    const UNITS: [(char, u64); 5] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400), ('w', 604_800)];
+    let seconds = text.split_inclusive(char::is_alphabetic).try_fold(0u64, |sum, part| {
+        let (number, unit) = UNITS.iter().find_map(|(suffix, unit)| Some((part.strip_suffix(*suffix)?, *unit)))?;
+        sum.checked_add(number.parse::<u64>().ok()?.checked_mul(unit)?)
+    });
+    seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs).ok_or_else(|| {
+        format!("invalid age {text:?}; expected a positive number with the unit s, m, h, d or w, for example 7d")
+    })
+}
+
+/// The `NAME=VALUE` pairs in one occurrence of a flag. Commas separate them, except within braces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Named<T>(pub Vec<(String, T)>);
+
+impl<T> Named<T> {
+    /// Returns the pairs of all occurrences of a flag.
+    pub(crate) fn all(flag: &[Named<T>]) -> impl Iterator<Item = &(String, T)> {
+        flag.iter().flat_map(|named| &named.0)
     }
+}
+
+fn named<T>(text: &str, expected: &str, value: impl Fn(&str) -> Result<T, String>) -> Result<Named<T>, String> {
+    let pair = |pair: &str| match pair.split_once('=') {
+        Some((name, text)) if !name.is_empty() => Ok((name.to_owned(), value(text)?)),
+        _ => Err(expected.to_owned()),
+    };
+    split_at_commas(text).into_iter().map(pair).collect::<Result<_, _>>().map(Named)
+}
+
+fn named_globs(text: &str) -> Result<Named<String>, String> {
+    const EXPECTED: &str = "expected NAME=GLOB with an absolute path, for example syslog=/var/log/syslog*";
+    named(text, EXPECTED, |glob| if glob.starts_with('/') { Ok(glob.to_owned()) } else { Err(EXPECTED.into()) })
+}
+
+fn named_exclusions(text: &str) -> Result<Named<Exclusion>, String> {
+    named(text, "expected NAME=GLOB, for example app=/var/log/app/debug*.log", Exclusion::parse)
+}
+
+fn named_starts(text: &str) -> Result<Named<StartAt>, String> {
+    const EXPECTED: &str = "expected NAME=beginning or NAME=end";
+    named(text, EXPECTED, |start| match start {
+        "beginning" => Ok(StartAt::Beginning),
+        "end" => Ok(StartAt::End),
+        _ => Err(EXPECTED.into()),
+    })
+}
+
+fn named_ages(text: &str) -> Result<Named<Duration>, String> {
+    named(text, "expected NAME=AGE, for example app=7d", age)
 }
 
 #[cfg(test)]
@@ -130,9 +191,10 @@ mod tests {
     #[test]
     fn run_is_the_default_command() {
         let bare =
-            Cli::try_parse_from(["probe", "--hz", "19", "--files", "s=/var/log/s*"]).expect("parse the arguments");
+            Cli::try_parse_from(["probe", "--hz", "19", "--files", "s=/{a,b}*,t=/t"]).expect("parse the arguments");
         assert!(bare.command.is_none());
-        assert_eq!((bare.flags.hz, bare.flags.files), (Some(19), vec![("s".into(), "/var/log/s*".into())]));
+        let files = Named(vec![("s".into(), "/{a,b}*".into()), ("t".into(), "/t".into())]);
+        assert_eq!((bare.flags.hz, bare.flags.files), (Some(19), vec![files]));
         let explicit = Cli::try_parse_from(["probe", "run", "--no-cpu", "--log-root", "/a", "--log-root", "/b"])
             .expect("parse the arguments");
         let Some(Command::Run(flags)) = explicit.command else { panic!("expected the run command") };
@@ -149,6 +211,13 @@ mod tests {
         for args in [
             ["probe", "--files", "x"],
             ["probe", "--files", "x=relative"],
+            ["probe", "--exclude", "x=a/b"],
+            ["probe", "--start-at", "end"],
+            ["probe", "--start-at", "x=middle"],
+            ["probe", "--max-age", "x=7"],
+            ["probe", "--max-age", "x=0s"],
+            ["probe", "--max-age", "x=5ms"],
+            ["probe", "--max-age", "x=99999999999999999w"],
             ["probe", "--hz", "0"],
             ["probe", "--window", "15"],
         ] {

@@ -3,12 +3,14 @@
 //! Unknown keys are rejected with their line and column. The configuration cannot be reloaded; restarting the probe
 //! loses no log data.
 
-use crate::cli::{self, Flags};
-use crate::pod_log::PODS_ROOT;
+use crate::cli::{self, Flags, Named};
+use crate::pod_log::{Exclusion, PODS, PODS_ROOT, SetOptions, StartAt};
 pub use crate::profiler::Options as Cpu;
 use crate::profiler::WINDOW;
 use ipc::peer::PeerPolicy;
 use serde::Deserialize;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -42,6 +44,10 @@ pub struct Logs {
     pub roots: Vec<PathBuf>,
     /// The name and glob of each set of plain log files.
     pub files: Vec<(String, String)>,
+    /// What to skip of the sets in `files` and of `pods`, by name.
+    pub sets: BTreeMap<String, SetOptions>,
+    /// The directories into which links below `roots` may point.
+    pub link_roots: Vec<PathBuf>,
 }
 
 /// An error in the configuration. The probe exits with code 78.
@@ -110,20 +116,91 @@ impl Default for CpuFile {
 struct LogsFile {
     enabled: bool,
     roots: Option<Vec<PathBuf>>,
-    files: BTreeMap<String, Globs>,
+    link_roots: Vec<PathBuf>,
+    pods: SetFile,
+    files: BTreeMap<String, SetOrGlobs>,
 }
 
 impl Default for LogsFile {
     fn default() -> LogsFile {
-        LogsFile { enabled: true, roots: None, files: BTreeMap::new() }
+        LogsFile {
+            enabled: true,
+            roots: None,
+            link_roots: Vec::new(),
+            pods: SetFile::default(),
+            files: BTreeMap::new(),
+        }
     }
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a pattern or a list of patterns")]
 enum Globs {
     One(String),
     Many(Vec<String>),
+}
+
+impl Globs {
+    fn list(globs: Option<&Globs>) -> &[String] {
+        match globs {
+            None => &[],
+            Some(Globs::One(glob)) => std::slice::from_ref(glob),
+            Some(Globs::Many(globs)) => globs,
+        }
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct SetFile {
+    paths: Option<Globs>,
+    exclude: Option<Globs>,
+    start_at: StartAt,
+    max_age: Option<String>,
+}
+
+impl SetFile {
+    /// Validates the settings. `key` is their place in the file.
+    fn options(&self, key: &str) -> Result<SetOptions, ConfigError> {
+        let invalid = |field: &str, why: String| ConfigError::Value(format!("{key}.{field}: {why}"));
+        let exclude = Globs::list(self.exclude.as_ref()).iter().map(|glob| Exclusion::parse(glob));
+        Ok(SetOptions {
+            exclude: exclude.collect::<Result<_, _>>().map_err(|why| invalid("exclude", why))?,
+            start_at: self.start_at,
+            max_age: self.max_age.as_deref().map(cli::age).transpose().map_err(|why| invalid("max_age", why))?,
+        })
+    }
+}
+
+/// A set, or only its `paths`. An untagged enum would hide the name of a misspelled key.
+#[derive(Debug, Default)]
+struct SetOrGlobs(SetFile);
+
+impl<'de> Deserialize<'de> for SetOrGlobs {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SetOrGlobs, D::Error> {
+        deserializer.deserialize_any(SetOrGlobs::default())
+    }
+}
+
+impl<'de> Visitor<'de> for SetOrGlobs {
+    type Value = SetOrGlobs;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a pattern, a list of patterns, or a map with `paths`")
+    }
+
+    fn visit_str<E: serde::de::Error>(self, glob: &str) -> Result<SetOrGlobs, E> {
+        Ok(SetOrGlobs(SetFile { paths: Some(Globs::One(glob.to_owned())), ..self.0 }))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, globs: A) -> Result<SetOrGlobs, A::Error> {
+        let globs = Vec::deserialize(SeqAccessDeserializer::new(globs))?;
+        Ok(SetOrGlobs(SetFile { paths: Some(Globs::Many(globs)), ..self.0 }))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, set: A) -> Result<SetOrGlobs, A::Error> {
+        SetFile::deserialize(MapAccessDeserializer::new(set)).map(SetOrGlobs)
+    }
 }
 
 /// Reads the configuration file, if there is one, and overrides its values with the flags.
@@ -168,23 +245,8 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     let file_window = file.cpu.window.as_deref().map(cli::window).transpose();
     let file_window = file_window.map_err(|why| ConfigError::Value(format!("cpu.window: {why}")))?;
     let window = flags.window.or(file_window).unwrap_or(WINDOW);
-    let mut files: Vec<(String, String)> = flags.files.clone();
-    if files.is_empty() {
-        for (name, globs) in file.logs.files {
-            let globs = match globs {
-                Globs::One(glob) => vec![glob],
-                Globs::Many(globs) => globs,
-            };
-            files.extend(globs.into_iter().map(|g| (name.clone(), g)));
-        }
-    }
-    if let Some((name, glob)) = files.iter().find(|(_, g)| !g.starts_with('/')) {
-        return Err(ConfigError::Value(format!("logs.files.{name} is {glob:?}; expected an absolute path")));
-    }
-    let roots = match &flags.log_root[..] {
-        [] => file.logs.roots.unwrap_or_else(|| vec![PODS_ROOT.into()]),
-        roots => roots.to_vec(),
-    };
+    let is_reading = file.logs.enabled && !flags.no_logs;
+    let logs = merge_logs(file.logs, flags)?;
     Ok(Options {
         socket: flags.socket.clone().or(file.socket).unwrap_or_else(|| SOCKET.into()),
         state: flags.state.clone().or(file.state).unwrap_or_else(default_state),
@@ -197,8 +259,50 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
             off_cpu: flags.off_cpu_ms.or(file.cpu.off_cpu_ms).map(|ms| Duration::from_millis(ms.into())),
             window,
         }),
-        logs: (file.logs.enabled && !flags.no_logs).then_some(Logs { roots, files }),
+        logs: is_reading.then_some(logs),
     })
+}
+
+fn merge_logs(file: LogsFile, flags: &Flags) -> Result<Logs, ConfigError> {
+    if file.pods.paths.is_some() {
+        return Err(ConfigError::Value("logs.pods has no `paths`; list the directories in logs.roots".into()));
+    }
+    let mut files: Vec<(String, String)> = Named::all(&flags.files).cloned().collect();
+    let mut sets: BTreeMap<_, _> = files.iter().map(|(name, _)| (name.clone(), SetOptions::default())).collect();
+    for (name, SetOrGlobs(set)) in file.files.iter().filter(|_| flags.files.is_empty()) {
+        let key = format!("logs.files.{name}");
+        let paths = set.paths.as_ref().ok_or_else(|| ConfigError::Value(format!("{key} needs `paths`")))?;
+        files.extend(Globs::list(Some(paths)).iter().map(|glob| (name.clone(), glob.clone())));
+        sets.insert(name.clone(), set.options(&key)?);
+    }
+    if let Some((name, glob)) = files.iter().find(|(_, g)| !g.starts_with('/')) {
+        return Err(ConfigError::Value(format!("logs.files.{name} is {glob:?}; expected an absolute path")));
+    }
+    sets.insert(PODS.into(), file.pods.options("logs.pods")?);
+    override_sets(&mut sets, "--exclude", &flags.exclude, |set, _| set.exclude.clear())?;
+    override_sets(&mut sets, "--exclude", &flags.exclude, |set, exclusion| set.exclude.push(exclusion.clone()))?;
+    override_sets(&mut sets, "--start-at", &flags.start_at, |set, start| set.start_at = *start)?;
+    override_sets(&mut sets, "--max-age", &flags.max_age, |set, age| set.max_age = Some(*age))?;
+    let roots = match &flags.log_root[..] {
+        [] => file.roots.unwrap_or_else(|| vec![PODS_ROOT.into()]),
+        roots => roots.to_vec(),
+    };
+    let link_roots = if flags.link_root.is_empty() { file.link_roots } else { flags.link_root.clone() };
+    Ok(Logs { roots, files, sets, link_roots })
+}
+
+/// Applies each value of a flag to the set that it names.
+fn override_sets<T>(
+    sets: &mut BTreeMap<String, SetOptions>,
+    flag: &str,
+    values: &[Named<T>],
+    apply: impl Fn(&mut SetOptions, &T),
+) -> Result<(), ConfigError> {
+    for (name, value) in Named::all(values) {
+        let unknown = || format!("{flag} names {name:?}, which has no files; use a NAME of --files, or `{PODS}`");
+        apply(sets.get_mut(name).ok_or_else(|| ConfigError::Value(unknown()))?, value);
+    }
+    Ok(())
 }
 
 fn default_state() -> PathBuf {
@@ -252,6 +356,28 @@ mod tests {
     }
 
     #[test]
+    fn a_set_has_its_own_settings_which_flags_override() {
+        let yaml = "logs:\n  link_roots: [ /docker ]\n  pods: { start_at: end }\n  \
+                    files: { app: { paths: /a/*, exclude: [ '*.gz' ], start_at: end, max_age: 1h30m } }\n";
+        let logs = |args: &[&str]| {
+            let cli = <cli::Cli as clap::Parser>::parse_from(["probe"].iter().chain(args));
+            with(yaml, cli.flags).map(|options| options.logs.expect("logs should be enabled"))
+        };
+        let set = |glob: &str, start_at, seconds| SetOptions {
+            exclude: vec![Exclusion::parse(glob).expect("parse the pattern")],
+            start_at,
+            max_age: Some(Duration::from_secs(seconds)),
+        };
+        let plain = logs(&[]).expect("load the configuration");
+        assert_eq!((plain.files, plain.link_roots), (vec![("app".into(), "/a/*".into())], vec!["/docker".into()]));
+        assert_eq!((&plain.sets["app"], plain.sets[PODS].start_at), (&set("*.gz", StartAt::End, 5_400), StartAt::End));
+        let flags = ["--exclude", "app={a,b}", "--start-at", "app=beginning", "--max-age", "app=7d"];
+        let overridden = logs(&flags).expect("load the configuration");
+        assert_eq!(overridden.sets["app"], set("{a,b}", StartAt::Beginning, 604_800));
+        assert!(logs(&["--max-age", "ap=7d"]).is_err_and(|e| e.to_string().contains("--max-age names \"ap\"")));
+    }
+
+    #[test]
     fn an_empty_file_is_the_same_as_none() {
         let none = load(&Flags::default()).expect("load the configuration");
         assert_eq!(with("# nothing\n\n", Flags::default()).expect("load the configuration"), none);
@@ -272,6 +398,9 @@ mod tests {
         assert!(why("cpu: { window: 15 }\n").contains("expected 1s to 60s"));
         assert!(why("cpu: { hz: 5000 }\n").contains("1 to 1000"));
         assert!(why("logs: { files: { a: b/c } }\n").contains("logs.files.a"));
+        assert!(why("logs: { files: { a: { paths: /a, max_aeg: 1d } } }\n").contains("unknown field `max_aeg`"));
+        assert!(why("logs: { files: { a: { paths: /a, max_age: soon } } }\n").contains("logs.files.a.max_age"));
+        assert!(why("logs: { files: { a: { start_at: end } } }\n").contains("needs `paths`"));
         assert!(why("peer: { group: no-such-group-here }\n").contains("groupadd"));
         assert!(load(&Flags { config: Some("/nowhere/x".into()), ..Flags::default() }).is_err());
     }

@@ -184,7 +184,8 @@ fn groups() -> CheckResult {
 }
 
 fn log_roots(logs: &Logs) -> Vec<CheckResult> {
-    logs.roots.iter().map(|root| log_root_check(root)).collect()
+    let links = logs.link_roots.iter().map(|root| link_root_check(root));
+    logs.roots.iter().map(|root| log_root_check(root)).chain(links).collect()
 }
 
 fn log_root_check(root: &Path) -> CheckResult {
@@ -212,6 +213,14 @@ fn log_root_check(root: &Path) -> CheckResult {
         NEEDED,
         "add the probe's user to group 0, or specify another directory with --log-root",
     )
+}
+
+/// A link root need not be readable, because its files are found by name.
+fn link_root_check(root: &Path) -> CheckResult {
+    let entered = access(root, AccessFlags::X_OK);
+    let found = entered.map_or_else(|e| format!("{}: {}", root.display(), e.desc()), |()| root.display().to_string());
+    let fix = "add the probe's user to group 0, or specify another directory with --link-root";
+    CheckResult::new("link root", entered.is_ok(), found, "a directory that the probe may enter", fix)
 }
 
 /// Checks that `path` is writable or, if it does not exist, that its nearest existing ancestor is.

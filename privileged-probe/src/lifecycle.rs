@@ -1,5 +1,5 @@
-//! Starts and stops the probe. At startup it changes user, loads the BPF programs, opens the log directories, drops
-//! capabilities, verifies the drop and installs the seccomp filter.
+//! Starts and stops the probe. At startup it changes user, loads the BPF programs, drops capabilities, verifies the
+//! drop, opens the log directories and installs the seccomp filter.
 //!
 //! Steps that need a capability or a new thread must come before the filter, and steps that read untrusted bytes after
 //! it. The main thread then watches signals, CPUs and the other threads. Without CAP_PERFMON the probe cannot sample a
@@ -99,12 +99,12 @@ fn start(options: &Options) -> Result<(), ExitReason> {
     let mut features = Vec::new();
     let probe_socket = ListeningSocket::open(&options.socket, &options.peer)?;
     let profiler = load_profiler(options, sandbox.clone(), &mut features);
-    let logs = open_logs(options, sandbox.clone(), &mut features);
 
     privilege::drop_startup_capabilities()?;
     let mut proofs = privilege::prove_drop();
     privilege::require_refused(&proofs)?;
 
+    let logs = open_logs(options, sandbox.clone(), &mut features);
     let outbox = Outbox::new().map_err(failed("failed to create the outbox"))?;
     let hello = hello(options, features).map_err(failed("failed to generate the probe's start ID"))?;
     for f in hello.features.iter().filter(|f| !f.on) {
@@ -184,7 +184,8 @@ fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut 
     }
 }
 
-/// Opens the log directories before privileges are dropped. If there is nothing to read, `features` records the reason.
+/// Opens the log directories, and starts the threads that read shares. If there is nothing to read, `features` records
+/// the reason.
 fn open_logs(
     options: &Options,
     sandbox: Arc<ParserSandbox>,
@@ -196,7 +197,13 @@ fn open_logs(
             // A missing default root only means that the machine has no pods, which needs no warning.
             let requested = |root: &&PathBuf| root.as_os_str() != pod_log::PODS_ROOT || root.is_dir();
             let roots = logs.roots.iter().filter(requested).cloned().collect();
-            let wanted = pod_log::Options { roots, files: logs.files.clone(), state: options.state.clone() };
+            let wanted = pod_log::Options {
+                roots,
+                files: logs.files.clone(),
+                sets: logs.sets.clone(),
+                link_roots: logs.link_roots.clone(),
+                state: options.state.clone(),
+            };
             pod_log::LogTailer::open(&wanted, sandbox).map_err(|e| e.to_string())
         }
     };
@@ -218,6 +225,7 @@ fn hello(options: &Options, features: Vec<Feature>) -> std::io::Result<Hello> {
         cpus: std::thread::available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
         hz: options.cpu.as_ref().map_or(0, |c| c.hz),
         features,
+        can_keep: true,
     })
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Tests that need root to grant capabilities print SKIP without it. No test needs BPF or pods.
 
+#[path = "common/share.rs"]
+mod share;
+
 use ipc::{ACK_BYTES, Ack, Decoder, Hello, Message, Status, StreamId};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -302,6 +305,26 @@ fn a_second_probe_on_the_same_socket_is_refused_and_the_first_continues() {
         .expect("run the command");
     assert_eq!(out.status.code(), Some(69), "{}", String::from_utf8_lossy(&out.stderr));
     assert_eq!(probe.connect_and_read_hello().0.version, ipc::VERSION);
+}
+
+#[test]
+fn a_share_that_hangs_does_not_keep_the_probe_from_exiting() {
+    const NAME: &str = "a_share_that_hangs_does_not_keep_the_probe_from_exiting";
+    if !can_grant_capabilities(NAME) {
+        return;
+    }
+    let dir = TestDir::new();
+    let path = dir.dir.path().join("share");
+    let Some(share) = share::Share::mount(NAME, &path, "one\n") else { return };
+    let probe = dir.start(
+        &strs(&as_user(AMBIENT)),
+        &["--no-cpu", "--peer-uid", "0", "--files", &format!("far={}/*", path.display())],
+    );
+    testkit::eventually("the file is read", Duration::from_secs(30), || probe.connect_and_read_hello().1.log.read == 4);
+    assert_locked_in(&probe, &probe.connect_and_read_hello().1);
+    share.hang();
+    let (code, took) = probe.end();
+    assert!(code == Some(0) && took < Duration::from_secs(4), "{code:?} after {took:?}");
 }
 
 fn run(args: &[&str]) -> (Option<i32>, String, String) {

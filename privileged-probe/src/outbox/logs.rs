@@ -3,44 +3,114 @@
 //! Acknowledged entries are removed from the front. A new connection first receives the files that are open at the
 //! front, then the whole queue. [`Closed`] has no sequence number and stays queued until later bytes are acknowledged,
 //! so it may be sent twice but is never lost.
+//!
+//! The gateway may ask to keep the end of a file ([`ipc::Ack::keep`]). Acknowledged bytes from that offset on leave the
+//! queue and its window, but are not reported as durable. A disconnect puts them back in their original order. The work
+//! per acknowledgement and per keep does not depend on the number of files.
 
 use super::{LOG_BYTES_MAX, OutgoingFrame};
-use ipc::{Closed, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, encode_head};
-use std::collections::{BTreeMap, VecDeque};
+use ipc::{
+    Closed, KEEP_NOTHING, KEPT_BYTES_MAX, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, encode_head,
+};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The maximum number of queued [`Opened`] and [`Closed`] entries. Beyond it the oldest are dropped, unless bytes
 /// precede them.
 pub(super) const EVENTS_MAX: usize = 4096;
+/// The number of keeps that the gateway may send for each [`LogBytes`] or [`Closed`] frame of a connection.
+pub(super) const KEEPS_PER_FRAME: u64 = 8;
+
+/// A violation of the rules for [`ipc::Ack::keep`], which closes the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum InvalidKeep {
+    #[error("the client asked to keep bytes of file {0}, which was not announced on this connection")]
+    UnknownFile(u32),
+    #[error("the client asked to keep bytes more than {KEEPS_PER_FRAME} times per frame")]
+    TooOften,
+    #[error("the client asked to keep {0} bytes; the maximum is {KEPT_BYTES_MAX}")]
+    TooLarge(usize),
+}
+
+#[derive(Debug)]
+struct Chunk {
+    file: u32,
+    offset: u64,
+    bytes: Arc<Vec<u8>>,
+}
+
+impl Chunk {
+    /// Removes the bytes below `offset` and returns their number. The rest is copied, which frees the old buffer.
+    fn cut_below(&mut self, offset: u64) -> usize {
+        let len = offset.saturating_sub(self.offset).min(self.bytes.len() as u64) as usize;
+        if len > 0 {
+            (self.offset, self.bytes) = (self.offset + len as u64, Arc::new(self.bytes[len..].to_vec()));
+        }
+        len
+    }
+}
 
 #[derive(Debug)]
 enum QueuedMessage {
     Opened(Opened),
-    Bytes { seq: u64, file: u32, offset: u64, bytes: Arc<Vec<u8>> },
+    Bytes(Chunk),
     Closed(Closed),
+}
+
+/// The number of a message in the order of creation.
+type Order = u64;
+
+/// A file of which a message is queued or would be sent on a new connection.
+#[derive(Debug)]
+struct KnownFile {
+    /// The announcement once it has left the queue. Its position is the offset of the first byte that is not durable.
+    opened: Option<(Order, Opened)>,
+    /// Whether the file was announced on this connection.
+    is_announced: bool,
+    /// The offset from which acknowledged bytes are kept.
+    keep_from: u64,
+    kept: VecDeque<(Order, Chunk)>,
+    /// The end of the file, if it has left the queue while bytes are kept.
+    closed: Option<(Order, Closed)>,
+}
+
+/// The progress of the current connection.
+#[derive(Debug, Default)]
+struct Connection {
+    /// The files that are open at the front of the queue and have not been announced yet.
+    announce: VecDeque<u32>,
+    /// The numbers of queued entries, and of the chunks among them, that were sent.
+    sent_entries: usize,
+    sent_chunks: u64,
+    /// The range of the file numbers that were announced. It stands for the files that are no longer known.
+    announced: Option<RangeInclusive<u32>>,
+    keeps_left: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct LogQueue {
-    /// The files that are open at the front of the queue, each with the offset of its next bytes.
-    open_at_front: BTreeMap<u32, Opened>,
-    entries: VecDeque<QueuedMessage>,
-    /// The files in `open_at_front` that have not been announced on this connection yet.
-    announce: VecDeque<u32>,
-    /// The number of entries that were sent on this connection.
-    sent_count: usize,
-    connected: bool,
+    files: HashMap<u32, KnownFile>,
+    entries: VecDeque<(Order, QueuedMessage)>,
+    last_order: Order,
+    connection: Option<Connection>,
     /// The number of [`Opened`] and [`Closed`] entries.
     events: usize,
-    last_seq: u64,
-    waiting: usize,
+    /// The queued chunks have the sequence numbers that follow this one.
+    seq_before_front: u64,
+    /// The numbers of bytes in the queue and of kept bytes.
+    queued_bytes: usize,
+    kept_bytes: usize,
     sent: u64,
     durable_bytes: u64,
-    durable: Vec<(u32, u64)>,
+    durable: BTreeMap<u32, u64>,
 }
 
 impl LogQueue {
     pub(super) fn opened(&mut self, opened: Opened) {
+        let kept = VecDeque::new();
+        let known = KnownFile { opened: None, is_announced: false, keep_from: KEEP_NOTHING, kept, closed: None };
+        self.files.insert(opened.file, known);
         self.event(QueuedMessage::Opened(opened));
     }
 
@@ -49,136 +119,192 @@ impl LogQueue {
     }
 
     fn event(&mut self, entry: QueuedMessage) {
-        self.entries.push_back(entry);
+        self.push(entry);
         self.events += 1;
         // Files that open and close without a byte would otherwise grow the queue without bound.
         while self.events > EVENTS_MAX
-            && !matches!(self.entries.front(), Some(QueuedMessage::Bytes { .. }) | None)
-            && (self.sent_count > 0 || !self.connected)
+            && !matches!(self.entries.front(), Some((_, QueuedMessage::Bytes(_))) | None)
+            && self.connection.as_ref().is_none_or(|connection| connection.sent_entries > 0)
         {
             self.drop_front();
         }
     }
 
-    pub(super) fn has_capacity(&self, len: usize) -> bool {
-        self.waiting == 0 || self.waiting + len <= LOG_BYTES_MAX
+    fn push(&mut self, entry: QueuedMessage) {
+        self.last_order += 1;
+        self.entries.push_back((self.last_order, entry));
     }
 
-    pub(super) fn bytes(&mut self, file: u32, offset: u64, bytes: Vec<u8>) {
-        self.waiting += bytes.len();
-        let mut offset = offset;
-        let mut rest = bytes;
-        while rest.len() > LOG_BULK_BYTES_MAX {
-            let remainder = rest.split_off(LOG_BULK_BYTES_MAX);
-            self.push_chunk(file, offset, rest);
+    pub(super) fn has_space(&self, len: usize) -> bool {
+        self.queued_bytes + len <= LOG_BYTES_MAX && self.kept_bytes <= KEPT_BYTES_MAX
+    }
+
+    pub(super) fn bytes(&mut self, file: u32, mut offset: u64, mut bytes: Vec<u8>) {
+        self.queued_bytes += bytes.len();
+        while bytes.len() > LOG_BULK_BYTES_MAX {
+            let remainder = bytes.split_off(LOG_BULK_BYTES_MAX);
+            self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes) }));
             offset += LOG_BULK_BYTES_MAX as u64;
-            rest = remainder;
+            bytes = remainder;
         }
-        self.push_chunk(file, offset, rest);
+        self.push(QueuedMessage::Bytes(Chunk { file, offset, bytes: Arc::new(bytes) }));
     }
 
-    fn push_chunk(&mut self, file: u32, offset: u64, bytes: Vec<u8>) {
-        self.last_seq += 1;
-        self.entries.push_back(QueuedMessage::Bytes { seq: self.last_seq, file, offset, bytes: Arc::new(bytes) });
+    fn queued_chunks(&self) -> u64 {
+        (self.entries.len() - self.events) as u64
     }
 
     pub(super) fn connected(&mut self) {
-        self.connected = true;
-        self.sent_count = 0;
-        self.announce = self.open_at_front.keys().copied().collect();
+        self.disconnected();
+        let open = self.files.iter().filter_map(|(file, known)| Some((known.opened.as_ref()?.0, *file)));
+        let announce = open.collect::<BTreeMap<Order, u32>>().into_values().collect();
+        self.connection = Some(Connection { announce, ..Connection::default() });
     }
 
+    /// Forgets all keeps, and puts the kept bytes back at the front of the queue.
     pub(super) fn disconnected(&mut self) {
-        self.connected = false;
+        self.connection = None;
+        self.files.values_mut().for_each(|known| (known.is_announced, known.keep_from) = (false, KEEP_NOTHING));
+        let Some(first) = self.files.values().filter_map(|known| Some(known.kept.front()?.0)).min() else { return };
+        // All chunks get new numbers, so that the first acknowledgement of a connection cannot cover the kept ones.
+        self.seq_before_front += self.queued_chunks();
+        let mut restored = BTreeMap::new();
+        for known in self.files.values_mut() {
+            // A successor must not be announced before the end of the file that it follows.
+            let opened = known.opened.take_if(|(order, _)| *order > first);
+            self.events += usize::from(opened.is_some()) + usize::from(known.closed.is_some());
+            restored.extend(opened.map(|(order, opened)| (order, QueuedMessage::Opened(opened))));
+            restored.extend(known.kept.drain(..).map(|(order, chunk)| (order, QueuedMessage::Bytes(chunk))));
+            restored.extend(known.closed.take().map(|(order, closed)| (order, QueuedMessage::Closed(closed))));
+        }
+        restored.into_iter().rev().for_each(|entry| self.entries.push_front(entry));
+        self.queued_bytes += std::mem::take(&mut self.kept_bytes);
     }
 
     pub(super) fn next(&mut self) -> Option<OutgoingFrame> {
-        if !self.connected {
-            return None;
-        }
-        while let Some(file) = self.announce.pop_front() {
-            if let Some(opened) = self.open_at_front.get(&file)
-                && let Some(item) = item(0, &Message::Opened(opened.clone()), None)
-            {
-                return Some(item);
+        loop {
+            let (seq, message, bulk) = self.next_message()?;
+            // Encoding fails only for a path that is too long to open.
+            match encode_head(seq, &message, bulk.len()) {
+                Ok(head) => return Some(OutgoingFrame { head, bulk, number: message.stream().map(|id| (id, seq)) }),
+                Err(e) => tracing::error!(
+                    "failed to encode a message for the gateway and skipped it: {e}; please report this bug"
+                ),
             }
         }
-        while let Some(entry) = self.entries.get(self.sent_count) {
-            self.sent_count += 1;
-            let item = match entry {
-                QueuedMessage::Opened(o) => item(0, &Message::Opened(o.clone()), None),
-                QueuedMessage::Closed(c) => item(0, &Message::Closed(c.clone()), None),
-                QueuedMessage::Bytes { seq, file, offset, bytes } => {
-                    self.sent += bytes.len() as u64;
-                    let message = Message::LogBytes(LogBytes { file: *file, offset: *offset });
-                    item(*seq, &message, Some(bytes))
-                }
-            };
-            if item.is_some() {
-                return item;
-            }
-        }
-        None
     }
 
-    /// Removes all entries up to `seq`. Returns whether bytes became durable.
-    pub(super) fn durable(&mut self, seq: u64) -> bool {
-        let Some(last) =
-            self.entries.iter().rposition(|e| matches!(e, QueuedMessage::Bytes { seq: s, .. } if *s <= seq))
-        else {
-            return false;
+    /// Returns the sequence number, control part and bulk part of the next frame, and records it as sent.
+    fn next_message(&mut self) -> Option<(u64, Message, Arc<Vec<u8>>)> {
+        let connection = self.connection.as_mut()?;
+        let mut open_at_front = std::iter::from_fn(|| connection.announce.pop_front());
+        let opened = match open_at_front.find_map(|file| self.files.get(&file)?.opened.as_ref()) {
+            Some((_, opened)) => opened.clone(),
+            None => {
+                let (_, entry) = self.entries.get(connection.sent_entries)?;
+                connection.sent_entries += 1;
+                match entry {
+                    QueuedMessage::Opened(opened) => opened.clone(),
+                    QueuedMessage::Closed(closed) => {
+                        connection.keeps_left += KEEPS_PER_FRAME;
+                        return Some((0, Message::Closed(closed.clone()), Arc::default()));
+                    }
+                    QueuedMessage::Bytes(Chunk { file, offset, bytes }) => {
+                        connection.keeps_left += KEEPS_PER_FRAME;
+                        connection.sent_chunks += 1;
+                        self.sent += bytes.len() as u64;
+                        let message = Message::LogBytes(LogBytes { file: *file, offset: *offset });
+                        return Some((self.seq_before_front + connection.sent_chunks, message, bytes.clone()));
+                    }
+                }
+            }
         };
-        for _ in 0..=last {
+        let file = opened.file;
+        self.files.entry(file).and_modify(|known| known.is_announced = true);
+        let (lowest, highest) = connection.announced.take().map_or((file, file), RangeInclusive::into_inner);
+        connection.announced = Some(lowest.min(file)..=highest.max(file));
+        Some((0, Message::Opened(opened), Arc::default()))
+    }
+
+    /// Removes all entries up to `seq`. Returns whether there were any.
+    pub(super) fn acknowledge(&mut self, seq: u64) -> Result<bool, InvalidKeep> {
+        let before = self.seq_before_front;
+        while self.seq_before_front < seq && self.queued_chunks() > 0 {
             self.drop_front();
         }
-        true
+        match self.kept_bytes > KEPT_BYTES_MAX {
+            true => Err(InvalidKeep::TooLarge(self.kept_bytes)),
+            false => Ok(self.seq_before_front > before),
+        }
+    }
+
+    /// Keeps the bytes of a file from `offset` on, and releases those below it. Returns whether bytes became durable.
+    pub(super) fn keep(&mut self, file: u32, offset: u64) -> Result<bool, InvalidKeep> {
+        let is_in_range = |connection: &&mut Connection| connection.announced.iter().any(|all| all.contains(&file));
+        let is_announced = self.files.get(&file).is_none_or(|known| known.is_announced);
+        let connection = self.connection.as_mut().filter(is_in_range).filter(|_| is_announced);
+        let connection = connection.ok_or(InvalidKeep::UnknownFile(file))?;
+        connection.keeps_left = connection.keeps_left.checked_sub(1).ok_or(InvalidKeep::TooOften)?;
+        self.files.entry(file).and_modify(|known| known.keep_from = offset);
+        Ok(self.release(file))
     }
 
     fn drop_front(&mut self) {
-        self.sent_count = self.sent_count.saturating_sub(1);
-        match self.entries.pop_front() {
-            None => {}
-            Some(QueuedMessage::Opened(o)) => {
-                self.events -= 1;
-                self.open_at_front.insert(o.file, o);
+        let Some((order, entry)) = self.entries.pop_front() else { return };
+        let is_chunk = matches!(entry, QueuedMessage::Bytes(_));
+        self.events -= usize::from(!is_chunk);
+        self.seq_before_front += u64::from(is_chunk);
+        if let Some(connection) = &mut self.connection {
+            connection.sent_entries = connection.sent_entries.saturating_sub(1);
+            connection.sent_chunks = connection.sent_chunks.saturating_sub(u64::from(is_chunk));
+        }
+        match entry {
+            QueuedMessage::Opened(opened) => {
+                self.files.entry(opened.file).and_modify(|known| known.opened = Some((order, opened)));
             }
-            Some(QueuedMessage::Closed(c)) => {
-                self.events -= 1;
-                self.open_at_front.remove(&c.file);
+            QueuedMessage::Closed(closed) => {
+                let file = closed.file;
+                self.files.entry(file).and_modify(|known| known.closed = Some((order, closed)));
+                self.release(file);
             }
-            Some(QueuedMessage::Bytes { file, offset, bytes, .. }) => {
-                let end = offset + bytes.len() as u64;
-                self.waiting -= bytes.len();
-                self.durable_bytes += bytes.len() as u64;
-                if let Some(o) = self.open_at_front.get_mut(&file) {
-                    o.position = end;
-                }
-                match self.durable.iter_mut().rfind(|(f, _)| *f == file) {
-                    Some((_, e)) => *e = end,
-                    None => self.durable.push((file, end)),
-                }
+            QueuedMessage::Bytes(chunk) => {
+                let (file, len) = (chunk.file, chunk.bytes.len());
+                self.queued_bytes -= len;
+                let Some(known) = self.files.get_mut(&file) else { return };
+                known.kept.push_back((order, chunk));
+                self.kept_bytes += len;
+                self.release(file);
             }
         }
+    }
+
+    /// Makes the acknowledged bytes of a file durable as far as its keep allows, and forgets a closed file of which
+    /// nothing is kept. Returns whether bytes became durable.
+    fn release(&mut self, file: u32) -> bool {
+        let Some(known) = self.files.get_mut(&file) else { return false };
+        let before = self.durable_bytes;
+        while let Some((_, chunk)) = known.kept.front_mut().filter(|(_, chunk)| chunk.offset < known.keep_from) {
+            let len = chunk.cut_below(known.keep_from);
+            self.kept_bytes -= len;
+            self.durable_bytes += len as u64;
+            self.durable.insert(file, chunk.offset);
+            known.opened.iter_mut().for_each(|(_, opened)| opened.position = chunk.offset);
+            if chunk.bytes.is_empty() {
+                known.kept.pop_front();
+            }
+        }
+        if known.kept.is_empty() && known.closed.is_some() {
+            self.files.remove(&file);
+        }
+        self.durable_bytes > before
     }
 
     pub(super) fn take_durable(&mut self) -> Vec<(u32, u64)> {
-        std::mem::take(&mut self.durable)
+        std::mem::take(&mut self.durable).into_iter().collect()
     }
 
     pub(super) fn count(&self, counts: &mut LogCounts) {
-        (counts.sent, counts.durable, counts.waiting) = (self.sent, self.durable_bytes, self.waiting as u64);
-    }
-}
-
-/// Encodes a frame. Returns `None` if the message exceeds the protocol's limits, which would need a path too long to
-/// open.
-fn item(seq: u64, message: &Message, bulk: Option<&Arc<Vec<u8>>>) -> Option<OutgoingFrame> {
-    let bulk = bulk.cloned().unwrap_or_default();
-    match encode_head(seq, message, bulk.len()) {
-        Ok(head) => Some(OutgoingFrame { head, bulk, number: message.stream().map(|index| (index, seq)) }),
-        Err(e) => {
-            tracing::error!("failed to encode a message for the gateway and skipped it: {e}; please report this bug");
-            None
-        }
+        let waiting = (self.queued_bytes + self.kept_bytes) as u64;
+        (counts.sent, counts.durable, counts.waiting) = (self.sent, self.durable_bytes, waiting);
     }
 }

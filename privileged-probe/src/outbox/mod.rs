@@ -1,21 +1,22 @@
 //! Buffers log bytes, stacks and the status until the gateway acknowledges them.
 //!
-//! At 4 MiB of log bytes the reader blocks. At 8 MiB of stacks the oldest are dropped and counted. All unacknowledged
-//! entries are resent on a new connection. If the process crashes, logs are read again and stacks are lost.
+//! At 4 MiB of log bytes the reader pauses. At 8 MiB of stacks the oldest are dropped and counted. All unacknowledged
+//! entries are resent on a new connection, and so are log bytes that the gateway asked to keep. If the process
+//! crashes, logs are read again and stacks are lost.
 
 mod logs;
 mod profiles;
 
 use ipc::{Closed, Count, Opened, Stacks, Status, StreamId};
-use logs::LogQueue;
+use logs::{InvalidKeep, LogQueue};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use profiles::Ring;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The number of unacknowledged log bytes at which [`Outbox::log_bytes`] blocks.
+/// The number of unacknowledged log bytes at which the reader pauses. See [`Outbox::has_log_space`].
 pub const LOG_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum size of the queued stacks.
 pub const RING_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -40,9 +41,7 @@ pub struct Outbox {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Signalled when there is space for log data, or on stop.
-    space_available: Condvar,
-    /// Readable when log bytes were acknowledged.
+    /// Readable when log bytes were acknowledged or released.
     durable: EventFd,
     /// Readable when there is something to send.
     work: EventFd,
@@ -66,7 +65,6 @@ impl Outbox {
         Ok(Outbox {
             shared: Arc::new(Shared {
                 state: Mutex::default(),
-                space_available: Condvar::new(),
                 durable: event()?,
                 work: event()?,
                 stop: event()?,
@@ -94,23 +92,23 @@ impl Outbox {
         self.wake();
     }
 
-    /// Queues the bytes at `offset` of an announced file, split into frames. Blocks while [`LOG_BYTES_MAX`] bytes are
-    /// unacknowledged. Returns `false` without queueing them if the outbox is stopping.
+    /// Returns whether `len` more log bytes fit into the window. Bytes that the gateway asked to keep do not count.
+    pub fn has_log_space(&self, len: usize) -> bool {
+        self.lock().logs.has_space(len)
+    }
+
+    /// Queues the bytes at `offset` of an announced file, split into frames. It never blocks, so the caller must ask
+    /// [`Outbox::has_log_space`] first. Returns `false` without queueing them if the outbox is stopping.
     pub fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
-        let mut state = self.lock();
-        while !self.stopping() && !state.logs.has_capacity(bytes.len()) {
-            state = self.shared.space_available.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
         if self.stopping() {
             return false;
         }
-        state.logs.bytes(file, offset, bytes);
-        drop(state);
+        self.lock().logs.bytes(file, offset, bytes);
         self.wake();
         true
     }
 
-    /// Returns the file numbers and end offsets that became durable since the last call, in order.
+    /// Returns the file numbers and end offsets that became durable since the last call.
     pub fn take_durable(&self) -> Vec<(u32, u64)> {
         let mut state = self.lock();
         // Reset under the lock: a later acknowledgement makes the descriptor readable again.
@@ -118,7 +116,8 @@ impl Outbox {
         state.logs.take_durable()
     }
 
-    /// Returns a descriptor that is readable when [`Outbox::take_durable`] has new results.
+    /// Returns a descriptor that is readable when [`Outbox::take_durable`] or [`Outbox::has_log_space`] may have a new
+    /// result.
     pub fn durable_fd(&self) -> BorrowedFd<'_> {
         self.shared.durable.as_fd()
     }
@@ -147,11 +146,7 @@ impl Outbox {
 
     /// Stops the outbox permanently and wakes all waiting threads.
     pub fn stop(&self) {
-        // Hold the lock, so that no wake-up is lost between a waiter's check and its wait.
-        let state = self.lock();
         self.shared.stopping.store(true, Ordering::Release);
-        self.shared.space_available.notify_all();
-        drop(state);
         let _ = self.shared.stop.write(1);
         self.wake();
     }
@@ -191,16 +186,25 @@ impl Outbox {
     }
 
     /// Records that the gateway has synced stream `index` up to `seq`.
-    pub(crate) fn durable(&self, index: StreamId, seq: u64) {
+    pub(crate) fn durable(&self, index: StreamId, seq: u64) -> Result<(), InvalidKeep> {
         let mut state = self.lock();
         match index {
             StreamId::Profiles => state.ring.durable(seq),
-            StreamId::Logs => {
-                if state.logs.durable(seq) {
-                    let _ = self.shared.durable.write(1);
-                    self.shared.space_available.notify_all();
-                }
-            }
+            StreamId::Logs => self.wake_reader(state.logs.acknowledge(seq)?),
+        }
+        Ok(())
+    }
+
+    /// Records that the gateway has synced a file only up to `offset`, whatever it acknowledges.
+    pub(crate) fn keep(&self, file: u32, offset: u64) -> Result<(), InvalidKeep> {
+        let mut state = self.lock();
+        self.wake_reader(state.logs.keep(file, offset)?);
+        Ok(())
+    }
+
+    fn wake_reader(&self, has_news: bool) {
+        if has_news {
+            let _ = self.shared.durable.write(1);
         }
     }
 
@@ -222,7 +226,7 @@ impl Outbox {
             if let Ok(Some(frame)) = decoder.feed(&mut &whole[..])
                 && let ipc::Message::Stacks(stacks) = frame.message
             {
-                self.durable(StreamId::Profiles, frame.seq);
+                self.lock().ring.durable(frame.seq);
                 out.push((stacks, frame.bulk));
             }
         }
@@ -250,5 +254,7 @@ pub fn add(counts: &mut Vec<Count>, name: &str, more: u64) {
     }
 }
 
+#[cfg(test)]
+mod keep_tests;
 #[cfg(test)]
 mod tests;

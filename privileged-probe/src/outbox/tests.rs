@@ -6,7 +6,7 @@ use ipc::{Decoder, Frame, Message, Root};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-fn opened(file: u32) -> Opened {
+pub(super) fn opened(file: u32) -> Opened {
     Opened {
         file,
         root: Root::Pods,
@@ -22,18 +22,18 @@ fn opened(file: u32) -> Opened {
     }
 }
 
-fn closed(file: u32, end: u64) -> Closed {
+pub(super) fn closed(file: u32, end: u64) -> Closed {
     Closed { file, end, reason: "deleted".into() }
 }
 
-fn frame(item: &OutgoingFrame) -> Frame {
+pub(super) fn frame(item: &OutgoingFrame) -> Frame {
     let bytes = [&item.head[..], &item.bulk[..]].concat();
     let mut rest = &bytes[..];
     Decoder::new().feed(&mut rest).expect("decode the frame").expect("the frame should be complete")
 }
 
 /// Takes all pending frames and describes each as text.
-fn drain(outbox: &Outbox) -> Vec<String> {
+pub(super) fn drain(outbox: &Outbox) -> Vec<String> {
     std::iter::from_fn(|| outbox.next())
         .map(|p| {
             let f = frame(&p);
@@ -48,7 +48,7 @@ fn drain(outbox: &Outbox) -> Vec<String> {
         .collect()
 }
 
-fn readable(fd: BorrowedFd<'_>) -> bool {
+pub(super) fn readable(fd: BorrowedFd<'_>) -> bool {
     use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
     poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO).expect("poll the descriptor") > 0
 }
@@ -72,14 +72,14 @@ fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
     assert!(outbox.log_bytes(1, 10, vec![b'b'; 5]));
     outbox.closed(closed(1, 15));
     assert_eq!(drain(&outbox), ["open 1 at 0", "1: 0+10 of 1", "2: 10+5 of 1", "close 1 at 15"]);
-    outbox.durable(StreamId::Logs, 1);
+    outbox.durable(StreamId::Logs, 1).expect("nothing is kept");
     outbox.connected();
     assert_eq!(
         drain(&outbox),
         ["open 1 at 10", "2: 10+5 of 1", "close 1 at 15"],
         "the position should be the acknowledged offset"
     );
-    outbox.durable(StreamId::Logs, 2);
+    outbox.durable(StreamId::Logs, 2).expect("nothing is kept");
     outbox.connected();
     assert_eq!(
         drain(&outbox),
@@ -89,7 +89,7 @@ fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
     outbox.opened(opened(2));
     assert!(outbox.log_bytes(2, 0, vec![b'c']));
     assert_eq!(drain(&outbox), ["open 2 at 0", "3: 0+1 of 2"]);
-    outbox.durable(StreamId::Logs, 3);
+    outbox.durable(StreamId::Logs, 3).expect("nothing is kept");
     outbox.connected();
     assert_eq!(drain(&outbox), ["open 2 at 1"]);
 }
@@ -103,9 +103,9 @@ fn durable_offsets_are_returned_once_and_signalled_by_a_descriptor() {
     outbox.log_bytes(1, 10, vec![0; 10]);
     drain(&outbox);
     assert!(!readable(outbox.durable_fd()));
-    outbox.durable(StreamId::Logs, 0);
+    outbox.durable(StreamId::Logs, 0).expect("nothing is kept");
     assert!(!readable(outbox.durable_fd()), "sequence number 0 should acknowledge nothing");
-    outbox.durable(StreamId::Logs, 2);
+    outbox.durable(StreamId::Logs, 2).expect("nothing is kept");
     assert!(readable(outbox.durable_fd()));
     assert_eq!(outbox.take_durable(), [(1, 20)]);
     assert!(!readable(outbox.durable_fd()));
@@ -115,37 +115,23 @@ fn durable_offsets_are_returned_once_and_signalled_by_a_descriptor() {
 }
 
 #[test]
-fn a_full_log_queue_blocks_its_reader_until_an_acknowledgement() {
+fn a_full_log_queue_has_no_space_until_an_acknowledgement() {
     let outbox = Outbox::new().expect("create the outbox");
     outbox.connected();
     outbox.opened(opened(1));
+    assert!(outbox.has_log_space(LOG_BYTES_MAX));
     assert!(outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]), "bytes that exceed a frame should be split, not refused");
-    let (sender, received) = std::sync::mpsc::channel();
-    let (other, reader) = (outbox.clone(), sender.clone());
-    let thread = std::thread::spawn(move || {
-        reader.send("began").expect("send to the channel");
-        let taken = other.log_bytes(1, LOG_BYTES_MAX as u64, vec![0; 1]);
-        reader.send(if taken { "taken" } else { "refused" }).expect("send to the channel");
-    });
-    assert_eq!(received.recv(), Ok("began"));
-    sender.send("acknowledging").expect("send to the channel");
     assert_eq!(drain(&outbox).len(), 1 + LOG_BYTES_MAX / ipc::LOG_BULK_BYTES_MAX);
-    assert_eq!(outbox.snapshot().log.waiting, LOG_BYTES_MAX as u64, "the blocked byte should not be counted");
-    outbox.durable(StreamId::Logs, 1);
-    assert_eq!(received.recv(), Ok("acknowledging"));
-    assert_eq!(received.recv(), Ok("taken"));
-    thread.join().expect("the thread should not panic");
+    assert!(!outbox.has_log_space(1));
+    outbox.durable(StreamId::Logs, 1).expect("nothing is kept");
+    assert!(outbox.has_log_space(ipc::LOG_BULK_BYTES_MAX));
 }
 
 #[test]
-fn stopping_unblocks_the_reader_and_refuses_further_bytes() {
+fn stopping_wakes_the_reader_and_refuses_further_bytes() {
     let outbox = Outbox::new().expect("create the outbox");
-    outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]);
-    let other = outbox.clone();
-    let thread = std::thread::spawn(move || other.log_bytes(1, LOG_BYTES_MAX as u64, vec![0; 1]));
     assert!(!readable(outbox.stop_fd()));
     outbox.stop();
-    assert_eq!(thread.join().ok(), Some(false));
     assert!(outbox.stopping() && readable(outbox.stop_fd()));
     assert!(!outbox.log_bytes(1, 0, vec![]));
 }
@@ -162,7 +148,7 @@ fn a_full_stacks_queue_drops_the_oldest_and_counts_its_samples() {
     outbox.connected();
     let sent = drain(&outbox);
     assert_eq!((sent.len(), sent[0].as_str()), (7, "3: 3 samples"), "sequence numbers should not be reused");
-    outbox.durable(StreamId::Profiles, 8);
+    outbox.durable(StreamId::Profiles, 8).expect("nothing is kept");
     outbox.connected();
     assert_eq!(drain(&outbox), ["9: 9 samples"]);
     outbox.stacks(Stacks { samples: 50, ..Stacks::default() }, vec![0; ipc::STACKS_BULK_BYTES_MAX + 1]);
@@ -288,7 +274,7 @@ proptest! {
                 },
                 Step::Ack { back } => {
                     acked = acked.max(reader.seq.saturating_sub(back));
-                    outbox.durable(StreamId::Logs, acked);
+                    outbox.durable(StreamId::Logs, acked).expect("nothing is kept");
                 }
                 Step::Cut => {
                     reader.open.clear();
@@ -301,7 +287,7 @@ proptest! {
         while let Some(item) = outbox.next() {
             reader.take(&item);
         }
-        outbox.durable(StreamId::Logs, reader.seq);
+        outbox.durable(StreamId::Logs, reader.seq).expect("nothing is kept");
         for (file, end) in outbox.take_durable() {
             durable_ends.insert(file, end);
         }

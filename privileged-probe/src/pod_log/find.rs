@@ -3,14 +3,18 @@
 //! A scan opens only directories, and treats names as bytes. Names that match no pattern use no memory and do not count
 //! towards a limit.
 
-use super::glob::{Glob, fits};
-use super::names::{file_name, has_other_compression};
+use super::glob::{Levels, State};
+use super::identity::{FileLocation, modified_ns};
+use super::names::{container_log, file_name, has_other_compression};
 use super::open_files::Name;
 use super::safe_open::{EntryType, Refusal, Root, reject_reason};
+use super::shares::{Access, Shares, is_hang};
+use super::{PODS, SetOptions, links};
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of files in one scan, and also of directories.
@@ -20,15 +24,37 @@ const LINKS_MAX: usize = 4;
 /// The maximum number of times that one scan lists a container directory that keeps changing.
 const LISTINGS_MAX: usize = 8;
 
-/// The directory tree of one `--log-root` or `--files` flag.
+/// The maximum number of directory levels below a root.
+const DEPTH_MAX: usize = 32;
+/// The number of directory levels above a container's files: the pod and the container.
+const POD_DEPTH: usize = 2;
+
+/// What a root holds.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Pods,
+    /// The files of the set `name` that match one of the patterns.
+    Files {
+        name: String,
+        patterns: Vec<Levels>,
+    },
+    /// The targets of links below a pod root ([`links`]). It is not scanned.
+    Links,
+}
+
+/// The directory tree of one `--log-root` or `--link-root`, or of the patterns of one set that begin alike.
 #[derive(Debug)]
 pub(super) struct LogRoot {
-    /// The NAME of `--files`, or `None` for pod logs.
-    pub(super) name: Option<String>,
+    pub(super) kind: Kind,
+    pub(super) options: SetOptions,
     path: PathBuf,
-    levels: Vec<Vec<u8>>,
     /// The open directory, or `None` while it does not exist.
     pub(super) root: Option<Root>,
+    /// Whether the last attempt to open the directory timed out.
+    is_hung: bool,
+    shares: Arc<Shares>,
+    /// The access for opening the directory, whose path may lead to a share through a symlink.
+    opening: Access,
 }
 
 #[derive(Clone, Debug)]
@@ -36,48 +62,129 @@ pub(super) struct FoundFile {
     pub(super) place: usize,
     /// The path relative to the root.
     pub(super) path: Vec<u8>,
-    /// The target relative to the root, if the path is a symlink.
-    pub(super) target: Option<Vec<u8>>,
-    pub(super) device: u64,
-    pub(super) inode: u64,
+    /// The file to open, if the path stands for a symlink.
+    pub(super) target: Option<Name>,
+    /// How often Docker has rotated the file. It is 0 for all other files.
+    pub(super) rotations: u32,
+    pub(super) location: FileLocation,
     pub(super) size: u64,
     /// The modification time in Unix nanoseconds.
     pub(super) changed: i128,
 }
 
+impl FoundFile {
+    /// Returns the key by which a container's rotated files are ordered. Docker renames all of them at each rotation,
+    /// so they share one key and stay in the order in which they were found.
+    pub(super) fn rank(&self) -> &[u8] {
+        if self.target.is_some() { container_log(&self.path) } else { &self.path }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct ScanResult {
     pub(super) files: Vec<FoundFile>,
-    /// The directories to watch for changes.
-    pub(super) dirs: Vec<Name>,
+    /// The directories to watch for changes, and the files beneath a link root.
+    pub(super) watched: Vec<Name>,
     /// The paths that are not read, each with the reason.
     pub(super) refused: Vec<(Name, Refusal)>,
 }
 
-impl LogRoot {
-    pub(super) fn pods(path: &Path) -> LogRoot {
-        let levels = vec![b"*".to_vec(), b"*".to_vec(), b"*".to_vec()];
-        LogRoot { name: None, path: path.to_owned(), levels, root: None }
+/// Whether a name in a directory is of interest as a file, and as a directory.
+#[derive(Clone, Copy, Default)]
+struct Wanted {
+    file: bool,
+    directory: bool,
+}
+
+/// A directory with the state of each pattern of its root.
+struct Listing<'a> {
+    place: &'a LogRoot,
+    dir: &'a [u8],
+    depth: usize,
+    states: Vec<(&'a Levels, State)>,
+}
+
+impl<'a> Listing<'a> {
+    fn new(place: &'a LogRoot, dir: &'a [u8]) -> Listing<'a> {
+        let depth = if dir.is_empty() { 0 } else { dir.split(|b| *b == b'/').count() };
+        let states = place.patterns().iter().map(|levels| (levels, levels.after(dir))).collect();
+        Listing { place, dir, depth, states }
     }
 
-    pub(super) fn files(name: &str, glob: Glob) -> LogRoot {
-        LogRoot { name: Some(name.to_owned()), path: glob.root, levels: glob.levels, root: None }
+    fn wants(&self, name: &[u8]) -> Wanted {
+        let mut wanted = Wanted::default();
+        if self.place.is_pods() {
+            // A pod directory may begin with a dot. The gateway labels it `invalid`.
+            wanted.directory = self.depth < POD_DEPTH;
+            wanted.file = !wanted.directory && ipc::container_log_base(name).is_some() && !name.ends_with(b".tmp");
+        }
+        for (levels, state) in &self.states {
+            let state = levels.step(*state, name);
+            wanted.file |= levels.is_match(state);
+            wanted.directory |= levels.may_contain(state);
+        }
+        let exclude = &self.place.options.exclude;
+        if (wanted.file || wanted.directory) && !exclude.is_empty() {
+            let path = self.place.absolute(&join(self.dir, name));
+            let path = path.as_os_str().as_bytes();
+            // The rotated files of a container are skipped together with its live file.
+            let live = self.place.is_pods().then(|| container_log(path));
+            let covers = |path: &[u8]| exclude.iter().any(|exclusion| exclusion.covers_file(path));
+            wanted.file = wanted.file && !covers(path) && !live.is_some_and(covers);
+            wanted.directory = wanted.directory && !exclude.iter().any(|exclusion| exclusion.covers_directory(path));
+        }
+        wanted
+    }
+}
+
+impl LogRoot {
+    pub(super) fn new(kind: Kind, path: &Path, options: SetOptions, shares: &Arc<Shares>) -> LogRoot {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let (shares, opening) = (shares.clone(), shares.new_access());
+        LogRoot { kind, options, path, root: None, is_hung: false, shares, opening }
     }
 
     pub(super) fn is_pods(&self) -> bool {
-        self.name.is_none()
+        self.kind == Kind::Pods
+    }
+
+    pub(super) fn is_link_root(&self) -> bool {
+        self.kind == Kind::Links
+    }
+
+    /// Returns whether the root holds plain files, as opposed to containers' logs.
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(self.kind, Kind::Files { .. })
+    }
+
+    /// Returns the name of the set to which the root's files belong.
+    pub(super) fn set(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Pods => Some(PODS),
+            Kind::Files { name, .. } => Some(name),
+            Kind::Links => None,
+        }
+    }
+
+    fn patterns(&self) -> &[Levels] {
+        if let Kind::Files { patterns, .. } = &self.kind { patterns } else { &[] }
     }
 
     /// Reopens the root by its path. Returns whether it is a different directory than before.
     pub(super) fn open(&mut self) -> io::Result<bool> {
-        match Root::open(&self.path) {
+        let (path, shares) = (self.path.clone(), self.shares.clone());
+        let known = self.root.as_ref().and_then(|root| shares.of(&root.real_path(b"")));
+        let access = shares.of(&path).or(known).unwrap_or_else(|| self.opening.clone());
+        let opened = access.run(move || Root::open(&path, shares)).and_then(|opened| opened);
+        self.is_hung = opened.as_ref().is_err_and(is_hang);
+        match opened {
             Ok(root) => {
                 let is_other = self.root.as_ref().is_none_or(|before| !before.is_same(&root));
                 self.root = Some(root);
                 Ok(is_other)
             }
             Err(e) => {
-                // Keep a root that was opened with the startup privileges, even if its path is no longer accessible.
+                // Keep an open root whose path is no longer accessible, unless the directory is gone.
                 self.root.take_if(|_| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory));
                 Err(e)
             }
@@ -88,15 +195,20 @@ impl LogRoot {
         &self.path
     }
 
+    /// Returns the part of an absolute path below the root, which may be named with or without its symlinks.
+    pub(super) fn strip_root<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        path.strip_prefix(&self.path).ok().or_else(|| path.strip_prefix(self.root.as_ref()?.real_path(b"")).ok())
+    }
+
     /// Returns the absolute form of a path that is relative to the root.
     pub(super) fn absolute(&self, dir: &[u8]) -> PathBuf {
         if dir.is_empty() { self.path.clone() } else { self.path.join(OsStr::from_bytes(dir)) }
     }
 
-    /// Returns the path of `name` in `dir` if it matches the pattern.
-    pub(super) fn wanted(&self, dir: &[u8], name: &[u8]) -> Option<Vec<u8>> {
-        let level = if dir.is_empty() { 0 } else { dir.split(|b| *b == b'/').count() };
-        self.wants(level, name).then(|| join(dir, name))
+    /// Returns the path of `name` in `dir` if a scan would look at it.
+    pub(super) fn wanted(&self, dir: &[u8], name: &[u8], is_directory: bool) -> Option<Vec<u8>> {
+        let wanted = Listing::new(self, dir).wants(name);
+        (if is_directory { wanted.directory } else { wanted.file }).then(|| join(dir, name))
     }
 
     /// Returns the file at `path`, if there is one. `index` is the index of this root.
@@ -105,24 +217,22 @@ impl LogRoot {
         let mut target: Option<Vec<u8>> = None;
         for _ in 0..=LINKS_MAX {
             let at = target.as_deref().unwrap_or(path);
-            let Some(stat) = root.stat_beneath(at)? else { return Ok(None) };
-            match reject_reason(&stat, self.is_pods()) {
-                Some(Refusal::Link) if !self.is_pods() => target = Some(self.follow(at).ok_or(Refusal::Link)?),
+            let Some(meta) = root.stat_beneath(at)? else { return Ok(None) };
+            match reject_reason(&meta, !self.is_plain()) {
+                Some(Refusal::Link) if self.is_plain() => target = Some(self.follow(at).ok_or(Refusal::Link)?),
                 // A pattern often matches a directory, which is not worth a warning.
-                Some(Refusal::Directory) if !self.is_pods() => return Ok(None),
+                Some(Refusal::Directory) if self.is_plain() => return Ok(None),
                 Some(refusal) => return Err(refusal),
                 None if has_other_compression(path) => return Err(Refusal::Compression),
                 None => {
-                    let changed = i128::from(stat.st_mtime) * 1_000_000_000 + i128::from(stat.st_mtime_nsec);
-                    let (device, inode, size) = (stat.st_dev, stat.st_ino, u64::try_from(stat.st_size).unwrap_or(0));
                     return Ok(Some(FoundFile {
                         place: index,
                         path: path.to_vec(),
-                        target,
-                        device,
-                        inode,
-                        size,
-                        changed,
+                        target: target.map(|target| (index, target)),
+                        rotations: 0,
+                        location: FileLocation::of(&meta),
+                        size: meta.len(),
+                        changed: modified_ns(&meta),
                     }));
                 }
             }
@@ -131,7 +241,7 @@ impl LogRoot {
     }
 
     /// Returns a symlink's directory relative to the root, and its absolute target.
-    fn link_target<'a>(&self, link: &'a [u8]) -> Option<(&'a [u8], PathBuf)> {
+    pub(super) fn link_target<'a>(&self, link: &'a [u8]) -> Option<(&'a [u8], PathBuf)> {
         let dir = &link[..(link.len() - file_name(link).len()).saturating_sub(1)];
         Some((dir, self.absolute(dir).join(self.root.as_ref()?.read_link(link)?)))
     }
@@ -149,6 +259,10 @@ impl LogRoot {
     pub(super) fn remedy(&self, path: &[u8], why: Refusal) -> String {
         match why {
             Refusal::Link | Refusal::Outside => match self.link_target(path) {
+                Some((_, target)) if self.is_pods() => format!(
+                    "this symlink to {target:?} is not followed; if Docker runs the containers, pass its directory, \
+                     such as /var/lib/docker/containers, with --link-root"
+                ),
                 Some((_, target)) => {
                     format!("this symlink is not followed; use its target {target:?} in a --files pattern")
                 }
@@ -160,6 +274,9 @@ impl LogRoot {
                 "this directory exceeds the limit of {FOUND_MAX} files or directories per scan by {names}; \
                  narrow the pattern or remove old files"
             ),
+            Refusal::TooDeep => format!("only {DEPTH_MAX} levels of directories are searched; add a longer pattern"),
+            Refusal::Binary => "the file does not begin with text; skip it with --exclude".into(),
+            Refusal::Hung => "the file system does not respond; reading continues when it does".into(),
             Refusal::Compression => {
                 "only gzip compression is supported; rotate with gzip, or exclude these files from the pattern".into()
             }
@@ -171,60 +288,56 @@ impl LogRoot {
             Refusal::Other => "the probe retries every few seconds; check the open file limit and the disk".into(),
         }
     }
-
-    fn wants(&self, level: usize, name: &[u8]) -> bool {
-        let Some(pattern) = self.levels.get(level) else { return false };
-        match (self.is_pods(), level + 1 == self.levels.len()) {
-            (true, true) => ipc::container_log_base(name).is_some() && !name.ends_with(b".tmp"),
-            // A pod directory may begin with a dot. The gateway labels it `invalid`.
-            (true, false) => true,
-            (false, _) => fits(pattern, name),
-        }
-    }
 }
 
 /// Scans all roots that are open.
 pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
     let mut scanned = ScanResult::default();
-    for (i, place) in places.iter().enumerate() {
-        if place.root.is_some() {
-            walk(&mut scanned, i, place);
+    for (index, place) in places.iter().enumerate() {
+        match &place.root {
+            Some(root) if !place.is_link_root() => walk(&mut scanned, places, index, root),
+            None if place.is_hung => scanned.refused.push(((index, Vec::new()), Refusal::Hung)),
+            _ => {}
         }
     }
     scanned
 }
 
-fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
-    let Some(root) = &place.root else { return };
-    let mut dirs: Vec<(Vec<u8>, usize)> = vec![(Vec::new(), 0)];
+fn walk(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {
+    let place = &places[index];
+    let mut dirs: Vec<Vec<u8>> = vec![Vec::new()];
     let mut listings = 1;
-    while let Some((dir, level)) = dirs.pop() {
-        let is_last = level + 1 == place.levels.len();
-        let (mut beyond, mut names) = (0, 0);
-        let before = (scanned.files.len(), scanned.refused.len());
+    while let Some(dir) = dirs.pop() {
+        let listing = Listing::new(place, &dir);
+        if listing.depth > DEPTH_MAX {
+            scanned.refused.push(((index, dir.clone()), Refusal::TooDeep));
+            continue;
+        }
+        let (mut beyond, mut names, mut is_hung) = (0, 0, false);
+        let before = (scanned.files.len(), scanned.refused.len(), scanned.watched.len());
         let listed = root.list(&dir, |name, entry| {
             names ^= xxh3_64(name);
-            if !place.wants(level, name) || !is_last && entry == EntryType::Other {
-                return;
+            let wanted = listing.wants(name);
+            if wanted.directory && entry != EntryType::Other {
+                match scanned.watched.len() + dirs.len() + scanned.refused.len() < FOUND_MAX {
+                    true => dirs.push(join(&dir, name)),
+                    false => beyond += 1,
+                }
             }
-            let found = if is_last { scanned.files.len() } else { scanned.dirs.len() + dirs.len() };
-            if found + scanned.refused.len() >= FOUND_MAX {
+            if wanted.file && scanned.files.len() + scanned.refused.len() >= FOUND_MAX {
                 beyond += 1;
-                return;
-            }
-            let path = join(&dir, name);
-            match is_last.then(|| place.find(index, &path)) {
-                None => dirs.push((path, level + 1)),
-                Some(Ok(found)) => scanned.files.extend(found),
-                Some(Err(refusal)) => scanned.refused.push(((index, path), refusal)),
+            } else if wanted.file {
+                is_hung |= add_file(scanned, places, (index, join(&dir, name))).is_err();
             }
         });
-        if is_last && place.is_pods() && listings < LISTINGS_MAX && names != hash_of_names(root, &dir) {
+        let is_container = place.is_pods() && listing.depth == POD_DEPTH;
+        if is_container && listings < LISTINGS_MAX && names != hash_of_names(root, &dir) {
             // A rotation between listing and `stat` hides a file, and the later files would be read before it. List
             // again.
             scanned.files.truncate(before.0);
             scanned.refused.truncate(before.1);
-            dirs.push((dir, level));
+            scanned.watched.truncate(before.2);
+            dirs.push(dir);
             listings += 1;
             continue;
         }
@@ -232,11 +345,31 @@ fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
         if beyond > 0 {
             scanned.refused.push(((index, dir.clone()), Refusal::TooMany(beyond)));
         }
+        if is_hung {
+            scanned.refused.push(((index, dir.clone()), Refusal::Hung));
+        }
         match listed {
-            Ok(()) => scanned.dirs.push((index, dir)),
+            Ok(()) => scanned.watched.push((index, dir)),
             // A directory that disappeared during the scan is not counted as refused.
             Err(Refusal::Other) => {}
+            // `**` passes over symlinks, most of which do not lead to a directory.
+            Err(Refusal::Link) if place.patterns().iter().any(Levels::is_recursive) => {}
             Err(refusal) => scanned.refused.push(((index, dir), refusal)),
+        }
+    }
+}
+
+/// Adds a file or its refusal to the scan. Fails if its share hangs, which is reported once for the whole directory.
+fn add_file(scanned: &mut ScanResult, places: &[LogRoot], name: Name) -> Result<(), Refusal> {
+    let added = match places[name.0].find(name.0, &name.1) {
+        Err(Refusal::Link) if places[name.0].is_pods() => links::follow(places, &name, scanned),
+        found => found.map(|found| scanned.files.extend(found)),
+    };
+    match added {
+        Ok(()) | Err(Refusal::Hung) => added,
+        Err(refusal) => {
+            scanned.refused.push((name, refusal));
+            Ok(())
         }
     }
 }
@@ -248,6 +381,6 @@ fn hash_of_names(root: &Root, dir: &[u8]) -> u64 {
     names
 }
 
-fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
+pub(super) fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     if dir.is_empty() { name.to_vec() } else { [dir, b"/", name].concat() }
 }

@@ -1,54 +1,205 @@
-//! Glob patterns for plain log files, matched one path component at a time.
+//! Glob patterns for log files, matched one path component at a time.
 //!
-//! `*` matches any run of characters, `?` one character, and `[a-z]` or `[!a-z]` one character of a set. Wildcards
-//! match neither `/` nor a leading dot, and `**` is not supported. The longest prefix without a wildcard is the root
-//! beneath which files are opened.
+//! `*` matches any run of characters, `?` one character, and `[a-z]` or `[!a-z]` one character of a set. None matches
+//! `/`. A component `**` matches any number of directories, and `{a,b}` stands for one pattern per alternative.
+//! Wildcards match a leading dot only in an [`Exclusion`]. The longest prefix without a wildcard is the root beneath
+//! which files are opened. Matching a path takes time proportional to its length times that of the pattern.
 
 use std::path::PathBuf;
 
+/// The maximum number of levels below the root.
+const LEVELS_MAX: usize = 16;
+/// The maximum number of levels of an exclusion. A [`State`] needs one more bit, and so does a trailing `**`.
+const EXCLUSION_LEVELS_MAX: usize = 62;
+/// The maximum number of patterns that braces may stand for.
+const ALTERNATIVES_MAX: usize = 256;
+const ANY_DEPTH: &[u8] = b"**";
+
+/// One pattern for each level of a path. The last one matches files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Levels {
+    levels: Vec<Vec<u8>>,
+    matches_hidden: bool,
+}
+
+/// The set of levels that the next name of a path may match. The bit after the last level marks a complete match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct State(u64);
+
+impl Levels {
+    fn new(names: &[&str], matches_hidden: bool) -> Levels {
+        let file = (names.last() == Some(&"**")).then_some(&"*");
+        Levels { levels: names.iter().chain(file).map(|name| name.as_bytes().to_vec()).collect(), matches_hidden }
+    }
+
+    pub(super) fn is_recursive(&self) -> bool {
+        self.levels.iter().any(|level| level == ANY_DEPTH)
+    }
+
+    /// Returns the state after the components of `path`.
+    pub(super) fn after(&self, path: &[u8]) -> State {
+        let names = path.split(|b| *b == b'/').filter(|name| !name.is_empty());
+        names.fold(self.with_skips(1), |state, name| self.step(state, name))
+    }
+
+    pub(super) fn step(&self, state: State, name: &[u8]) -> State {
+        let fits = |level: &[u8]| if self.matches_hidden { fits_any(level, name) } else { fits(level, name) };
+        let matched = self.levels.iter().enumerate().filter(|(at, level)| state.0 & (1 << at) != 0 && fits(level));
+        self.with_skips(matched.fold(0, |next, (at, level)| next | (1 << (at + usize::from(level != ANY_DEPTH)))))
+    }
+
+    /// Adds the levels that follow a `**`, which may match no directory at all.
+    fn with_skips(&self, bits: u64) -> State {
+        let recursive = self.levels.iter().enumerate().filter(|(_, level)| *level == ANY_DEPTH);
+        State(recursive.fold(bits, |bits, (at, _)| bits | ((bits & (1 << at)) << 1)))
+    }
+
+    /// Returns whether a file at this state matches.
+    pub(super) fn is_match(&self, state: State) -> bool {
+        state.0 >> self.levels.len() != 0
+    }
+
+    /// Returns whether a directory at this state may contain a match.
+    pub(super) fn may_contain(&self, state: State) -> bool {
+        state.0 & ((1 << self.levels.len()) - 1) != 0
+    }
+}
+
+/// A pattern of files to read, without braces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Glob {
     /// The longest leading directory without a wildcard.
     pub(super) root: PathBuf,
-    /// One pattern for each level below the root. The last one matches files.
-    pub(super) levels: Vec<Vec<u8>>,
+    pub(super) levels: Levels,
+    /// Whether this is the reading in which braces are ordinary characters. Its root is not expected to exist.
+    pub(super) has_literal_braces: bool,
 }
 
-/// The maximum number of levels below the root.
-const LEVELS_MAX: usize = 16;
-
 impl Glob {
-    /// Parses a pattern. The error message quotes it.
-    pub(super) fn parse(pattern: &str) -> Result<Glob, String> {
+    /// Parses a pattern into its alternatives. The error message quotes it.
+    pub(super) fn parse(pattern: &str) -> Result<Vec<Glob>, String> {
         if !pattern.starts_with('/') {
             return Err(format!("{pattern:?} is not an absolute path; it must begin with /"));
         }
-        let names: Vec<&str> = pattern.split('/').filter(|name| !name.is_empty()).collect();
-        if let Some(bad) = names.iter().find(|name| **name == ".." || **name == "." || name.contains("**")) {
-            return Err(format!(
-                "{pattern:?} contains {bad:?}, which is not supported; write out each level, and use * for those that \
-                 vary"
-            ));
-        }
-        let fixed = names.iter().take_while(|name| !name.contains(['*', '?', '['])).count();
-        // The last level is the file name, so it never belongs to the root.
-        let fixed = fixed.min(names.len().saturating_sub(1));
-        let levels: Vec<Vec<u8>> = names.iter().skip(fixed).map(|name| name.as_bytes().to_vec()).collect();
-        if levels.is_empty() || levels.len() > LEVELS_MAX {
-            return Err(format!(
-                "{pattern:?} has no file name, or has more than {LEVELS_MAX} levels from its first wildcard on"
-            ));
-        }
-        let root = names.iter().take(fixed).fold(PathBuf::from("/"), |path, name| path.join(name));
-        Ok(Glob { root, levels })
+        let alternatives = expand(pattern)?;
+        // Files whose names contain the braces match too.
+        let literal = (alternatives != [pattern]).then_some((pattern, true));
+        let all = alternatives.iter().map(|text| (text.as_str(), false)).chain(literal);
+        all.map(|(text, has_literal_braces)| {
+            let names = names_of(text, pattern)?;
+            let fixed = names.iter().take_while(|name| !name.contains(['*', '?', '['])).count();
+            // The last level is the file name, so it never belongs to the root.
+            let (fixed, levels) = names.split_at(fixed.min(names.len().saturating_sub(1)));
+            if levels.is_empty() || levels.len() > LEVELS_MAX {
+                return Err(format!(
+                    "{pattern:?} has no file name, or has more than {LEVELS_MAX} levels from its first wildcard on"
+                ));
+            }
+            let root = fixed.iter().fold(PathBuf::from("/"), |path, name| path.join(name));
+            Ok(Glob { root, levels: Levels::new(levels, false), has_literal_braces })
+        })
+        .collect()
     }
 }
 
-/// Returns whether a name matches a pattern. The time is at most proportional to the product of both lengths.
-pub(super) fn fits(pattern: &[u8], name: &[u8]) -> bool {
-    if name.first() == Some(&b'.') && pattern.first() != Some(&b'.') {
-        return false;
+/// A pattern of files to skip, which is compared with absolute paths.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exclusion(Vec<Levels>);
+
+impl Exclusion {
+    /// Parses an absolute pattern, one that begins with `**/`, or one for the file name alone. The error message quotes
+    /// it.
+    pub fn parse(pattern: &str) -> Result<Exclusion, String> {
+        let parse = |text: &String| {
+            let is_name = !text.is_empty() && !text.contains('/');
+            if !(is_name || text.starts_with('/') || text.starts_with("**/")) {
+                return Err(format!("{pattern:?} must begin with / or **/, or be a pattern for the file name alone"));
+            }
+            let names: Vec<&str> = is_name.then_some("**").into_iter().chain(names_of(text, pattern)?).collect();
+            match names.len() {
+                1..=EXCLUSION_LEVELS_MAX => Ok(Levels::new(&names, true)),
+                _ => Err(format!("{pattern:?} has no file name, or has more than {EXCLUSION_LEVELS_MAX} levels")),
+            }
+        };
+        expand(pattern)?.iter().map(parse).collect::<Result<_, _>>().map(Exclusion)
     }
+
+    pub(super) fn covers_file(&self, path: &[u8]) -> bool {
+        self.0.iter().any(|levels| levels.is_match(levels.after(path)))
+    }
+
+    /// Returns whether everything below a directory is skipped, so that it need not be listed.
+    pub(super) fn covers_directory(&self, path: &[u8]) -> bool {
+        self.0.iter().any(|levels| match &levels.levels[..] {
+            [before @ .., depth, name] if depth == ANY_DEPTH && name == b"*" => {
+                levels.after(path).0 & (1 << before.len()) != 0
+            }
+            _ => false,
+        })
+    }
+}
+
+/// Splits an alternative of `pattern` into its components.
+fn names_of<'a>(text: &'a str, pattern: &str) -> Result<Vec<&'a str>, String> {
+    let names: Vec<&str> = text.split('/').filter(|name| !name.is_empty()).collect();
+    match names.iter().find(|name| matches!(**name, "." | "..")) {
+        Some(bad) => Err(format!("{pattern:?} contains {bad:?}, which is not supported; write the path without it")),
+        None => Ok(names),
+    }
+}
+
+/// Returns the index of the brace that closes the one at the start of `text`.
+fn closing_brace(text: &[u8]) -> Option<usize> {
+    let mut depth = 0;
+    text.iter().position(|byte| {
+        depth += i32::from(*byte == b'{') - i32::from(*byte == b'}');
+        depth == 0
+    })
+}
+
+/// Splits a text at the commas that are not within a pair of braces.
+pub fn split_at_commas(text: &str) -> Vec<&str> {
+    let (mut parts, mut from, mut at) = (Vec::new(), 0, 0);
+    while let Some(byte) = text.as_bytes().get(at) {
+        match byte {
+            b'{' => at += closing_brace(&text.as_bytes()[at..]).unwrap_or(0),
+            b',' => parts.push(&text[std::mem::replace(&mut from, at + 1)..at]),
+            _ => {}
+        }
+        at += 1;
+    }
+    parts.push(&text[from..]);
+    parts
+}
+
+/// Returns the patterns that the braces stand for. Braces without a comma or a partner are ordinary characters.
+fn expand(pattern: &str) -> Result<Vec<String>, String> {
+    let (mut done, mut pending) = (Vec::new(), vec![pattern.to_owned()]);
+    while let Some(text) = pending.pop() {
+        let group = text.match_indices('{').find_map(|(open, _)| {
+            let close = open + closing_brace(&text.as_bytes()[open..])?;
+            Some((open, close, split_at_commas(&text[open + 1..close]))).filter(|(_, _, parts)| parts.len() > 1)
+        });
+        match group {
+            Some((open, close, parts)) => {
+                pending.extend(parts.iter().rev().map(|part| [&text[..open], part, &text[close + 1..]].concat()));
+            }
+            None => done.push(text.clone()),
+        }
+        if done.len() + pending.len() > ALTERNATIVES_MAX {
+            return Err(format!("{pattern:?} stands for more than {ALTERNATIVES_MAX} patterns; use wildcards instead"));
+        }
+    }
+    Ok(done)
+}
+
+/// Returns whether a name matches a pattern. A leading dot must be written out.
+fn fits(pattern: &[u8], name: &[u8]) -> bool {
+    (name.first() != Some(&b'.') || pattern.first() == Some(&b'.')) && fits_any(pattern, name)
+}
+
+/// Returns whether a name matches a pattern. The time is at most proportional to the product of both lengths.
+fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
     let (mut p, mut n) = (0, 0);
     // The backtracking point: the pattern index after the last star, and the name index at which matching resumed.
     let mut star: Option<(usize, usize)> = None;
@@ -139,12 +290,63 @@ mod tests {
 
     #[test]
     fn the_longest_fixed_directory_is_the_root() {
-        let of = |pattern| Glob::parse(pattern).map(|g| (g.root.display().to_string(), g.levels.len()));
+        let of = |pattern| Glob::parse(pattern).map(|g| (g[0].root.display().to_string(), g[0].levels.levels.len()));
         assert_eq!(of("/var/log/syslog"), Ok(("/var/log".into(), 1)));
         assert_eq!(of("/var/log/*/x/*.log"), Ok(("/var/log".into(), 3)));
         assert_eq!(of("/*"), Ok(("/".into(), 1)));
-        for bad in ["var/log/x", "/a/../b", "/a/**/b", "/", "/./a"] {
-            assert!(of(bad).is_err_and(|e| e.contains(bad)), "{bad}");
+        for bad in ["var/log/x", "/a/../b", "/", "/./a", "/a/{b,..}/c", &"/{a,b}".repeat(9)] {
+            assert!(Glob::parse(bad).is_err_and(|e| e.contains(bad)), "{bad}");
+        }
+    }
+
+    #[test]
+    fn two_stars_match_any_depth_and_braces_any_alternative() {
+        let table = [
+            ("/srv/**/*.log", "/srv/a.log", true),
+            ("/srv/**/*.log", "/srv/a/b/c.log", true),
+            ("/srv/**/*.log", "/srv/.git/c.log", false),
+            ("/srv/**/*.log", "/srv/a.log/c", false),
+            ("/srv/**/log/**/x", "/srv/a/log/log/b/x", true),
+            ("/srv/**/**/x", "/srv/x", true),
+            ("/srv/**", "/srv/a/b", true),
+            ("/srv/**.log", "/srv/a/b.log", false),
+            ("/log/{syslog,messages,*.log}", "/log/messages", true),
+            ("/log/{syslog,messages,*.log}", "/log/syslog.1", false),
+            ("/{a/b,c{d,e}}/x{,.1}", "/ce/x.1", true),
+            ("/{a/b,c{d,e}}/x{,.1}", "/a/b/x", true),
+            ("/log/{a,b}", "/log/{a,b}", true),
+            ("/log/{a}", "/log/{a}", true),
+            ("/log/{a}", "/log/a", false),
+            ("/log/{a,b", "/log/{a,b", true),
+        ];
+        for (pattern, path, expected) in table {
+            let is_match =
+                Glob::parse(pattern).expect("parse the pattern").iter().any(|Glob { root, levels, .. }| {
+                    let below = std::path::Path::new(path).strip_prefix(root);
+                    below.is_ok_and(|below| levels.is_match(levels.after(below.as_os_str().as_encoded_bytes())))
+                });
+            assert_eq!(is_match, expected, "{pattern} {path}");
+        }
+    }
+
+    #[test]
+    fn an_exclusion_covers_files_and_with_two_stars_whole_directories() {
+        let table = [
+            ("/log/{debug,trace}*.log", "/log/trace1.log", true, false),
+            ("/log/{debug,trace}*.log", "/log/main.log", false, false),
+            ("*.gz", "/log/.old/a.gz", true, false),
+            ("/log/*", "/log/app", true, false),
+            ("/log/*", "/log/app/a.log", false, false),
+            ("**/tmp/**", "/log/tmp", false, true),
+            ("**/tmp/**", "/log/tmp/a/b", true, true),
+        ];
+        for (pattern, path, file, directory) in table {
+            let (exclusion, bytes) = (Exclusion::parse(pattern).expect("parse the pattern"), path.as_bytes());
+            let covers = (exclusion.covers_file(bytes), exclusion.covers_directory(bytes));
+            assert_eq!(covers, (file, directory), "{pattern} {path}");
+        }
+        for bad in ["", "log/*.gz", "/", "/a/../b"] {
+            assert!(Exclusion::parse(bad).is_err_and(|e| e.contains(bad)), "{bad}");
         }
     }
 

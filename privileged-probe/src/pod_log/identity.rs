@@ -7,9 +7,9 @@
 //! A file that is rewritten with the same first line and the same [`TAIL_BYTES`] before its position counts as
 //! unchanged, unless the probe saw it shrink in between.
 
+use super::content::is_binary;
 use ipc::{ByteOrder, Mark};
-use std::fs::File;
-use std::io;
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::time::UNIX_EPOCH;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -26,26 +26,35 @@ pub(super) fn id_of(parts: &[&[u8]]) -> Id {
 }
 
 /// The device, inode and creation time of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FileLocation {
     pub(super) device: u64,
     pub(super) inode: u64,
     /// The creation time in Unix nanoseconds, or 0 if the file system does not record it.
-    born: u64,
+    pub(super) born: u64,
 }
 
 impl FileLocation {
-    pub(super) fn of(file: &File) -> io::Result<FileLocation> {
-        let meta = file.metadata()?;
+    pub(super) fn of(meta: &Metadata) -> FileLocation {
         let born = meta.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let born = born.and_then(|at| u64::try_from(at.as_nanos()).ok()).unwrap_or(0);
-        Ok(FileLocation { device: meta.dev(), inode: meta.ino(), born })
+        FileLocation { device: meta.dev(), inode: meta.ino(), born }
+    }
+
+    /// Returns the device and inode, which identify a file only while it exists.
+    pub(super) fn inode(&self) -> (u64, u64) {
+        (self.device, self.inode)
     }
 
     /// Returns the ID of the file at this location that begins with `line`.
     pub(super) fn id(&self, line: &[u8]) -> Id {
         id_of(&[&self.device.to_le_bytes(), &self.inode.to_le_bytes(), &self.born.to_le_bytes(), line])
     }
+}
+
+/// Returns the modification time in Unix nanoseconds.
+pub(super) fn modified_ns(meta: &Metadata) -> i128 {
+    i128::from(meta.mtime()) * 1_000_000_000 + i128::from(meta.mtime_nsec())
 }
 
 /// The beginning of a file.
@@ -55,7 +64,10 @@ pub(super) struct Head {
     pub(super) line: Vec<u8>,
     /// The byte order, if the file appears to be UTF-16. It only determines where chunks are split; the gateway decodes
     /// the text.
-    utf16: Option<ByteOrder>,
+    pub(super) utf16: Option<ByteOrder>,
+    pub(super) is_binary: bool,
+    /// Whether a carriage return ends a line too. It is decided later, from more bytes than the head has.
+    pub(super) has_cr_line_ends: bool,
 }
 
 impl Head {
@@ -69,7 +81,7 @@ impl Head {
             Some(Mark::Utf16(order)) => Some(order),
             None => [ByteOrder::Little, ByteOrder::Big].into_iter().find(ends_lines),
         };
-        Head { line, utf16 }
+        Head { line, utf16, is_binary: utf16.is_none() && is_binary(bytes), has_cr_line_ends: false }
     }
 
     /// Returns whether the head will stay the same when the file grows.
@@ -82,9 +94,15 @@ impl Head {
         [(4, b'-'), (10, b'T'), (19, b'.')].iter().all(|(at, byte)| self.line.get(*at) == Some(byte))
     }
 
-    /// Returns the length of the complete lines in `bytes`, which begin at `offset`.
-    pub(super) fn whole_lines(&self, offset: u64, bytes: &[u8]) -> Option<usize> {
-        ipc::whole_lines(self.utf16, offset, bytes)
+    /// Returns the length of the complete lines in `bytes`, which begin at `offset`. `has_more` means that the file
+    /// continues after them.
+    pub(super) fn whole_lines(&self, offset: u64, bytes: &[u8], has_more: bool) -> Option<usize> {
+        if !self.has_cr_line_ends {
+            return ipc::whole_lines(self.utf16, offset, bytes);
+        }
+        // A carriage return at the very end may be the first half of CR LF.
+        let certain = &bytes[..bytes.len().saturating_sub(usize::from(has_more))];
+        ipc::whole_lines(self.utf16, offset, bytes).max(ipc::whole_cr_lines(self.utf16, offset, certain))
     }
 }
 

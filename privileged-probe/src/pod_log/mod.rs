@@ -3,39 +3,49 @@
 //! Files are found by periodic scans ([`find`]) and inotify ([`watch`]), and are opened only beneath their root
 //! ([`safe_open`]). They are identified by their content ([`identity`]) and read round-robin ([`open_files`]); `.gz`
 //! files are decompressed in a sandbox ([`compressed`]). A position advances once the gateway has synced the bytes
-//! ([`positions`]).
+//! ([`positions`]). Calls on network file systems have a timeout ([`shares`]).
 //!
-//! The probe only splits bytes at their last newline. The gateway handles records, encodings and labels (ADR 0003).
+//! The probe only splits bytes at their last line end, and skips what is not text ([`content`]). The gateway
+//! handles records, encodings and labels (ADR 0003).
 
 mod compressed;
+mod content;
 mod find;
 mod glob;
 pub(crate) mod identity;
+mod links;
 mod names;
 mod open_files;
 mod positions;
 mod safe_open;
+mod shares;
 mod tailed;
 mod watch;
+
+pub use glob::{Exclusion, split_at_commas};
 
 use crate::gzip::Sandbox;
 use crate::outbox::Outbox;
 use compressed::Decompressor;
-use find::LogRoot;
+use find::{Kind, LogRoot};
 use glob::Glob;
 use ipc::{Closed, Count, Opened, Status};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use open_files::{Counts, FILES_MAX, OpenFiles};
 use positions::Positions;
+use shares::Shares;
+use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use watch::{Changes, Watch};
 
 /// The default root, to which container runtimes write their logs.
 pub const PODS_ROOT: &str = "/var/log/pods";
+/// The name of the set that all containers' logs belong to.
+pub const PODS: &str = "pods";
 /// The interval between full scans, regardless of inotify events.
 const SCAN_INTERVAL_MS: u64 = 5_000;
 /// The minimum interval between scans that are triggered by created, renamed or deleted files.
@@ -58,8 +68,30 @@ pub struct Options {
     pub roots: Vec<PathBuf>,
     /// The values of `--files NAME=GLOB`.
     pub files: Vec<(String, String)>,
+    /// The settings of the sets in `files` and of [`PODS`], by name.
+    pub sets: BTreeMap<String, SetOptions>,
+    /// The values of `--link-root`.
+    pub link_roots: Vec<PathBuf>,
     /// The directory that stores the positions.
     pub state: PathBuf,
+}
+
+/// What to skip of one set of files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SetOptions {
+    pub exclude: Vec<Exclusion>,
+    pub start_at: StartAt,
+    /// The content of a new file is skipped if it was last modified longer ago than this.
+    pub max_age: Option<Duration>,
+}
+
+/// Where to start in the files that exist when a set is first seen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum StartAt {
+    #[default]
+    Beginning,
+    End,
 }
 
 /// An error that disables the log reader.
@@ -71,6 +103,8 @@ pub enum LogsError {
     /// No files are configured, and the default root does not exist.
     #[error("no log files to read: {PODS_ROOT} does not exist; specify files with --log-root DIR or --files NAME=GLOB")]
     Nothing,
+    #[error("failed to start the threads that read network file systems: {0}")]
+    Threads(std::io::Error),
 }
 
 /// The consumer of log bytes; implemented by [`Outbox`].
@@ -79,9 +113,11 @@ pub trait LogSink {
     fn opened(&self, opened: Opened);
     /// Announces that no more bytes of a file follow.
     fn closed(&self, closed: Closed);
+    /// Returns whether `len` more bytes may be queued.
+    fn has_log_space(&self, len: usize) -> bool;
     /// Queues the bytes at `offset` of a file. Returns `false` if the sink is stopping.
     fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool;
-    /// Returns the file numbers and end offsets that were acknowledged since the last call.
+    /// Returns the file numbers and end offsets that became durable since the last call.
     fn take_durable(&self) -> Vec<(u32, u64)>;
     /// Returns a descriptor that is readable when there is a new acknowledgement.
     fn durable_fd(&self) -> BorrowedFd<'_>;
@@ -97,6 +133,9 @@ impl LogSink for Outbox {
     }
     fn closed(&self, closed: Closed) {
         Outbox::closed(self, closed);
+    }
+    fn has_log_space(&self, len: usize) -> bool {
+        Outbox::has_log_space(self, len)
     }
     fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
         Outbox::log_bytes(self, file, offset, bytes)
@@ -142,40 +181,23 @@ impl Now {
 pub struct LogTailer {
     files: OpenFiles,
     watch: Watch,
+    shares: Arc<Shares>,
     started: Instant,
 }
 
 impl LogTailer {
-    /// Opens the roots and loads the positions. Call it before privileges are dropped. A missing root is opened when it
-    /// appears.
+    /// Opens the roots and loads the positions. A missing root is opened when it appears.
+    ///
+    /// This starts threads, so call it after capabilities are dropped and before the seccomp filter is installed.
     pub fn open(options: &Options, sandbox: Arc<dyn Sandbox>) -> Result<LogTailer, LogsError> {
-        let mut places: Vec<LogRoot> = options.roots.iter().map(|root| LogRoot::pods(root)).collect();
-        if places.is_empty() && std::path::Path::new(PODS_ROOT).is_dir() {
-            places.push(LogRoot::pods(PODS_ROOT.as_ref()));
-        }
-        for (name, pattern) in &options.files {
-            let bad = |why: String| LogsError::Files { name: name.clone(), why };
-            if name.is_empty() || name == "pods" || name.len() > NAME_BYTES_MAX {
-                return Err(bad(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be \"pods\"")));
-            }
-            places.push(LogRoot::files(name, Glob::parse(pattern).map_err(bad)?));
-        }
-        if places.is_empty() {
-            return Err(LogsError::Nothing);
-        }
-        for place in &mut places {
-            if let Err(e) = place.open() {
-                tracing::warn!(
-                    root = %place.path().display(), error = %e, "cannot open a log root; retrying periodically"
-                );
-            }
-        }
+        let shares = Shares::start().map_err(LogsError::Threads)?;
+        let places = open_places(options, &shares)?;
         let (positions, warning) = Positions::load(&options.state, unix_seconds());
         if let Some(warning) = warning {
             tracing::warn!("{warning}");
         }
         let files = OpenFiles::new(places, positions, Decompressor::new(sandbox), files_max());
-        Ok(LogTailer { files, watch: Watch::new(), started: Instant::now() })
+        Ok(LogTailer { files, watch: Watch::new(), shares, started: Instant::now() })
     }
 
     /// Reads until the sink stops. Unacknowledged bytes are read again after a restart.
@@ -200,16 +222,19 @@ impl LogTailer {
     fn round(&mut self, sink: &impl LogSink, changes: &mut Changes, timers: &mut Timers) -> bool {
         let now = self.now();
         self.files.apply_acks(sink);
+        self.files.apply_writers(&mut std::mem::take(&mut changes.renamed_writers));
         if timers.full_poll.due(now, POLL_INTERVAL_MS) {
             timers.full_poll.done(now);
             changes.has_names |= self.open_roots();
             self.files.poll_all(sink, now);
             self.status(sink);
         }
+        let mut is_scan_due = changes.has_names;
         if timers.full_scan.due(now, if changes.has_names { SCAN_MIN_INTERVAL_MS } else { SCAN_INTERVAL_MS }) {
+            is_scan_due = false;
             self.open_roots();
             let mut scanned = find::scan(&self.files.places);
-            changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut scanned.dirs));
+            changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut scanned.watched));
             self.files.apply_scan(scanned, sink, now);
             timers.full_scan.took(now, self.now());
         }
@@ -217,11 +242,19 @@ impl LogTailer {
             timers.written.done(now);
             changes.written.drain().for_each(|name| self.files.written(&name, sink, now));
         }
-        let busy = self.files.advance(sink, now);
+        let mut busy = self.files.open_queued(sink, now);
+        // Until the scan, a name may still stand for the file that had it before a rotation.
+        if !is_scan_due && changes.written.is_empty() {
+            self.files.apply_writers(&mut changes.writers);
+            self.files.apply_closed(std::mem::take(&mut changes.closed_elsewhere));
+        }
+        busy |= self.files.advance(sink, now);
         changes.has_names |= self.files.wants_scan();
-        if self.files.positions.is_dirty() && timers.save.due(now, SAVE_INTERVAL_MS) {
+        let is_urgent = self.files.needs_save && timers.save.due(now, 0);
+        if is_urgent || (self.files.positions.is_dirty() && timers.save.due(now, SAVE_INTERVAL_MS)) {
             let begun = self.now();
-            if let Err(e) = self.files.positions.save() {
+            busy |= self.files.needs_save;
+            if let Err(e) = self.files.save() {
                 tracing::error!(
                     error = %e,
                     "failed to save the read positions; after a restart, reading resumes from the last saved ones"
@@ -235,6 +268,7 @@ impl LogTailer {
     /// Reopens all roots, because a directory can be created, replaced or mounted over at any time. Returns whether one
     /// changed.
     fn open_roots(&mut self) -> bool {
+        self.shares.refresh();
         self.files.places.iter_mut().fold(false, |changed, place| changed | place.open().unwrap_or(false))
     }
 
@@ -260,7 +294,7 @@ impl LogTailer {
     /// Sleeps until an event or an acknowledgement arrives, or a timer is due.
     fn wait(&self, sink: &impl LogSink, changes: &Changes, busy: bool) {
         let mut fds = vec![PollFd::new(sink.stop_fd(), PollFlags::POLLIN)];
-        if self.files.has_unacked() {
+        if self.files.unacked.has_bytes() {
             fds.push(PollFd::new(sink.durable_fd(), PollFlags::POLLIN));
         }
         fds.extend(self.files.pipes().map(|pipe| PollFd::new(pipe, PollFlags::POLLIN)));
@@ -283,6 +317,45 @@ impl LogTailer {
         // Start above zero, so that a timer that has never run is due.
         Now { mono: mono + SCAN_INTERVAL_MS, wall: wall_ns() }
     }
+}
+
+/// Returns the roots of all sets, and opens those that exist.
+fn open_places(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, LogsError> {
+    let place = |kind: Kind, path: &Path, set: &str| {
+        LogRoot::new(kind, path, options.sets.get(set).cloned().unwrap_or_default(), shares)
+    };
+    let mut places: Vec<LogRoot> = options.roots.iter().map(|root| place(Kind::Pods, root, PODS)).collect();
+    if places.is_empty() && Path::new(PODS_ROOT).is_dir() {
+        places.push(place(Kind::Pods, PODS_ROOT.as_ref(), PODS));
+    }
+    let mut unexpected = Vec::new();
+    for (name, pattern) in &options.files {
+        let bad = |why: String| LogsError::Files { name: name.clone(), why };
+        if name.is_empty() || name == PODS || name.len() > NAME_BYTES_MAX {
+            return Err(bad(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be {PODS:?}")));
+        }
+        for Glob { root, levels, has_literal_braces } in Glob::parse(pattern).map_err(bad)? {
+            match places.iter_mut().find(|known| known.set() == Some(name) && known.path() == root) {
+                Some(LogRoot { kind: Kind::Files { patterns, .. }, .. }) => patterns.push(levels),
+                _ => {
+                    unexpected.extend(has_literal_braces.then_some(places.len()));
+                    places.push(place(Kind::Files { name: name.clone(), patterns: vec![levels] }, &root, name));
+                }
+            }
+        }
+    }
+    if places.is_empty() {
+        return Err(LogsError::Nothing);
+    }
+    places.extend(options.link_roots.iter().map(|root| place(Kind::Links, root, "")));
+    for (index, place) in places.iter_mut().enumerate() {
+        if let Err(e) = place.open()
+            && !unexpected.contains(&index)
+        {
+            tracing::warn!(root = %place.path().display(), error = %e, "cannot open a log root; retrying periodically");
+        }
+    }
+    Ok(places)
 }
 
 /// The maximum length of the NAME in `--files NAME=GLOB`.

@@ -4,15 +4,15 @@
 //! again and the gateway discards duplicates by their IDs. Only copies and compressed forms of plain files are then
 //! delivered twice, and the generation of a file that was rewritten with the same first line cannot be recovered.
 //!
-//! The file holds a MessagePack map `{version, entries, contents, gzip_since}`, followed by its little-endian CRC32C.
-//! `contents` has one item for each of `entries`. Storage format 1 lacks the last two keys, and its releases ignore
-//! them.
+//! The file holds a MessagePack map `{version, entries, contents, gzip_since, flushes, sets, first_sizes}`, followed by
+//! its little-endian CRC32C. `contents` has one item for each of `entries`. Storage format 1 has only the first two
+//! keys. A release ignores the keys that it does not know.
 
 use super::find::FOUND_MAX;
 use super::identity::Id;
 use crate::gzip::Survey;
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -30,6 +30,8 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 const SEEN_EVERY_S: u64 = 600;
 /// The `highest_read` of a tombstone, which only prevents its generations from being reused.
 const TOMBSTONE: u64 = u64::MAX;
+/// The maximum length of [`FilePosition::flushes`].
+const FLUSHES_MAX: usize = 8;
 const VERSION: u32 = 1;
 const NAME: &str = "positions";
 
@@ -41,11 +43,12 @@ pub(super) struct FilePosition {
     pub(super) generation: u32,
     /// The highest generation that was ever stored under this key.
     pub(super) last_generation: u32,
-    /// The offset up to which bytes are acknowledged.
+    /// The offset up to which bytes are durable in the gateway.
     pub(super) end: u64,
     /// The offset up to which this process has sent bytes. It is at least `end`.
     pub(super) sent_end: u64,
-    /// The highest offset that was ever sent. A file that is shorter has been truncated.
+    /// The highest offset that was ever sent, or the size of a plain file when it was found if that is higher. A
+    /// file that is shorter has been truncated.
     pub(super) highest_read: u64,
     /// Whether the file was read to its end and will not grow.
     pub(super) ended: bool,
@@ -59,11 +62,46 @@ pub(super) struct FilePosition {
     pub(super) truncated: Option<u64>,
     /// Whether the bytes were sent as part of another file. The position no longer applies once this file grows.
     pub(super) is_copy: bool,
-    /// Whether the text before `highest_read` was sent as a line although it has no newline.
-    pub(super) is_flushed: bool,
+    /// The offsets from `end` on before which text was sent as a line although it has no newline, or was skipped.
+    /// They are in ascending order.
+    pub(super) flushes: Vec<u64>,
 }
 
 impl FilePosition {
+    /// Records that the bytes before `offset` were sent. `tail` is the tail hash there.
+    pub(super) fn sent(&mut self, offset: u64, tail: u64, is_flushed: bool) {
+        self.sent_end = offset;
+        if offset >= self.highest_read {
+            (self.highest_read, self.tail) = (offset, Some(tail));
+        }
+        if is_flushed {
+            self.flushed(offset);
+        }
+    }
+
+    /// Records that the bytes before `offset` are skipped.
+    pub(super) fn skipped(&mut self, offset: u64) {
+        self.sent_end = offset;
+        self.flushed(offset);
+    }
+
+    fn flushed(&mut self, offset: u64) {
+        if let Err(at) = self.flushes.binary_search(&offset) {
+            self.flushes.insert(at, offset);
+            if self.flushes.len() > FLUSHES_MAX {
+                // A restart needs the first offset, and the next announcement needs the new one.
+                self.flushes.remove(if at == 1 { 2 } else { 1 });
+            }
+        }
+    }
+
+    /// Records that the bytes before `offset` are durable.
+    pub(super) fn advance(&mut self, offset: u64) {
+        // The position may have moved to a copy that is shorter than what was sent.
+        self.end = self.end.max(offset.min(self.sent_end));
+        self.flushes.retain(|flush| *flush >= self.end);
+    }
+
     /// Whether a file with the same first line has the content that was read.
     pub(super) fn fits(&self, survey: &Survey) -> bool {
         let has_tail =
@@ -84,6 +122,13 @@ struct Stored {
     contents: Vec<Content>,
     #[serde(default)]
     gzip_since: Option<i64>,
+    /// The [`FilePosition::flushes`] that are not empty, by key.
+    #[serde(default)]
+    flushes: Vec<(Id, Vec<u64>)>,
+    #[serde(default)]
+    sets: BTreeSet<String>,
+    #[serde(default)]
+    first_sizes: Vec<(Id, u64)>,
 }
 
 /// The fields are key, generation, end, highest read, ended, seen and path.
@@ -103,6 +148,10 @@ pub(super) struct Positions {
     by_content: HashMap<Id, Vec<Id>>,
     /// When a release without `.gz` support last saved the positions, in Unix seconds.
     gzip_since: i64,
+    /// The names of the sets that have been scanned.
+    pub(super) sets: BTreeSet<String>,
+    /// The sizes at which `--start-at` found the files that have no position yet, by the ID of their location.
+    pub(super) first_sizes: HashMap<Id, u64>,
     dirty: bool,
 }
 
@@ -114,6 +163,8 @@ impl Positions {
             entries: HashMap::new(),
             by_content: HashMap::new(),
             gzip_since: 0,
+            sets: BTreeSet::new(),
+            first_sizes: HashMap::new(),
             dirty: false,
         };
         let path = dir.join(NAME);
@@ -131,7 +182,9 @@ impl Positions {
             }
         };
         positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
+        (positions.sets, positions.first_sizes) = (stored.sets, stored.first_sizes.into_iter().collect());
         let mut contents = stored.contents.into_iter();
+        let mut flushes: HashMap<Id, Vec<u64>> = stored.flushes.into_iter().collect();
         for (key, generation, end, high, ended, seen, Bytes(path)) in stored.entries {
             let (id, last, content, tail, truncated, is_copy, is_flushed) = contents.next().unwrap_or_default();
             let (id, last_generation, given) = (id.unwrap_or(key), last.max(generation), end);
@@ -149,7 +202,7 @@ impl Positions {
                 tail,
                 truncated,
                 is_copy,
-                is_flushed,
+                flushes: flushes.remove(&key).unwrap_or_else(|| is_flushed.then_some(high).into_iter().collect()),
             };
             if seen.saturating_add(RETENTION_S) >= now {
                 positions.entries.insert(key, position);
@@ -257,11 +310,22 @@ impl Positions {
     pub(super) fn save(&mut self) -> io::Result<()> {
         let rows = self.entries.iter().map(|(key, p)| {
             let id = (p.id != *key).then_some(p.id);
-            let content = (id, p.last_generation, p.content, p.tail, p.truncated, p.is_copy, p.is_flushed);
+            let is_flushed = p.flushes.last() == Some(&p.highest_read);
+            let content = (id, p.last_generation, p.content, p.tail, p.truncated, p.is_copy, is_flushed);
             ((*key, p.generation, p.end, p.highest_read, p.ended, p.seen, Bytes(p.path.clone())), content)
         });
         let (entries, contents) = rows.unzip();
-        let stored = Stored { version: VERSION, entries, contents, gzip_since: Some(self.gzip_since) };
+        let flushed = self.entries.iter().filter(|(_, p)| !p.flushes.is_empty());
+        let flushes = flushed.map(|(key, p)| (*key, p.flushes.clone())).collect();
+        let stored = Stored {
+            version: VERSION,
+            entries,
+            contents,
+            gzip_since: Some(self.gzip_since),
+            flushes,
+            sets: self.sets.clone(),
+            first_sizes: self.first_sizes.iter().map(|(id, size)| (*id, *size)).collect(),
+        };
         let mut bytes = rmp_serde::to_vec_named(&stored).map_err(io::Error::other)?;
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         let temporary = self.dir.join("positions.new");
@@ -304,7 +368,7 @@ mod tests {
             tail: Some(5),
             truncated: Some(6),
             is_copy: true,
-            is_flushed: false,
+            flushes: vec![end],
             end,
             sent_end: end,
             highest_read: end + 1,

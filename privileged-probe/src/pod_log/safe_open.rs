@@ -2,17 +2,24 @@
 //!
 //! [`Root::open_file`] resolves paths with `openat2` beneath the root and follows no symlink. It checks the file's type
 //! before and after a non-blocking open. Hard links are refused beneath a pod root, but are read among plain files.
+//! Every call goes through the [`Access`] of its path, so a share that hangs yields [`Refusal::Hung`].
 
-use nix::dir::{Dir, Type};
+use super::shares::{Access, GuardedFile, Shares};
+use nix::dir::{Dir, OwningIter, Type};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2, readlinkat};
-use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
+use nix::sys::stat::Mode;
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The number of names that one call reads from a directory, so that a large one does not look like a hung share.
+const NAMES_AT_ONCE: usize = 256;
 
 /// Why a file is not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,6 +37,12 @@ pub(super) enum Refusal {
     Denied,
     /// The file is compressed in a format other than gzip.
     Compression,
+    /// The file is not text.
+    Binary,
+    /// The file system does not respond.
+    Hung,
+    /// A directory is nested too deeply.
+    TooDeep,
     /// A directory exceeds the limit of a scan by this many entries.
     TooMany(usize),
     /// The file disappeared, or the system returned another error.
@@ -49,115 +62,139 @@ impl Refusal {
             Refusal::Outside => "outside",
             Refusal::Denied => "denied",
             Refusal::Compression => "compression",
+            Refusal::Binary => "binary",
+            Refusal::Hung => "not_responding",
+            Refusal::TooDeep => "too_deep",
             Refusal::TooMany(_) => "too_many",
             Refusal::Other => "other",
         }
     }
 }
 
-#[derive(Debug)]
-pub(super) enum OpenResult {
-    Open(File, FileStat),
-    Refused(Refusal),
-    /// The file no longer exists, which is not counted as a refusal.
-    Gone,
-}
-
 /// A directory that paths cannot escape from.
 #[derive(Debug)]
 pub(super) struct Root {
-    fd: OwnedFd,
+    fd: Arc<OwnedFd>,
+    /// The directory's path without symlinks.
+    real_path: PathBuf,
+    inode: (u64, u64),
+    shares: Arc<Shares>,
+    /// The access of the directory itself, which stays on its share even after that is unmounted.
+    access: Access,
 }
 
 impl Root {
-    /// Opens a root. Symlinks in the root's own path are followed, because the operator configured that path.
-    pub(super) fn open(path: &Path) -> io::Result<Root> {
+    /// Opens a root, which may block. Symlinks in the root's own path are followed, because the operator configured
+    /// that path.
+    pub(super) fn open(path: &Path, shares: Arc<Shares>) -> io::Result<Root> {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-        let fd = nix::fcntl::open(path, flags, Mode::empty())?;
-        Ok(Root { fd })
-    }
-
-    fn resolve(&self, path: &[u8], flags: OFlag) -> Result<OwnedFd, Errno> {
-        let resolve =
-            ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS;
-        let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve);
-        let path = if path.is_empty() { OsStr::new(".") } else { OsStr::from_bytes(path) };
-        // EAGAIN means that a directory was renamed during the kernel's path walk, so retry.
-        let attempt = || openat2(self.fd.as_fd(), path, how);
-        (0..RETRIES).map(|_| attempt()).find(|r| !matches!(r, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
+        let dir = File::from(nix::fcntl::open(path, flags, Mode::empty())?);
+        let meta = dir.metadata()?;
+        let real_path = std::fs::read_link(format!("/proc/self/fd/{}", dir.as_raw_fd())).unwrap_or(path.to_owned());
+        let access = shares.of(&real_path).unwrap_or_default();
+        Ok(Root { fd: Arc::new(dir.into()), real_path, inode: (meta.dev(), meta.ino()), shares, access })
     }
 
     pub(super) fn is_same(&self, other: &Root) -> bool {
-        let inode = |root: &Root| fstat(&root.fd).map(|stat| (stat.st_dev, stat.st_ino));
-        inode(self) == inode(other)
+        self.inode == other.inode
+    }
+
+    /// Returns the absolute form, without symlinks, of a path beneath the root.
+    pub(super) fn real_path(&self, path: &[u8]) -> PathBuf {
+        if path.is_empty() { self.real_path.clone() } else { self.real_path.join(OsStr::from_bytes(path)) }
+    }
+
+    pub(super) fn access(&self, path: &[u8]) -> Access {
+        self.shares.of(&self.real_path(path)).unwrap_or_else(|| self.access.clone())
+    }
+
+    /// Makes a call with the root's descriptor and a path beneath it.
+    fn call<T: Send + 'static>(
+        &self,
+        path: &[u8],
+        call: impl FnOnce(&OwnedFd, &[u8]) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let (root, owned) = (self.fd.clone(), path.to_vec());
+        self.access(path).run(move || call(&root, &owned)).unwrap_or(Err(Refusal::Hung))
     }
 
     pub(super) fn read_link(&self, path: &[u8]) -> Option<OsString> {
-        readlinkat(self.resolve(path, OFlag::O_PATH | OFlag::O_NOFOLLOW).ok()?, "").ok()
+        let read = |root: &OwnedFd, path: &[u8]| {
+            resolve(root, path, OFlag::O_PATH | OFlag::O_NOFOLLOW).and_then(|fd| readlinkat(fd, "")).map_err(refusal)
+        };
+        self.call(path, read).ok()
     }
 
     /// Calls `each` with every name of a directory beneath the root.
     pub(super) fn list(&self, dir: &[u8], mut each: impl FnMut(&[u8], EntryType)) -> Result<(), Refusal> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NONBLOCK;
-        let fd = self.resolve(dir, flags).map_err(refusal)?;
-        let mut dir = Dir::from_fd(fd).map_err(refusal)?;
-        for entry in dir.iter() {
-            let Ok(entry) = entry else { break };
-            let name = entry.file_name().to_bytes();
-            if name == b"." || name == b".." {
-                continue;
-            }
-            let kind = match entry.file_type() {
-                Some(Type::Directory) => EntryType::Directory,
-                None | Some(Type::Symlink) => EntryType::Unknown,
-                Some(_) => EntryType::Other,
-            };
-            each(name, kind);
+        let open = move |root: &OwnedFd, dir: &[u8]| resolve(root, dir, flags).and_then(Dir::from_fd).map_err(refusal);
+        let (mut names, mut rest) = self.call(dir, move |root, dir| Ok(next_names(open(root, dir)?.into_iter())))?;
+        loop {
+            names.iter().filter(|(name, _)| name != b"." && name != b"..").for_each(|(name, kind)| each(name, *kind));
+            let Some(entries) = rest else { return Ok(()) };
+            (names, rest) = self.call(dir, move |_, _| Ok(next_names(entries)))?;
         }
-        Ok(())
     }
 
     /// Returns the metadata of a path without opening the file, or `None` if it does not exist.
-    pub(super) fn stat_beneath(&self, path: &[u8]) -> Result<Option<FileStat>, Refusal> {
-        match self.resolve(path, OFlag::O_PATH | OFlag::O_NOFOLLOW) {
-            Ok(fd) => fstat(&fd).map(Some).map_err(refusal),
+    pub(super) fn stat_beneath(&self, path: &[u8]) -> Result<Option<Metadata>, Refusal> {
+        self.call(path, |root, path| match resolve(root, path, OFlag::O_PATH | OFlag::O_NOFOLLOW) {
+            Ok(fd) => File::from(fd).metadata().map(Some).map_err(|_| Refusal::Other),
             Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(None),
             Err(e) => Err(refusal(e)),
-        }
+        })
     }
 
-    /// Opens a regular file beneath the root for reading, without blocking or following symlinks.
+    /// Opens a regular file beneath the root for reading, without blocking or following symlinks. Returns `None` if the
+    /// file no longer exists.
     pub(super) fn open_file(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
-        match self.stat_beneath(path) {
-            Ok(Some(stat)) => {
-                if let Some(refusal) = reject_reason(&stat, refuse_hard_links) {
-                    return OpenResult::Refused(refusal);
-                }
-            }
-            Ok(None) => return OpenResult::Gone,
-            Err(refusal) => return OpenResult::Refused(refusal),
-        }
-        self.open_checked(path, refuse_hard_links)
+        let Some(meta) = self.stat_beneath(path)? else { return Ok(None) };
+        reject_reason(&meta, refuse_hard_links).map_or_else(|| self.open_checked(path, refuse_hard_links), Err)
     }
 
     /// Performs the second half of [`Root::open_file`], which detects a file that was swapped in after the first check.
-    pub(super) fn open_checked(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
-        let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY;
-        let fd = match self.resolve(path, flags) {
-            Ok(fd) => fd,
-            Err(Errno::ENOENT | Errno::ENOTDIR) => return OpenResult::Gone,
-            // Opening fails this way for a socket, and for a device without a driver.
-            Err(Errno::ENXIO | Errno::ENODEV) => return OpenResult::Refused(Refusal::Device),
-            Err(e) => return OpenResult::Refused(refusal(e)),
-        };
-        match fstat(&fd) {
-            Ok(stat) => match reject_reason(&stat, refuse_hard_links) {
-                None => OpenResult::Open(File::from(fd), stat),
-                Some(refusal) => OpenResult::Refused(refusal),
-            },
-            Err(e) => OpenResult::Refused(refusal(e)),
-        }
+    fn open_checked(&self, path: &[u8], refuse_hard_links: bool) -> OpenResult {
+        let opened = self.call(path, move |root, path| {
+            let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY;
+            let file = match resolve(root, path, flags) {
+                Ok(fd) => File::from(fd),
+                Err(Errno::ENOENT | Errno::ENOTDIR) => return Ok(None),
+                // Opening fails this way for a socket, and for a device without a driver.
+                Err(Errno::ENXIO | Errno::ENODEV) => return Err(Refusal::Device),
+                Err(e) => return Err(refusal(e)),
+            };
+            let meta = file.metadata().map_err(|_| Refusal::Other)?;
+            reject_reason(&meta, refuse_hard_links).map_or(Ok(Some((file, meta))), Err)
+        })?;
+        Ok(opened.map(|(file, meta)| (GuardedFile::new(file, self.access(path)), meta)))
     }
+}
+
+type OpenResult = Result<Option<(GuardedFile, Metadata)>, Refusal>;
+
+fn resolve(root: &OwnedFd, path: &[u8], flags: OFlag) -> Result<OwnedFd, Errno> {
+    let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS;
+    let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve);
+    let path = if path.is_empty() { OsStr::new(".") } else { OsStr::from_bytes(path) };
+    // EAGAIN means that a directory was renamed during the kernel's path walk, so retry.
+    let attempt = || openat2(root, path, how);
+    (0..RETRIES).map(|_| attempt()).find(|r| !matches!(r, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
+}
+
+/// Reads some names of a directory, and returns the directory if it may have more.
+fn next_names(mut entries: OwningIter) -> (Vec<(Vec<u8>, EntryType)>, Option<OwningIter>) {
+    let named = entries.by_ref().take(NAMES_AT_ONCE).map_while(Result::ok).map(|entry| {
+        let kind = match entry.file_type() {
+            Some(Type::Directory) => EntryType::Directory,
+            None | Some(Type::Symlink) => EntryType::Unknown,
+            Some(_) => EntryType::Other,
+        };
+        (entry.file_name().to_bytes().to_vec(), kind)
+    });
+    let names: Vec<_> = named.collect();
+    let rest = (names.len() == NAMES_AT_ONCE).then_some(entries);
+    (names, rest)
 }
 
 /// The maximum number of `openat2` attempts while it returns EAGAIN.
@@ -180,15 +217,13 @@ fn refusal(e: Errno) -> Refusal {
 }
 
 /// Returns the reason why a file with this metadata must not be read, if there is one.
-pub(super) fn reject_reason(stat: &FileStat, refuse_hard_links: bool) -> Option<Refusal> {
-    let kind = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits());
-    match kind {
-        SFlag::S_IFREG if refuse_hard_links && stat.st_nlink > 1 => Some(Refusal::HardLink),
-        SFlag::S_IFREG => None,
-        SFlag::S_IFLNK => Some(Refusal::Link),
-        SFlag::S_IFIFO => Some(Refusal::Fifo),
-        SFlag::S_IFSOCK => Some(Refusal::Socket),
-        SFlag::S_IFDIR => Some(Refusal::Directory),
+pub(super) fn reject_reason(meta: &Metadata, refuse_hard_links: bool) -> Option<Refusal> {
+    match meta.file_type() {
+        kind if kind.is_file() => (refuse_hard_links && meta.nlink() > 1).then_some(Refusal::HardLink),
+        kind if kind.is_symlink() => Some(Refusal::Link),
+        kind if kind.is_fifo() => Some(Refusal::Fifo),
+        kind if kind.is_socket() => Some(Refusal::Socket),
+        kind if kind.is_dir() => Some(Refusal::Directory),
         _ => Some(Refusal::Device),
     }
 }
@@ -223,16 +258,17 @@ mod tests {
         let (pods, secret) = (dir.path().join("pods"), dir.path().join("secret"));
         fs::create_dir(&pods).expect("create the root");
         fs::write(&secret, "root:secret\n").expect("write the secret");
-        let (root, stop) = (Root::open(&pods).expect("open the root"), AtomicBool::new(false));
+        let shares = Shares::start().expect("start the workers");
+        let (root, stop) = (Root::open(&pods, shares).expect("open the root"), AtomicBool::new(false));
         let (mut contents, mut refused) = (std::collections::BTreeSet::new(), 0);
         std::thread::scope(|scope| {
             let swapper = scope.spawn(|| swap(&pods.join("0.log"), &secret, &stop));
             for i in 0..200_000 {
                 // Half of the attempts skip the first check, as if the file had been swapped after it.
                 match if i % 2 == 0 { root.open_file(b"0.log", true) } else { root.open_checked(b"0.log", true) } {
-                    OpenResult::Open(file, _) => _ = contents.insert(io::read_to_string(file).ok()),
-                    OpenResult::Refused(_) => refused += 1,
-                    OpenResult::Gone => {}
+                    Ok(Some((file, _))) => _ = contents.insert(file.call(|file| io::read_to_string(file)).ok()),
+                    Err(_) => refused += 1,
+                    Ok(None) => {}
                 }
             }
             stop.store(true, Ordering::Relaxed);

@@ -3,22 +3,29 @@
 //! The descriptor keeps the file readable after a rename or deletion. Offsets exclude leading NUL bytes. Every read
 //! starts [`TAIL_BYTES`] early and checks that those bytes are unchanged, so new content is never read at an old
 //! position. Chunks end at a newline, except for lines longer than [`PIECE_BYTES`] and a last line that the caller
-//! flushes.
+//! flushes. A run of at least [`HOLE_BYTES_MIN`] NUL bytes that fills the end of a chunk is skipped as a whole.
 
 use super::compressed::Compressed;
-use super::identity::{FileLocation, HEAD_BYTES, Head, Id, TAIL_BYTES, leading_nuls, tail_hash};
+use super::find::FoundFile;
+use super::identity::{FileLocation, HEAD_BYTES, Head, Id, TAIL_BYTES, leading_nuls, modified_ns, tail_hash};
+use super::shares::GuardedFile;
+use super::watch::Writer;
 use crate::gzip::Survey;
+use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 /// The normal size of a chunk. Larger chunks delay other files. At this size the frame overhead is below 0.1 %.
-const CHUNK_BYTES: usize = 256 << 10;
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 /// A line that is longer than this is split.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
-/// The maximum number of leading NUL bytes that one call reads if they are not a sparse hole.
+/// The maximum number of NUL bytes that one call reads if they are not a sparse hole.
 const NULS_AT_ONCE: usize = 16 << 20;
+const HOLE_BYTES_MIN: usize = 4096;
+/// The usual sizes of output buffers are multiples of this.
+const BLOCK_BYTES: u64 = 1024;
 
 /// The read state of an announced file.
 #[derive(Clone, Debug)]
@@ -31,6 +38,8 @@ pub(super) struct Stream {
     /// The offset of the next byte to send, and the hash of the tail before it.
     pub(super) at: u64,
     pub(super) tail: u64,
+    /// The number of NUL bytes that were skipped since the last chunk.
+    pub(super) skipped: u64,
 }
 
 pub(super) struct TailedFile {
@@ -43,7 +52,7 @@ pub(super) struct TailedFile {
     /// The numbers of opened files and of scans at the time the file was found.
     pub(super) order: u64,
     pub(super) scan: u64,
-    file: File,
+    file: GuardedFile,
     pub(super) location: FileLocation,
     pub(super) compressed: Option<Compressed>,
     pub(super) stream: Option<Stream>,
@@ -53,6 +62,13 @@ pub(super) struct TailedFile {
     links: u64,
     /// The number of leading NUL bytes.
     start: u64,
+    /// The stream offset at which a run of NUL bytes was found, and the offset on disk up to which it was searched.
+    hole: (u64, u64),
+    pub(super) writer: Writer,
+    /// Whether the size or the last growth is a whole number of blocks.
+    pub(super) ends_at_block: bool,
+    /// Whether the file has changed since it was opened.
+    pub(super) has_changed: bool,
     /// Whether the unread bytes contain no complete line.
     pub(super) is_in_line: bool,
     /// When the file lost its name, and when its successor appeared, in monotonic milliseconds.
@@ -67,48 +83,72 @@ pub(super) enum Chunk {
     Lines(Vec<u8>),
     /// The end of the file, without a newline.
     Rest(Vec<u8>),
+    /// A run of NUL bytes was skipped.
+    Hole(u64),
     /// The file ends within a line.
     Nothing,
     /// The file's content was replaced.
     Rewritten,
 }
 
+/// What may be done with the end of a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    /// The last line may still be continued.
+    Open,
+    /// Text without a newline counts as a line.
+    Quiet,
+    /// As `Quiet`, and NUL bytes at the end will not be overwritten.
+    Final,
+}
+
 impl TailedFile {
-    pub(super) fn new(place: usize, path: Vec<u8>, file: File, now: u64) -> io::Result<TailedFile> {
-        let mut tailed = TailedFile {
-            place,
+    pub(super) fn new(found: &FoundFile, file: GuardedFile, meta: &Metadata, now: u64) -> TailedFile {
+        TailedFile {
+            place: found.place,
             group: Vec::new(),
-            rank: path.clone(),
-            path,
+            rank: found.rank().to_vec(),
+            path: found.path.clone(),
             order: 0,
             scan: 0,
-            location: FileLocation::of(&file)?,
+            location: FileLocation::of(meta),
             file,
             compressed: None,
             stream: None,
-            len: 0,
-            modified: 0,
-            links: 1,
+            len: meta.len(),
+            modified: modified_ns(meta),
+            links: meta.nlink(),
             start: 0,
+            hole: (0, 0),
+            writer: Writer::Unknown,
+            ends_at_block: meta.len().is_multiple_of(BLOCK_BYTES),
+            has_changed: false,
             is_in_line: false,
             gone_since: None,
             next_since: None,
             new_since: None,
             changed_at: now,
-        };
-        tailed.poll(now)?;
-        Ok(tailed)
+        }
     }
 
     /// Refreshes the file's metadata. Returns whether it has changed.
     pub(super) fn poll(&mut self, now: u64) -> io::Result<bool> {
-        let meta = self.file.metadata()?;
-        let modified = i128::from(meta.mtime()) * 1_000_000_000 + i128::from(meta.mtime_nsec());
+        if self.is_hung() {
+            // The process may hang too, and must not keep its slot from other files.
+            self.compressed.iter_mut().for_each(Compressed::pause);
+        }
+        let meta = self.file.call(File::metadata)?;
+        let modified = modified_ns(&meta);
         self.links = meta.nlink();
         if (meta.len(), modified) == (self.len, self.modified) {
             return Ok(false);
         }
-        (self.len, self.modified, self.changed_at, self.is_in_line) = (meta.len(), modified, now, false);
+        if meta.len() != self.len {
+            let sizes = [meta.len(), meta.len().saturating_sub(self.len)];
+            self.ends_at_block = sizes.iter().any(|size| *size > 0 && size.is_multiple_of(BLOCK_BYTES));
+        }
+        (self.len, self.modified, self.changed_at) = (meta.len(), modified, now);
+        (self.is_in_line, self.has_changed) = (false, true);
         if self.stream.is_none() {
             self.compressed.iter_mut().for_each(Compressed::reset);
         }
@@ -136,6 +176,10 @@ impl TailedFile {
         self.links == 0
     }
 
+    pub(super) fn is_hung(&self) -> bool {
+        self.file.is_hung()
+    }
+
     pub(super) fn is_damaged(&self) -> bool {
         self.compressed.as_ref().and_then(Compressed::surveyed).is_some_and(|survey| survey.is_damaged)
     }
@@ -149,34 +193,63 @@ impl TailedFile {
     /// leading NUL bytes, as in storage format 1.
     pub(super) fn head(&mut self, counts_nuls: impl Fn(&Id) -> bool) -> io::Result<Head> {
         if let Some(compressed) = &mut self.compressed {
-            return compressed.head(&self.file);
+            return compressed.head(self.file.descriptor()?);
         }
         let head = Head::new(&pread(&self.file, 0, HEAD_BYTES)?);
         if !head.line.starts_with(&[0, 0]) || counts_nuls(&self.location.id(&head.line)) {
             self.start = 0;
             return Ok(head);
         }
-        for _ in 0..NULS_AT_ONCE / CHUNK_BYTES {
-            // The seek fails after the last data, and on file systems that do not support holes.
-            self.start = lseek(&self.file, self.start as i64, Whence::SeekData).map_or(self.start, |at| at as u64);
-            let bytes = pread(&self.file, self.start, CHUNK_BYTES)?;
-            if let Some(nuls) = leading_nuls(&bytes) {
-                self.start += nuls as u64;
-                return Ok(Head::new(&pread(&self.file, self.start, HEAD_BYTES)?));
-            }
-            if bytes.len() < CHUNK_BYTES {
-                self.start = 0;
-                return Ok(Head::default());
-            }
-            self.start += bytes.len() as u64;
+        if !pass_nuls(&self.file, &mut self.start)? {
+            self.start = 0;
+            return Ok(Head::default());
         }
-        Err(ErrorKind::WouldBlock.into())
+        Ok(Head::new(&pread(&self.file, self.start, HEAD_BYTES)?))
+    }
+
+    /// Returns the first chunk of the content. A compressed file must have been surveyed.
+    pub(super) fn sample(&mut self) -> io::Result<Vec<u8>> {
+        self.content(0, self.size().min(CHUNK_BYTES as u64) as usize)
+    }
+
+    fn content(&mut self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        match &mut self.compressed {
+            Some(compressed) => compressed.read(self.file.descriptor()?, offset, len),
+            None => pread(&self.file, self.start + offset, len),
+        }
+    }
+
+    /// Returns the offset at which the line around `offset` of a plain file begins, or `offset` if that line is longer
+    /// than a chunk.
+    pub(super) fn line_start(&self, head: &Head, offset: u64) -> io::Result<u64> {
+        let from = offset.saturating_sub(CHUNK_BYTES as u64);
+        let bytes = pread(&self.file, self.start + from, (offset - from) as usize)?;
+        let lines = ipc::whole_lines(head.utf16, from, &bytes);
+        Ok(match lines.or_else(|| ipc::whole_cr_lines(head.utf16, from, &bytes)) {
+            Some(len) => from + len as u64,
+            None if from == 0 => 0,
+            None => offset,
+        })
+    }
+
+    /// Reads the first line again if it was incomplete. Returns whether it has grown.
+    pub(super) fn complete_head(&mut self) -> bool {
+        let is_plain = self.compressed.is_none();
+        let Some(stream) = self.stream.as_mut().filter(|stream| is_plain && !stream.head.is_complete()) else {
+            return false;
+        };
+        let line = pread(&self.file, self.start, HEAD_BYTES).map(|bytes| Head::new(&bytes).line).unwrap_or_default();
+        let has_grown = line.len() > stream.head.line.len() && line.starts_with(&stream.head.line);
+        if has_grown {
+            stream.head.line = line;
+        }
+        has_grown
     }
 
     /// Returns the file's size, and the tail hashes at its end and at each of `offsets` within it.
     pub(super) fn survey(&mut self, offsets: &[u64]) -> io::Result<Survey> {
         if let Some(compressed) = &mut self.compressed {
-            return compressed.survey(&self.file, offsets);
+            return compressed.survey(self.file.descriptor()?, offsets);
         }
         let size = self.size();
         let offsets = offsets.iter().copied().filter(|at| *at < size).chain([size]);
@@ -199,36 +272,40 @@ impl TailedFile {
 
     /// Removes and returns the stream, so that the content is identified again.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
-        (self.start, self.is_in_line, self.new_since) = (0, false, None);
+        (self.start, self.hole, self.is_in_line, self.new_since) = (0, (0, 0), false, None);
         self.compressed.iter_mut().for_each(Compressed::reset);
         self.stream.take()
     }
 
-    /// Reads the next chunk. If `flush` is set, a last line without a newline is returned too.
-    pub(super) fn read(&mut self, flush: bool) -> io::Result<Chunk> {
+    /// Reads the next chunk.
+    pub(super) fn read(&mut self, end: End) -> io::Result<Chunk> {
         let unread = self.unread();
-        let Some(stream) = &mut self.stream else { return Ok(Chunk::Nothing) };
-        let before = stream.at.min(TAIL_BYTES as u64) as usize;
-        let from = stream.at - before as u64;
+        let Some(at) = self.stream.as_ref().map(|stream| stream.at) else { return Ok(Chunk::Nothing) };
+        let before = at.min(TAIL_BYTES as u64) as usize;
+        let from = at - before as u64;
         for max_len in [CHUNK_BYTES, PIECE_BYTES] {
             let len = unread.min(max_len as u64) as usize;
-            let mut bytes = match &mut self.compressed {
-                Some(compressed) => compressed.read(&self.file, from, before + len)?,
-                None => pread(&self.file, self.start + from, before + len)?,
-            };
-            let begins_alike = from > 0 || bytes.iter().zip(&stream.head.line).all(|(now, then)| now == then);
-            if bytes.len() < before + len || tail_hash(&bytes[..before]) != stream.tail || !begins_alike {
+            let mut bytes = self.content(from, before + len)?;
+            let Some(Stream { head, tail, .. }) = &self.stream else { break };
+            let begins_alike = from > 0 || bytes.iter().zip(&head.line).all(|(now, then)| now == then);
+            if bytes.len() < before + len || tail_hash(&bytes[..before]) != *tail || !begins_alike {
                 return Ok(Chunk::Rewritten);
             }
-            let (end, is_rest) = match stream.head.whole_lines(stream.at, &bytes[before..]) {
-                Some(end) => (end, false),
-                None if len == PIECE_BYTES => (len, false),
-                None if (len as u64) < unread => continue,
-                None if flush => (len, true),
-                None => break,
+            let has_more = (len as u64) < unread;
+            let (taken, is_rest) = match head.whole_lines(at, &bytes[before..], has_more) {
+                Some(lines) => (lines, false),
+                None => match text_before_hole(head, &bytes[before..]) {
+                    Some(0) => return self.skip_hole(at, &bytes, len, end),
+                    Some(text) if end != End::Open || self.hole_end(at + text as u64)?.is_some() => (text, true),
+                    Some(_) => break,
+                    None if len == PIECE_BYTES => (len, false),
+                    None if has_more => continue,
+                    None if end != End::Open => (len, true),
+                    None => break,
+                },
             };
-            bytes.truncate(before + end);
-            (stream.at, stream.tail) = (stream.at + end as u64, tail_hash(&bytes));
+            bytes.truncate(before + taken);
+            self.stream.iter_mut().for_each(|stream| (stream.at, stream.tail) = (at + taken as u64, tail_hash(&bytes)));
             // Copy to a buffer of the exact size, because it is kept until the gateway acknowledges it.
             let bytes = bytes[before..].to_vec();
             return Ok(if is_rest { Chunk::Rest(bytes) } else { Chunk::Lines(bytes) });
@@ -236,10 +313,76 @@ impl TailedFile {
         self.is_in_line = true;
         Ok(Chunk::Nothing)
     }
+
+    /// Returns the offset of the data after the NUL bytes at `offset`, or `None` if they reach the end of a plain file.
+    /// An archive cannot be searched, so its run counts as ending at once.
+    fn hole_end(&mut self, offset: u64) -> io::Result<Option<u64>> {
+        if self.compressed.is_some() {
+            return Ok(Some(offset));
+        }
+        if self.hole.0 != offset || self.hole.1 < self.start + offset {
+            self.hole = (offset, self.start + offset);
+        }
+        if !pass_nuls(&self.file, &mut self.hole.1)? {
+            return Ok(None);
+        }
+        // A program that has reserved the space may have filled it during the search.
+        let is_hole = leading_nuls(&pread(&self.file, self.start + offset, HOLE_BYTES_MIN)?).is_none();
+        Ok(is_hole.then(|| self.hole.1 - self.start))
+    }
+
+    /// Skips the NUL bytes at `at`. `bytes` holds the tail before them and the first `len` of them.
+    fn skip_hole(&mut self, at: u64, bytes: &[u8], len: usize, end: End) -> io::Result<Chunk> {
+        let (to, tail) = match self.hole_end(at)? {
+            _ if self.compressed.is_some() => (at + len as u64, tail_hash(bytes)),
+            Some(to) => (to, self.tail_at(to)?),
+            None if end == End::Final => (self.size(), self.tail_at(self.size())?),
+            None => {
+                self.is_in_line = true;
+                return Ok(Chunk::Nothing);
+            }
+        };
+        if let Some(stream) = &mut self.stream {
+            (stream.at, stream.tail, stream.skipped) = (to, tail, stream.skipped + to - at);
+        }
+        Ok(Chunk::Hole(to - at))
+    }
+}
+
+/// Returns the length of the text before the NUL bytes in which `bytes` ends, if they are enough for a hole.
+fn text_before_hole(head: &Head, bytes: &[u8]) -> Option<usize> {
+    let text = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
+    let text = if head.utf16.is_some() { text.next_multiple_of(2) } else { text };
+    (text + HOLE_BYTES_MIN <= bytes.len()).then_some(text)
+}
+
+/// Advances `offset` over NUL bytes, and returns whether data follows them. After [`NULS_AT_ONCE`] it fails with
+/// `WouldBlock`, and can be called again.
+fn pass_nuls(file: &GuardedFile, offset: &mut u64) -> io::Result<bool> {
+    for _ in 0..NULS_AT_ONCE / CHUNK_BYTES {
+        let from = *offset;
+        match file.call(move |file| Ok(lseek(file, from.cast_signed(), Whence::SeekData)))? {
+            Ok(data) => *offset = data.cast_unsigned(),
+            Err(Errno::ENXIO) => return Ok(false),
+            // The file system does not support holes.
+            Err(_) => {}
+        }
+        let bytes = pread(file, *offset, CHUNK_BYTES)?;
+        let nuls = leading_nuls(&bytes);
+        *offset += nuls.unwrap_or(bytes.len()) as u64;
+        if nuls.is_some() || bytes.len() < CHUNK_BYTES {
+            return Ok(nuls.is_some());
+        }
+    }
+    Err(ErrorKind::WouldBlock.into())
 }
 
 /// Reads `len` bytes, or fewer at the end of the file.
-fn pread(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+fn pread(file: &GuardedFile, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    file.call(move |file| read_fully(file, offset, len))
+}
+
+fn read_fully(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let (mut bytes, mut filled) = (vec![0; len], 0);
     while filled < len {
         match file.read_at(&mut bytes[filled..], offset + filled as u64) {

@@ -1,19 +1,30 @@
 //! Watches the directories of all roots for changes.
 //!
 //! inotify only reduces latency, because the periodic scan and poll find the same changes. A lost event, a refused
-//! watch or a queue overflow delays lines by seconds but never loses them.
+//! watch or a queue overflow delays lines by seconds but never loses them. Only the events show whether the writer
+//! of a plain file still has it open ([`Writer`]).
 
-use super::find::LogRoot;
+use super::find::{FOUND_MAX, LogRoot, join};
 use super::open_files::Name;
 use nix::errno::Errno;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
 use std::collections::{HashMap, HashSet};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 
 const WATCHES_MAX: usize = 16_384;
 /// The maximum number of reads per call, of about 100 events each. On a busy node the queue never becomes empty.
 const READS_MAX: usize = 256;
+
+/// What is known about the program that last wrote to a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Writer {
+    /// No write was reported. That is so before the probe's start, and for writes of another machine.
+    Unknown,
+    Open,
+    Closed,
+}
 
 /// Changes that have not been applied.
 #[derive(Debug, Default)]
@@ -21,12 +32,18 @@ pub(super) struct Changes {
     /// Whether files were created, deleted or renamed.
     pub(super) has_names: bool,
     pub(super) written: HashSet<Name>,
+    /// The latest state of the writers of plain files.
+    pub(super) writers: HashMap<Name, Writer>,
+    /// The same for files that were then renamed, under the names that the last scan knows.
+    pub(super) renamed_writers: HashMap<Name, Writer>,
+    /// Files that match no pattern and were closed by a writer. One may be a log that was renamed.
+    pub(super) closed_elsewhere: HashSet<Name>,
 }
 
 #[derive(Debug)]
 pub(super) struct Watch {
     /// The inotify instance, or `None` if inotify is not available.
-    inotify: Option<Inotify>,
+    inotify: Option<Arc<Inotify>>,
     /// The names of each watched directory, which may belong to several roots.
     dirs: HashMap<WatchDescriptor, Vec<Name>>,
     /// The number of watches that the kernel refused.
@@ -35,12 +52,12 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) fn new() -> Watch {
-        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).ok();
+        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).ok().map(Arc::new);
         Watch { inotify, dirs: HashMap::new(), refused: 0 }
     }
 
     pub(super) fn fd(&self) -> Option<BorrowedFd<'_>> {
-        self.inotify.as_ref().map(AsFd::as_fd)
+        self.inotify.as_deref().map(AsFd::as_fd)
     }
 
     /// Replaces the set of watched directories. Returns whether one is new, since it may have changed after it was
@@ -52,16 +69,21 @@ impl Watch {
             | AddWatchFlags::IN_MOVE_SELF
             | AddWatchFlags::IN_DELETE
             | AddWatchFlags::IN_DELETE_SELF
-            | AddWatchFlags::IN_MODIFY
-            | AddWatchFlags::IN_ONLYDIR;
+            | AddWatchFlags::IN_MODIFY;
         let before = std::mem::take(&mut self.dirs);
         for name in names.into_iter().take(WATCHES_MAX) {
+            let place = &places[name.0];
+            let Some(root) = &place.root else { continue };
+            let mut flags = flags;
             // Only the root may be a symlink.
-            let flags = if name.1.is_empty() { flags } else { flags | AddWatchFlags::IN_DONT_FOLLOW };
-            match inotify.add_watch(&places[name.0].absolute(&name.1), flags) {
-                Ok(watch) => self.dirs.entry(watch).or_default().push(name),
-                Err(Errno::ENOENT | Errno::ENOTDIR) => {}
-                Err(_) => self.refused += 1,
+            flags.set(AddWatchFlags::IN_DONT_FOLLOW, !name.1.is_empty());
+            flags.set(AddWatchFlags::IN_ONLYDIR, !place.is_link_root());
+            flags.set(AddWatchFlags::IN_CLOSE_WRITE, place.is_plain());
+            let (inotify, path) = (inotify.clone(), root.real_path(&name.1));
+            match root.access(&name.1).run(move || inotify.add_watch(&path, flags)) {
+                Ok(Ok(watch)) => self.dirs.entry(watch).or_default().push(name),
+                Ok(Err(Errno::ENOENT | Errno::ENOTDIR)) | Err(_) => {}
+                Ok(Err(_)) => self.refused += 1,
             }
         }
         for watch in before.keys().filter(|watch| !self.dirs.contains_key(watch)) {
@@ -75,18 +97,49 @@ impl Watch {
     pub(super) fn read(&self, places: &[LogRoot], changes: &mut Changes) {
         let Some(inotify) = &self.inotify else { return };
         for InotifyEvent { wd, mask, name, .. } in (0..READS_MAX).map_while(|_| inotify.read_events().ok()).flatten() {
+            let watched = self.dirs.get(&wd).into_iter().flatten();
             let Some(name) = name else {
-                changes.has_names = true;
+                // The event concerns the watched directory itself, or a file beneath a link root.
+                match mask.contains(AddWatchFlags::IN_MODIFY) {
+                    true => changes.written.extend(watched.cloned()),
+                    false => changes.has_names = true,
+                }
                 continue;
             };
-            for (place, dir) in self.dirs.get(&wd).into_iter().flatten() {
-                let Some(path) = places[*place].wanted(dir, name.as_bytes()) else { continue };
-                if mask.contains(AddWatchFlags::IN_MODIFY) {
-                    changes.written.insert((*place, path));
-                } else {
-                    changes.has_names = true;
+            for (index, dir) in watched {
+                let (place, is_directory) = (&places[*index], mask.contains(AddWatchFlags::IN_ISDIR));
+                match place.wanted(dir, name.as_bytes(), is_directory) {
+                    Some(path) if mask.contains(AddWatchFlags::IN_MODIFY) => {
+                        if place.is_plain() {
+                            changes.note_writer((*index, path.clone()), Writer::Open);
+                        }
+                        changes.written.insert((*index, path));
+                    }
+                    Some(path) if mask.contains(AddWatchFlags::IN_CLOSE_WRITE) => {
+                        changes.note_writer((*index, path), Writer::Closed);
+                    }
+                    Some(path) => {
+                        changes.has_names = true;
+                        if let Some((name, writer)) = changes.writers.remove_entry(&(*index, path)) {
+                            changes.renamed_writers.entry(name).or_insert(writer);
+                        }
+                    }
+                    None if mask.contains(AddWatchFlags::IN_CLOSE_WRITE)
+                        && changes.closed_elsewhere.len() < FOUND_MAX =>
+                    {
+                        changes.closed_elsewhere.insert((*index, join(dir, name.as_bytes())));
+                    }
+                    None => {}
                 }
             }
+        }
+    }
+}
+
+impl Changes {
+    fn note_writer(&mut self, name: Name, writer: Writer) {
+        if self.writers.len() < FOUND_MAX || self.writers.contains_key(&name) {
+            self.writers.insert(name, writer);
         }
     }
 }

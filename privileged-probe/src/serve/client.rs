@@ -1,5 +1,5 @@
 //! Handles one connection on the probe socket. After the handshake it sends frames and receives acknowledgements
-//! ([`AckValidator`]).
+//! ([`AckValidator`]) and keeps.
 //!
 //! The socket is non-blocking. If the client does not read a frame within the timeout, the connection is closed, so a
 //! stalled client costs only one frame of memory beyond the outbox.
@@ -184,23 +184,27 @@ impl<'a> Client<'a> {
             bytes = later;
             let Ok(record) = <[u8; ACK_BYTES]>::try_from(self.partial.as_slice()) else { return Ok(()) };
             self.partial.clear();
-            if self.second.0.elapsed() >= Duration::from_secs(1) {
-                self.second = (Instant::now(), 0);
-            }
-            self.second.1 += 1;
-            if self.second.1 > self.limits.records_per_second {
-                return Err(Disconnect::ProtocolError(format!(
-                    "the client sent more than {} acknowledgements in one second",
-                    self.limits.records_per_second
-                )));
-            }
-            let (index, seq) = self
-                .validator
-                .validate(Ack::from_bytes(record))
-                .map_err(|violation| Disconnect::ProtocolError(violation.to_string()))?;
-            self.outbox.durable(index, seq);
+            self.apply(Ack::from_bytes(record)).map_err(Disconnect::ProtocolError)?;
         }
         Ok(())
+    }
+
+    /// Applies an acknowledgement or a keep. The error describes the violation.
+    fn apply(&mut self, ack: Ack) -> Result<(), String> {
+        // The outbox limits keeps by the number of frames that it has sent.
+        if let Some((file, offset)) = ack.as_keep() {
+            return self.outbox.keep(file, offset).map_err(|violation| violation.to_string());
+        }
+        if self.second.0.elapsed() >= Duration::from_secs(1) {
+            self.second = (Instant::now(), 0);
+        }
+        self.second.1 += 1;
+        if self.second.1 > self.limits.records_per_second {
+            let limit = self.limits.records_per_second;
+            return Err(format!("the client sent more than {limit} acknowledgements in one second"));
+        }
+        let (index, seq) = self.validator.validate(ack).map_err(|violation| violation.to_string())?;
+        self.outbox.durable(index, seq).map_err(|violation| violation.to_string())
     }
 
     fn write(&mut self) -> Result<(), Disconnect> {

@@ -317,6 +317,25 @@ fn a_flood_of_valid_acknowledgements_ends_the_connection() {
 }
 
 #[test]
+fn keeps_do_not_count_as_acknowledgements_and_an_invalid_one_ends_the_connection() {
+    let fixture = TestServer::new(Limits { records_per_second: 3, ..quick() }, own());
+    fixture.outbox.opened(opened(1));
+    fixture.outbox.log_bytes(1, 0, b"one\ntwo\n".to_vec());
+    for (seq, offset, text) in [(1, 0, "one\ntwo\n"), (2, 4, "two\n")] {
+        let mut client = fixture.connect();
+        client.next().expect("the probe should send Hello");
+        assert!(client.reports(0, 0));
+        client.next_but_status().expect("the probe should announce the file");
+        assert_eq!(bytes(client.next_but_status()), (seq, LogBytes { file: 1, offset }, text.into()));
+        for ack in [Ack::keep(1, 4), Ack::keep(1, 4), Ack::new(StreamId::Logs, seq), Ack::keep(2, 0)] {
+            assert!(client.sends(&ack.to_bytes()));
+        }
+        assert!(client.expect_disconnect());
+    }
+    assert_eq!(fixture.outbox.take_durable(), [(1, 4)]);
+}
+
+#[test]
 fn a_second_client_waits_until_the_first_has_left() {
     let fixture = TestServer::new(quick(), own());
     let mut first = fixture.connect();

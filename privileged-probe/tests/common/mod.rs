@@ -10,6 +10,7 @@ use probe::gzip::{Request, Sandbox, serve};
 use probe::pod_log::{LogSink, LogTailer, Options};
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,12 +36,16 @@ pub struct Received {
     /// The received messages in order, with duplicate bytes trimmed.
     pub events: Vec<Event>,
     pub open: BTreeMap<u32, Opened>,
-    /// All bytes of each stream. They must arrive without a gap.
+    /// All bytes of each stream. They must arrive without a gap, except one that was announced and reads as NULs.
     pub streams: BTreeMap<Key, Vec<u8>>,
     pub trimmed: u64,
     pub status: Status,
+    pub has_status: bool,
+    /// A file to copy, and the path of the copy.
+    copy_at_first_bytes: Option<(PathBuf, PathBuf)>,
     durable: Vec<(u32, u64)>,
-    waiting: Vec<(u32, u64)>,
+    /// The file number and the offsets of each chunk that is not acknowledged.
+    waiting: Vec<(u32, Range<u64>)>,
     numbers: BTreeMap<u32, Key>,
 }
 
@@ -91,11 +96,23 @@ impl FakeGateway {
 
     /// Acknowledges everything received so far.
     pub fn ack(&self) {
+        self.ack_below(|_| ipc::KEEP_NOTHING);
+    }
+
+    /// Acknowledges everything received so far, but keeps each file from the offset that `keep` returns for its number.
+    pub fn ack_below(&self, keep: impl Fn(u32) -> u64) {
         let mut held = self.0.held.lock().unwrap();
         let waiting = std::mem::take(&mut held.waiting);
-        held.durable.extend(waiting);
+        held.durable.extend(waiting.into_iter().map(|(file, chunk)| (file, chunk.end.min(keep(file)))));
         drop(held);
         let _ = self.0.durable.write(1);
+    }
+
+    /// Copies a file at the moment when the first bytes arrive, as a kill would leave it. Returns the path of the copy.
+    pub fn copy_at_first_bytes(&self, path: &Path) -> PathBuf {
+        let copy = path.with_extension("copy");
+        self.0.held.lock().unwrap().copy_at_first_bytes = Some((path.to_owned(), copy.clone()));
+        copy
     }
 
     pub fn with<T>(&self, inspect: impl FnOnce(&Received) -> T) -> T {
@@ -146,6 +163,10 @@ impl FakeGateway {
     pub fn refused(&self, reason: &str) -> u64 {
         let of = |counts: &[ipc::Count]| counts.iter().find(|c| c.name == reason).map_or(0, |c| c.value);
         self.with(|held| of(&held.status.files_refused))
+    }
+
+    pub fn until_dropped(&self, reason: &str, bytes: u64) {
+        self.until(reason, |held| held.status.log_dropped.iter().any(|c| c.name == reason && c.value == bytes));
     }
 
     pub fn until_refused(&self, reason: &str, count: u64) {
@@ -200,8 +221,16 @@ impl LogSink for FakeGateway {
         let mut held = self.0.held.lock().unwrap();
         let key = (opened.id, opened.generation);
         assert!(held.numbers.insert(opened.file, key).is_none(), "number {} is used twice", opened.file);
-        let have = held.streams.entry(key).or_default().len() as u64;
-        assert!(opened.position <= have, "reading starts beyond the {have} stored bytes: {opened:?}");
+        let stream = held.streams.entry(key).or_default();
+        let have = stream.len() as u64;
+        if opened.position > have {
+            assert_eq!(opened.text.flushed_at, Some(opened.position), "{have} bytes are stored: {opened:?}");
+            // Zeroed memory takes no space until it is written, so a hole of any size is cheap.
+            let mut longer = vec![0; opened.position as usize + (1 << 20)];
+            longer[..stream.len()].copy_from_slice(stream);
+            longer.truncate(opened.position as usize);
+            *stream = longer;
+        }
         held.open.insert(opened.file, opened.clone());
         held.events.push(Event::Opened(opened));
         self.0.changed.notify_all();
@@ -215,11 +244,20 @@ impl LogSink for FakeGateway {
         self.0.changed.notify_all();
     }
 
+    fn has_log_space(&self, len: usize) -> bool {
+        let waiting: u64 = self.with(|held| held.waiting.iter().map(|(_, chunk)| chunk.end - chunk.start).sum());
+        waiting as usize + len <= probe::outbox::LOG_BYTES_MAX
+    }
+
     fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
         if self.0.stopping.load(Ordering::SeqCst) {
             return false;
         }
         let mut held = self.0.held.lock().unwrap();
+        if let Some((from, to)) = held.copy_at_first_bytes.take() {
+            // The test notices a missing file when it uses the copy.
+            let _ = std::fs::copy(from, to);
+        }
         assert!(held.open.contains_key(&file), "received bytes of a file that is not open");
         assert!(!bytes.is_empty() && bytes.len() <= 1 << 20, "{} bytes", bytes.len());
         let key = held.numbers[&file];
@@ -234,7 +272,7 @@ impl LogSink for FakeGateway {
         if known < bytes.len() {
             held.events.push(Event::Bytes { key, offset: have, bytes: bytes[known..].to_vec() });
         }
-        held.waiting.push((file, end));
+        held.waiting.push((file, offset..end));
         drop(held);
         self.0.changed.notify_all();
         if self.0.prompt.load(Ordering::SeqCst) {
@@ -261,7 +299,9 @@ impl LogSink for FakeGateway {
     }
 
     fn status(&self, change: &mut dyn FnMut(&mut Status)) {
-        change(&mut self.0.held.lock().unwrap().status);
+        let mut held = self.0.held.lock().unwrap();
+        change(&mut held.status);
+        held.has_status = true;
         self.0.changed.notify_all();
     }
 }
@@ -345,6 +385,7 @@ impl Node {
             roots: vec![self.path("pods")],
             files: vec![("sys".into(), self.path(pattern).display().to_string())],
             state: self.path("state"),
+            ..Options::default()
         }
     }
 }

@@ -6,12 +6,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn records(numbers: Range<u32>) -> String {
+pub(crate) fn records(numbers: Range<u32>) -> String {
     numbers.map(|n| format!("2026-01-01T00:00:00.{n:09}Z stdout F order {}\n", n.wrapping_mul(2_654_435_761))).collect()
 }
 
 /// Renames a file by appending `suffix`, and compresses it.
-fn rotate(live: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn rotate(live: &Path, suffix: &str) -> PathBuf {
     let rotated = format!("{}.{suffix}", live.display());
     fs::rename(live, &rotated).expect("rename the file");
     assert!(Command::new("gzip").arg(&rotated).status().expect("run the command").success());
@@ -92,5 +92,25 @@ fn an_archive_of_logrotate_continues_where_its_plain_file_was_left() {
     let reader = Reader::start(&gateway, &options);
     gateway.until_all("one\ntwo\nthree\n");
     gateway.until_refused("compression", 1);
+    reader.stop();
+}
+
+#[test]
+fn a_new_file_that_is_compressed_after_a_kill_is_recognised_and_its_successor_is_not_mistaken_for_it() {
+    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let (live, positions) = (node.path("plain/app.log"), node.path("state/positions"));
+    let options = node.options_for("plain/app.log*");
+    let saved = gateway.copy_at_first_bytes(&positions);
+    let reader = Reader::start(&gateway, &options);
+    gateway.until("the first status", |held| held.has_status);
+    append(&live, "header\none\n");
+    gateway.until_all("header\none\n");
+    reader.stop();
+    fs::rename(saved, &positions).expect("the positions should be saved before the first bytes are sent");
+    rotate(&live, "1");
+    append(&live, "header\ntwo\n");
+    let gateway = gateway.reconnect();
+    let reader = Reader::start(&gateway, &options);
+    gateway.until("both files", |held| held.trimmed == 11 && held.all() == "header\none\nheader\ntwo\n");
     reader.stop();
 }

@@ -3,7 +3,12 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod compressed;
+mod docker;
+mod kept;
 mod plain_files;
+mod selection;
+mod shares;
+mod writers;
 
 use common::{Event, FakeGateway, Node, Reader, append};
 use std::fs;

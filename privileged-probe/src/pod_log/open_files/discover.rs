@@ -6,10 +6,12 @@
 use super::{Inode, Name, OpenFiles};
 use crate::pod_log::compressed::Compressed;
 use crate::pod_log::find::{FoundFile, ScanResult};
+use crate::pod_log::identity::FileLocation;
 use crate::pod_log::names::{container_log, is_gzip};
-use crate::pod_log::safe_open::{OpenResult, Refusal};
+use crate::pod_log::safe_open::Refusal;
 use crate::pod_log::tailed::TailedFile;
 use crate::pod_log::{LogSink, Now};
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 /// When a descriptor is needed, 1/N of the open files are closed at once, so that the costly selection runs rarely.
@@ -19,14 +21,19 @@ impl OpenFiles {
     pub(in crate::pod_log) fn apply_scan(&mut self, mut scanned: ScanResult, sink: &dyn LogSink, now: Now) {
         self.scans += 1;
         self.is_scan_stale = false;
+        self.note_first_sizes(&scanned);
         // Sort a container's files in reading order, and a file before the symlinks to it.
         scanned.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
         let mut seen: HashSet<Inode> = HashSet::with_capacity(scanned.files.len());
+        // An inode may be reused during a scan, so only the birth time shows that two names lead to one file.
+        let mut locations: HashSet<FileLocation> = HashSet::with_capacity(scanned.files.len());
         self.by_name.clear();
         self.queued.clear();
         for found in scanned.files {
-            let inode = (found.device, found.inode);
-            if seen.insert(inode) {
+            let inode = found.location.inode();
+            if locations.insert(found.location) {
+                seen.insert(inode);
+                self.by_name.extend(found.target.clone().map(|target| (target, inode)));
                 self.by_name.insert((found.place, found.path.clone()), inode);
                 let state = (found.size, found.changed);
                 self.apply_found(inode, found, now);
@@ -37,7 +44,8 @@ impl OpenFiles {
         }
         self.closed.retain(|inode, _| seen.contains(inode));
         self.by_key.retain(|_, inode| seen.contains(inode) || self.open.contains_key(inode));
-        let gone: Vec<Inode> = self.open.keys().filter(|inode| !seen.contains(inode)).copied().collect();
+        let is_gone = |(inode, file): &(&Inode, &TailedFile)| !seen.contains(inode) && !file.is_hung();
+        let gone: Vec<Inode> = self.open.iter().filter(is_gone).map(|(inode, _)| *inode).collect();
         for inode in gone {
             self.mark_gone(inode, now);
             self.poll(inode, sink, now);
@@ -59,7 +67,7 @@ impl OpenFiles {
                     return;
                 }
                 file.path.clone_from(&found.path);
-                file.rank.clone_from(&found.path);
+                found.rank().clone_into(&mut file.rank);
                 (file.stream.as_ref().map(|stream| stream.key), false)
             }
             (None, Some(closed)) if (closed.len, closed.modified) == (found.size, found.changed) => (closed.key, false),
@@ -78,10 +86,13 @@ impl OpenFiles {
         let Some(&inode) = self.by_name.get(name) else { return };
         if self.open.contains_key(&inode) {
             self.poll(inode, sink, now);
+        } else if self.places[name.0].is_link_root() {
+            // Only a scan finds the link that leads to this file.
+            self.is_scan_stale = true;
         } else if let Some(closed) = self.closed.get_mut(&inode)
             && closed.len != u64::MAX
             && let Ok(Some(found)) = self.places[name.0].find(name.0, &name.1)
-            && (found.device, found.inode) == inode
+            && found.location.inode() == inode
         {
             // This impossible size makes the file queue only once. The next scan queues it again if it is still closed.
             closed.len = u64::MAX;
@@ -96,10 +107,10 @@ impl OpenFiles {
     }
 
     /// Opens queued files while descriptors are available. Returns whether the queue became shorter.
-    pub(super) fn open_queued(&mut self, sink: &dyn LogSink, now: Now) -> bool {
+    pub(in crate::pod_log) fn open_queued(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let before = self.queued.len();
         while !self.queued.is_empty()
-            && (self.open.len() < self.files_max || self.evict(sink, now))
+            && (self.len() < self.files_max || self.evict_moved() || self.evict(sink, now))
             && let Some(found) = self.queued.pop_front()
         {
             self.open_file(found, now);
@@ -109,26 +120,28 @@ impl OpenFiles {
 
     fn open_file(&mut self, found: FoundFile, now: Now) {
         let place = &self.places[found.place];
-        let Some(root) = &place.root else { return };
-        let (file, stat) = match root.open_file(found.target.as_ref().unwrap_or(&found.path), place.is_pods()) {
-            OpenResult::Open(file, stat) => (file, stat),
-            OpenResult::Refused(why) => return self.refuse((found.place, found.path), why),
-            OpenResult::Gone => return self.postpone_later_files(&found),
+        let (index, path) = found.target.as_ref().map_or((found.place, &found.path), |(index, path)| (*index, path));
+        let Some(root) = &self.places[index].root else { return };
+        let (file, meta) = match root.open_file(path, place.is_pods()) {
+            Ok(Some(opened)) => opened,
+            // The next scan reports a share that hangs.
+            Ok(None) | Err(Refusal::Hung) => return self.postpone_later_files(&found),
+            Err(why) => return self.refuse((found.place, found.path), why),
         };
-        let inode = (stat.st_dev, stat.st_ino);
-        if place.is_pods() && inode != (found.device, found.inode) {
+        let mut file = TailedFile::new(&found, file, &meta, now.mono);
+        // Two rotations after the scan, a new file may have both the name and the inode of the one that was found.
+        if place.is_pods() && file.location != found.location {
             return self.postpone_later_files(&found);
         }
+        let inode = file.location.inode();
+        self.moved.remove(&inode);
         if self.open.contains_key(&inode) {
             return;
         }
         let name = if place.is_pods() { container_log(&found.path) } else { &found.path };
-        let group = [&found.place.to_le_bytes(), name].concat();
-        let Ok(mut file) = TailedFile::new(found.place, found.path.clone(), file, now.mono) else {
-            return self.refuse((found.place, found.path), Refusal::Other);
-        };
+        let group = group_of(found.place, name);
         self.opened += 1;
-        (file.group, file.order, file.scan) = (group.clone(), self.opened, self.scans);
+        (file.group, file.order, file.scan) = (group, self.opened, self.scans);
         let key = self.closed.remove(&inode).and_then(|closed| closed.key);
         if key
             .and_then(|key| self.positions.get(&key))
@@ -141,10 +154,7 @@ impl OpenFiles {
             file.compressed = Some(Compressed::new(self.decompressor.clone()));
             self.ending.insert(inode);
         }
-        self.open.insert(inode, file);
-        self.unresolved.insert(inode, 0);
-        self.groups.entry(group.clone()).or_default().push(inode);
-        self.sort_group(&group, now);
+        self.insert(inode, file, now);
     }
 
     /// Postpones a container's later files until the next scan, because `missed` was renamed or compressed since the
@@ -154,12 +164,18 @@ impl OpenFiles {
             let log = (missed.place, container_log(&missed.path));
             self.queued.retain(|found| (found.place, container_log(&found.path)) != log);
             self.is_scan_stale = true;
+            // A later file that is already open needs another scan to confirm it.
+            for inode in self.groups.get(&group_of(log.0, log.1)).into_iter().flatten() {
+                let unread = self.open.get_mut(inode).filter(|file| file.stream.is_none());
+                unread.into_iter().for_each(|file| file.scan = self.scans);
+            }
         }
     }
 
     /// Closes some of the files that have nothing to read. Returns `false` if there are none.
     fn evict(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let idle = self.open.iter().filter(|(inode, file)| self.is_read(**inode, file) && !self.ending.contains(inode));
+        let idle = idle.filter(|(_, file)| !file.is_hung());
         let mut idle: Vec<(i128, Inode)> = idle.map(|(inode, file)| (file.modified, *inode)).collect();
         idle.sort_unstable();
         idle.truncate(self.files_max.div_ceil(EVICT_ONE_IN));
@@ -170,7 +186,7 @@ impl OpenFiles {
         !idle.is_empty()
     }
 
-    fn refuse(&mut self, name: Name, why: Refusal) {
+    pub(super) fn refuse(&mut self, name: Name, why: Refusal) {
         let place = &self.places[name.0];
         if self.refusals.insert((name.clone(), why.name())) {
             *self.refused.entry(why.name()).or_default() += 1;
@@ -180,7 +196,37 @@ impl OpenFiles {
     }
 }
 
+fn group_of(place: usize, name: &[u8]) -> Vec<u8> {
+    [&place.to_le_bytes(), name].concat()
+}
+
 fn scan_order(found: &FoundFile) -> impl Ord {
     let log = container_log(&found.path);
-    (found.target.is_some(), found.place, log, log == found.path, &found.path)
+    (found.target.is_some(), found.place, log, log == found.path, Reverse(found.rotations), &found.path)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::outbox::Outbox;
+    use crate::parser_sandbox::ParserSandbox;
+    use crate::pod_log::{LogTailer, Options, find};
+    use std::sync::Arc;
+
+    #[test]
+    fn a_live_file_that_was_born_after_the_scan_waits_for_the_next_one() {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        std::fs::create_dir_all(dir.path().join("pod/web")).expect("create the directory");
+        std::fs::write(dir.path().join("pod/web/0.log"), "line\n").expect("write the file");
+        let options = Options { roots: vec![dir.path().into()], state: dir.path().into(), ..Options::default() };
+        let mut tailer = LogTailer::open(&options, Arc::new(ParserSandbox::disconnected())).expect("open the root");
+        let (sink, now) = (Outbox::new().expect("create the outbox"), tailer.now());
+        for (age, expected) in [(1, (0, true)), (0, (1, true))] {
+            let mut scanned = find::scan(&tailer.files.places);
+            // The scan saw an older file with the same name and inode.
+            scanned.files[0].location.born = scanned.files[0].location.born.wrapping_sub(age);
+            tailer.files.apply_scan(scanned, &sink, now);
+            tailer.files.open_queued(&sink, now);
+            assert_eq!((tailer.files.len(), tailer.files.wants_scan()), expected);
+        }
+    }
 }

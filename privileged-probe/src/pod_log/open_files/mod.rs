@@ -1,27 +1,35 @@
 //! The set of open log files, from discovery to acknowledgement.
 //!
 //! [`discover`] opens the files that a scan found, [`resume`] decides where to start reading each, and [`send`] queues
-//! their chunks round-robin. This module tracks changes to open files and closes them.
+//! their chunks round-robin. [`unacked`] advances the positions. [`skip`] skips old content, [`rest`] holds back a
+//! line that is not finished, and [`moved`] follows renamed files. This module tracks changes to open files and closes
+//! them.
 //!
 //! A container's file is announced only after all its earlier files are closed. A position belongs to at most one open
 //! file, and at most [`FILES_MAX`] files are open. The work per chunk does not depend on the number of files.
 
 mod discover;
+mod moved;
+mod rest;
 mod resume;
 mod send;
+mod skip;
+mod unacked;
 
 use super::compressed::{Compressed, Decompressor};
 use super::find::{FoundFile, LogRoot};
 use super::identity::Id;
 use super::names::container_log;
 use super::positions::Positions;
+use super::shares::is_hang;
 use super::tailed::TailedFile;
 use super::{LogSink, Now};
-use send::{Turns, Unacked};
+use send::Turns;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+use unacked::Unacked;
 
 pub(super) const FILES_MAX: usize = 4096;
 /// How long a file must be unchanged after it was rotated, deleted or moved out of its pattern before it is final. Its
@@ -29,10 +37,6 @@ pub(super) const FILES_MAX: usize = 4096;
 const ROTATED_QUIET_MS: u64 = 1_000;
 const DELETED_QUIET_MS: u64 = 2_000;
 const MOVED_QUIET_MS: u64 = 10_000;
-/// How long a plain file or a container log must be unchanged before text without a newline counts as a line. A
-/// container runtime leaves such text only when it crashes.
-const LINE_QUIET_MS: u64 = 3_000;
-const RECORD_QUIET_MS: u64 = 10_000;
 
 /// Device and inode.
 type Inode = (u64, u64);
@@ -55,6 +59,8 @@ pub(super) struct OpenFiles {
     files_max: usize,
     open: HashMap<Inode, TailedFile>,
     closed: HashMap<Inode, ClosedFile>,
+    /// Idle files that no longer match their pattern. See [`moved`].
+    moved: HashMap<Inode, TailedFile>,
     /// Files that wait for a descriptor.
     queued: VecDeque<FoundFile>,
     /// The inode of each path in the last scan.
@@ -69,9 +75,14 @@ pub(super) struct OpenFiles {
     ending: HashSet<Inode>,
     /// Files that wait for a decompression process.
     stalled: HashSet<Inode>,
+    /// The directories whose files `--start-at` has yet to see. See [`skip`].
+    unlisted: Vec<Name>,
+    /// Files that send nothing until their new position is saved.
+    unsaved: HashSet<Inode>,
+    /// Whether the positions should be saved without the usual delay.
+    pub(super) needs_save: bool,
     turns: Turns,
-    unacked: HashMap<u32, Unacked>,
-    unacked_bytes: u64,
+    pub(super) unacked: Unacked,
     next_number: u32,
     scans: u64,
     /// Whether a file of the last scan was rotated before it could be opened.
@@ -98,6 +109,7 @@ impl OpenFiles {
             files_max: files_max.clamp(1, FILES_MAX),
             open: HashMap::new(),
             closed: HashMap::new(),
+            moved: HashMap::new(),
             queued: VecDeque::new(),
             by_name: HashMap::new(),
             by_key: HashMap::new(),
@@ -105,9 +117,11 @@ impl OpenFiles {
             unresolved: HashMap::new(),
             ending: HashSet::new(),
             stalled: HashSet::new(),
+            unlisted: Vec::new(),
+            unsaved: HashSet::new(),
+            needs_save: false,
             turns: Turns::default(),
-            unacked: HashMap::new(),
-            unacked_bytes: 0,
+            unacked: Unacked::default(),
             next_number: 1,
             scans: 0,
             is_scan_stale: false,
@@ -120,16 +134,20 @@ impl OpenFiles {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.open.len()
-    }
-
-    pub(super) fn has_unacked(&self) -> bool {
-        self.unacked_bytes > 0
+        self.open.len() + self.moved.len()
     }
 
     /// Returns whether any file is waiting for a timeout.
     pub(super) fn is_waiting(&self) -> bool {
-        !(self.unresolved.is_empty() && self.ending.is_empty() && self.queued.is_empty())
+        self.needs_save || !(self.unresolved.is_empty() && self.ending.is_empty() && self.queued.is_empty())
+    }
+
+    /// Saves the positions. The files that waited for it are read even if that fails, because the worst result is a
+    /// duplicate.
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        self.needs_save = false;
+        std::mem::take(&mut self.unsaved).into_iter().for_each(|inode| self.wake(inode));
+        self.positions.save()
     }
 
     /// Returns the pipes of the decompression processes that stalled files are waiting for.
@@ -137,10 +155,9 @@ impl OpenFiles {
         self.stalled.iter().filter_map(|inode| self.open.get(inode)?.compressed.as_ref()?.pipe())
     }
 
-    /// Opens, reads and closes all files that are ready. Returns whether there is more work to do immediately.
+    /// Identifies, reads and closes all files that are ready. Returns whether there is more work to do immediately.
     pub(super) fn advance(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         std::mem::take(&mut self.stalled).into_iter().for_each(|inode| self.wake(inode));
-        let has_opened = self.open_queued(sink, now);
         let has_resolved = self.resolve_all(sink, now);
         let has_more = self.send(sink, now);
         // A stopping outbox may have refused a file's last bytes. Closing the file would then split the line that they
@@ -148,13 +165,14 @@ impl OpenFiles {
         if sink.stopping() {
             return false;
         }
-        self.close_finished(sink, now) || has_opened || has_resolved || has_more
+        self.close_finished(sink, now) || has_resolved || has_more
     }
 
     /// Checks all open files for changes.
     pub(super) fn poll_all(&mut self, sink: &dyn LogSink, now: Now) {
         let inodes: Vec<Inode> = self.open.keys().copied().collect();
         inodes.into_iter().for_each(|inode| self.poll(inode, sink, now));
+        self.poll_moved(now);
     }
 
     fn poll(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
@@ -187,7 +205,8 @@ impl OpenFiles {
     }
 
     fn unreadable(&mut self, inode: Inode, error: &io::Error, sink: &dyn LogSink, now: Now) {
-        let Some(file) = self.open.get(&inode) else { return };
+        // The next poll tries a share again.
+        let Some(file) = self.open.get(&inode).filter(|_| !is_hang(error)) else { return };
         let path = self.places[file.place].absolute(&file.path);
         tracing::warn!(?path, %error, "cannot read a log file; retrying when it changes or the probe restarts");
         *self.refused.entry("unreadable").or_default() += 1;
@@ -221,7 +240,7 @@ impl OpenFiles {
             // it.
             true => file.scan >= self.scans || self.earlier(inode, file).next().is_some(),
             // A plain file may be written to long after it was moved away.
-            false => self.earlier(inode, file).any(TailedFile::is_ready),
+            false => self.earlier(inode, file).any(|earlier| earlier.is_ready() && !earlier.is_hung()),
         }
     }
 
@@ -250,18 +269,13 @@ impl OpenFiles {
     fn is_final(&self, file: &TailedFile, now: Now) -> bool {
         let is_quiet = |since: u64, ms: u64| now.mono.saturating_sub(since.max(file.changed_at)) >= ms;
         match (file.next_since, file.gone_since) {
+            _ if file.is_hung() => false,
             _ if file.compressed.is_some() => true,
             (Some(since), _) => is_quiet(since, ROTATED_QUIET_MS) || now.age_ms(file.modified) >= ROTATED_QUIET_MS,
             (_, Some(since)) if file.is_deleted() => is_quiet(since, DELETED_QUIET_MS),
-            (_, Some(since)) => is_quiet(since, MOVED_QUIET_MS),
+            (_, Some(since)) => is_quiet(since, MOVED_QUIET_MS) && (file.unread() == 0 || self.has_waited(file, now)),
             _ => false,
         }
-    }
-
-    /// Returns whether text at the end of a file counts as a line although it has no newline.
-    fn can_flush(&self, file: &TailedFile, now: Now) -> bool {
-        let quiet_ms = if self.is_pods(file) { RECORD_QUIET_MS } else { LINE_QUIET_MS };
-        now.mono.saturating_sub(file.changed_at) >= quiet_ms || self.is_final(file, now)
     }
 
     /// Returns whether the file's current content has been passed to the outbox completely.
@@ -279,7 +293,13 @@ impl OpenFiles {
         let before = self.open.len();
         for inode in due {
             self.poll(inode, sink, now);
-            let Some(file) = self.open.get(&inode).filter(|file| self.is_read(inode, file)) else { continue };
+            let Some(file) = self.open.get(&inode).filter(|file| self.is_read(inode, file) && !file.is_hung()) else {
+                continue;
+            };
+            if !self.is_pods(file) && !file.is_deleted() && file.compressed.is_none() {
+                self.set_aside(inode, sink, now);
+                continue;
+            }
             let is_deleted = file.is_deleted() && file.next_since.is_none();
             // An editor saves a file as a new one with the same name, which continues at this position.
             let is_replaced =
@@ -301,6 +321,15 @@ impl OpenFiles {
             self.close_stream(stream, reason, is_ended, sink);
         }
         self.release(inode, stream.map(|stream| stream.key), now);
+    }
+
+    /// Adds a file whose content has yet to be identified.
+    fn insert(&mut self, inode: Inode, file: TailedFile, now: Now) {
+        let group = file.group.clone();
+        self.open.insert(inode, file);
+        self.unresolved.insert(inode, 0);
+        self.groups.entry(group.clone()).or_default().push(inode);
+        self.sort_group(&group, now);
     }
 
     /// Closes the descriptor of a file that has no stream. `key` is the key of its position.

@@ -6,12 +6,18 @@
 //! file is compressed, is named after the other or has replaced it, or the other was just truncated. If in doubt, the
 //! file is read again, because duplicate lines are better than lost ones.
 
+use super::rest::LINE_QUIET_MS;
+use super::skip::Skip;
 use super::{Inode, OpenFiles};
 use crate::gzip::{OFFSETS_MAX, Survey};
+use crate::pod_log::content::has_cr_line_ends;
 use crate::pod_log::identity::{Head, Id, id_of, tail_hash};
 use crate::pod_log::names::{container_log, is_named_after};
 use crate::pod_log::positions::FilePosition;
-use crate::pod_log::tailed::TailedFile;
+use crate::pod_log::safe_open::Refusal;
+use crate::pod_log::shares::is_hang;
+use crate::pod_log::tailed::{CHUNK_BYTES, TailedFile};
+use crate::pod_log::watch::Writer;
 use crate::pod_log::{LogSink, Now};
 use std::io::{self, ErrorKind};
 
@@ -23,13 +29,15 @@ const SETTLE_MS: u64 = 1_000;
 const COPYING_MS: u64 = 10_000;
 /// A damaged compressed file that was modified within this time may still be being written.
 const COMPRESSING_MS: u64 = 5_000;
+/// How long a growing file must stay without a line feed before its carriage returns count as line ends.
+const CR_WAIT_MS: u64 = 10_000;
 /// How long after a truncation a copy is expected under any name, and under a rotated name.
 const TRUNCATED_ANY_NAME_S: u64 = 10;
 const TRUNCATED_S: u64 = 600;
 /// The maximum numbers of positions with the same first line that are considered and compared. Each compared position
-/// needs two survey offsets, as does each of the file's own three keys.
+/// needs two survey offsets, as does each of the file's own three keys. A [`Skip`] needs one.
 const ALIKE_MAX: usize = 1_024;
-const CANDIDATES_MAX: usize = OFFSETS_MAX / 2 - 3;
+const CANDIDATES_MAX: usize = OFFSETS_MAX / 2 - 4;
 
 /// The keys under which a file's position may be stored.
 struct Keys {
@@ -63,7 +71,7 @@ impl OpenFiles {
         due.sort_unstable();
         let before = self.unresolved.len();
         for (_, inode) in due {
-            match self.resolve(inode, sink, now) {
+            match self.resolve(inode, sink, now).or_else(|e| if is_hang(&e) { Ok(()) } else { Err(e) }) {
                 Ok(()) => self.unresolved.get_mut(&inode).into_iter().for_each(|at| *at = now.mono + RETRY_MS),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
                 Err(e) => self.unreadable(inode, &e, sink, now),
@@ -74,7 +82,7 @@ impl OpenFiles {
 
     /// Announces a file or closes it; if it has to wait, it stays unresolved.
     fn resolve(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) -> io::Result<()> {
-        let Some(head) = self.read_head(inode, now)? else { return Ok(()) };
+        let Some(mut head) = self.read_head(inode, now)? else { return Ok(()) };
         let file = &self.open[&inode];
         let keys = self.keys(file, &head);
         let is_free = |key: &Id| self.holder(key).is_none_or(|holder| !self.open.contains_key(&holder));
@@ -85,22 +93,40 @@ impl OpenFiles {
             return Ok(());
         }
         let others = self.candidates(file, &keys, now);
+        let skip = self.skip(file, &head, now)?;
+        if let Some(Skip { end: None, reason }) = skip.filter(|_| own.is_empty() && others.is_empty()) {
+            // Nothing was read that this archive could continue, so it need not be decompressed.
+            *self.dropped.entry(reason).or_default() += file.len;
+            self.release(inode, None, now);
+            return Ok(());
+        }
         let known =
             own.iter().chain(others.iter().filter(|key| is_free(key))).filter_map(|key| self.positions.get(key));
-        let offsets: Vec<u64> = known.flat_map(|position| [position.highest_read, position.sent_end]).collect();
+        let offsets = known.flat_map(|position| [position.highest_read, position.sent_end]);
+        let offsets: Vec<u64> = offsets.chain(skip.and_then(|skip| skip.end)).collect();
         let Some(file) = self.open.get_mut(&inode) else { return Ok(()) };
         let survey = file.survey(&offsets)?;
         if survey.is_damaged && quiet_ms(file, now) < COMPRESSING_MS {
+            return Ok(());
+        }
+        if !self.decide_line_ends(inode, &mut head, now)? {
             return Ok(());
         }
         let key = match own.iter().find(|key| self.positions.get(key).is_some_and(|known| known.fits(&survey))) {
             Some(key) => *key,
             None => {
                 own.iter().filter(|key| **key != keys.content).for_each(|key| self.retire(*key, None));
-                let Some(key) = self.assign(inode, &keys, &head, &others, &survey, now) else { return Ok(()) };
+                let verdict = self.compare(&self.open[&inode], &keys, &others, &survey, now);
+                let is_new = matches!(verdict, Verdict::New);
+                let Some(key) = self.assign(verdict, &keys, &head, &survey, now) else { return Ok(()) };
+                if is_new {
+                    self.prepare_new(inode, key, &keys, skip, &survey);
+                }
                 key
             }
         };
+        // The size from the first scan must not apply to later content of the file.
+        self.positions.first_sizes.remove(&keys.early);
         self.begin(inode, (key, keys.content), head, &survey, sink, now);
         Ok(())
     }
@@ -123,12 +149,67 @@ impl OpenFiles {
             self.unresolved.remove(&inode);
             return Ok(None);
         }
+        if head.is_binary && self.places[file.place].is_plain() {
+            let name = (file.place, file.path.clone());
+            self.positions.first_sizes.remove(&file.location.id(b""));
+            self.refuse(name, Refusal::Binary);
+            self.release(inode, None, now);
+            return Ok(None);
+        }
         file.new_since.get_or_insert(now.mono);
-        Ok((head.is_complete() || self.can_flush(&self.open[&inode], now)).then_some(head))
+        let may_have_lines = head.is_complete() || head.line.contains(&b'\r');
+        Ok((may_have_lines || self.can_flush(&self.open[&inode], now)).then_some(head))
+    }
+
+    /// Decides whether carriage returns end the lines of a file. Returns `false` if the file has to wait.
+    fn decide_line_ends(&mut self, inode: Inode, head: &mut Head, now: Now) -> io::Result<bool> {
+        let Some(file) = self.open.get_mut(&inode) else { return Ok(false) };
+        if self.places[file.place].is_plain() && (head.utf16.is_some() || !head.line.ends_with(b"\n")) {
+            let sample = file.sample()?;
+            head.has_cr_line_ends = has_cr_line_ends(head.utf16, &sample, file.writer == Writer::Open);
+            if head.has_cr_line_ends {
+                // A line feed may still follow and show that this is a progress bar.
+                let is_settled = quiet_ms(file, now) >= LINE_QUIET_MS || age_ms(file, now) >= CR_WAIT_MS;
+                return Ok(is_settled || sample.len() == CHUNK_BYTES || file.compressed.is_some());
+            }
+        }
+        Ok(head.is_complete() || self.can_flush(&self.open[&inode], now))
+    }
+
+    /// Updates the content hash of a position whose first line has grown, so that copies of the file are recognised.
+    pub(super) fn update_content(&mut self, inode: Inode) {
+        if self.open.get_mut(&inode).is_some_and(TailedFile::complete_head)
+            && let Some(file) = self.open.get(&inode)
+            && let Some(stream) = &file.stream
+            && let Some(position) = self.positions.current(&stream.key).cloned()
+        {
+            let content = Some(self.keys(file, &stream.head).content);
+            self.positions.put(stream.key, FilePosition { content, ..position });
+        }
+    }
+
+    /// Completes the position of a file of which nothing was read yet.
+    fn prepare_new(&mut self, inode: Inode, key: Id, keys: &Keys, skip: Option<Skip>, survey: &Survey) {
+        if let Some(Skip { end, reason }) = skip.filter(|skip| skip.end != Some(0)) {
+            let (is_ended, end) = (end.is_none(), end.unwrap_or(survey.size));
+            *self.dropped.entry(reason).or_default() += end;
+            self.positions.change(&key, |position| {
+                position.skipped(end);
+                (position.end, position.highest_read, position.ended) = (end, end, is_ended);
+            });
+        }
+        if !keys.is_unique {
+            // An archive of this file gets its ID only from the saved position, so a kill before the next save would
+            // deliver the lines twice. The tail at the present end tells the archive from files that only begin alike.
+            self.positions.change(&key, |position| position.highest_read = survey.size);
+            self.unsaved.insert(inode);
+            self.needs_save = true;
+        }
     }
 
     fn keys(&self, file: &TailedFile, head: &Head) -> Keys {
-        let set = self.places[file.place].name.as_ref().map_or(container_log(&file.path), |name| name.as_bytes());
+        let name = self.places[file.place].set().filter(|_| !self.is_pods(file));
+        let set = name.map_or(container_log(&file.path), str::as_bytes);
         Keys {
             content: id_of(&[set, b"\0", &head.line]),
             own: file.location.id(&head.line),
@@ -140,8 +221,7 @@ impl OpenFiles {
     /// Returns whether a compressed file was fully read before it was compressed, which is usual after a rotation.
     fn was_read_whole(&self, file: &TailedFile, key: &Id) -> bool {
         let Some(position) = self.positions.get(key).filter(|_| file.compressed.is_some()) else { return false };
-        let is_ending = || self.unacked.values().any(|unacked| unacked.key == *key && unacked.is_ended);
-        (position.ended || is_ending()) && file.states_size(position.sent_end)
+        (position.ended || self.unacked.is_ending(position)) && file.states_size(position.sent_end)
     }
 
     /// Returns the positions of other files with the same first line, beginning with those that show evidence of
@@ -157,15 +237,7 @@ impl OpenFiles {
     }
 
     /// Assigns a position to a file that has none, and returns its key. Returns `None` if the file has to wait.
-    fn assign(
-        &mut self,
-        inode: Inode,
-        keys: &Keys,
-        head: &Head,
-        others: &[Id],
-        survey: &Survey,
-        now: Now,
-    ) -> Option<Id> {
+    fn assign(&mut self, verdict: Verdict, keys: &Keys, head: &Head, survey: &Survey, now: Now) -> Option<Id> {
         let (key, id) = match () {
             () if keys.is_unique && self.positions.get(&keys.content).is_none() => (keys.content, keys.content),
             () if head.is_complete() => (keys.own, keys.own),
@@ -173,7 +245,7 @@ impl OpenFiles {
         };
         let generation = [key, id].iter().map(|key| self.positions.next_generation(key)).max().unwrap_or(0);
         let fresh = FilePosition { id, generation, ..FilePosition::default() };
-        match self.compare(&self.open[&inode], keys, others, survey, now) {
+        match verdict {
             Verdict::Wait => return None,
             Verdict::Continues(other) => self.transfer(other, key),
             Verdict::Duplicate => {
@@ -211,7 +283,10 @@ impl OpenFiles {
             let verdict = match holder.and_then(|holder| self.open.get(&holder)) {
                 Some(original) => self.compare_open(file, original, other, survey, now),
                 None if holder.is_some() || other.is_copy => {
-                    (other.fits(survey) && other.sent_end == survey.size).then_some(Verdict::Duplicate)
+                    // Until its bytes are durable, the copy is needed in case the original is truncated.
+                    let is_needed = other.end < other.sent_end && !self.is_pods(file);
+                    let verdict = if is_needed { Verdict::Wait } else { Verdict::Duplicate };
+                    (other.fits(survey) && other.sent_end == survey.size).then_some(verdict)
                 }
                 None => {
                     orphans.push((key, other));
@@ -313,8 +388,8 @@ impl OpenFiles {
 
     fn transfer(&mut self, from: Id, to: Id) {
         let Some(position) = self.positions.take(&from) else { return };
+        self.unacked.moved(&position, to);
         self.positions.put(to, position);
-        self.unacked.values_mut().filter(|unacked| unacked.key == from).for_each(|unacked| unacked.key = to);
     }
 }
 

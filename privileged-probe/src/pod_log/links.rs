@@ -1,0 +1,70 @@
+//! Finds a container's files behind the link that a kubelet on Docker makes.
+//!
+//! `N.log` is then a symlink to `ID-json.log` in Docker's directory. It is followed only into a `--link-root`, and only
+//! to a name that ends in `.log`, because the same directory holds the container's environment. Docker rotates the file
+//! to `.1`, `.2` and so on, with `.gz` if it compresses. These files are reported as `N.log.1` and so on. They are
+//! found by name, because Docker lets group 0 enter its directories but not list them.
+
+use super::find::{FoundFile, LogRoot, ScanResult};
+use super::open_files::Name;
+use super::safe_open::Refusal;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path};
+
+/// The maximum number of rotated files of one container.
+const ROTATED_MAX: u32 = 1_000;
+/// The maximum number of times that one scan looks at files that keep being renamed.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Adds the files behind the link `name` to the scan.
+pub(super) fn follow(places: &[LogRoot], name: &Name, scanned: &mut ScanResult) -> Result<(), Refusal> {
+    let (_, target) = places[name.0].link_target(&name.1).ok_or(Refusal::Link)?;
+    let target = beneath_link_root(places, &target).filter(|_| name.1.ends_with(b".log")).ok_or(Refusal::Link)?;
+    let mut files = files_of(places, name, &target)?;
+    // A rotation during the search may hide a file, and the later files would be read before it.
+    for _ in 1..ATTEMPTS_MAX {
+        let before = std::mem::replace(&mut files, files_of(places, name, &target)?);
+        if before.iter().map(|found| found.location).eq(files.iter().map(|found| found.location)) {
+            break;
+        }
+    }
+    scanned.files.extend(files);
+    scanned.watched.push(target);
+    Ok(())
+}
+
+fn beneath_link_root(places: &[LogRoot], target: &Path) -> Option<Name> {
+    places.iter().enumerate().filter(|(_, place)| place.is_link_root()).find_map(|(index, place)| {
+        let beneath = place.strip_root(target)?;
+        let stays = beneath.components().all(|part| matches!(part, Component::Normal(_)));
+        let path = beneath.as_os_str().as_bytes();
+        (stays && path.ends_with(b".log")).then(|| (index, path.to_vec()))
+    })
+}
+
+/// Returns the live file and the rotated ones, newest first.
+fn files_of(places: &[LogRoot], link: &Name, target: &Name) -> Result<Vec<FoundFile>, Refusal> {
+    let find = |suffix: &str, rotations: u32| -> Result<Option<FoundFile>, Refusal> {
+        let with_suffix = |path: &[u8]| [path, suffix.as_bytes()].concat();
+        Ok(places[target.0].find(target.0, &with_suffix(&target.1))?.map(|found| FoundFile {
+            place: link.0,
+            path: with_suffix(&link.1),
+            target: Some((target.0, found.path)),
+            rotations,
+            ..found
+        }))
+    };
+    let mut files = Vec::from_iter(find("", 0)?);
+    for number in 1..=ROTATED_MAX {
+        // Docker writes an archive in place, and removes the plain file once the archive is complete.
+        match find(&format!(".{number}"), number)? {
+            Some(plain) => files.push(plain),
+            None => files.extend(find(&format!(".{number}.gz"), number)?),
+        }
+        // One number is missing while the files are renamed.
+        if number >= files.last().map_or(0, |found| found.rotations) + 2 {
+            break;
+        }
+    }
+    Ok(files)
+}

@@ -1,0 +1,114 @@
+//! Advances positions when the gateway has synced their bytes.
+//!
+//! One stream may be announced several times, for example after a line without a newline was sent. The gateway can keep
+//! bytes of an earlier announcement while it releases those of a later one, so a position follows the oldest
+//! announcement that is not settled. The work per acknowledgement does not depend on the number of files.
+
+use crate::pod_log::identity::Id;
+use crate::pod_log::positions::{FilePosition, Positions};
+use std::collections::{HashMap, VecDeque};
+
+/// The ID and generation of a stream.
+type StreamName = (Id, u32);
+
+/// An announcement that is open, has bytes that are not durable, or follows such an announcement.
+struct Announcement {
+    stream: StreamName,
+    sent_offset: u64,
+    durable_offset: u64,
+    is_closed: bool,
+    is_ended: bool,
+}
+
+/// The announcements of one stream, oldest first.
+struct Chain {
+    /// The key of the stream's position.
+    key: Id,
+    numbers: VecDeque<u32>,
+}
+
+#[derive(Default)]
+pub(in crate::pod_log) struct Unacked {
+    announcements: HashMap<u32, Announcement>,
+    chains: HashMap<StreamName, Chain>,
+    /// The number of bytes that were sent and are not durable.
+    bytes: u64,
+}
+
+fn name_of(position: &FilePosition) -> StreamName {
+    (position.id, position.generation)
+}
+
+impl Unacked {
+    pub(in crate::pod_log) fn has_bytes(&self) -> bool {
+        self.bytes > 0
+    }
+
+    /// Returns whether the stream of a position was sent to its end, although not all of it is durable yet.
+    pub(super) fn is_ending(&self, position: &FilePosition) -> bool {
+        let last = self.chains.get(&name_of(position)).and_then(|chain| chain.numbers.back());
+        last.and_then(|number| self.announcements.get(number)).is_some_and(|last| last.is_ended)
+    }
+
+    /// Records that the position under `key` was announced as file `number`.
+    pub(super) fn opened(&mut self, number: u32, key: Id, position: &FilePosition) {
+        let (stream, at) = (name_of(position), position.sent_end);
+        let new = Announcement { stream, sent_offset: at, durable_offset: at, is_closed: false, is_ended: false };
+        self.announcements.insert(number, new);
+        let chain = self.chains.entry(stream).or_insert_with(|| Chain { key, numbers: VecDeque::new() });
+        chain.key = key;
+        chain.numbers.push_back(number);
+    }
+
+    /// Records that a position is now stored under `key`.
+    pub(super) fn moved(&mut self, position: &FilePosition, key: Id) {
+        self.chains.entry(name_of(position)).and_modify(|chain| chain.key = key);
+    }
+
+    pub(super) fn sent(&mut self, number: u32, end: u64) {
+        let Some(announcement) = self.announcements.get_mut(&number) else { return };
+        self.bytes += end - announcement.sent_offset;
+        announcement.sent_offset = end;
+    }
+
+    /// Records the end of an announcement. `is_ended` means that the file was read to its end and will not grow.
+    pub(super) fn closed(&mut self, number: u32, is_ended: bool, positions: &mut Positions) {
+        let Some(announcement) = self.announcements.get_mut(&number) else { return };
+        (announcement.is_closed, announcement.is_ended) = (true, is_ended);
+        let stream = announcement.stream;
+        self.settle(stream, positions);
+    }
+
+    pub(super) fn durable(&mut self, number: u32, end: u64, positions: &mut Positions) {
+        let Some(announcement) = self.announcements.get_mut(&number) else { return };
+        let end = end.clamp(announcement.durable_offset, announcement.sent_offset);
+        self.bytes -= end - announcement.durable_offset;
+        announcement.durable_offset = end;
+        let stream = announcement.stream;
+        self.settle(stream, positions);
+    }
+
+    /// Advances a stream's position to its first byte that is not durable, and forgets the announcements before it.
+    fn settle(&mut self, stream: StreamName, positions: &mut Positions) {
+        let Some(chain) = self.chains.get_mut(&stream) else { return };
+        while let Some(&number) = chain.numbers.front()
+            && let Some(oldest) = self.announcements.get(&number)
+        {
+            let is_done = oldest.is_closed && oldest.durable_offset == oldest.sent_offset;
+            let is_ended = is_done && oldest.is_ended && chain.numbers.len() == 1;
+            positions.change(&chain.key, |position| {
+                // The key may belong to another stream by now.
+                if name_of(position) == stream {
+                    position.advance(oldest.durable_offset);
+                    position.ended |= is_ended;
+                }
+            });
+            if !is_done {
+                return;
+            }
+            self.announcements.remove(&number);
+            chain.numbers.pop_front();
+        }
+        self.chains.remove(&stream);
+    }
+}

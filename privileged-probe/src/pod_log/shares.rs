@@ -1,0 +1,231 @@
+//! Keeps a file system that stops responding from blocking the log reader.
+//!
+//! A call on a local disk is made directly. A call on any other file system (a share) is made by a worker thread, and
+//! the reader waits at most [`PATIENCE`] for it. After that the share counts as hung: its calls fail at once with
+//! `TimedOut` until the worker returns, so each hung share occupies one worker. The workers start before the seccomp
+//! filter, which forbids new threads. While all [`WORKERS`] are occupied, the other shares count as hung too.
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read, Seek};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+const WORKERS: usize = 8;
+/// The file systems that do not depend on a server or on another process.
+const LOCAL: [&str; 12] =
+    ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs", "ramfs", "rootfs", "overlay"];
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Returns whether a call failed because its share does not respond. It is worth repeating later.
+pub(super) fn is_hang(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::TimedOut
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[derive(Debug)]
+struct Share {
+    jobs: mpsc::Sender<Job>,
+    /// While the share hangs, the files to close once it responds again.
+    hung: Mutex<Option<Vec<Arc<File>>>>,
+}
+
+impl Share {
+    /// Closes the files that were given up during a hang, and ends it.
+    fn recover(&self) {
+        loop {
+            let mut hung = lock(&self.hung);
+            let Some(file) = hung.as_mut().and_then(Vec::pop) else {
+                *hung = None;
+                return;
+            };
+            drop(hung);
+            drop(file);
+        }
+    }
+}
+
+/// The way to call one file system. The default is that of a local disk.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Access(Option<Arc<Share>>);
+
+impl Access {
+    pub(super) fn is_hung(&self) -> bool {
+        self.0.as_ref().is_some_and(|share| lock(&share.hung).is_some())
+    }
+
+    /// Makes a call that may block. Fails only if the share hangs; the call may then still be made later.
+    pub(super) fn run<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        let Some(share) = &self.0 else { return Ok(call()) };
+        let hang = || io::Error::new(ErrorKind::TimedOut, "the file system does not respond");
+        if self.is_hung() {
+            return Err(hang());
+        }
+        let ((reply, replies), theirs) = (mpsc::channel(), share.clone());
+        let job = move || {
+            let result = call();
+            // The lock makes the worker and the reader agree on whether the result came in time.
+            let hung = lock(&theirs.hung);
+            if hung.is_none() {
+                let _ = reply.send(result);
+            } else {
+                drop(hung);
+                drop(result);
+                theirs.recover();
+            }
+        };
+        share.jobs.send(Box::new(job)).map_err(|_| hang())?;
+        replies.recv_timeout(PATIENCE).or_else(|_| {
+            let mut hung = lock(&share.hung);
+            replies.try_recv().map_err(|_| {
+                *hung = Some(Vec::new());
+                hang()
+            })
+        })
+    }
+}
+
+/// An open file whose calls go through an [`Access`]. That includes closing it, which waits for a FUSE server.
+#[derive(Debug)]
+pub(super) struct GuardedFile {
+    /// It is `None` only while it is dropped.
+    file: Option<Arc<File>>,
+    access: Access,
+}
+
+impl GuardedFile {
+    pub(super) fn new(file: File, access: Access) -> GuardedFile {
+        GuardedFile { file: Some(Arc::new(file)), access }
+    }
+
+    pub(super) fn is_hung(&self) -> bool {
+        self.access.is_hung()
+    }
+
+    /// Returns the descriptor, in order to pass it to another process.
+    pub(super) fn descriptor(&self) -> io::Result<&Arc<File>> {
+        self.file.as_ref().filter(|_| !self.is_hung()).ok_or_else(|| ErrorKind::TimedOut.into())
+    }
+
+    pub(super) fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let file = self.descriptor()?.clone();
+        self.access.run(move || call(&file))?
+    }
+}
+
+impl Drop for GuardedFile {
+    fn drop(&mut self) {
+        let (Some(file), Some(share)) = (self.file.take(), &self.access.0) else { return };
+        if let Some(closing) = lock(&share.hung).as_mut() {
+            return closing.push(file);
+        }
+        // After a timeout the worker still closes the file.
+        let _ = self.access.run(move || drop(file));
+    }
+}
+
+/// The mounted shares.
+#[derive(Debug)]
+pub(super) struct Shares {
+    jobs: mpsc::Sender<Job>,
+    /// `/proc/self/mountinfo`. Without it, all file systems count as local.
+    table: Option<File>,
+    /// The mount ID and the access of each share, by mount point.
+    mounts: Mutex<HashMap<PathBuf, (Vec<u8>, Access)>>,
+}
+
+impl Shares {
+    /// Starts the workers. They inherit the caller's capabilities, and end when the last [`Access`] is dropped.
+    pub(super) fn start() -> io::Result<Arc<Shares>> {
+        let (jobs, queue) = mpsc::channel::<Job>();
+        let queue = Arc::new(Mutex::new(queue));
+        for _ in 0..WORKERS {
+            let queue = queue.clone();
+            let work = move || std::iter::from_fn(|| lock(&queue).recv().ok()).for_each(|job| job());
+            std::thread::Builder::new().name("shares".into()).spawn(work)?;
+        }
+        let shares = Shares { jobs, table: File::open("/proc/self/mountinfo").ok(), mounts: Mutex::default() };
+        shares.read_table();
+        Ok(Arc::new(shares))
+    }
+
+    /// Returns an access that belongs to no mount, for a path that may lead anywhere.
+    pub(super) fn new_access(&self) -> Access {
+        Access(Some(Arc::new(Share { jobs: self.jobs.clone(), hung: Mutex::default() })))
+    }
+
+    /// Returns the access of the innermost share on an absolute path without symlinks, if there is one.
+    pub(super) fn of(&self, path: &Path) -> Option<Access> {
+        let mounts = lock(&self.mounts);
+        path.ancestors().find_map(|dir| mounts.get(dir)).map(|(_, access)| access.clone())
+    }
+
+    /// Reads the mount table again if the kernel reports a change.
+    pub(super) fn refresh(&self) {
+        let Some(table) = &self.table else { return };
+        if poll(&mut [PollFd::new(table.as_fd(), PollFlags::POLLPRI)], PollTimeout::ZERO).is_ok_and(|ready| ready > 0) {
+            self.read_table();
+        }
+    }
+
+    fn read_table(&self) {
+        let (Some(mut table), mut text) = (self.table.as_ref(), Vec::new()) else { return };
+        if table.rewind().and_then(|()| table.read_to_end(&mut text)).is_err() {
+            return;
+        }
+        let mut mounts = lock(&self.mounts);
+        let before = std::mem::take(&mut *mounts);
+        for (id, path) in text.split(|b| *b == b'\n').filter_map(share_in) {
+            let known = before.get(&path).filter(|(known, _)| known == id).cloned();
+            mounts.insert(path, known.unwrap_or_else(|| (id.to_vec(), self.new_access())));
+        }
+    }
+}
+
+/// Returns the mount ID and the mount point in a line of the mount table, unless its file system is local.
+fn share_in(line: &[u8]) -> Option<(&[u8], PathBuf)> {
+    let mut fields = line.split(|b| *b == b' ');
+    let (id, mut escaped) = (fields.next()?, fields.nth(3)?);
+    let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
+    if LOCAL.iter().any(|local| local.as_bytes() == kind) {
+        return None;
+    }
+    let mut path = Vec::new();
+    loop {
+        let (byte, rest) = match escaped {
+            [b'\\', high @ b'0'..=b'3', middle, low, rest @ ..] => {
+                (((high & 3) << 6) | ((middle & 7) << 3) | (low & 7), rest)
+            }
+            [byte, rest @ ..] => (*byte, rest),
+            [] => return Some((id, OsString::from_vec(path).into())),
+        };
+        path.push(byte);
+        escaped = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_file_system_that_is_not_local_is_a_share() {
+        let share = share_in(br"61 25 0:52 / /mnt/team\040logs rw shared:3 - nfs4 files:/logs rw,hard");
+        assert_eq!(share, Some((&b"61"[..], "/mnt/team logs".into())));
+        assert_eq!(share_in(b"25 1 254:0 / / rw - ext4 /dev/vda rw"), None);
+        assert_eq!(share_in(b""), None);
+    }
+}
