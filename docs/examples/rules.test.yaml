@@ -50,3 +50,12 @@ tests:
   - name: no bucket is stored
     series: { __name__: http_request_duration_seconds_bucket, le: "0.5" }
     expect: { dropped: no-buckets }
+
+  - name: a stack trace is one record with its own time and level
+    log:
+      pod: shop/cart-0/web
+      line: |
+        2026-03-01T10:00:00.120Z ERROR order 18 failed
+        java.lang.IllegalStateException: no stock
+            at shop.Stock.take(Stock.java:42)
+    expect: { records: 1, level: error, time: "2026-03-01T10:00:00.12Z" }

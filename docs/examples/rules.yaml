@@ -2,7 +2,7 @@
 #     gateway test -c rules.yaml rules.test.yaml
 storage: { path: /var/lib/bulkhead }
 receive: { otlp: { } }
-logs: { pods: { } }
+logs: { pods: { }, parse: auto }
 
 process:
   - { name: no-health, signal: logs, drop: { line: 'GET /healthz' } }

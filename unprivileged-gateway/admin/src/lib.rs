@@ -185,6 +185,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/stored/spans", get(stored::spans)),
         ("/api/v1/stored/profile", get(stored::profile)),
         ("/api/v1/config/diff", post(preview::diff)),
+        ("/api/v1/config/sample", post(preview::sample)),
         ("/api/v1/targets/relabeling", get(targets::relabeling)),
         ("/api/v1/targets/response", post(targets::response)),
         ("/api/v1/probe", get(probe)),

@@ -1,5 +1,5 @@
 //! `POST /api/v1/config/diff`: previews what another configuration would change. Nothing is applied and no host is
-//! contacted.
+//! contacted. `POST /api/v1/config/sample` previews what the active rules make of lines of a log.
 //!
 //! Environment variables come with the request, because a client could otherwise read this process's variables through
 //! any key. The preview is an estimate: targets are predicted from those that are discovered now, and rules are tried
@@ -7,7 +7,7 @@
 
 use crate::api_error::{ApiError, json};
 use crate::{AdminContext, App, blocking};
-use api::{ConfigValue, DiffRequest, DiffResponse, DroppedShare, KeyChange};
+use api::{ConfigValue, DiffRequest, DiffResponse, DroppedShare, KeyChange, SampleRequest};
 use axum::extract::State;
 use axum::response::Response;
 use config::{Config, Environment, Request, ScrapeSettings, SystemEnvironment};
@@ -17,11 +17,15 @@ use model::labels::Labels;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use store::intake::IncomingFrame;
+use store::process::sample::{self, Sample};
 use store::{Store, frame_codec};
 use telemetry::source::Source;
 
 /// How many of the newest bytes of each WAL the `process` stages are tried on.
 const SAMPLE_BYTES: usize = 4 << 20;
+/// The maximum size of a sample of a log.
+const SAMPLE_TEXT_BYTES_MAX: usize = 512 << 10;
+const SAMPLE_LINES_MAX: usize = 2_000;
 /// The maximum of [`preview_bytes`].
 const PREVIEW_BYTES_MAX: usize = 64 << 20;
 /// The variables that are read from this process, because defaults depend on them.
@@ -59,6 +63,24 @@ pub(super) async fn diff(State(app): State<Arc<App>>, body: axum::body::Bytes) -
         .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
     let _permit = app.wal_searches.clone().acquire_owned().await;
     blocking(move || Ok(json(StatusCode::OK, &preview(&app.parts, &candidate)?))).await?
+}
+
+pub(super) async fn sample(State(app): State<Arc<App>>, body: axum::body::Bytes) -> Result<Response, ApiError> {
+    let request: SampleRequest = serde_json::from_slice(&body)
+        .map_err(|e| ApiError::bad(format!(r#"the request body must be {{"text": LINES}}: {e}"#)))?;
+    if request.text.len() > SAMPLE_TEXT_BYTES_MAX || request.text.lines().count() > SAMPLE_LINES_MAX {
+        let kib = SAMPLE_TEXT_BYTES_MAX >> 10;
+        let why = format!("the sample has more than {SAMPLE_LINES_MAX} lines or {kib} KiB; use `gateway parse` for it");
+        return Err(invalid_config(why));
+    }
+    let _permit = app.wal_searches.clone().acquire_owned().await;
+    blocking(move || {
+        let SampleRequest { text, source, parse } = &request;
+        let sample = Sample { text: text.as_bytes(), source: source.as_deref(), parse: parse.as_deref() };
+        let records = sample::records(&app.parts.wal.store()?.1, &sample, telemetry::now_ns());
+        Ok(json(StatusCode::OK, &records.map_err(invalid_config)?))
+    })
+    .await?
 }
 
 fn invalid_config(why: impl ToString) -> ApiError {
@@ -201,9 +223,10 @@ fn dropped_series(parts: &AdminContext, jobs: &Jobs) -> Vec<DroppedShare> {
 }
 
 fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, ApiError> {
-    let Some(stages) = store::process::Stages::new(config, &Default::default()).map_err(invalid_config)? else {
+    if config.process.is_empty() {
         return Ok(Vec::new());
-    };
+    }
+    let stages = store::process::Stages::new(config, &Default::default()).map_err(invalid_config)?;
     let mut shares = Vec::new();
     for signal in model::signal::Signal::ALL {
         let (shards, mut frames) = (store.shards(signal), Vec::new());
@@ -224,8 +247,7 @@ fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, 
                 source: Source::OtlpHttp,
                 origin: None,
             };
-            let Ok(processed) = stages.apply(&stored) else { continue };
-            share.dropped += u64::from(processed.modified.map_or(0, |kept| frame.items.saturating_sub(kept.items)));
+            share.dropped += u64::from(stages.would_drop(&stored));
             share.of += u64::from(frame.items);
         }
         shares.extend((share.of > 0).then_some(share));

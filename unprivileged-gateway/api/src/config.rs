@@ -44,6 +44,43 @@ serializable!(
         #[serde(default)]
         pub variables: BTreeMap<String, String>,
     }
+
+    /// Lines of a log on which the active rules are tried.
+    #[derive(serde::Deserialize)]
+    pub struct SampleRequest {
+        pub text: String,
+        /// The name of a set of files, `pods`, or a container as `NAMESPACE/POD/CONTAINER`. Without it, `logs.parse`
+        /// applies.
+        #[serde(default)]
+        pub source: Option<String>,
+        /// Settings of `parse` in YAML, which replace those of the source.
+        #[serde(default)]
+        pub parse: Option<String>,
+    }
+
+    pub struct SampleResponse {
+        pub records: Vec<SampleRecord>,
+    }
+
+    /// A record of a sample as destinations would get it.
+    pub struct SampleRecord {
+        /// The number of its first line in the sample, from 1.
+        pub line_number: u64,
+        /// The time in RFC 3339.
+        pub time: String,
+        /// Whether the time comes from the sample. Otherwise it is the time of reading.
+        pub has_own_time: bool,
+        pub level: Option<String>,
+        pub trace_id: Option<String>,
+        pub span_id: Option<String>,
+        pub labels: BTreeMap<String, String>,
+        pub metadata: BTreeMap<String, String>,
+        pub line: String,
+        /// The stage that drops the record.
+        pub dropped_by: Option<String>,
+        /// The rules that could not be applied in full, each with the reason.
+        pub failures: Vec<String>,
+    }
 );
 
 deserializable!(

@@ -26,6 +26,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     if let Some(logs) = &config.logs {
         log_rules(logs, checker);
     }
+    crate::parse::check(config, checker);
     let scrape = config.scrape.as_ref();
     for (path, every) in [("scrape.self", scrape.and_then(|s| s.own)), ("scrape.host", scrape.and_then(|s| s.host))] {
         if let Some(every) = every {

@@ -29,6 +29,7 @@ pub mod load;
 mod local_sources;
 mod mask;
 mod oauth2;
+mod parse;
 mod pod_metadata;
 mod print;
 mod process;
@@ -75,6 +76,7 @@ pub use local_sources::{
 };
 pub use mask::secret_like;
 pub use model::pod_metadata::MetadataTarget;
+pub use parse::Parse;
 pub use pod_metadata::PodMetadata;
 pub use process::{Records, Stage};
 pub use proxy_url::{ProxyProtocol, ProxyUrl};

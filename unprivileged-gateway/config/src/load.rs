@@ -24,9 +24,9 @@ const TEXTS_MAX: usize = 10_000;
 /// The configuration that is used without a file. It has no destinations, so no data leaves the machine.
 const BUILT_IN: &str = "receive: { otlp: {} }\nscrape: { self: {}, host: {} }\nlocal_view: {}\n";
 /// This part is added if the probe's socket exists or is set in the environment.
-const BUILT_IN_PROBE: &str = "probe: {}\nlogs: { pods: {} }\nprofiles: { cpu: {} }\n";
+const BUILT_IN_PROBE: &str = "probe: {}\nlogs: { pods: {}, parse: auto }\nprofiles: { cpu: {} }\n";
 /// This part is added if journalctl is installed.
-const BUILT_IN_JOURNAL: &str = "logs: { journal: {} }\n";
+const BUILT_IN_JOURNAL: &str = "logs: { journal: {}, parse: auto }\n";
 /// The variable that names the probe's socket.
 const SOCKET_VARIABLE: &str = "BULKHEAD_PROBE_SOCKET";
 /// The search path for programs if `PATH` is not set.

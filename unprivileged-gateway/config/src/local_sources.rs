@@ -1,6 +1,7 @@
 //! Settings of local sources: the probe, log files, the journal, and the host's metrics.
 
 use crate::kubernetes::{AnnotatedPods, Monitors};
+use crate::parse::Parse;
 use crate::scrape::{FileSdJob, StaticJob};
 use crate::unit::{self, DurationText, PathOrEmptyText, PathText};
 use schemars::JsonSchema;
@@ -41,6 +42,14 @@ pub struct Logs {
     /// Collect the systemd journal of this machine. The gateway reads it through journalctl, without the probe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal: Option<Journal>,
+    /// The `parse` of every source of logs that has none of its own, such as `auto`. Defaults to `off`, with which each
+    /// line is a record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parse: Option<Parse>,
+    /// The maximum number of values of a label that is made from a field, for each namespace or set of files. Further
+    /// values become structured metadata. Defaults to 100.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_label_values: Option<u32>,
 }
 
 /// The collection of pod logs.
@@ -50,6 +59,10 @@ pub struct Pods {
     /// The built-in labels to add to each stream. `kubernetes.metadata` adds others.
     #[schemars(with = "Vec<PodLabel>")]
     pub labels: Vec<String>,
+    /// How lines become records, and which fields are read: `off`, a format such as `auto`, or a map of settings.
+    /// Defaults to `logs.parse`. A pod's annotation `bulkhead/parse` overrides it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parse: Option<Parse>,
 }
 
 /// The built-in labels of pod logs. This type is used only to validate their names.
@@ -70,7 +83,7 @@ enum PodLabel {
 impl Default for Pods {
     fn default() -> Pods {
         let labels = ["namespace", "pod", "container", "app", "job", "stream", "container_runtime"];
-        Pods { labels: labels.map(str::to_owned).into() }
+        Pods { labels: labels.map(str::to_owned).into(), parse: None }
     }
 }
 
@@ -85,6 +98,10 @@ pub struct LogFiles {
     /// UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
+    /// How lines become records, and which fields are read: `off`, a format such as `auto`, or a map of settings.
+    /// Defaults to `logs.parse`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parse: Option<Parse>,
 }
 
 impl LogFiles {
@@ -104,6 +121,10 @@ pub struct Journal {
     #[serde(with = "unit::path_or_empty", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "PathOrEmptyText")]
     pub directory: Option<PathBuf>,
+    /// How lines become records, and which fields are read: `off`, a format such as `auto`, or a map of settings.
+    /// Defaults to `logs.parse`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parse: Option<Parse>,
 }
 
 /// The metrics that this node scrapes.

@@ -5,8 +5,9 @@
 use crate::checker::Checker;
 use crate::suggest::nearest;
 use crate::unit::FreeText;
-use crate::{Config, Relabel};
-use model::process::{Action, Hasher, Pairs, Replacement, StagePipeline, StageSignal};
+use crate::{Config, Parse, Relabel};
+use model::process::Comparison::{AtLeast, AtMost, Equal, Greater, Less};
+use model::process::{Action, FieldConditions, Hasher, Pairs, Replacement, StagePipeline, StageSignal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ const HASH: &str = "hash";
 /// Keys of `redact` that are not fields.
 const WITH: &str = "with";
 const KEY_FILE: &str = "key_file";
-const ACTIONS: [&str; 7] = ["drop", "redact", "set", "delete", "rename", "relabel", "sample"];
+const ACTIONS: [&str; 8] = ["parse", "drop", "redact", "set", "delete", "rename", "relabel", "sample"];
 /// Other common names for the text and the level of a line.
 const OTHER_NAMES: [(&str, &str); 6] = [
     ("body", "line"),
@@ -33,8 +34,8 @@ const OTHER_NAMES: [(&str, &str); 6] = [
     ("detected_level", "level"),
 ];
 
-/// A stage that is applied to records before they are stored. It has exactly one action: `drop`, `redact`, `set`,
-/// `delete`, `rename`, `relabel` or `sample`.
+/// A stage that is applied to records before they are stored. It has exactly one action: `parse`, `drop`, `redact`,
+/// `set`, `delete`, `rename`, `relabel` or `sample`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stage {
@@ -42,15 +43,16 @@ pub struct Stage {
     pub name: String,
     /// The signal that this stage applies to.
     pub signal: Records,
-    /// Restricts the stage to records that match every `FIELD: REGEX` pair. If not set, the stage applies to all
-    /// records of the signal.
+    /// Restricts the stage to records for which every `FIELD: CONDITION` pair holds. A condition is a regular
+    /// expression or a comparison. If not set, the stage applies to all records of the signal.
     #[serde(default, rename = "where", skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(with = "BTreeMap<String, FreeText>")]
-    pub chosen: BTreeMap<String, String>,
-    /// Drop the records that match every `FIELD: REGEX` pair.
+    pub chosen: BTreeMap<String, Condition>,
+    /// Read fields out of log records: a format such as `auto`, or a map of settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
-    pub drop: Option<BTreeMap<String, String>>,
+    pub parse: Option<Parse>,
+    /// Drop the records for which every `FIELD: CONDITION` pair holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop: Option<BTreeMap<String, Condition>>,
     /// Replace the matches of each `FIELD: REGEX` pair. `with: TEXT` sets the replacement, which defaults to `***`.
     /// `with: hash` replaces a match with its hash, keyed with the content of `key_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,6 +75,85 @@ pub struct Stage {
     /// Keep this percentage of the traces, log records or series, such as `10%`, and drop the rest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sample: Option<String>,
+}
+
+/// A regular expression, or a map of comparisons.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+pub enum Condition {
+    Regex(#[schemars(with = "FreeText")] String),
+    Comparisons(Comparisons),
+}
+
+/// Conditions on one field, which must all hold. A bound is a number, or a duration such as `250ms`. A value that is
+/// not of the same kind satisfies no bound.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Comparisons {
+    /// The value is greater than this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gt: Option<Bound>,
+    /// The value is greater than or equal to this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ge: Option<Bound>,
+    /// The value is less than this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lt: Option<Bound>,
+    /// The value is less than or equal to this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub le: Option<Bound>,
+    /// The value is numerically equal to this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eq: Option<Bound>,
+    /// The value does not match this regular expression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<FreeText>")]
+    pub not: Option<String>,
+}
+
+/// A number or a duration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Bound {
+    Number(serde_json::Number),
+    Text(String),
+}
+
+impl JsonSchema for Bound {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Bound".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": ["string", "number"] })
+    }
+}
+
+impl Bound {
+    fn into_text(self) -> String {
+        match self {
+            Bound::Number(number) => number.to_string(),
+            Bound::Text(text) => text,
+        }
+    }
+}
+
+fn conditions(map: &BTreeMap<String, Condition>) -> FieldConditions {
+    let compiled = |condition: &Condition| match condition.clone() {
+        Condition::Regex(expression) => expression.as_str().into(),
+        Condition::Comparisons(Comparisons { gt, ge, lt, le, eq, not }) => {
+            let bounds = [(Greater, gt), (AtLeast, ge), (Less, lt), (AtMost, le), (Equal, eq)];
+            let bounds =
+                bounds.into_iter().filter_map(|(comparison, bound)| Some((comparison, bound?.into_text()))).collect();
+            model::process::Condition { matches: None, not, bounds }
+        }
+    };
+    map.iter().map(|(name, condition)| (name.clone(), compiled(condition))).collect()
 }
 
 /// Signals whose records can be processed.
@@ -103,6 +184,7 @@ impl Stage {
     /// Returns the keys of the actions that are set.
     fn actions(&self) -> Vec<&'static str> {
         let given = [
+            ("parse", self.parse.is_some()),
             ("drop", self.drop.is_some()),
             ("redact", self.redact.is_some()),
             ("set", self.set.is_some()),
@@ -119,6 +201,11 @@ impl Stage {
         self.redact.as_ref()?.get(KEY_FILE).map(PathBuf::from)
     }
 
+    /// Makes `with: hash` use no key.
+    pub fn forget_key_file(&mut self) {
+        self.redact.iter_mut().for_each(|redact| _ = redact.remove(KEY_FILE));
+    }
+
     /// Returns the fraction that `sample` keeps, from 0 to 1.
     pub fn share(&self) -> Option<f64> {
         share(self.sample.as_ref()?)
@@ -131,8 +218,10 @@ impl Stage {
     /// Converts the stage for `model::process`, or returns `None` if it has no action. `hasher` is used by `with:
     /// hash`.
     pub fn compiled(&self, hasher: Hasher) -> Option<model::process::Stage> {
-        let action = if let Some(tests) = &self.drop {
-            Action::Drop(pairs(tests))
+        let action = if let Some(parse) = &self.parse {
+            Action::Parse(Box::new(parse.of_stage()))
+        } else if let Some(tests) = &self.drop {
+            Action::Drop(conditions(tests))
         } else if let Some(redact) = &self.redact {
             let mut fields = redact.clone();
             fields.remove(KEY_FILE);
@@ -152,7 +241,7 @@ impl Stage {
         } else {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
         };
-        let chosen = pairs(&self.chosen);
+        let chosen = conditions(&self.chosen);
         Some(model::process::Stage {
             name: self.name.clone(),
             signal: self.signal.stage_signal(),
@@ -172,6 +261,7 @@ fn share(text: &str) -> Option<f64> {
 
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     let mut names = BTreeSet::new();
+    let mut is_parsed = config.logs.as_ref().is_some_and(|logs| logs.parsers().next().is_some());
     let (mut stages, mut places) = (Vec::new(), Vec::new());
     for (at, stage) in config.process.iter().enumerate() {
         let path = format!("process.{at}");
@@ -198,7 +288,9 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
                 checker.error(&path, message, format!("add one of {}", ACTIONS.join(", ")));
             }
             [_] => {
-                check_field_names(&path, stage, checker);
+                check_field_names(&path, stage, is_parsed, checker);
+                is_parsed |= stage.parse.is_some();
+                stage.parse.iter().for_each(|parse| parse.check_in_stage(&format!("{path}.parse"), checker));
                 check_hash_key(&path, stage, checker);
                 stages.extend(stage.compiled(Hasher(Arc::new(|_| 0))));
                 places.push(path);
@@ -220,15 +312,18 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
-/// Warns about an attribute name that probably means `line` or `level`.
-fn check_field_names(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
+/// Warns about an attribute name that probably means `line` or `level`. After a parser, a condition may name any field.
+fn check_field_names(path: &str, stage: &Stage, is_parsed: bool, checker: &mut Checker<'_>) {
     if stage.signal != Records::Logs {
         return;
     }
-    for (key, fields) in
-        [("where", Some(&stage.chosen)), ("drop", stage.drop.as_ref()), ("redact", stage.redact.as_ref())]
-    {
-        for field in fields.into_iter().flat_map(BTreeMap::keys) {
+    let all: [(&str, Vec<&String>); 3] = [
+        ("where", stage.chosen.keys().collect()),
+        ("drop", stage.drop.iter().flat_map(BTreeMap::keys).collect()),
+        ("redact", stage.redact.iter().flat_map(BTreeMap::keys).collect()),
+    ];
+    for (key, fields) in all.into_iter().filter(|(key, _)| !is_parsed || *key == "redact") {
+        for field in fields {
             let words = ["line", "level"].into_iter().chain(OTHER_NAMES.map(|(theirs, _)| theirs));
             let near = nearest(field, words);
             let near =

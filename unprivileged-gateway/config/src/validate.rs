@@ -332,7 +332,10 @@ fn unknown_key(entry: &Entry, near: Option<&str>, fields: &BTreeMap<String, Fiel
         }
         (paths.len() <= 2 && !paths.is_empty()).then(|| format!("did you mean `{}`?", paths.join("` or `")))
     };
-    let hint = near.map(|word| format!("did you mean `{word}`?")).or_else(elsewhere);
+    let is_of_probe = path.starts_with("logs.") && ["start_at", "max_age", "exclude", "paths"].contains(&&*entry.key);
+    let of_probe = is_of_probe
+        .then(|| "the probe chooses the files; set this in its configuration, or see `probe --help`".to_owned());
+    let hint = of_probe.or_else(|| near.map(|word| format!("did you mean `{word}`?"))).or_else(elsewhere);
     let known = list_of(fields.keys());
     let finding =
         Finding::error(full, Some(entry.key_place), format!("unknown key `{}` {place}", safe_key(&entry.key)));

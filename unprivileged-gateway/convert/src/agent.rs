@@ -87,8 +87,7 @@ fn logs(conversion: &mut Conversion, part: SourceSection<'_>) {
     }
     instances.iter().for_each(|instance| _ = instance.body.take("name"));
     promtail::instances(conversion, &instances);
-    conversion
-        .finish(part, &[("positions_directory", "is not imported, so log files are read again from the beginning")]);
+    conversion.finish(part, &[("positions_directory", crate::log_files::POSITIONS)]);
 }
 
 fn shared_destinations(conversion: &mut Conversion, part: SourceSection<'_>, records: &str) {

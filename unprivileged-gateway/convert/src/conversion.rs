@@ -3,6 +3,7 @@
 //! Settings that were never read are reported as lost. A secret is never copied. It is replaced by a file that the
 //! report names, or by the variable that it came from.
 
+use crate::external_labels::ExternalLabels;
 use crate::kubernetes::log_namespaces::LogNamespaces;
 use crate::kubernetes::metadata::PodMetadata;
 use crate::report::{ItemStatus, Report};
@@ -72,6 +73,9 @@ pub(crate) struct Conversion {
     stages: BTreeSet<String>,
     /// The signals that already have a `sample` stage.
     pub(crate) sampled: BTreeSet<String>,
+    /// The labels that stages give to lines.
+    pub(crate) line_labels: BTreeSet<String>,
+    pub(crate) external_labels: Vec<ExternalLabels>,
     pub(crate) pod_metadata: PodMetadata,
     pub(crate) log_namespaces: LogNamespaces,
     /// The Secret that holds the secret files, if the output is for our Helm chart.

@@ -33,6 +33,7 @@ pub(crate) const SENDING: [(&str, &str); 23] = [
 
 /// Adds the sections that the converted ones depend on, and puts all in the standard order.
 pub(crate) fn sections(conversion: &mut Conversion) {
+    crate::external_labels::resolve(conversion);
     let has = |conversion: &Conversion, section: &str, keys: &[&str]| match conversion.out.get(section) {
         Some(Yaml::Map(map)) => keys.iter().any(|key| map.has(key)),
         _ => false,

@@ -1,107 +1,115 @@
-//! Converts the file and journal sources of Alloy and Promtail.
+//! Converts the sources of pod logs and of the journal, and finds the conditions that select the lines of a source.
 
-use crate::conversion::{Conversion, SourceSection, slug};
+use crate::conversion::{Conversion, SourceSection};
 use crate::kubernetes::pods::{Purpose, pick};
+use crate::process::{Test, Tests, exactly};
 use crate::relabel::Rule;
-use crate::value::{Setting, Text, Value};
+use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
+use std::collections::BTreeSet;
 
-/// The directories that contain container logs.
-const POD_LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
+/// The labels that the gateway gives to the lines of each kind of source.
+pub(crate) const POD_LABELS: [&str; 7] = ["namespace", "pod", "container", "app", "job", "stream", "container_runtime"];
+pub(crate) const FILE_LABELS: [&str; 3] = ["job", "filename", "hostname"];
+pub(crate) const JOURNAL_LABELS: [&str; 4] = ["job", "unit", "hostname", "level"];
 
-/// The kind of source that a target with `__path__` becomes.
-pub(crate) enum Found {
-    Pods,
-    /// A set below `logs.files`.
-    Files(String),
-    Nothing,
+/// The reason why a stage is lost if its sources have no [mark](Sources::mark).
+pub(crate) const INDISTINCT: &str = "no label distinguishes its lines from those of other sources";
+
+/// The sources of logs that a part of the old configuration became.
+#[derive(Clone, Default)]
+pub(crate) struct Sources {
+    pub(crate) pods: bool,
+    pub(crate) journal: bool,
+    /// The names of its sets below `logs.files`.
+    pub(crate) sets: Vec<String>,
 }
 
-/// Converts a target with `__path__` and its labels. `stem` names the set of files if it has no `job` label.
-pub(crate) fn files(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    target: SourceSection<'_>,
-    rules: &[SourceSection<'_>],
-    stem: &str,
-) -> Found {
-    let pattern = conversion.plain(target, "__path__");
-    let mut labels = Map::default();
-    for label in target.body.0.iter().filter(|label| !label.name.starts_with("__")) {
-        if let Some(text) = conversion.read(target, label) {
-            labels.put(&label.name, Yaml::Text(text));
+impl Sources {
+    pub(crate) fn add(&mut self, other: &Sources) {
+        self.pods |= other.pods;
+        self.journal |= other.journal;
+        self.sets.extend_from_slice(&other.sets);
+    }
+
+    /// Returns whether both have the pods or the journal. A set of files belongs to one part.
+    pub(crate) fn overlaps(&self, other: &Sources) -> bool {
+        self.pods && other.pods || self.journal && other.journal
+    }
+
+    /// Returns the paths of their sections.
+    pub(crate) fn paths(&self) -> Vec<Vec<&str>> {
+        let single = [("pods", self.pods), ("journal", self.journal)].into_iter().filter(|(_, is_read)| *is_read);
+        single.map(|(key, _)| vec!["logs", key]).chain(self.sets.iter().map(|set| vec!["logs", "files", set])).collect()
+    }
+
+    /// Returns the names of the labels that their lines start with.
+    pub(crate) fn labels(&self, conversion: &Conversion) -> BTreeSet<String> {
+        let kinds: [(bool, &[&str]); 3] =
+            [(self.pods, &POD_LABELS), (self.journal, &JOURNAL_LABELS), (!self.sets.is_empty(), &FILE_LABELS)];
+        let built_in = kinds.into_iter().filter(|(is_read, _)| *is_read).flat_map(|(_, names)| names).copied();
+        let own = self.sets.iter().filter_map(|set| set_labels(conversion, set)).flat_map(Map::entries);
+        built_in.chain(own.map(|(name, _)| name)).map(str::to_owned).collect()
+    }
+
+    /// Returns conditions that their lines meet and no other logs do, if there are any.
+    pub(crate) fn mark(&self, conversion: &Conversion) -> Option<Tests> {
+        match (&self.sets[..], self.pods, self.journal) {
+            ([], true, false) => Some(of_pods(conversion)),
+            ([], false, true) => Some(of_journal()),
+            ([first, ..], false, false) => {
+                let own = set_labels(conversion, first).into_iter().flat_map(Map::entries).map(|(name, _)| name);
+                std::iter::once("job").chain(own).find_map(|name| self.mark_by(conversion, name)).map(|test| vec![test])
+            }
+            _ => None,
         }
     }
-    if let Some(exclude) = target.body.peek("__path_exclude__") {
-        let fix = "narrow the probe's pattern, or drop by `filename` in `process`";
-        conversion.lost(part, exclude.at, "the files in `__path_exclude__` are not excluded", fix);
+
+    /// Returns a condition on one label, if its values on these sets of files occur on no other set.
+    fn mark_by(&self, conversion: &Conversion, name: &str) -> Option<Test> {
+        let value = |set: &str| match set_label(conversion, set, name) {
+            Some(Yaml::Text(text)) => text.plain().map(exactly),
+            _ => Some(if name == "job" { exactly(set) } else { String::new() }),
+        };
+        let mine: BTreeSet<String> = self.sets.iter().map(|set| value(set)).collect::<Option<_>>()?;
+        let own: BTreeSet<&str> = self.sets.iter().map(String::as_str).collect();
+        let mut others = all_sets(conversion).filter(|set| !own.contains(set));
+        let is_shared = others.any(|set| value(set).is_some_and(|value| mine.contains(&value)));
+        let is_built_in = name != "job" && [&POD_LABELS[..], &JOURNAL_LABELS].concat().contains(&name);
+        (!is_shared && !is_built_in && !mine.contains("")).then(|| Test::new(name, Vec::from_iter(mine).join("|")))
     }
-    if let Some(tenant) = target.body.peek("__tenant_id__") {
-        conversion.lost(
-            part,
-            tenant.at,
-            "`__tenant_id__` is not supported, so its lines go to the destination's tenant",
-            "run one gateway for each tenant",
-        );
-    }
-    target.body.mark_all_read();
-    let Some(pattern) = pattern else {
-        conversion.lost(part, target.at, "a target has no `__path__`", "list its files below `logs.files`");
-        return Found::Nothing;
-    };
-    for rule in rules {
-        rule.body.mark_all_read();
-        conversion.lost(
-            *rule,
-            rule.at,
-            "relabelling rules are not applied to log files",
-            "set the labels below `logs.files`",
-        );
-    }
-    if let Some(below) = POD_LOGS.iter().find_map(|dir| pattern.strip_prefix(dir)) {
-        if below.replace("log", "").contains(|c| !"*/._".contains(c)) {
-            let what = format!("`{pattern}` selects some containers, but the logs of all are read");
-            conversion.lost(part, target.at, what, "drop the others by `namespace`, `pod` or `container` in `process`");
-        }
-        for (name, _) in labels.entries() {
-            conversion.lost(
-                part,
-                target.at,
-                format!("the label `{name}` is not set on pod logs"),
-                "add it with a `set` stage in `process`",
-            );
-        }
-        conversion.log_namespaces.add(part, None);
-        return Found::Pods;
-    }
-    let job = match labels.get("job") {
-        Some(Yaml::Text(job)) => job.plain().map(slug),
+}
+
+/// Returns the names of all sets of files.
+pub(crate) fn all_sets(conversion: &Conversion) -> impl Iterator<Item = &str> {
+    let sets = match conversion.out.find(&["logs", "files"].map(str::to_owned)) {
+        Some(Yaml::Map(sets)) => Some(sets),
         _ => None,
     };
-    let set = conversion.out.at(&["logs", "files"]).free(&job.unwrap_or_else(|| stem.to_owned()));
-    if pattern.contains("**") || pattern.contains('{') {
-        let fix = "give the probe one pattern per directory; it supports `*`, `?` and `[a-z]`";
-        conversion.lost(part, target.at, format!("the probe does not support the pattern `{pattern}`"), fix);
-    } else {
-        let fix = format!("start the probe with `--files '{set}={pattern}'`");
-        conversion.report.add(
-            crate::report::ItemStatus::Changed,
-            target.at,
-            part.id,
-            format!("`{pattern}` is read by the probe"),
-            fix,
-        );
-    }
-    let encoding =
-        conversion.text(part, "encoding").filter(|name| !matches!(name.plain(), Some("" | "nop" | "utf-8-raw")));
-    let all = conversion.out.at(&["logs", "files"]);
-    all.at(&[&set]).put_if_set("encoding", encoding.map(Yaml::Text));
-    if !labels.is_empty() {
-        all.at(&[&set]).put("labels", labels);
-    }
-    all.note(&set, part.id);
-    conversion.kept(part, &format!("logs.files.{set}"));
-    Found::Files(set)
+    sets.into_iter().flat_map(Map::entries).map(|(set, _)| set)
+}
+
+fn set_labels<'c>(conversion: &'c Conversion, set: &str) -> Option<&'c Map> {
+    let labels = conversion.out.find(&["logs", "files", set, "labels"].map(str::to_owned))?;
+    if let Yaml::Map(labels) = labels { Some(labels) } else { None }
+}
+
+/// Returns the value of a label that is configured for a set of files.
+pub(crate) fn set_label<'c>(conversion: &'c Conversion, set: &str, name: &str) -> Option<&'c Yaml> {
+    set_labels(conversion, set)?.get(name)
+}
+
+/// Returns the conditions that select the lines of pods.
+pub(crate) fn of_pods(conversion: &Conversion) -> Tests {
+    // Only lines of containers have a `stream`, but a set of files may contain such lines too.
+    let mut tests = vec![Test::new("stream", "stdout|stderr")];
+    tests.extend(all_sets(conversion).next().map(|_| Test::new("pod", ".+")));
+    tests
+}
+
+/// Returns the conditions that select the entries of the journal.
+pub(crate) fn of_journal() -> Tests {
+    vec![Test::new("bulkhead.journal", ".+")]
 }
 
 /// Enables the collection of pod logs, which the probe finds automatically.
@@ -199,92 +207,4 @@ pub(crate) fn put_journal(conversion: &mut Conversion, part: SourceSection<'_>, 
     logs.note("journal", part.id);
     conversion.kept(part, "logs.journal");
     before.is_none()
-}
-
-/// Reports the stages that parse a container log format, which the gateway does only for pod logs.
-pub(crate) fn not_unwrapped<'a>(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    stages: impl IntoIterator<Item = &'a Setting>,
-) {
-    for entry in stages {
-        let kind @ ("cri" | "docker") = entry.name.trim_start_matches("stage.") else { continue };
-        let what = format!(
-            "the stage `{kind}` is not applied to plain files, whose lines are sent unchanged with the time at which \
-             they were read"
-        );
-        conversion.lost(
-            part,
-            entry.at,
-            what,
-            "configure the containers to log to the journal, or parse the lines at query time with `| json`",
-        );
-    }
-}
-
-/// Returns the advice for a log stage that is not converted.
-pub(crate) fn instead_of(stage: &str) -> &'static str {
-    match stage {
-        "drop" | "match" | "sampling" | "limit" => "filter these lines in the application that writes them",
-        "regex" | "json" | "logfmt" | "labels" | "template" | "pattern" => {
-            "extract the fields at query time with `| json`, `| logfmt` or `| pattern`"
-        }
-        "metrics" => "count the lines with a Loki recording rule",
-        "multiline" => "log a stack trace as one line, or send logs as OTLP",
-        "replace" | "luhn" => crate::process::UNHIDDEN,
-        "tenant" => "run one gateway for each tenant, because all lines go to the destination's tenant",
-        _ => "check whether it is still needed",
-    }
-}
-
-/// The labels that streams get automatically.
-const BUILT_IN_LABELS: [&str; 14] = [
-    "job",
-    "namespace",
-    "pod",
-    "container",
-    "app",
-    "stream",
-    "instance",
-    "level",
-    "unit",
-    "hostname",
-    "filename",
-    "exporter",
-    "service_name",
-    "container_runtime",
-];
-
-/// Writes the `external_labels` of a Loki destination, except those that have the name of a built-in label.
-pub(crate) fn external_labels(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
-    let Some(labels) = part.below("external_labels") else {
-        return conversion.put_labels(part, "external_labels", out, "external_labels");
-    };
-    for label in labels.body.0.iter().filter(|label| BUILT_IN_LABELS.contains(&label.name.as_str())) {
-        let fix = "rename it, or add it to `external_labels` manually";
-        conversion.lost(
-            part,
-            label.at,
-            format!(
-                "the external label `{}` was not copied, because the gateway sets a label of that name",
-                label.name
-            ),
-            fix,
-        );
-    }
-    let others =
-        labels.body.0.iter().filter(|label| !BUILT_IN_LABELS.contains(&label.name.as_str())).cloned().collect();
-    let others = crate::value::Setting::new(
-        "external_labels".into(),
-        String::new(),
-        labels.at,
-        Value::Map(crate::value::Body(others)),
-    );
-    labels.body.mark_all_read();
-    conversion.put_labels(
-        SourceSection { body: &crate::value::Body(vec![others]), ..part },
-        "external_labels",
-        out,
-        "external_labels",
-    );
 }

@@ -6,12 +6,13 @@
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
 use crate::kubernetes::{attributes, metadata};
-use crate::process::{Action, otel, put};
+use crate::log_sources::{self, Sources};
+use crate::process::{Action, Test, Tests, otel, put};
 use crate::report::ItemStatus;
 use crate::source::{Files, Position, SyntaxError};
-use crate::value::{Body, Text, Value};
+use crate::value::{Body, Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
-use crate::{access, log_sources, otlp, prometheus, yaml_input};
+use crate::{access, external_labels, filelog, otlp, prometheus, yaml_input};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SIGNALS: [&str; 3] = ["logs", "traces", "metrics"];
@@ -78,6 +79,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
             }
         }
     }
+    let mut file_logs = Vec::new();
     for (list, used) in ["receivers", "processors", "exporters"].into_iter().zip(&used) {
         let Some(all) = part.below(list) else { continue };
         for entry in &all.body.0 {
@@ -90,12 +92,16 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
                 continue;
             };
             match list {
+                "receivers" if filelog::KINDS.contains(&kind(&entry.name)) => {
+                    file_logs.push((entry, filelog::files(conversion, one, &slug(&entry.name))));
+                }
                 "receivers" => receiver(conversion, one, &entry.name, part),
                 "processors" => processor(conversion, one, &entry.name, passing.entry(entry.name.clone()).or_default()),
                 _ => exporter(conversion, one, &entry.name, (signals, with_series.contains(&entry.name)), part),
             }
         }
     }
+    operators(conversion, &file_logs, used[0].len() == 1);
     if let Some(all) = part.below("processors") {
         stages(conversion, all, &orders);
     }
@@ -130,6 +136,18 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         );
     }
     conversion.finish(part, &[]);
+}
+
+/// Converts the operators of the `filelog` receivers. `is_only` says that there is a single receiver of any kind.
+fn operators(conversion: &mut Conversion, receivers: &[(&Setting, Sources)], is_only: bool) {
+    for (entry, sources) in receivers {
+        let Some(body) = entry.body() else { continue };
+        let part = SourceSection { id: &format!("receivers.{}", entry.name), at: entry.at, body };
+        let is_own = receivers.iter().filter(|(_, other)| other.overlaps(sources)).nth(1).is_none();
+        let pipeline = filelog::pipeline(conversion, part, slug(&entry.name), sources.clone(), is_own);
+        let scope = if is_only { Some(Tests::new()) } else { sources.mark(conversion) };
+        pipeline.write(conversion, part, &scope.ok_or_else(|| log_sources::INDISTINCT.to_owned()));
+    }
 }
 
 /// Converts processors to stages of `process`, provided that all pipelines of a signal use the same ones.
@@ -168,7 +186,7 @@ fn kind(name: &str) -> &str {
 fn metadata_target(receiver: &str, signal: &str) -> Option<&'static str> {
     match receiver {
         "otlp" => Some(metadata::otlp_target(signal)),
-        "filelog" => Some(metadata::POD_LOGS),
+        _ if filelog::KINDS.contains(&receiver) => Some(metadata::POD_LOGS),
         "prometheus" => Some(metadata::SCRAPES),
         _ => None,
     }
@@ -234,36 +252,6 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
                 "change queries for `system_...` accordingly",
             );
         }
-        "filelog" => {
-            for pattern in conversion.texts(part, "include") {
-                let target = Body(vec![crate::value::Setting::new(
-                    "__path__".into(),
-                    String::new(),
-                    part.at,
-                    Value::Text(pattern),
-                )]);
-                let target = SourceSection { body: &target, ..part };
-                if matches!(log_sources::files(conversion, part, target, &[], &slug(name)), log_sources::Found::Pods) {
-                    log_sources::pods(conversion, part);
-                }
-            }
-            if let Some(operators) = part.body.take("operators") {
-                part.each("operators").for_each(|inner| inner.body.mark_all_read());
-                conversion.lost(
-                    part,
-                    operators.at,
-                    "its operators are not converted, so lines are sent unchanged",
-                    "check whether they are still needed; container log formats are parsed automatically",
-                );
-            }
-            let irrelevant = [
-                ("start_at", "is not needed, because files are always read from the beginning"),
-                ("include_file_path", "is replaced by the label `filename`"),
-                ("include_file_name", "is replaced by the label `filename`"),
-                ("storage", "is not needed"),
-            ];
-            conversion.finish(part, &irrelevant);
-        }
         "prometheusremotewrite" | "prometheus_remote_write" => {
             crate::remote_write_receiver::collector(conversion, part, &find);
         }
@@ -296,15 +284,8 @@ fn journal(conversion: &mut Conversion, part: SourceSection<'_>) {
     match below.filter(|_| is_first) {
         Some("") => {}
         Some(levels) => {
-            let test = |field: &str, regex: &str| vec![(field.to_owned(), regex.to_owned())];
-            put(
-                conversion,
-                part,
-                "journal-priority",
-                "logs",
-                &test("bulkhead.journal", ".+"),
-                &Action::Drop(test("level", levels)),
-            );
+            let below = Action::Drop(vec![Test::new("level", levels)]);
+            put(conversion, part, "journal-priority", "logs", &log_sources::of_journal(), &below);
         }
         None => conversion.lost(
             part,
@@ -366,7 +347,7 @@ fn exporter(
         "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
             access::put_address(conversion, part, "endpoint", &mut out, "url");
             match kind(name) {
-                "loki" => log_sources::external_labels(conversion, part, &mut out),
+                "loki" => external_labels::put(conversion, part, &mut out),
                 _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
             }
             access::put_headers(conversion, part, "headers", &mut out);

@@ -1,16 +1,18 @@
 //! Converts Promtail's configuration.
 //!
 //! Its sources (files, the journal and pod logs) become those of the probe and the gateway, with Loki as the
-//! destination. Its stages become stages of `process`, which all logs pass. If there are several jobs, each job's
-//! stages therefore get a condition that matches only its lines.
+//! destination. A job's first parser becomes the `parse` of its sources, and its other stages become stages of
+//! `process`, which all logs pass. If there are several jobs, these get a condition that matches only the job's lines.
 
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::log_files::{self, Selection};
+use crate::log_sources::{self, Sources};
+use crate::process::Tests;
 use crate::process::lines::{StageContext, stage};
-use crate::process::{Tests, exactly};
+use crate::process::pipeline::Pipeline;
 use crate::source::{Files, Position, SyntaxError};
-use crate::value::Value;
-use crate::yaml_output::{Map, Yaml};
-use crate::{access, log_sources, yaml_input};
+use crate::yaml_output::Map;
+use crate::{access, external_labels, yaml_input};
 
 pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     let mut conversion = Conversion::default();
@@ -28,14 +30,19 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>]) 
     for part in all {
         part.each("clients").chain(part.each("client")).for_each(|client| send(conversion, client));
     }
-    let jobs: Vec<SourceSection<'_>> = all.iter().flat_map(|part| part.each("scrape_configs")).collect();
-    // The condition for one set of files depends on all the others, so all sets are created first.
-    let found: Vec<Found> = jobs.iter().map(|config| job(conversion, *config)).collect();
+    let jobs = all.iter().flat_map(|part| part.each("scrape_configs"));
+    let jobs: Vec<Job<'_>> = jobs.map(|config| job(conversion, config)).collect();
     crate::kubernetes::log_namespaces::write(conversion);
-    jobs.iter().zip(&found).for_each(|(config, found)| pipeline(conversion, *config, found, jobs.len() == 1));
+    // The condition for one set of files depends on the labels of all others, which the stages may set.
+    let pipelines: Vec<Pipeline> = jobs.iter().map(|job| pipeline(conversion, job, &jobs)).collect();
+    for (job, pipeline) in jobs.iter().zip(pipelines).filter(|(_, pipeline)| !pipeline.is_empty()) {
+        let scope = if jobs.len() == 1 { Some(Tests::new()) } else { job.sources.mark(conversion) };
+        let scope = scope.filter(|_| !job.sources.journal || job.is_sole_reader(&jobs));
+        pipeline.write(conversion, job.part(), &scope.ok_or_else(|| log_sources::INDISTINCT.to_owned()));
+    }
     let irrelevant = [
         ("server", "is replaced by `http`, on port 12345"),
-        ("positions", "is not imported, so log files are read again from the beginning"),
+        ("positions", log_files::POSITIONS),
         ("target_config", "is not needed"),
         ("limits_config", "is not needed, because the backlog is on disk"),
         ("options", "is not needed"),
@@ -52,7 +59,7 @@ fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
     let mut out = Map::default();
     access::put_address(conversion, part, "url", &mut out, "url");
     conversion.put_text(part, "tenant_id", &mut out, "tenant");
-    log_sources::external_labels(conversion, part, &mut out);
+    external_labels::put(conversion, part, &mut out);
     conversion.put_duration(part, "timeout", &mut out, "timeout");
     access::put_destination(conversion, part, &mut out);
     let irrelevant = [
@@ -68,117 +75,56 @@ fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.kept(part, &format!("send.loki.{name}"));
 }
 
-/// The sources that a job reads.
-#[derive(Default)]
-struct Found {
+/// A job and the sources that it reads.
+struct Job<'a> {
     name: String,
-    pods: bool,
-    journal: bool,
-    /// The names of its sets below `logs.files`.
-    sets: Vec<String>,
+    id: String,
+    config: SourceSection<'a>,
+    sources: Sources,
 }
 
-fn job(conversion: &mut Conversion, part: SourceSection<'_>) -> Found {
-    let name = conversion.plain(part, "job_name").unwrap_or_else(|| "default".to_owned());
+impl Job<'_> {
+    fn part(&self) -> SourceSection<'_> {
+        SourceSection { id: &self.id, ..self.config }
+    }
+
+    /// Returns whether no other job reads the same lines.
+    fn is_sole_reader(&self, all: &[Job<'_>]) -> bool {
+        all.iter().filter(|other| other.sources.overlaps(&self.sources)).nth(1).is_none()
+    }
+}
+
+fn job<'a>(conversion: &mut Conversion, config: SourceSection<'a>) -> Job<'a> {
+    let name = conversion.plain(config, "job_name").unwrap_or_else(|| "default".to_owned());
     let id = format!("job {name}");
-    let part = SourceSection { id: &id, ..part };
+    let part = SourceSection { id: &id, ..config };
     let rules: Vec<SourceSection<'_>> = part.each("relabel_configs").collect();
-    let mut found = Found { name: name.clone(), ..Found::default() };
+    let mut sources = Sources::default();
     for group in part.each("static_configs") {
         group.body.take("targets");
         let Some(target) = group.below("labels") else { continue };
-        match log_sources::files(conversion, part, target, &rules, &slug(&name)) {
-            log_sources::Found::Pods => {
-                log_sources::pods(conversion, part);
-                found.pods = true;
-            }
-            log_sources::Found::Files(set) => found.sets.push(set),
-            log_sources::Found::Nothing => {}
-        }
+        sources.add(&log_files::target(conversion, part, target, &rules, Selection::default(), &slug(&name)));
     }
     for pods in part.each("kubernetes_sd_configs") {
         log_sources::picked_pods(conversion, part, pods, &rules);
-        found.pods = true;
+        sources.pods = true;
     }
     if let Some(journal) = part.below("journal") {
         log_sources::journal(conversion, journal, &rules);
-        found.journal = true;
+        sources.journal = true;
     }
     let _pods = part.body.take("pod_path");
-    found
+    Job { name, id, config, sources }
 }
 
-/// Converts the stages of a job, with a condition that distinguishes its lines from those of other jobs.
-fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found, is_only: bool) {
-    let id = format!("job {}", found.name);
-    let part = SourceSection { id: &id, ..part };
-    let chosen = if is_only { Ok(Tests::new()) } else { mark(conversion, found) };
-    let mut pipeline =
-        StageContext { stem: slug(&found.name), chosen: chosen.clone().unwrap_or_default(), ..StageContext::default() };
-    for inner in part.each("pipeline_stages") {
-        log_sources::not_unwrapped(conversion, part, inner.body.0.iter().filter(|_| !found.sets.is_empty()));
-        for entry in &inner.body.0 {
-            match (entry.name.as_str(), &entry.value, &chosen) {
-                ("static_labels", Value::Map(labels), _) if !found.sets.is_empty() && !found.pods && !found.journal => {
-                    entry.mark_used();
-                    let labels = SourceSection { at: entry.at, body: labels, ..part };
-                    found.sets.iter().for_each(|set| of_files(conversion, labels, set));
-                }
-                (kind, _, Err(why)) if !matches!(kind, "cri" | "docker") => {
-                    entry.mark_used();
-                    entry.value.body().iter().for_each(|body| body.mark_all_read());
-                    conversion.lost(
-                        part,
-                        entry.at,
-                        format!("the stage `{kind}` was not converted: {why}"),
-                        log_sources::instead_of(kind),
-                    );
-                }
-                (kind, ..) => stage(conversion, part, kind, entry, &mut pipeline),
-            }
-        }
+/// Reads the stages of a job.
+fn pipeline(conversion: &mut Conversion, job: &Job<'_>, all: &[Job<'_>]) -> Pipeline {
+    let part = job.part();
+    let is_own = job.is_sole_reader(all);
+    let mut context = StageContext::new(Pipeline::new(conversion, slug(&job.name), job.sources.clone(), is_own));
+    for entry in part.each("pipeline_stages").flat_map(|inner| &inner.body.0) {
+        stage(conversion, part, &entry.name, entry, &mut context);
     }
     conversion.finish(part, &[("file_watch_config", "is not needed")]);
-}
-
-fn mark(conversion: &mut Conversion, found: &Found) -> Result<Tests, String> {
-    let unclear = || Err("its lines cannot be distinguished from those of other jobs".to_owned());
-    match (&found.sets[..], found.pods, found.journal) {
-        // Only lines of containers have a `stream`.
-        ([], true, false) => Ok(vec![("stream".to_owned(), "stdout|stderr".to_owned())]),
-        (sets @ [_, ..], false, false) => {
-            let mut jobs = Vec::new();
-            let files = conversion.out.at(&["logs", "files"]).clone();
-            for (set, settings) in files.entries() {
-                let labels = match settings {
-                    Yaml::Map(settings) => settings.get("labels"),
-                    _ => None,
-                };
-                let job = match labels {
-                    Some(Yaml::Map(labels)) => match labels.get("job") {
-                        Some(Yaml::Text(job)) => job.plain().map(str::to_owned),
-                        _ => Some(set.to_owned()),
-                    },
-                    _ => Some(set.to_owned()),
-                };
-                jobs.push((sets.iter().any(|mine| mine == set), job));
-            }
-            let (mine, others): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|(mine, _)| *mine);
-            if mine.iter().any(|(_, job)| job.is_none() || others.iter().any(|(_, other)| other == job)) {
-                return unclear();
-            }
-            let names: Vec<String> = mine.iter().filter_map(|(_, job)| job.as_deref()).map(exactly).collect();
-            Ok(vec![("job".to_owned(), names.join("|"))])
-        }
-        _ => unclear(),
-    }
-}
-
-/// Writes static labels for a set of files.
-fn of_files(conversion: &mut Conversion, labels: SourceSection<'_>, set: &str) {
-    for label in &labels.body.0 {
-        if let Some(text) = conversion.read(labels, label) {
-            conversion.out.at(&["logs", "files", set, "labels"]).put(&label.name, Yaml::Text(text));
-        }
-    }
+    context.pipeline
 }

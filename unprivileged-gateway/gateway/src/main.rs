@@ -37,6 +37,15 @@ fn main() -> ExitCode {
             &mut stdout(),
             &mut stderr(),
         )),
+        Invocation::Parse { request, sample } => {
+            match (!request.files.is_empty()).then(|| load(&request)).transpose() {
+                Ok(loaded) => {
+                    let config = loaded.as_ref().map(|loaded| &loaded.config);
+                    exit_code(gateway::commands::parse::run(config, &sample, &mut stdout(), &mut stderr()))
+                }
+                Err(code) => code,
+            }
+        }
         Invocation::ConfigSchema => exit_code(cli::config_schema(&mut stdout())),
         Invocation::ConfigPrint { request, explain } => {
             exit_code(cli::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))

@@ -37,9 +37,14 @@ fn pure_crates_do_not_depend_on_runtime_network_or_clock_crates() {
     ];
     for package in ["model", "wal", "cluster", "convert", "retry", "api", "ipc"] {
         let found = tree(package);
-        let forbidden: Vec<_> = FORBIDDEN.iter().filter(|s| found.contains(**s)).collect();
+        // `model` needs the calendar and the time zones of jiff.
+        let is_forbidden = |name: &&&str| found.contains(**name) && (package, **name) != ("model", "jiff");
+        let forbidden: Vec<_> = FORBIDDEN.iter().filter(is_forbidden).collect();
         assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
     }
+    let model = concat!(env!("CARGO_MANIFEST_DIR"), "/../model/src");
+    let found = std::process::Command::new("grep").args(["-rlE", "(Timestamp|Zoned)::now", model]).output();
+    assert_eq!(found.expect("failed to run grep").status.code(), Some(1), "model must not read jiff's clock");
 }
 
 #[test]

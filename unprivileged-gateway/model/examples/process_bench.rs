@@ -5,7 +5,8 @@
 //! The variants alternate in every round, and the ratios are computed per round. All variants use the same lines; a
 //! rule that matches nothing scans every line in full.
 
-use model::attributes::{ResourceAttributes, put};
+use model::attributes::put;
+use model::envelope::IntakeMetadata;
 use model::otlp::{RequestKind, check};
 use model::process::{Action, Replacement, Stage, StagePipeline, StageSignal};
 use model::wire::put_bytes;
@@ -45,9 +46,12 @@ fn pipeline(action: Action) -> StagePipeline {
     StagePipeline::new(&[stage]).expect("the stage is valid")
 }
 
+fn line<T: From<&'static str>>(regex: &'static str) -> Vec<(String, T)> {
+    vec![("line".to_owned(), regex.into())]
+}
+
 fn main() {
     let rounds = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(2_000_usize);
-    let line = |regex: &str| vec![("line".to_owned(), regex.to_owned())];
     let variants = [
         ("drop, matches nothing", Some(pipeline(Action::Drop(line("GET /metrics"))))),
         ("drop, matches a tenth", Some(pipeline(Action::Drop(line("GET /healthz"))))),
@@ -66,7 +70,7 @@ fn main() {
             black_box(check(RequestKind::Logs, &request)).expect("the request is valid");
             let processed = pipeline
                 .as_ref()
-                .map(|pipeline| pipeline.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), MAX));
+                .map(|pipeline| pipeline.otlp(StageSignal::Logs, &request, &IntakeMetadata::default(), MAX));
             let body = processed.and_then(|processed| processed.expect("the output is below the size limit").body);
             wal.clear();
             wal.extend_from_slice(body.as_deref().unwrap_or(&request));

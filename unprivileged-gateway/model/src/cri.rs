@@ -1,6 +1,6 @@
 //! Parses a line in the CRI log format: `<time> <stream> <tag> <content>`.
 //!
-//! [`crate::chunk::join`] joins partial records.
+//! [`crate::chunk::split`] joins partial records.
 //!
 //! The rules are those of Alloy's `stage.cri`: the time can be any word, the tag is optional, and a line in another
 //! format is a plain line. Limitation: a plain line of the form `x stdout y` is mistaken for a record.
@@ -18,6 +18,10 @@ impl Stream {
             Stream::Stderr => "stderr",
         }
     }
+
+    pub fn named(name: &[u8]) -> Option<Stream> {
+        [Stream::Stdout, Stream::Stderr].into_iter().find(|stream| stream.name().as_bytes() == name)
+    }
 }
 
 /// One line of the file.
@@ -32,7 +36,21 @@ pub struct Record<'a> {
 }
 
 /// Parses a line without its line feed. Returns `None` if it is not a CRI record. Never panics.
+#[inline]
 pub fn parse(line: &[u8]) -> Option<Record<'_>> {
+    // Nearly every record has a time of this length and a plain tag.
+    if let Some((time, rest)) = line.split_first_chunk::<30>()
+        && let [b' ', b's', b't', b'd', a, b, c, b' ', tag @ (b'F' | b'P'), b' ', content @ ..] = rest
+        && let stream @ (b"out" | b"err") = &[*a, *b, *c]
+        && let Some(at) = time_ns(time)
+    {
+        let stream = if stream == b"out" { Stream::Stdout } else { Stream::Stderr };
+        return Some(Record { at: Some(at), stream, partial: *tag == b'P', content });
+    }
+    parse_any(line)
+}
+
+fn parse_any(line: &[u8]) -> Option<Record<'_>> {
     let (time, rest) = word(line)?;
     let (stream, rest) = match rest {
         b"stdout" => (Stream::Stdout, &b""[..]),
@@ -67,29 +85,27 @@ const DAY_S: i64 = 86_400;
 
 /// Parses an RFC 3339 timestamp from 1970 onwards, with up to nine fractional digits, into Unix nanoseconds.
 pub fn time_ns(text: &[u8]) -> Option<u64> {
-    let number = |from: usize, to: usize| -> Option<i64> {
-        text.get(from..to)?.iter().try_fold(0_i64, |sum, b| b.is_ascii_digit().then(|| sum * 10 + i64::from(b - b'0')))
-    };
-    let is = |at: usize, byte: u8| text.get(at).is_some_and(|b| b.eq_ignore_ascii_case(&byte));
-    if !(is(4, b'-') && is(7, b'-') && is(10, b'T') && is(13, b':') && is(16, b':')) {
-        return None;
-    }
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
+    let (head, mut rest) = text.split_first_chunk::<19>()?;
+    let (b'-', b'-', b'T' | b't', b':', b':') = (head[4], head[7], head[10], head[13], head[16]) else { return None };
+    let mut is_valid = true;
+    let [century, year, month, day, hour, minute, second] = [0, 2, 5, 8, 11, 14, 17].map(|at| {
+        let (tens, ones) = (head[at].wrapping_sub(b'0'), head[at + 1].wrapping_sub(b'0'));
+        is_valid &= (tens < 10) & (ones < 10);
+        i64::from(tens) * 10 + i64::from(ones)
+    });
+    let year = Some(century * 100 + year).filter(|_| is_valid)?;
     // A leap second is written as 60.
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    let mut rest = text.get(19..)?;
     let mut nanoseconds = 0;
     if let Some(fraction) = rest.strip_prefix(b".") {
-        let digits = fraction.iter().take_while(|b| b.is_ascii_digit()).count();
-        if !(1..=9).contains(&digits) {
-            return None;
+        let mut digits = 0;
+        while let Some(digit @ b'0'..=b'9') = fraction.get(digits).filter(|_| digits < 9) {
+            (nanoseconds, digits) = (nanoseconds * 10 + u64::from(digit - b'0'), digits + 1);
         }
-        let places = fraction.iter().take(digits).chain(std::iter::repeat(&b'0')).take(9);
-        nanoseconds = places.fold(0_u64, |sum, b| sum * 10 + u64::from(b - b'0'));
-        rest = fraction.get(digits..)?;
+        nanoseconds *= 10_u64.pow(9 - digits as u32);
+        rest = fraction.get(digits..).filter(|_| digits > 0)?;
     }
     let zone = match rest {
         b"Z" | b"z" => 0,
@@ -104,7 +120,14 @@ pub fn time_ns(text: &[u8]) -> Option<u64> {
     u64::try_from(seconds).ok()?.checked_mul(1_000_000_000)?.checked_add(nanoseconds)
 }
 
+/// Formats Unix nanoseconds as RFC 3339 in UTC, with as many fractional digits as needed.
+pub fn time_text(at: u64) -> impl std::fmt::Display {
+    // Every u64 is within the range of a timestamp.
+    jiff::Timestamp::from_nanosecond(at.into()).unwrap_or_default()
+}
+
 /// Returns the days since 1970-01-01. Years are taken to begin in March, so that a leap day is the last day of a year.
+#[inline]
 pub(crate) fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));

@@ -33,10 +33,12 @@ pub enum FrameKind {
     Quarantined = 7,
     /// The body of a request to `/ingest`, in any format.
     PyroscopeIngest = 8,
+    /// Records of a log file that were assembled and parsed on receipt; see [`crate::record`].
+    LogRecords = 9,
 }
 
 impl FrameKind {
-    const ALL: [FrameKind; 8] = [
+    const ALL: [FrameKind; 9] = [
         FrameKind::OtlpLogs,
         FrameKind::OtlpTraces,
         FrameKind::OtlpMetrics,
@@ -45,6 +47,7 @@ impl FrameKind {
         FrameKind::Pprof,
         FrameKind::Quarantined,
         FrameKind::PyroscopeIngest,
+        FrameKind::LogRecords,
     ];
 
     fn from_byte(byte: u8) -> Option<FrameKind> {
@@ -450,7 +453,7 @@ mod tests {
 
     #[test]
     fn error_names_the_invalid_part_of_the_header() {
-        assert!(decode(&[9, 1, 0, 0]).unwrap_err().to_string().contains("kind"));
+        assert!(decode(&[99, 1, 0, 0]).unwrap_err().to_string().contains("kind"));
         assert!(decode(&[1, 3, 0, 0]).unwrap_err().to_string().contains("version"));
         assert!(decode(&[1, 2, 0, 0]).unwrap_err().to_string().contains("length"));
         assert!(decode(&[1, 1]).unwrap_err().to_string().contains("four bytes"));

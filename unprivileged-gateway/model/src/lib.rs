@@ -4,8 +4,8 @@
 //! Codecs walk their input and write the next form directly (ADR 8); tests compare them with generated decoders.
 //!
 //! [`envelope`] defines the payload of a frame, [`wire`] reads protobuf, and [`labels`] holds label sets. Input is
-//! parsed by [`otlp`], [`exposition`], [`scrape`] and [`chunk`], transformed by [`process`], [`relabel`] and
-//! [`translate`], and encoded by [`loki`], [`remote_write`] and [`pprof`].
+//! parsed by [`otlp`], [`exposition`], [`scrape`], [`chunk`], [`record`] and [`parse`], transformed by [`process`],
+//! [`relabel`] and [`translate`], and encoded by [`loki`], [`remote_write`] and [`pprof`].
 
 pub mod ansi;
 pub mod attributes;
@@ -21,11 +21,13 @@ pub mod loki;
 pub mod metric_names;
 pub mod names;
 pub mod otlp;
+pub mod parse;
 mod passthrough_hasher;
 pub mod pod_metadata;
 pub mod pprof;
 pub mod process;
 pub mod quantity;
+pub mod record;
 pub mod relabel;
 pub mod remote_write;
 pub mod scrape;

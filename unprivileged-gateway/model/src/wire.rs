@@ -186,6 +186,18 @@ pub enum Value<'a> {
     Group,
 }
 
+/// Appends the fields of a message whose numbers `is_kept` selects, up to the first error.
+pub(crate) fn copy_fields(out: &mut Vec<u8>, message: &[u8], is_kept: impl Fn(u32) -> bool) {
+    let mut fields = Fields(message);
+    loop {
+        let before = fields.0;
+        let Some(Ok((number, _))) = fields.next() else { return };
+        if is_kept(number) {
+            out.extend_from_slice(&before[..before.len() - fields.0.len()]);
+        }
+    }
+}
+
 /// Iterates over the fields of one message. After an error it yields nothing more.
 #[derive(Clone)]
 pub struct Fields<'a>(pub &'a [u8]);

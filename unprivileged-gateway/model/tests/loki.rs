@@ -220,7 +220,7 @@ mod tables {
     #[test]
     fn severity_omits_redundant_pairs() {
         type Case = (i32, &'static str, &'static [(&'static str, &'static str)]);
-        let table: [Case; 14] = [
+        let table: [Case; 15] = [
             (0, "", &[]),
             (9, "INFO", &[("detected_level", "info")]),
             (9, "", &[("detected_level", "info")]),
@@ -233,7 +233,8 @@ mod tables {
             (24, "", &[("detected_level", "fatal"), ("severity_number", "24")]),
             (0, "WARNING", &[("detected_level", "warn"), ("severity_text", "WARNING")]),
             (0, "Critical", &[("detected_level", "critical")]),
-            (0, "Notice", &[("detected_level", "unknown"), ("severity_text", "Notice")]),
+            (0, "SEVERE", &[("detected_level", "error"), ("severity_text", "SEVERE")]),
+            (0, "Audit", &[("detected_level", "unknown"), ("severity_text", "Audit")]),
             (99, "debug", &[("detected_level", "debug"), ("severity_number", "99")]),
         ];
         for (severity_number, severity_text, expected) in table {

@@ -66,15 +66,10 @@ impl Store {
     pub fn append(&self, incoming: &IncomingFrame, after: Option<Receipt>) -> Result<AppendResult, Refusal> {
         let signal_log = self.shard_for(incoming.signal, self.choose_shard(incoming))?;
         self.check_capacity(signal_log, incoming.source)?;
-        let stages = self.0.stages.load();
-        let processed = stages.as_ref().map(|stages| stages.apply(incoming)).transpose()?.unwrap_or_default();
-        let count = |processed| {
-            if let Some(stages) = &*stages {
-                stages.appended(processed, signal_log.signal, &self.0.telemetry);
-            }
-        };
+        let processed = self.0.stages.load().apply(incoming)?;
+        let count = || crate::process::count(&processed.tally, signal_log.signal, &self.0.telemetry);
         if processed.is_all_dropped && incoming.origin.is_none() {
-            count(processed);
+            count();
             return Ok(AppendResult::Dropped);
         }
         let incoming = processed.modified.as_ref().unwrap_or(incoming);
@@ -108,7 +103,7 @@ impl Store {
         signal_log.committer.wake(signal_log.log.pending().bytes, incoming.source.expects_ack());
         if let AppendResult::New(_) = appended {
             crate::usage::count(incoming, self.0.telemetry.usage());
-            count(processed);
+            count();
         }
         Ok(appended)
     }

@@ -38,7 +38,7 @@ pub use relay::Relayed;
 pub use watch::watch;
 
 use crate::process::Stages;
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use config::Config;
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,7 +101,7 @@ struct Inner {
     path: String,
     telemetry: Telemetry,
     /// The stages that frames pass before they are appended.
-    stages: ArcSwapOption<Stages>,
+    stages: ArcSwap<Stages>,
 }
 
 /// A cheaply cloneable handle to all WALs.
@@ -137,7 +137,7 @@ impl Store {
         let open = logs.values().filter_map(OnceLock::get).flatten();
         let all = open.map(|l| l.log.clone()).chain([quarantine.log().clone()]).collect();
         let indexer_thread = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
-        let stages = ArcSwapOption::empty();
+        let stages = ArcSwap::default();
         let store = Store(Arc::new(Inner {
             directory,
             space,
@@ -177,9 +177,14 @@ impl Store {
     }
 
     /// Sets the stages for subsequent frames; frames in progress use the previous ones.
-    pub fn process(&self, stages: Option<Arc<Stages>>) {
-        stages.iter().for_each(|stages| stages.announce(&self.0.telemetry));
+    pub fn process(&self, stages: Arc<Stages>) {
+        stages.announce(&self.0.telemetry);
         self.0.stages.store(stages);
+    }
+
+    /// Returns the current stages, for the source that assembles the records of files.
+    pub fn stages(&self) -> Arc<Stages> {
+        self.0.stages.load_full()
     }
 
     /// Returns the records that stages have dropped since startup. They are in no WAL, but every ledger counts them.

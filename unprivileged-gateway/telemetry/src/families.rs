@@ -64,7 +64,14 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
             processed.count(vec![("signal", text(signal)), ("rule", stage.clone())], *count);
         }
     }
-    vec![accepted, refused, dropped, processed]
+    let mut unparsed = Family::counter(
+        "bulkhead_log_parse_failures",
+        "Log records that were kept without all that a rule of `parse` asks for. None of them is lost.",
+    );
+    for ((rule, reason), count) in telemetry.0.parse_failures.lock().iter() {
+        unparsed.count(vec![("rule", rule.clone()), ("reason", text(reason))], *count);
+    }
+    vec![accepted, refused, dropped, processed, unparsed]
 }
 
 fn ledger_labels(signal: Signal, destination: &str) -> Labels {

@@ -85,6 +85,7 @@ struct Inner {
     refused: Mutex<BTreeMap<(Source, Signal, &'static str), u64>>,
     dropped: Mutex<BTreeMap<(Signal, String), u64>>,
     processed: Mutex<Processed>,
+    parse_failures: Mutex<BTreeMap<(String, &'static str), u64>>,
     damaged: Mutex<BTreeMap<(&'static str, String), u64>>,
     recoveries: Mutex<BTreeMap<&'static str, Duration>>,
     commits: Mutex<Commits>,
@@ -165,6 +166,7 @@ impl Telemetry {
             refused: Mutex::new(refused),
             dropped: Mutex::default(),
             processed: Mutex::default(),
+            parse_failures: Mutex::default(),
             damaged: Mutex::default(),
             recoveries: Mutex::default(),
             commits: Mutex::default(),
@@ -211,6 +213,11 @@ impl Telemetry {
     pub fn processed(&self, signal: Signal, stage: &str, items: u64) {
         let mut processed = self.0.processed.lock();
         *processed.entry(signal).or_default().entry(stage.to_owned()).or_default() += items;
+    }
+
+    /// Counts log records that were kept without all that a rule of `parse` asks for.
+    pub fn parse_failed(&self, rule: &str, reason: &'static str, records: u64) {
+        *self.0.parse_failures.lock().entry((rule.to_owned(), reason)).or_default() += records;
     }
 
     pub fn processed_so_far(&self) -> Processed {

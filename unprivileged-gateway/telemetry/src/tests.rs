@@ -143,6 +143,7 @@ fn populated() -> (Telemetry, StatusSnapshot) {
         ..KubernetesSnapshot::default()
     };
     let cluster = Some(crate::cluster::ClusterSnapshot::fake());
+    telemetry.parse_failed("logs.pods.parse", "format", 3);
     let processed = [(Signal::Logs, [("debug-lines".to_owned(), 4)].into())].into();
     (telemetry, StatusSnapshot { logs, destinations, kubernetes, cluster, processed, ..StatusSnapshot::default() })
 }
@@ -393,6 +394,8 @@ fn a_refusal_a_full_quarantine_and_intended_drops_have_series_of_their_own() {
     let labels = ["{signal=\"logs\",rule=\"debug-lines\"}"];
     assert_eq!(value(&text, "bulkhead_dropped_records_total", &labels), 4.0);
     assert_eq!(value(&text, "bulkhead_process_dropped_records_total", &labels), 4.0);
+    let labels = ["{rule=\"logs.pods.parse\",reason=\"format\"}"];
+    assert_eq!(value(&text, "bulkhead_log_parse_failures_total", &labels), 3.0);
 }
 
 /// `docs/metrics.md` has one row per family, with its name, type, labels and help text.

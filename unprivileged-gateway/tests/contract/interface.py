@@ -24,6 +24,7 @@ DATA_FIELDS = "labels discoveredLabels attributes resource metadata damage enric
 FINAL_REQUESTS = ("/wal/replay/", "/quarantine/replay", "/wal/forget/", "/wal/set-aside/", "/leave")
 BODIES: dict[str, Json] = {
     "/api/v1/config/diff": {"files": [["new.yaml", "receive: { otlp: {} }\nlocal_view: {}\n"]], "variables": {}},
+    "/api/v1/config/sample": {"text": "level=info x\n", "parse": "auto"},
     "/api/v1/fleet/{trace}": {"name": "b", "version": "0.1.0", "lag_ms": 1, "last_error": "error", "error_age_ms": 1},
 }
 # An entry for a field of a response begins with this word.

@@ -22,6 +22,7 @@ mod kubernetes;
 mod leave;
 mod load_report;
 mod log_files;
+mod log_records;
 mod membership_churn;
 mod operations;
 mod orphans;

@@ -15,6 +15,8 @@ const shots = process.env.BULKHEAD_SCREENSHOTS;
 const skip = bin ? false : 'BULKHEAD_BIN_DIR is not set';
 if (skip) console.log(`SKIP web UI against the real gateway: ${skip}`);
 
+const TRACE = 'a1'.repeat(16);
+const JSON_LINE = `{"level":50,"msg":"second light","trace_id":"${TRACE}","order":{"id":12345678901234567890}}\n`;
 const children = [];
 let directory, browser, at;
 /** The reason why the probe's tests cannot run, or null. */
@@ -105,7 +107,7 @@ async function startProbe() {
     await mkdir(path.join(directory, name));
     await chmod(path.join(directory, name), 0o777);
   }
-  await appendFile(path.join(directory, 'logs', 'app.log'), 'first light of a file\n');
+  await appendFile(path.join(directory, 'logs', 'app.log'), 'first light of a file\n' + JSON_LINE);
   const child = start(
     probe,
     [
@@ -267,6 +269,41 @@ test(
         .getByText(/logs\/app\.log$/)
         .waitFor();
     }),
+);
+
+test(
+  'a JSON line of a file is shown with its level, its fields and a link to its trace',
+  { skip },
+  (t) =>
+    need(t, noProbe) &&
+    visit(
+      '#/logs?q=second%20light',
+      async (page) => {
+        await page.getByTestId('log-line').getByText('error', { exact: true }).click();
+        const details = page.getByTestId('log-details');
+        assert.match(await details.innerText(), /order\.id\s+12345678901234567890/);
+        assert.match(await details.getByText('Open trace').getAttribute('href'), /id=(a1){16}$/);
+      },
+      'log-fields',
+    ),
+);
+
+test('the rules are tried on pasted lines', { skip }, () =>
+  visit(
+    '#/config',
+    async (page) => {
+      await page.getByText('Try the rules on lines of a log').click();
+      const lines = '2026-03-01T10:00:00Z ERROR <b>no stock</b>\n\tat shop.Stock.take\nlevel=info user=ann\n';
+      await page.getByLabel('Lines of a log').fill(lines);
+      await page.getByLabel('Settings of parse').fill('{ metadata: all }');
+      await page.getByText('Show records').click();
+      await page.getByText('2 records, 0 dropped.').waitFor();
+      const [first, second] = await page.getByTestId('sample-record').allInnerTexts();
+      assert.match(first, /<b>no stock<\/b>\n\tat shop\.Stock\.take\s+Time\s+2026-03-01T10:00:00Z\s+Level\s+error/);
+      assert.match(second, /^Line 3.*user="ann"$/s);
+    },
+    'config-sample',
+  ),
 );
 
 test('programs of this machine appear in a flame graph', { skip }, async (t) => {

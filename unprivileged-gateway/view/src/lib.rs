@@ -34,7 +34,7 @@ use api::{
 use log_line::Chunk;
 use logs::{CompiledFilter, Logs};
 use metrics::Metrics;
-use model::chunk::{FileLabels, join};
+use model::chunk::FileLabels;
 use model::envelope::IntakeMetadata;
 use model::translate::{ResumePoint, TranslateOptions, Translator};
 use parking_lot::{Mutex, MutexGuard};
@@ -143,7 +143,7 @@ impl View {
         &self,
         (seq, first): (u64, u32),
         received_at: u64,
-        lines: &[join::Line<'_>],
+        lines: &[model::record::Line<'_>],
         labels: &FileLabels,
     ) -> u64 {
         let seen = {

@@ -4,13 +4,14 @@
 
 use crate::records::{DecodeError, Encoded};
 use crate::services::{instance_of, is_loopback};
-use crate::value::{VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
+use crate::value::{VALUE_BYTES_MAX, cut, hex, metadata_name, text};
 use api::Instance;
 use model::ansi;
-use model::chunk::{FileLabels, join};
+use model::chunk::FileLabels;
 use model::envelope::IntakeMetadata;
-use model::loki::{LabelTable, is_on_lines};
+use model::loki::{LabelTable, is_on_lines, severity_level};
 use model::otlp::RequestKind;
+use model::record;
 use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use opentelemetry_proto::tonic::resource::v1::Resource;
@@ -26,7 +27,6 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The estimated overhead of one heap allocation.
 pub(super) const ALLOCATION_BYTES: usize = 16;
 
-const LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 const UNKNOWN: &str = "unknown";
 
 pub(super) type Pairs = Vec<(String, String)>;
@@ -168,13 +168,13 @@ pub(super) fn decode(
 pub(super) fn of_files(
     (seq, first): (u64, u32),
     received_at: u64,
-    lines: &[join::Line<'_>],
+    lines: &[record::Line<'_>],
     labels: &FileLabels,
     seen: u64,
 ) -> Vec<Chunk> {
     let mut chunks = Vec::new();
     let mut index = first;
-    let same = |a: &join::Line<'_>, b: &join::Line<'_>| a.stream == b.stream && a.source == b.source;
+    let same = |a: &record::Line<'_>, b: &record::Line<'_>| a.stream == b.stream && a.source == b.source;
     for lines in lines.chunk_by(same) {
         let Some(one) = lines.first() else { continue };
         let group = Arc::new(file_group(one, labels));
@@ -199,7 +199,7 @@ pub(super) fn of_files(
     chunks
 }
 
-fn file_group(line: &join::Line<'_>, files: &FileLabels) -> Group {
+fn file_group(line: &record::Line<'_>, files: &FileLabels) -> Group {
     let (labels, metadata) = files.of(&line.source, line.stream);
     let labels: BTreeMap<String, String> = labels.into_iter().map(|(n, v)| (n, cut(&v, VALUE_BYTES_MAX))).collect();
     let service =
@@ -208,20 +208,23 @@ fn file_group(line: &join::Line<'_>, files: &FileLabels) -> Group {
     Group { service, instance: None, labels, metadata }.with_instance("")
 }
 
-pub(super) fn file_level(text: &[u8]) -> &'static str {
-    model::chunk::level::detect(text).unwrap_or(UNKNOWN)
+pub(super) fn file_level(line: &record::Line<'_>) -> &'static str {
+    line.level().unwrap_or(UNKNOWN)
 }
 
-fn file_line(line: &join::Line<'_>) -> Line {
-    let level = file_level(&line.text);
-    let metadata = (level != UNKNOWN).then(|| ("detected_level".to_owned(), level.to_owned()));
+fn file_line(line: &record::Line<'_>) -> Line {
+    let level = file_level(line);
+    // A line's own labels are kept with its metadata, so that the lines of a file still share one group.
+    let own = line.metadata.iter().chain(line.labels.iter());
+    let own = own.map(|(name, value)| (metadata_name(name), cut(value, VALUE_BYTES_MAX)));
+    let detected = (level != UNKNOWN).then(|| ("detected_level".to_owned(), level.to_owned()));
     Line {
         at: line.at,
         level,
         line: cut(&String::from_utf8_lossy(&ansi::strip(&line.text)), LINE_BYTES_MAX).into(),
-        metadata: metadata.into_iter().collect(),
-        trace_id: Default::default(),
-        span_id: Default::default(),
+        metadata: own.chain(detected).collect(),
+        trace_id: line.trace_id.unwrap_or_default(),
+        span_id: line.span_id.unwrap_or_default(),
     }
 }
 
@@ -270,23 +273,6 @@ fn group<'a>(
     group
 }
 
-/// Returns Loki's name for a record's level, from the severity number or else from the texts that Loki recognises.
-fn level(record: &LogRecord) -> &'static str {
-    if let 1..=24 = record.severity_number {
-        return LEVELS[(record.severity_number as usize - 1) / 4];
-    }
-    match head(&record.severity_text, 16).to_ascii_lowercase().as_str() {
-        "trace" | "trc" => "trace",
-        "debug" | "dbg" => "debug",
-        "info" | "inf" | "information" => "info",
-        "warn" | "wrn" | "warning" => "warn",
-        "error" | "err" => "error",
-        "critical" => "critical",
-        "fatal" => "fatal",
-        _ => UNKNOWN,
-    }
-}
-
 /// Returns the metadata for a record's severity. The text and number are omitted if the level implies them.
 fn severity(record: &LogRecord, level: &str) -> Pairs {
     let (number, text) = (record.severity_number, record.severity_text.as_str());
@@ -304,7 +290,7 @@ fn severity(record: &LogRecord, level: &str) -> Pairs {
 }
 
 fn line(record: &LogRecord, intake_meta: &IntakeMetadata) -> Line {
-    let level = level(record);
+    let level = severity_level(record.severity_number, record.severity_text.as_bytes());
     let mut metadata = Pairs::new();
     for attribute in &record.attributes {
         metadata.push((metadata_name(&attribute.key), text(attribute.value.as_ref(), VALUE_BYTES_MAX)));

@@ -6,8 +6,9 @@ use crate::View;
 use config::{Config, LocalView};
 use futures_util::future::select_all;
 use model::chunk::FileLabels;
-use model::chunk::join::{Line, LineAssembler};
+use model::chunk::join::LineAssembler;
 use model::envelope::{FrameKind, IntakeMetadata};
+use model::record::Line;
 use model::signal::Signal;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -159,7 +160,7 @@ impl ViewReader {
             FrameKind::Series => self.view.series(self.number, &intake_meta, &raw),
             FrameKind::Pprof if !is_time_profile(&intake_meta) => return,
             FrameKind::Pprof => self.view.profiles(self.number, &intake_meta, &raw),
-            FrameKind::LogChunk => return self.show_lines(frame),
+            FrameKind::LogChunk | FrameKind::LogRecords => return self.show_lines(frame),
             // Profiles pushed to `/ingest` have many formats, and most lack the data that the view needs.
             FrameKind::Quarantined | FrameKind::PyroscopeIngest => return,
         };
@@ -175,8 +176,7 @@ impl ViewReader {
         loop {
             let mut shown = Vec::new();
             let more = chunk.walk(&mut self.assembler, &mut place, &mut |line| {
-                let text = std::borrow::Cow::Owned(line.text.into_owned());
-                shown.push(Line { text, ..line });
+                shown.push(Line { source: line.source, record: line.record.into_owned() });
                 shown.len() < LINES_AT_A_TIME
             });
             self.view.lines((self.number, first), received_at, &shown, &self.labels);

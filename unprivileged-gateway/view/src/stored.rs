@@ -182,8 +182,8 @@ pub fn lines(
             chunk.walk(&mut assembler, &mut None, &mut |line| {
                 let is_service = line.source.service().is_none_or(|service| filter.has_service(service));
                 if is_service
-                    && compiled.may_be_in(&line.text)
-                    && compiled.has_level(|| log_line::file_level(&line.text))
+                    && (line.has_fields() || compiled.may_be_in(&line.text))
+                    && compiled.has_level(|| log_line::file_level(&line))
                 {
                     let received_at = chunk.intake_meta.received_at;
                     for lines in log_line::of_files((number, index), received_at, &[line], &labels, 0) {

@@ -100,6 +100,10 @@ fn gateway(api: &mut Document) {
         .body::<DiffRequest>()
         .json::<DiffResponse>()
         .errors(&[(422, "The configuration is invalid, or too large for a preview.")]);
+    api.route("POST /api/v1/config/sample", "Shows the records that the active rules make of lines of a log.")
+        .body::<SampleRequest>()
+        .json::<SampleResponse>()
+        .errors(&[(422, "The source or the settings are invalid, or the sample is too large.")]);
     api.route("GET /api/v1/probe", "Returns the probe's status.").json::<ProbeResponse>();
     api.route("GET /api/v1/log", "Returns the latest lines of the process log.").json::<ProcessLogResponse>();
     api.route("POST /api/v1/log", "Sets the log level until the gateway exits.")

@@ -6,7 +6,7 @@ use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
 use crate::value::{Setting, Value};
 use crate::yaml_output::{Map, Yaml};
-use crate::{access, log_sources, otlp, relabel};
+use crate::{access, external_labels, otlp, relabel};
 use std::collections::BTreeSet;
 
 /// Returns the kind of destination that a component becomes.
@@ -82,7 +82,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     let mut common = Map::default();
     match kind.as_str() {
         "otlp" => {}
-        "loki" => log_sources::external_labels(&mut alloy.conversion, part, &mut common),
+        "loki" => external_labels::put(&mut alloy.conversion, part, &mut common),
         _ => alloy.conversion.put_labels(part, "external_labels", &mut common, "external_labels"),
     }
     let endpoints: Vec<SourceSection<'_>> = if kind == "otlp" { vec![part] } else { part.each("endpoint").collect() };

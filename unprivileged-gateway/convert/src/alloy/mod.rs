@@ -18,6 +18,7 @@ mod stages;
 mod targets;
 
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::log_sources::Sources;
 use crate::report::ItemStatus;
 use crate::source::{Files, SyntaxError};
 use crate::value::Value;
@@ -36,6 +37,8 @@ struct AlloyConversion<'a> {
     tracker: Tracker<'a>,
     /// The paths of each source's jobs, by the source's index in the graph.
     jobs: BTreeMap<usize, Vec<Vec<String>>>,
+    /// What each source of log files, pod logs or the journal became, by its index in the graph.
+    log_sources: BTreeMap<usize, Sources>,
     /// The destinations that each component becomes.
     places: Vec<Vec<destinations::DestinationPath>>,
     /// The components that also get data from modules and loops, which the graph does not show.
@@ -94,6 +97,7 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
         graph: &graph,
         tracker: Tracker::new(&graph),
         jobs: BTreeMap::new(),
+        log_sources: BTreeMap::new(),
         places: destinations::places(&graph),
         fed_by_modules: graph.reached(
             &globals
@@ -125,6 +129,7 @@ impl<'a> AlloyConversion<'a> {
             self.source(at);
         }
         crate::kubernetes::log_namespaces::write(&mut self.conversion);
+        log_inputs::operators(self);
         processors::convert(self);
         for at in 0..self.graph.components.len() {
             destinations::convert(self, at);
@@ -145,6 +150,7 @@ impl<'a> AlloyConversion<'a> {
     fn source(&mut self, at: usize) {
         let convert = match self.graph.components[at].kind.as_str() {
             "otelcol.receiver.otlp" => log_inputs::otlp,
+            "otelcol.receiver.filelog" => log_inputs::file_log,
             "loki.source.file" => log_inputs::files,
             "loki.source.kubernetes" => log_inputs::api_logs,
             "loki.source.journal" => log_inputs::journal,
@@ -240,6 +246,7 @@ impl<'a> AlloyConversion<'a> {
             }
             let known_source = [
                 "otelcol.receiver.otlp",
+                "otelcol.receiver.filelog",
                 "loki.source.",
                 "prometheus.scrape",
                 "prometheus.operator.",

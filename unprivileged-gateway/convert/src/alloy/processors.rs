@@ -71,17 +71,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
         }
         match kind {
             "prometheus.relabel" => relabelled(alloy, at, &mut copies),
-            "loki.process" => {
-                // Sources of logs have jobs only for plain files.
-                let has_files =
-                    alloy.jobs.keys().any(|source| alloy.graph.reached(&[*source], Some(Signal::Logs)).contains(&at));
-                crate::log_sources::not_unwrapped(
-                    &mut alloy.conversion,
-                    part,
-                    part.body.0.iter().filter(|_| has_files),
-                );
-                processed(alloy, at);
-            }
+            "loki.process" => processed(alloy, at),
             "loki.relabel" => stamped(alloy, at),
             "otelcol.exporter.loki" => as_loki(alloy, at),
             "otelcol.exporter.prometheus" => as_series(alloy, at),
@@ -156,6 +146,11 @@ fn relabelled(alloy: &mut AlloyConversion<'_>, step: usize, copies: &mut usize) 
         at(alloy, end).extend(key, rules.clone());
         alloy.conversion.kept(part, &format!("{}.{key}", end.join(".")));
     }
+}
+
+/// Returns whether the step is followed only by Loki destinations that get no other logs.
+pub(super) fn is_before_destinations(alloy: &AlloyConversion<'_>, step: usize) -> bool {
+    matches!(place(alloy, step), Placement::Destinations(ends) if ends.iter().all(|end| end[1] == "loki"))
 }
 
 /// Writes static labels to the Loki destinations or file sets that the step applies to.
@@ -276,7 +271,7 @@ fn metadata_targets(alloy: &AlloyConversion<'_>, step: usize) -> metadata::Targe
         for source in graph.sources().filter(|source| graph.reached(&[*source], Some(signal)).contains(&step)) {
             to.extend(match graph.components[source].kind.as_str() {
                 "otelcol.receiver.otlp" => Some(metadata::otlp_target(signal.word())),
-                "loki.source.file" | "loki.source.kubernetes" => Some(metadata::POD_LOGS),
+                "loki.source.file" | "loki.source.kubernetes" | "otelcol.receiver.filelog" => Some(metadata::POD_LOGS),
                 kind => kind.starts_with("prometheus.").then_some(metadata::SCRAPES),
             });
         }

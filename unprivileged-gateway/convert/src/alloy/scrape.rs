@@ -202,7 +202,14 @@ fn own(
     }
     if !rules.is_empty() {
         let job = if section == "self" { "bulkhead" } else { section };
-        put(conversion, part, section, "metrics", &vec![("job".to_owned(), job.to_owned())], &Action::Relabel(rules));
+        put(
+            conversion,
+            part,
+            section,
+            "metrics",
+            &vec![crate::process::Test::new("job", job)],
+            &Action::Relabel(rules),
+        );
     }
     conversion.finish(feed.part, &[]);
     let mut out = Map::default();

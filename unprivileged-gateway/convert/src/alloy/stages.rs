@@ -1,16 +1,18 @@
 //! Converts the steps that become stages of `process`.
 //!
-//! All records pass `process`, so a step for one branch needs a condition ([`scope`]), which is the `stream` of
-//! container lines or the `job` of series. Without one, the step is reported as lost.
+//! All records pass `process`, so a step for one branch needs a condition ([`scope`]), such as the `job` of files or
+//! series. Without one, the step is reported as lost.
 
 use super::AlloyConversion;
 use super::graph::Signal;
-use super::processors::{APPLIES_TO_SUBSET, fixed_labels};
+use super::processors::{APPLIES_TO_SUBSET, fixed_labels, is_before_destinations};
 use crate::conversion::SourceSection;
-use crate::process::lines::{KNOWN, StageContext, stage, stages};
-use crate::process::{Action, Tests, exactly, otel, put};
+use crate::log_sources::{FILE_LABELS, JOURNAL_LABELS, POD_LABELS, Sources};
+use crate::process::lines::{StageContext, is_label, stage, stages};
+use crate::process::pipeline::Pipeline;
+use crate::process::{Action, Test, Tests, exactly, otel, put};
 use crate::relabel::{self, Rule};
-use crate::value::{Body, Value};
+use crate::value::{Body, Setting, Value};
 use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
@@ -33,7 +35,9 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     let is = |at: &usize, kinds: &[&str]| kinds.iter().any(|kind| graph.components[*at].kind.starts_with(kind));
     // OTLP records lack the labels that every line of a file and every scraped series have.
     let without = match signal {
-        Signal::Logs => Some(("filename", &["loki.source.file", "loki.source.kubernetes"][..])),
+        Signal::Logs => {
+            Some(("filename", &["loki.source.file", "loki.source.kubernetes", "otelcol.receiver.filelog"][..]))
+        }
         Signal::Metrics => Some(("instance", &["prometheus."][..])),
         _ => None,
     };
@@ -42,49 +46,53 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
         && mine.iter().all(|at| is(at, &["otelcol.receiver.otlp"]))
         && others.iter().all(|at| is(at, others_are))
     {
-        return Ok(vec![(label.to_owned(), String::new())]);
+        return Ok(vec![Test::new(label, "")]);
     }
-    let named = |at: &usize| alloy.mark(*at);
-    let marks: Option<BTreeSet<(String, String)>> = mine.iter().map(named).collect();
-    let theirs: BTreeSet<(String, String)> = others.iter().filter_map(named).collect();
-    // A monitor's job is unknown here, but it is the name of a service and so cannot contain a dot.
-    let is_sure = theirs.len() == others.len() || signal == Signal::Logs;
-    let apart = |marks: &BTreeSet<(String, String)>| {
-        marks.is_disjoint(&theirs) && (is_sure || marks.iter().all(|(_, value)| value.contains('.')))
-    };
-    match marks.filter(|marks| all && apart(marks)) {
-        Some(marks) => {
-            let fields: BTreeSet<&String> = marks.iter().map(|(field, _)| field).collect();
-            let [field] = fields.into_iter().collect::<Vec<_>>()[..] else { return Err(APPLIES_TO_SUBSET.to_owned()) };
-            let values: Vec<&str> = marks.iter().map(|(_, value)| value.as_str()).collect();
-            Ok(vec![(field.clone(), values.join("|"))])
+    let mark = match signal {
+        Signal::Logs => alloy
+            .sources_of(&mine)
+            .filter(|sources| !alloy.is_shared(sources, &mine))
+            .and_then(|sources| sources.mark(&alloy.conversion)),
+        _ => {
+            let jobs: Option<BTreeSet<String>> = mine.iter().map(|at| alloy.job(*at)).collect();
+            let theirs: BTreeSet<String> = others.iter().filter_map(|at| alloy.job(*at)).collect();
+            // A monitor's job is unknown here, but it is the name of a service and so cannot contain a dot.
+            let is_sure = theirs.len() == others.len();
+            let apart = |jobs: &BTreeSet<String>| {
+                !jobs.is_empty() && jobs.is_disjoint(&theirs) && (is_sure || jobs.iter().all(|job| job.contains('.')))
+            };
+            jobs.filter(apart).map(|jobs| vec![Test::new("job", Vec::from_iter(jobs).join("|"))])
         }
-        None => Err(APPLIES_TO_SUBSET.to_owned()),
-    }
+    };
+    mark.filter(|_| all).ok_or_else(|| APPLIES_TO_SUBSET.to_owned())
 }
 
 impl AlloyConversion<'_> {
-    /// Returns a field and an expression that match only the records of one source.
-    fn mark(&self, source: usize) -> Option<(String, String)> {
-        let part = &self.graph.components[source];
-        let jobs = self.jobs.get(&source);
-        match part.kind.as_str() {
-            "prometheus.scrape" => {
-                let [job] = &jobs?[..] else { return None };
-                let Yaml::Map(job) = self.conversion.out.find(job)? else { return None };
-                let Some(Yaml::Map(labels)) = job.get("labels") else { return None };
-                let Some(Yaml::Text(name)) = labels.get("job") else { return None };
-                // Labels of a target's series may override the job's, and rules may change them.
-                let is_sure = !["relabel", "metric_relabel"].iter().any(|rules| renames(job.get(rules)))
-                    && !job.has("honor_labels");
-                is_sure.then(|| Some(("job".to_owned(), exactly(name.plain()?))))?
-            }
-            // Only lines of containers have a `stream`.
-            "loki.source.file" | "loki.source.kubernetes" if jobs.is_none() => {
-                Some(("stream".to_owned(), "stdout|stderr".to_owned()))
-            }
-            _ => None,
+    /// Returns an expression for `job` that matches only the series of one source.
+    fn job(&self, source: usize) -> Option<String> {
+        let jobs = self.jobs.get(&source).filter(|_| self.graph.components[source].kind == "prometheus.scrape");
+        let [job] = &jobs?[..] else { return None };
+        let Yaml::Map(job) = self.conversion.out.find(job)? else { return None };
+        let Some(Yaml::Map(labels)) = job.get("labels") else { return None };
+        let Some(Yaml::Text(name)) = labels.get("job") else { return None };
+        // Labels of a target's series may override the job's, and rules may change them.
+        let is_sure =
+            !["relabel", "metric_relabel"].iter().any(|rules| renames(job.get(rules))) && !job.has("honor_labels");
+        is_sure.then(|| name.plain().map(exactly))?
+    }
+
+    /// Returns what these components became, if all of them read files, pods or the journal.
+    fn sources_of(&self, components: &[usize]) -> Option<Sources> {
+        let mut all = Sources::default();
+        for at in components {
+            all.add(self.log_sources.get(at)?);
         }
+        Some(all)
+    }
+
+    /// Returns whether a component other than these reads the same lines.
+    fn is_shared(&self, sources: &Sources, components: &[usize]) -> bool {
+        self.log_sources.iter().any(|(at, other)| other.overlaps(sources) && !components.contains(at))
     }
 }
 
@@ -102,42 +110,53 @@ fn renames(rules: Option<&Yaml>) -> bool {
 }
 
 /// Returns the context for converting the stages of this step.
-fn pipeline(alloy: &AlloyConversion<'_>, step: usize, chosen: Tests) -> StageContext {
-    let wraps = |at: &usize| alloy.graph.components[*at].kind == "otelcol.exporter.loki";
-    let mut wrappers = (0..alloy.graph.components.len()).filter(wraps);
-    let wrapped = wrappers.any(|at| alloy.graph.has_source(at) && alloy.graph.reached(&[at], None).contains(&step));
-    StageContext { stem: alloy.name(step), chosen, fixed: alloy.fixed.clone(), wrapped, ..StageContext::default() }
+fn context(alloy: &AlloyConversion<'_>, step: usize) -> StageContext {
+    let graph = alloy.graph;
+    let leads_here = |at: &usize| graph.reached(&[*at], None).contains(&step);
+    let all: Vec<usize> = graph.sources().filter(|at| alloy.done.contains(at)).filter(leads_here).collect();
+    let of_lines: Vec<usize> = all.iter().copied().filter(|at| alloy.log_sources.contains_key(at)).collect();
+    let sources = alloy.sources_of(&of_lines).unwrap_or_default();
+    let is_own =
+        all == of_lines && all.iter().all(|at| graph.only_after(*at, step)) && !alloy.is_shared(&sources, &all);
+    let mut context = StageContext::new(Pipeline::new(&alloy.conversion, alloy.name(step), sources, is_own));
+    let wraps = |at: &usize| graph.components[*at].kind == "otelcol.exporter.loki" && graph.has_source(*at);
+    context.wrapped = (0..graph.components.len()).filter(wraps).any(|at| leads_here(&at));
+    context.fixed.clone_from(&alloy.fixed);
+    context
 }
 
 pub(super) fn processed(alloy: &mut AlloyConversion<'_>, step: usize) {
     let part = alloy.part(step);
-    let (before, scope) = (alloy.conversion.stage_count(), scope(alloy, step, Signal::Logs));
-    let mut pipeline = pipeline(alloy, step, scope.clone().unwrap_or_default());
+    let mut context = context(alloy, step);
     for (kind, entry) in stages(part) {
-        match (&scope, entry.body()) {
-            (_, Some(body)) if kind == "static_labels" => {
-                entry.mark_used();
-                let mut labels = Vec::new();
-                let inner = SourceSection { at: entry.at, body, ..part };
-                if let Some(values) = inner.below("values") {
-                    for label in &values.body.0 {
-                        labels.extend(alloy.conversion.read(values, label).map(|text| (label.name.clone(), text)));
-                    }
-                }
-                fixed_labels(alloy, step, inner, labels);
-                pipeline.fixed.clone_from(&alloy.fixed);
-            }
-            (Err(why), Some(body)) if !matches!(kind, "cri" | "docker") => {
-                entry.mark_used();
-                body.mark_all_read();
-                let what = format!("the stage `{kind}` was not converted: {why}");
-                alloy.conversion.lost(part, entry.at, what, crate::log_sources::instead_of(kind));
-            }
-            _ => stage(&mut alloy.conversion, part, kind, entry, &mut pipeline),
-        }
+        let inner = entry.body().map(|body| SourceSection { at: entry.at, body, ..part });
+        let values = inner.filter(|_| kind == "static_labels").and_then(|inner| inner.below("values"));
+        // At a destination, a label would yield to a stream's own label of the same name.
+        let is_new = |name: &String| {
+            ![&POD_LABELS[..], &FILE_LABELS, &JOURNAL_LABELS].concat().contains(&name.as_str())
+                && !is_label(&alloy.conversion, name)
+        };
+        let suits_destination = |values: &SourceSection<'_>| {
+            !context.pipeline.owns_files()
+                && is_before_destinations(alloy, step)
+                && values.body.0.iter().all(|label| is_new(&label.name))
+        };
+        let Some(values) = values.filter(suits_destination) else {
+            stage(&mut alloy.conversion, part, kind, entry, &mut context);
+            continue;
+        };
+        entry.mark_used();
+        let read = |label: &Setting| alloy.conversion.read(values, label).map(|text| (label.name.clone(), text));
+        let labels = values.body.0.iter().filter_map(read).collect();
+        fixed_labels(alloy, step, values, labels);
+        context.fixed.clone_from(&alloy.fixed);
     }
     alloy.conversion.finish(part, &[]);
-    finish(alloy, part, before);
+    if context.pipeline.is_empty() {
+        return finish(alloy, part, alloy.conversion.stage_count());
+    }
+    let scope = scope(alloy, step, Signal::Logs);
+    context.pipeline.write(&mut alloy.conversion, part, &scope);
 }
 
 /// Reports a step that produced no stage as not needed.
@@ -166,9 +185,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
             }
             _ => {}
         }
-        let is_known = |name: &String| {
-            KNOWN.contains(&name.as_str()) || written.contains(name) || alloy.conversion.pod_metadata.is_log_label(name)
-        };
+        let is_known = |name: &String| written.contains(name) || is_label(&alloy.conversion, name);
         let why = match (&scope, read) {
             (Err(why), _) => why.clone(),
             (_, None) => "a rule contains computed values".to_owned(),
@@ -190,6 +207,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
         let stem = alloy.name(step);
         put(&mut alloy.conversion, part, &stem, "logs", &chosen, &Action::Relabel(rules));
     }
+    alloy.conversion.line_labels.extend(written);
     fixed_labels(alloy, step, part, labels);
     alloy.conversion.finish(part, &[("max_cache_size", "is not needed")]);
     finish(alloy, part, before);

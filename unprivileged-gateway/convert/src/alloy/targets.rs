@@ -25,6 +25,8 @@ pub(super) struct Feed<'a> {
     /// The target itself, or the component that discovers it.
     pub(super) part: SourceSection<'a>,
     pub(super) rules: Vec<SourceSection<'a>>,
+    /// The `local.file_match` that expands the patterns of the targets.
+    pub(super) file_match: Option<SourceSection<'a>>,
 }
 
 /// Follows references, and marks the components on the way as used.
@@ -78,6 +80,7 @@ impl<'a> Tracker<'a> {
                     origin: Origin::Fixed,
                     part: SourceSection { at, body, ..owner },
                     rules: Vec::new(),
+                    file_match: None,
                 });
             }
             Value::Reference(path) => match self.graph.resolve(path) {
@@ -95,11 +98,14 @@ impl<'a> Tracker<'a> {
         let inner = match self.graph.components[found].kind.as_str() {
             "discovery.relabel" => "targets",
             "local.file_match" => "path_targets",
-            _ => return feeds.push(Feed { origin: Origin::Part(found), part, rules: Vec::new() }),
+            _ => return feeds.push(Feed { origin: Origin::Part(found), part, rules: Vec::new(), file_match: None }),
         };
         let Some(entry) = part.body.take(inner) else { return };
         let first = feeds.len();
         self.follow(part, entry.at, &entry.value, depth + 1, feeds, unclear);
+        if inner == "path_targets" {
+            feeds[first..].iter_mut().for_each(|feed| feed.file_match = Some(part));
+        }
         let rules: Vec<SourceSection<'a>> = part.each("rule").collect();
         self.steps += rules.len().saturating_mul(feeds.len() - first);
         if self.steps <= STEPS_MAX {

@@ -3,7 +3,7 @@
 //! A probe reads the logs of all pods of its node, so the others are dropped by the first stage of `process`.
 
 use crate::conversion::{Conversion, SourceSection};
-use crate::process::{Action, all_except, put};
+use crate::process::{Action, Test, exactly, put};
 use crate::source::Position;
 use crate::value::Body;
 use std::collections::BTreeSet;
@@ -38,10 +38,10 @@ pub(crate) fn write(conversion: &mut Conversion) {
     if has_unlimited_source {
         return conversion.changed(part, "its `namespaces` has no effect, because another source reads all pods", "");
     }
-    let Some(others) = all_except(&Vec::from_iter(names)) else { return not_limited(conversion, part) };
-    // Only lines of containers have a `stream`.
-    let of_pods = vec![("stream".to_owned(), "stdout|stderr".to_owned())];
-    put(conversion, part, "other-namespaces", "logs", &of_pods, &Action::Drop(vec![("namespace".to_owned(), others)]));
+    let names: Vec<String> = names.iter().map(|name| exactly(name)).collect();
+    let others = Action::Drop(vec![Test::new("namespace", names.join("|")).negated(true)]);
+    let of_pods = crate::log_sources::of_pods(conversion);
+    put(conversion, part, "other-namespaces", "logs", &of_pods, &others);
 }
 
 pub(super) fn not_limited(conversion: &mut Conversion, part: SourceSection<'_>) {

@@ -1,33 +1,39 @@
 //! Converts the stages of `loki.process` and of Promtail's pipelines.
 //!
-//! Dropping, redaction and removal of labels are converted. Extraction of fields is not supported and is reported.
+//! This module converts the stages that select, drop, redact and label lines, and [`fields`] those that parse them.
 
-use super::{Action, Tests, exactly, percent, put, selector, within};
+use super::fields::{self, Extracted};
+use super::pipeline::{OldStage, Pipeline, stored};
+use super::{Action, Test, Tests, exactly, percent, selector, within};
 use crate::conversion::{Conversion, SourceSection};
-use crate::log_sources::instead_of;
+use crate::log_sources::{all_sets, set_label};
 use crate::value::{Setting, Text, Value};
-use crate::yaml_output::{Map, Yaml};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of the pipeline at one of its stages.
-#[derive(Clone, Debug, Default)]
 pub(crate) struct StageContext {
-    /// The prefix for the names of stages.
-    pub(crate) stem: String,
-    /// The conditions of the lines that reach this point.
-    pub(crate) chosen: Tests,
+    pub(crate) pipeline: Pipeline,
     /// The labels that are set at the destination, after all stages.
     pub(crate) fixed: BTreeSet<String>,
     /// Whether the old pipeline had wrapped the lines in JSON at this point, which the gateway does not do.
     pub(crate) wrapped: bool,
     /// The last unsupported stage that changed lines.
-    pub(crate) altered: Option<String>,
-    /// Whether an earlier stage extracted fields from lines.
-    pub(crate) has_extracted_fields: bool,
+    altered: Option<String>,
+    /// The values that earlier stages extracted, by their names in the old pipeline.
+    pub(super) extracted: BTreeMap<String, Extracted>,
+    /// The names in `extracted` that are valid only inside the current `match`.
+    pub(super) templated: Vec<String>,
+}
+
+impl StageContext {
+    pub(crate) fn new(pipeline: Pipeline) -> StageContext {
+        let (fixed, extracted, templated) = Default::default();
+        StageContext { pipeline, fixed, wrapped: false, altered: None, extracted, templated }
+    }
 }
 
 /// The labels that lines have when stages run, and that have the same name in both programs.
-pub(crate) const KNOWN: [&str; 9] =
+const KNOWN: [&str; 9] =
     ["namespace", "pod", "container", "app", "job", "stream", "filename", "container_runtime", "hostname"];
 
 /// The labels that have another name in the gateway.
@@ -58,148 +64,111 @@ pub(crate) fn stages(part: SourceSection<'_>) -> Vec<(&str, &Setting)> {
     found
 }
 
-/// Writes one stage, or reports why it cannot be converted. `part` is the component that contains the stage.
+/// Adds one stage to the pipeline, or reports why it cannot be converted. `part` is the component that contains it.
 pub(crate) fn stage(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     kind: &str,
     entry: &Setting,
-    pipeline: &mut StageContext,
+    context: &mut StageContext,
 ) {
     entry.mark_used();
     let empty = crate::value::Body::default();
     let inner = SourceSection { at: entry.at, body: entry.body().unwrap_or(&empty), ..part };
-    let done = match kind {
-        "cri" | "docker" => Ok(()),
-        "drop" => drop(conversion, inner, pipeline),
-        "match" => chosen(conversion, inner, pipeline),
-        "replace" => replace(conversion, inner, pipeline),
-        "static_labels" => set(conversion, inner, pipeline),
-        "labeldrop" | "label_drop" => names(conversion, inner, entry, pipeline).and_then(|names| {
+    let old = OldStage { at: entry.at, name: format!("the stage `{kind}`"), fix: instead_of(kind) };
+    context.pipeline.old = old.clone();
+    let before = (context.pipeline.step_count(), conversion.report.losses_reported);
+    let done = match (kind, fields::converter(kind)) {
+        (_, Some(convert)) => convert(conversion, inner, kind, context).map(|()| conversion.finish(inner, &[])),
+        ("drop", _) => drop(conversion, inner, context),
+        ("match", _) => chosen(conversion, inner, context),
+        ("replace", _) => replace(conversion, inner, context),
+        ("static_labels", _) => set(conversion, inner, context),
+        ("labeldrop" | "label_drop", _) => names(conversion, inner, entry, context).and_then(|names| {
             if names.iter().any(|name| name == "stream") {
                 return Err(STREAM.to_owned());
             }
             // A label that no line has needs no removal.
-            let fields: Vec<String> =
-                names.iter().filter_map(|name| field(conversion, inner, pipeline, name).ok()).collect();
-            if fields.is_empty() {
-                Ok(())
-            } else {
-                write_label_stage(conversion, inner, pipeline, &Action::Delete(fields))
+            let labels: Vec<String> = names.iter().filter_map(|name| label(conversion, context, name).ok()).collect();
+            if !labels.is_empty() {
+                context.pipeline.act(Action::Delete(labels));
             }
+            Ok(())
         }),
-        "labelallow" | "label_keep" => names(conversion, inner, entry, pipeline).and_then(|names| {
+        ("labelallow" | "label_keep", _) => names(conversion, inner, entry, context).map(|mut names| {
             if !names.iter().any(|name| name == "stream") {
                 conversion.changed(inner, STREAM, "list only the labels that you want in that key");
             }
-            let mut rule = Map::default();
-            rule.put("action", Yaml::word("labelkeep"));
-            rule.put("regex", Yaml::text(names.iter().map(|name| exactly(name)).collect::<Vec<_>>().join("|")));
-            write_label_stage(conversion, inner, pipeline, &Action::Relabel(vec![rule.into()]))
+            // `relabel` also sees structured metadata, which the old stage left alone.
+            names.extend(context.pipeline.metadata_names().map(str::to_owned));
+            context.pipeline.act(Action::Keep(names));
         }),
-        "sampling" => sample(conversion, inner, pipeline),
-        _ => {
-            match kind {
-                "json" | "logfmt" | "regex" | "pattern" | "labels" | "eventlogmessage" => {
-                    pipeline.has_extracted_fields = true
-                }
-                "output" | "template" | "pack" | "multiline" | "luhn" | "decolorize" | "truncate" => {
-                    pipeline.altered = Some(kind.to_owned())
-                }
-                _ => {}
-            }
-            Err("it has no equivalent in the gateway".to_owned())
-        }
+        ("sampling", _) => sample(conversion, inner, context),
+        _ => Err("it has no equivalent in the gateway".to_owned()),
     };
     inner.body.mark_all_read();
     if let Err(why) = done {
-        conversion.lost(part, entry.at, format!("the stage `{kind}` was not converted: {why}"), instead_of(kind));
+        if ["output", "pack", "multiline", "luhn", "decolorize", "truncate"].contains(&kind) {
+            context.altered = Some(kind.to_owned());
+        }
+        old.lost(conversion, part, &why);
+    }
+    let is_use = ["labels", "structured_metadata", "timestamp", "output", "template"].contains(&kind);
+    if is_use && before == (context.pipeline.step_count(), conversion.report.losses_reported) {
+        conversion.not_needed(inner, &format!("{} was merged into the stages around it", old.name));
+    }
+}
+
+/// Returns the advice for a stage that is not converted.
+fn instead_of(stage: &str) -> &'static str {
+    match stage {
+        "drop" | "match" | "sampling" | "limit" => "filter these lines in the application that writes them",
+        "pattern" => "write the pattern as the `regex` of a `parse` stage in `process`",
+        "template" => "compute the value at query time with `| label_format` or `| line_format`",
+        "metrics" => "count the lines with a Loki recording rule",
+        "replace" | "luhn" => super::UNHIDDEN,
+        "tenant" => "run one gateway for each tenant, because all lines go to the destination's tenant",
+        _ if fields::converter(stage).is_some() => "write a `parse` section manually, or do this at query time",
+        _ => "check whether it is still needed",
     }
 }
 
 /// Returns the name by which the stages of `process` refer to a label.
-fn field(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    pipeline: &StageContext,
-    label: &str,
-) -> Result<String, String> {
-    if pipeline.fixed.contains(label) {
-        return Err(format!("`{label}` is set at the destination, after all stages"));
+pub(super) fn label(conversion: &Conversion, context: &StageContext, name: &str) -> Result<String, String> {
+    if context.fixed.contains(name) {
+        return Err(format!("`{name}` is set at the destination, after all stages"));
     }
-    if label == "level" {
-        conversion.changed(
-            part,
-            "`level` is the level that the gateway detects in a line",
-            "check that it detects the same levels",
-        );
-        return Ok("level".to_owned());
+    if name == "level" || is_label(conversion, name) {
+        return Ok(name.to_owned());
     }
-    let files = match conversion.out.get("logs") {
-        Some(Yaml::Map(logs)) => logs.get("files").is_some_and(|files| has_label(files, label)),
-        _ => false,
-    };
-    if files || KNOWN.contains(&label) || conversion.pod_metadata.is_log_label(label) {
-        return Ok(label.to_owned());
+    match RENAMED.iter().find(|(theirs, _)| *theirs == name) {
+        Some((_, ours)) => Ok((*ours).to_owned()),
+        None => Err(format!("lines do not have the label `{name}` in the gateway")),
     }
-    if let Some((_, ours)) = RENAMED.iter().find(|(theirs, _)| *theirs == label) {
-        return Ok((*ours).to_owned());
-    }
-    Err(if pipeline.has_extracted_fields {
-        format!("`{label}` is extracted from the line, which is not supported")
-    } else {
-        format!("lines do not have the label `{label}` in the gateway")
-    })
 }
 
-/// Whether a set of files has this label.
-fn has_label(files: &Yaml, label: &str) -> bool {
-    let Yaml::Map(sets) = files else { return false };
-    sets.entries().any(|(_, set)| match set {
-        Yaml::Map(set) => matches!(set.get("labels"), Some(Yaml::Map(labels)) if labels.has(label)),
-        _ => false,
-    })
+/// Returns whether some lines have a label of this name in the stages that are written next.
+pub(crate) fn is_label(conversion: &Conversion, name: &str) -> bool {
+    KNOWN.contains(&name)
+        || conversion.line_labels.contains(name)
+        || conversion.pod_metadata.is_log_label(name)
+        || all_sets(conversion).any(|set| set_label(conversion, set, name).is_some())
 }
 
 /// Reports if an expression now sees a different line than the old stage did.
-fn report_changed_line(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) {
-    if pipeline.wrapped {
+pub(super) fn report_changed_line(conversion: &mut Conversion, part: SourceSection<'_>, context: &StageContext) {
+    if context.wrapped {
         let fix = "check whether the expression refers to the surrounding JSON";
         conversion.changed(part, "its expression is matched against the log body, without the JSON around it", fix);
     }
-    if let Some(stage) = &pipeline.altered {
+    if let Some(stage) = &context.altered {
         let what =
             format!("its expression is matched against the original line, not the output of the stage `{stage}`");
         conversion.changed(part, what, "check that it still matches");
     }
 }
 
-fn write(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    pipeline: &StageContext,
-    action: &Action,
-) -> Result<(), String> {
-    match put(conversion, part, &pipeline.stem, "logs", &pipeline.chosen, action) {
-        true => Ok(()),
-        false => Err("it has too many conditions on one label".to_owned()),
-    }
-}
-
-/// Writes a stage that changes labels, which all lines of a file share.
-fn write_label_stage(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    pipeline: &StageContext,
-    action: &Action,
-) -> Result<(), String> {
-    match pipeline.chosen.iter().find(|(field, _)| ["line", "level", "stream"].contains(&field.as_str())) {
-        Some((field, _)) => Err(format!("labels cannot be changed for only the lines of a file that match `{field}`")),
-        None => write(conversion, part, pipeline, action),
-    }
-}
-
-fn drop(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
+fn drop(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Result<(), String> {
     for (name, what) in [("older_than", "age"), ("longer_than", "length")] {
         let given = conversion.plain(part, name).filter(|value| !value.is_empty() && !value.starts_with('0'));
         if given.is_some() {
@@ -215,51 +184,64 @@ fn drop(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageCo
         .collect();
     let expression = conversion.plain(part, "expression").filter(|text| !text.is_empty());
     let value = conversion.plain(part, "value").filter(|text| !text.is_empty());
-    let regex = expression.as_deref().map(within).or(value.as_deref().map(exactly));
-    let tests = match (&sources[..], regex) {
-        ([], _) => {
-            report_changed_line(conversion, part, pipeline);
-            vec![("line".to_owned(), expression.ok_or("it has no expression")?)]
-        }
-        (sources, None) => {
-            let there = |name: &String| Ok((field(conversion, part, pipeline, name)?, ".+".to_owned()));
-            sources.iter().map(there).collect::<Result<_, String>>()?
-        }
-        ([only], Some(regex)) => vec![(field(conversion, part, pipeline, only)?, regex)],
-        _ => return Err("matching several joined values is not supported".to_owned()),
-    };
-    write(conversion, part, pipeline, &Action::Drop(tests))
-}
-
-fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &mut StageContext) -> Result<(), String> {
-    let selector = conversion.plain(part, "selector").ok_or("it has no selector")?;
+    // The expression is unanchored, as those for `line` are.
+    let regex = expression.or(value.map(|value| format!("^{}$", exactly(&value))).filter(|_| !sources.is_empty()));
+    if sources.len() > 1 && regex.is_some() {
+        return Err("matching several joined values is not supported".to_owned());
+    }
     let mut tests = Tests::new();
-    for (label, regex) in selector::read(&selector).map_err(|why| format!("its selector {why}"))? {
-        let is_line = label == "line";
-        tests.push((if is_line { label } else { field(conversion, part, pipeline, &label)? }, regex));
-        if is_line {
-            report_changed_line(conversion, part, pipeline);
-        }
+    if sources.is_empty() {
+        report_changed_line(conversion, part, context);
+        tests.push(Test::new("line", regex.clone().ok_or("it has no expression")?));
     }
-    if conversion.plain(part, "action").as_deref() == Some("drop") {
-        return write(conversion, part, pipeline, &Action::Drop(tests));
+    for name in &sources {
+        tests.push(match fields::field(conversion, context, name)? {
+            Some(field) => {
+                let test = Test::new(name, regex.as_deref().map_or_else(|| ".+".to_owned(), within));
+                context.pipeline.test(conversion, part, &field, test)?
+            }
+            None => Test::new("line", regex.clone().unwrap_or_default()),
+        });
     }
-    let mut inner = StageContext { chosen: [pipeline.chosen.clone(), tests].concat(), ..pipeline.clone() };
-    let all = stages(part);
-    let replaced = all.iter().rev().skip(1).any(|(kind, _)| *kind == "replace");
-    if replaced && inner.chosen.iter().any(|(field, _)| field == "line") {
-        let what = "stages after `replace` are selected by the line as it is after the replacement";
-        conversion.changed(part, what, "check that the selector still matches");
-    }
-    for (kind, entry) in all {
-        stage(conversion, part, kind, entry, &mut inner);
-    }
-    // A change to some lines may affect any line that reaches later stages.
-    (pipeline.altered, pipeline.has_extracted_fields) = (inner.altered, inner.has_extracted_fields);
+    context.pipeline.act(Action::Drop(tests));
     Ok(())
 }
 
-fn replace(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
+fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Result<(), String> {
+    let selector = conversion.plain(part, "selector").ok_or("it has no selector")?;
+    let mut tests = Tests::new();
+    for test in selector::read(&selector).map_err(|why| format!("its selector {why}"))? {
+        if test.field == "line" {
+            report_changed_line(conversion, part, context);
+            tests.push(test);
+        } else {
+            let label = stored(&label(conversion, context, &test.field)?);
+            tests.push(context.pipeline.test(conversion, part, &label, test)?);
+        }
+    }
+    if conversion.plain(part, "action").as_deref() == Some("drop") {
+        context.pipeline.act(Action::Drop(tests));
+        return Ok(());
+    }
+    let (outer, first, templated) =
+        (context.pipeline.chosen.len(), context.pipeline.step_count(), context.templated.len());
+    context.pipeline.chosen.extend_from_slice(&tests);
+    for (kind, entry) in stages(part) {
+        stage(conversion, part, kind, entry, context);
+    }
+    context.pipeline.chosen.truncate(outer);
+    for name in context.templated.split_off(templated) {
+        context.extracted.insert(name, Extracted::Conditional);
+    }
+    if let Some(field) = context.pipeline.changed_between(first, &tests) {
+        let what =
+            format!("each of its stages tests the selector again, after an earlier one may have changed `{field}`");
+        conversion.changed(part, what, "check that the selector still matches");
+    }
+    Ok(())
+}
+
+fn replace(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Result<(), String> {
     if conversion.plain(part, "source").is_some_and(|source| !source.is_empty()) {
         return Err("it changes an extracted value instead of the line".to_owned());
     }
@@ -271,12 +253,13 @@ fn replace(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &Stag
     if text.contains("{{") && !hash {
         return Err("its replacement is a template".to_owned());
     }
-    report_changed_line(conversion, part, pipeline);
+    report_changed_line(conversion, part, context);
     if hash {
         conversion.changed(part, "hashes differ from the previous ones, but equal values still have equal hashes", "");
     }
     let with = (!hash).then(|| format!("{before}{text}{after}"));
-    write(conversion, part, pipeline, &Action::Redact { field: "line".to_owned(), regex, with, hash })
+    context.pipeline.act(Action::Redact { field: "line".to_owned(), regex, with, hash });
+    Ok(())
 }
 
 /// Returns the literal text before and after the only capture group. Alloy replaces only the group, but `redact`
@@ -321,15 +304,11 @@ fn around(regex: &str) -> Option<(String, String)> {
     (side == 1 && depth == 0 && known).then_some((before, after))
 }
 
-/// Converts static labels for the lines of a selector.
-fn set(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
+fn set(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Result<(), String> {
     let values = part.below("values").unwrap_or(part);
     for label in &values.body.0 {
         let Some(text) = conversion.read(values, label) else { continue };
-        if crate::value::looks_secret(&label.name) {
-            return Err(format!("`{}` may be a secret and was not copied", label.name));
-        }
-        write_label_stage(conversion, part, pipeline, &Action::Set(label.name.clone(), text))?;
+        context.pipeline.set(conversion, &label.name, text)?;
     }
     Ok(())
 }
@@ -339,24 +318,24 @@ fn names(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     entry: &Setting,
-    pipeline: &StageContext,
+    context: &StageContext,
 ) -> Result<Vec<String>, String> {
     let texts = match &entry.value {
         Value::List(items) => items.iter().filter_map(|item| crate::conversion::as_text(&item.value)).collect(),
         _ => conversion.texts(part, "values"),
     };
     let names: Vec<String> = texts.iter().filter_map(Text::plain).map(str::to_owned).collect();
-    match names.iter().find(|name| pipeline.fixed.contains(*name)) {
+    match names.iter().find(|name| context.fixed.contains(*name)) {
         Some(name) => Err(format!("`{name}` is set at the destination, after all stages")),
         None if names.is_empty() => Err("it lists no labels".to_owned()),
         None => Ok(names),
     }
 }
 
-fn sample(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
+fn sample(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Result<(), String> {
     let rate: f64 = conversion.plain(part, "rate").and_then(|rate| rate.parse().ok()).ok_or("it has no valid rate")?;
     let share = percent(rate * 100.0).ok_or("its rate is not between 0 and 1")?;
-    write(conversion, part, pipeline, &Action::Sample(share))?;
+    context.pipeline.act(Action::Sample(share));
     conversion.changed(part, "lines are sampled by their content instead of randomly", "");
     Ok(())
 }

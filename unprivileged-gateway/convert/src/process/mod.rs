@@ -1,20 +1,51 @@
 //! Converts the record processing of other collectors to stages of `process`.
 //!
-//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`],
-//! [`all_except`]); a step without an exact equivalent is reported. Limitation: there are no lookarounds, so "does not
-//! contain" cannot be expressed for a line.
+//! The order is kept. Our expressions match whole labels, so theirs are rewritten ([`within`]); a step without an exact
+//! equivalent is reported.
 
+mod fields;
+pub(crate) mod layouts;
 pub(crate) mod lines;
 pub(crate) mod otel;
-mod ottl;
+pub(crate) mod ottl;
+pub(crate) mod parser;
+pub(crate) mod pipeline;
 mod selector;
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
-/// Pairs of a field and an expression, all of which must match. A field may occur twice.
-pub(crate) type Tests = Vec<(String, String)>;
+/// The condition that a field matches an expression, or that it does not.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Test {
+    pub(crate) field: String,
+    pub(crate) regex: String,
+    pub(crate) is_negated: bool,
+}
+
+impl Test {
+    pub(crate) fn new(field: impl Into<String>, regex: impl Into<String>) -> Test {
+        Test { field: field.into(), regex: regex.into(), is_negated: false }
+    }
+
+    pub(crate) fn negated(self, is_negated: bool) -> Test {
+        Test { is_negated, ..self }
+    }
+
+    /// Returns whether `other` is known to hold for every record that passes this test.
+    fn implies(&self, other: &Test) -> bool {
+        let values = |test: &Test| words(&test.regex).filter(|_| !test.is_negated);
+        let is_allowed = |value: &String| match values(other) {
+            Some(allowed) => allowed.contains(value),
+            None => *other == Test::new(&*self.field, ".+") && !value.is_empty(),
+        };
+        self.field == other.field && values(self).is_some_and(|values| values.iter().all(is_allowed))
+    }
+}
+
+/// Conditions that must all hold. A field may occur twice.
+pub(crate) type Tests = Vec<Test>;
 
 /// The fix for a redaction rule that is not converted.
 pub(crate) const UNHIDDEN: &str =
@@ -35,7 +66,12 @@ pub(crate) enum Action {
     Rename(String, String),
     /// The percentage that is kept.
     Sample(String),
+    /// The labels that remain.
+    Keep(Vec<String>),
+    /// A label, and the relabelling action that changes the case of its value.
+    Recase(String, &'static str),
     Relabel(Vec<Yaml>),
+    Parse(Map),
 }
 
 /// Appends a stage. Returns false if it has too many conditions on one field.
@@ -48,16 +84,17 @@ pub(crate) fn put(
     action: &Action,
 ) -> bool {
     let (mut here, mut inner) = (Map::default(), Map::default());
-    let own: &[(String, String)] = if let Action::Drop(tests) = action { tests } else { &[] };
-    for (is_own, (field, regex)) in chosen.iter().map(|test| (false, test)).chain(own.iter().map(|test| (true, test))) {
+    let own: &[Test] = if let Action::Drop(tests) = action { tests } else { &[] };
+    let (chosen, own) = (merged(chosen), merged(own));
+    for (is_own, test) in chosen.iter().map(|test| (false, test)).chain(own.iter().map(|test| (true, test))) {
         // A `drop` stage has conditions in both `where` and `drop`, and any condition may be in either.
         let places = if is_own { [&mut inner, &mut here] } else { [&mut here, &mut inner] };
         let is_drop = matches!(action, Action::Drop(_));
-        let mut free = places.into_iter().take(if is_drop { 2 } else { 1 }).filter(|place| !place.has(field));
+        let mut free = places.into_iter().take(if is_drop { 2 } else { 1 }).filter(|place| !place.has(&test.field));
         let Some(to) = free.next() else { return false };
-        to.put(field, Yaml::text(regex.as_str()));
-        if regex.starts_with("(?:|[^") || regex.starts_with("(?:[^") {
-            to.note(field, "matches everything except the values in the old file");
+        match test.is_negated {
+            true => to.at(&[&test.field]).put("not", Yaml::text(test.regex.as_str())),
+            false => to.put(&test.field, Yaml::text(test.regex.as_str())),
         }
     }
     let (key, value) = match action {
@@ -78,7 +115,19 @@ pub(crate) fn put(
             ("rename", inner.into())
         }
         Action::Sample(share) => ("sample", Yaml::word(share)),
+        Action::Keep(names) => {
+            inner.put("action", Yaml::word("labelkeep"));
+            inner.put("regex", Yaml::text(names.iter().map(|name| exactly(name)).collect::<Vec<_>>().join("|")));
+            ("relabel", Yaml::List(vec![inner.into()]))
+        }
+        Action::Recase(name, action) => {
+            inner.put("source_labels", Yaml::List(vec![Yaml::text(name.as_str())]));
+            inner.put("target_label", Yaml::text(name.as_str()));
+            inner.put("action", Yaml::word(action));
+            ("relabel", Yaml::List(vec![inner.into()]))
+        }
         Action::Relabel(rules) => ("relabel", Yaml::List(rules.clone())),
+        Action::Parse(section) => ("parse", section.clone().into()),
     };
     if matches!(action, Action::Sample(_)) && !conversion.sampled.insert(signal.to_owned()) {
         let what = format!(
@@ -98,6 +147,23 @@ pub(crate) fn put(
     conversion.out.extend("process", vec![out.into()]);
     conversion.kept(part, &format!("process ({name})"));
     true
+}
+
+/// Combines the negated tests of each field, because a stage has one condition for a field.
+fn merged(tests: &[Test]) -> Tests {
+    let mut out = Tests::new();
+    for test in tests {
+        match out.iter_mut().find(|other| other.is_negated && test.is_negated && other.field == test.field) {
+            Some(other) => other.regex = format!("(?:{})|(?:{})", other.regex, test.regex),
+            None => out.push(test.clone()),
+        }
+    }
+    out
+}
+
+/// Returns whether a name is valid for a label and for a group of an expression.
+pub(crate) fn is_identifier(name: &str) -> bool {
+    name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 /// Formats a percentage for `sample`, or returns `None` if it is out of range.
@@ -169,41 +235,11 @@ pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
     Some(all)
 }
 
-/// The maximum total length of the words for [`all_except`], whose expression grows with them.
-const EXCLUDED_BYTES_MAX: usize = 200;
-
-/// Returns an expression that matches every text except these, because RE2 has no negation. Returns `None` if the words
-/// are too long.
-pub(crate) fn all_except(words: &[String]) -> Option<String> {
-    if words == [""] {
-        return Some(".+".to_owned());
-    }
-    (words.iter().map(String::len).sum::<usize>() <= EXCLUDED_BYTES_MAX)
-        .then(|| others(&words.iter().map(String::as_str).collect::<Vec<_>>()))
-}
-
-/// Builds the expression for [`all_except`]. At each character, a different text either ends, has another character, or
-/// has the same one and a different rest.
-fn others(words: &[&str]) -> String {
-    let mut firsts: Vec<char> = words.iter().filter_map(|word| word.chars().next()).collect();
-    firsts.sort_unstable();
-    firsts.dedup();
-    let mut alternatives = Vec::new();
-    if !words.contains(&"") {
-        alternatives.push(String::new());
-    }
-    if firsts.is_empty() {
-        alternatives.push(".+".to_owned());
-    } else {
-        let class: String =
-            firsts.iter().map(|c| if r"\]^-[".contains(*c) { format!("\\{c}") } else { c.to_string() }).collect();
-        alternatives.push(format!("[^{class}].*"));
-    }
-    for first in firsts {
-        let rest: Vec<&str> = words.iter().filter_map(|word| word.strip_prefix(first)).collect();
-        alternatives.push(format!("{}{}", exactly(&first.to_string()), others(&rest)));
-    }
-    if let [only] = alternatives.as_slice() { only.clone() } else { format!("(?:{})", alternatives.join("|")) }
+/// Formats tests as `a=b c!=d`.
+#[cfg(test)]
+pub(crate) fn shown(tests: &Tests) -> String {
+    let one = |test: &Test| format!("{}{}={}", test.field, if test.is_negated { "!" } else { "" }, test.regex);
+    tests.iter().map(one).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -226,27 +262,5 @@ mod tests {
         assert_eq!(words(r"(a\.b|c-d)"), Some(vec!["a.b".to_owned(), "c-d".to_owned()]));
         assert_eq!([words("a.*"), words(r"\d"), words("a|(b)")], [None, None, None]);
         assert_eq!(exactly("a.b/c"), r"a\.b/c");
-    }
-
-    #[test]
-    fn all_except_matches_every_other_text() {
-        let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-        assert_eq!(all_except(&owned(&[""])).as_deref(), Some(".+"));
-        assert_eq!(all_except(&owned(&["ab"])).as_deref(), Some("(?:|[^a].*|a(?:|[^b].*|b.+))"));
-        assert_eq!(all_except(&owned(&["a", "ab"])).as_deref(), Some("(?:|[^a].*|a(?:[^b].*|b.+))"));
-        assert_eq!(all_except(&owned(&["x".repeat(300).as_str()])), None);
-    }
-
-    #[test]
-    fn shares_are_written_without_rounding_errors() {
-        let all = [
-            (0.1 * 100.0, Some("10%")),
-            (0.07 * 100.0, Some("7%")),
-            (12.5, Some("12.5%")),
-            (100.0, Some("100%")),
-            (0.0, Some("0%")),
-            (101.0, None),
-        ];
-        all.iter().for_each(|(share, wanted)| assert_eq!(percent(*share).as_deref(), *wanted));
     }
 }

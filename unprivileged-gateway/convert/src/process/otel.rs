@@ -3,7 +3,7 @@
 //! They write attributes of records, whereas our stages write those of the resource and override the record's. The
 //! report notes this.
 
-use super::{Action, Tests, UNHIDDEN, all_except, exactly, ottl, percent, put, within};
+use super::{Action, Test, Tests, UNHIDDEN, exactly, ottl, percent, put, within};
 use crate::conversion::{Conversion, SourceSection};
 use crate::source::Position;
 use crate::value::{Body, Node, Text, Value};
@@ -100,16 +100,6 @@ struct ProcessorContext<'a> {
 impl ProcessorContext<'_> {
     fn write(self, conversion: &mut Conversion, part: SourceSection<'_>, chosen: &Tests, action: &Action) {
         let writes = matches!(action, Action::Set(..) | Action::Delete(_));
-        let by_line = self.signal == "logs" && chosen.iter().any(|(field, _)| field == "line");
-        if writes && by_line {
-            let fix = "do this in the application that produces the data";
-            return conversion.lost(
-                part,
-                part.at,
-                "attributes cannot be changed for lines that are selected by their text",
-                fix,
-            );
-        }
         let chosen = [self.chosen.clone(), chosen.clone()].concat();
         if !put(conversion, part, self.stem, self.signal, &chosen, action) {
             let fix = "add several stages to `process` manually";
@@ -151,7 +141,7 @@ impl ProcessorContext<'_> {
             return lost(conversion, "it is selected by a pattern, or its name is reserved in `process`");
         }
         if let Some(from) = renamed {
-            chosen.extend((verb == "insert").then(|| (key.clone(), String::new())));
+            chosen.extend((verb == "insert").then(|| Test::new(&*key, "")));
             return self.write(conversion, here, &chosen, &Action::Rename(from.to_owned(), key.clone()));
         }
         let action = match verb.as_str() {
@@ -161,7 +151,7 @@ impl ProcessorContext<'_> {
                 };
                 // In the Collector, `insert` sets only missing attributes and `update` only existing ones.
                 let there = [("insert", ""), ("update", ".+")].into_iter().find(|(name, _)| verb == *name);
-                chosen.extend(there.map(|(_, regex)| (key.clone(), regex.to_owned())));
+                chosen.extend(there.map(|(_, regex)| Test::new(&*key, regex)));
                 Action::Set(key.clone(), value)
             }
             "delete" => Action::Delete(vec![key.clone()]),
@@ -339,19 +329,11 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) ->
             return Err("`exclude` has several conditions".to_owned());
         }
         for (field, values) in found {
-            let regex = match (name, is_strict) {
-                _ if values.is_empty() && name == "include" => ".+".to_owned(),
-                _ if values.is_empty() => String::new(),
-                ("exclude", true) if field != "line" => {
-                    all_except(&values).ok_or("the values of `exclude` are too long")?
-                }
-                ("exclude", _) => return Err("`exclude` selects by an expression, which is not supported".to_owned()),
-                _ => any_of(&field, &values, is_strict),
-            };
-            tests.push((field, regex));
+            let regex = if values.is_empty() { ".+".to_owned() } else { any_of(&field, &values, is_strict) };
+            tests.push(Test::new(field, regex).negated(name == "exclude"));
         }
     }
-    if signal == "metrics" && tests.iter().any(|(field, _)| field == "line") {
+    if signal == "metrics" && tests.iter().any(|test| test.field == "line") {
         return Err("metrics have no body".to_owned());
     }
     Ok(tests)

@@ -3,7 +3,7 @@
 //! It covers `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`, `set`, `delete_key` and `replace_pattern`. A
 //! statement is either converted completely or reported.
 
-use super::{Tests, all_except, exactly, within};
+use super::{Test, Tests, exactly, within};
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Statement {
@@ -14,26 +14,27 @@ pub(super) enum Statement {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Token {
+pub(crate) enum Token {
     /// A name with its dots, or a number.
     Word(String),
     Text(String),
     Sign(&'static str),
 }
 
-const SIGNS: [&str; 9] = ["==", "!=", "(", ")", "[", "]", ",", "<", ">"];
+const SIGNS: [&str; 11] = ["==", "!=", "&&", "||", "(", ")", "[", "]", ",", "<", ">"];
 
-fn tokens(text: &str) -> Option<Vec<Token>> {
+/// Splits a text of OTTL, or of the similar language of `filelog`, which also has `&&`, `||` and single quotes.
+pub(crate) fn tokens(text: &str) -> Option<Vec<Token>> {
     let (mut rest, mut found) = (text.trim_start(), Vec::new());
     while let Some(c) = rest.chars().next() {
         let end;
-        if c == '"' {
+        if c == '"' || c == '\'' {
             let (mut out, mut chars) = (String::new(), rest.char_indices().skip(1));
             end = loop {
                 match chars.next()? {
-                    (at, '"') => break at + 1,
+                    (at, quote) if quote == c => break at + 1,
                     (_, '\\') => match chars.next()?.1 {
-                        c @ ('"' | '\\') => out.push(c),
+                        c @ ('"' | '\'' | '\\') => out.push(c),
                         _ => return None,
                     },
                     (_, c) => out.push(c),
@@ -115,13 +116,13 @@ fn field(tokens: &[Token]) -> Option<String> {
     }
 }
 
-fn test(tokens: &[Token]) -> Option<(String, String)> {
+fn test(tokens: &[Token]) -> Option<Test> {
     use Token::{Sign, Text, Word};
     if let [Word(function), Sign("("), inner @ .., Sign(","), Text(regex), Sign(")")] = tokens {
         let field = field(inner).filter(|_| function == "IsMatch")?;
         // Both programs search a line unanchored.
         let regex = if field == "line" { regex.clone() } else { within(regex) };
-        return Some((field, regex));
+        return Some(Test::new(field, regex));
     }
     let at = tokens.iter().position(|token| matches!(token, Sign("==" | "!=")))?;
     let (name, value) = (field(&tokens[..at])?, &tokens[at + 1..]);
@@ -129,13 +130,8 @@ fn test(tokens: &[Token]) -> Option<(String, String)> {
     let [Text(value) | Word(value)] = value else { return None };
     let is_nil = matches!(&tokens[at + 1], Word(word) if word == "nil");
     let value = if is_nil { "" } else { value };
-    let regex = match (is_equal, name.as_str()) {
-        (true, "line") => format!("^{}$", exactly(value)),
-        (false, "line") => return None,
-        (true, _) => exactly(value),
-        (false, _) => all_except(&[value.to_owned()])?,
-    };
-    Some((name, regex))
+    let regex = if name == "line" { format!("^{}$", exactly(value)) } else { exactly(value) };
+    Some(Test::new(name, regex).negated(!is_equal))
 }
 
 #[cfg(test)]
@@ -145,20 +141,17 @@ mod tests {
     #[test]
     fn simple_conditions_are_translated_whole_and_others_not_at_all() {
         let shown = |text: &str| {
-            let one = |tests: &Tests| {
-                tests.iter().map(|(field, regex)| format!("{field}={regex}")).collect::<Vec<_>>().join(" ")
-            };
-            conditions(text).map(|all| all.iter().map(one).collect::<Vec<_>>().join(" | "))
+            conditions(text).map(|all| all.iter().map(crate::process::shown).collect::<Vec<_>>().join(" | "))
         };
         let all = [
             (r#"attributes["http.route"] == "/healthz""#, Some("http.route=/healthz")),
-            (r#"IsMatch(body, "a.b") and resource.attributes["x"] != nil"#, Some("line=a.b x=.+")),
+            (r#"IsMatch(body, "a.b") and resource.attributes["x"] != nil"#, Some("line=a.b x!=")),
             (r#"name == "a" or attributes["code"] == 200"#, Some("name=a | code=200")),
             (r#"body == "a.b""#, Some(r"line=^a\.b$")),
             (r#"severity_number < 9"#, None),
             (r#"attributes["a"] == "b" and kind == 3"#, None),
             (r#"not IsMatch(name, "a")"#, None),
-            (r#"body != "a""#, None),
+            (r#"body != "a""#, Some("line!=^a$")),
             (r#"attributes["a"]"#, None),
             ("\"", None),
         ];

@@ -1,9 +1,6 @@
 //! Parses the selector of a `match` stage, such as `{app="shop", pod!~"web-.*"} |= "healthz"`.
-//!
-//! A negated label condition becomes the complementary expression. That is impossible for a line, so such a selector is
-//! rejected.
 
-use super::{Tests, all_except, exactly, words};
+use super::{Test, Tests, exactly};
 
 /// Returns the conditions as fields and expressions. The error continues a sentence whose subject is the selector.
 pub(super) fn read(selector: &str) -> Result<Tests, String> {
@@ -17,24 +14,16 @@ pub(super) fn read(selector: &str) -> Result<Tests, String> {
         let operator = ["=~", "!~", "!=", "="].into_iter().find(|operator| rest.take(operator).is_some());
         let operator = operator.filter(|_| !name.is_empty()).ok_or("is invalid")?;
         let value = rest.text().ok_or("contains an invalid value")?;
-        let regex = match operator {
-            "=" => exactly(&value),
-            "=~" => value,
-            "!=" => all_except(&[value]).ok_or("negates a value that is too long")?,
-            _ => words(&value).and_then(|words| all_except(&words)).ok_or("negates an expression")?,
-        };
-        tests.push((name, regex));
+        let regex = if operator.ends_with('~') { value } else { exactly(&value) };
+        tests.push(Test::new(name, regex).negated(operator.starts_with('!')));
         rest.take(",");
     }
     while !rest.0.is_empty() {
-        let operator = ["|=", "|~", "!=", "!~", "|"].into_iter().find(|operator| rest.take(operator).is_some());
-        let regex = match operator {
-            Some("|=") => exactly(&rest.text().ok_or("contains an invalid string")?),
-            Some("|~") => rest.text().ok_or("contains an invalid string")?,
-            Some("!=" | "!~") => return Err("specifies what a line must not contain".to_owned()),
-            _ => return Err("contains a parser or another expression that is not a line filter".to_owned()),
-        };
-        tests.push(("line".to_owned(), regex));
+        let operator = ["|=", "|~", "!=", "!~"].into_iter().find(|operator| rest.take(operator).is_some());
+        let operator = operator.ok_or("contains a parser or another expression that is not a line filter")?;
+        let value = rest.text().ok_or("contains an invalid string")?;
+        let regex = if operator.ends_with('~') { value } else { exactly(&value) };
+        tests.push(Test::new("line", regex).negated(operator.starts_with('!')));
     }
     Ok(tests)
 }
@@ -82,15 +71,14 @@ mod tests {
     #[test]
     fn conditions_keep_their_meaning_or_are_refused() {
         let shown = |selector: &str| match read(selector) {
-            Ok(tests) => tests.iter().map(|(field, regex)| format!("{field}={regex}")).collect::<Vec<_>>().join(" "),
+            Ok(tests) => crate::process::shown(&tests),
             Err(why) => why,
         };
         let all = [
             (r#"{app="a.b", pod=~"web-.*"} |= "GET /x" |~ `\d`"#, r"app=a\.b pod=web-.* line=GET /x line=\d"),
-            (r#"{ app != "" }"#, "app=.+"),
-            (r#"{app!~"a|b"}"#, "app=(?:|[^ab].*|a.+|b.+)"),
-            (r#"{app!~"a.*"}"#, "negates an expression"),
-            (r#"{app="a"} != "x""#, "specifies what a line must not contain"),
+            (r#"{ app != "" }"#, "app!="),
+            (r#"{app!~"a.*", pod!="a.b"}"#, r"app!=a.* pod!=a\.b"),
+            (r#"{app="a"} != "x." !~ "y.""#, r"app=a line!=x\. line!=y."),
             (r#"{app="a"} | json"#, "contains a parser or another expression that is not a line filter"),
             (r#"{app="a"#, "contains an invalid value"),
             (r#"{app}"#, "is invalid"),

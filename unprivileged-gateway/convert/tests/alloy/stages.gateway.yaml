@@ -121,8 +121,8 @@ process:
     signal: logs
     where:
       app: shop
-      # matches everything except the values in the old file
-      pod: "(?:|[^s].*|s(?:|[^h].*|h(?:|[^o].*|o(?:|[^p].*|p(?:|[^\\-].*|-(?:|[^0].*|0.+))))))"
+      pod:
+        not: shop-0
       line: card
     redact:
       line: "card=(\\d{16})"
@@ -136,11 +136,25 @@ process:
   - name: pods-6
     signal: logs
     where:
-      # matches everything except the values in the old file
-      app: "(?:|[^s].*|s(?:|[^h].*|h(?:|[^o].*|o(?:|[^p].*|p.+))))"
+      app:
+        not: shop
     sample: 25%
   # loki.process.pods
   - name: pods-7
+    signal: logs
+    parse:
+      format: json
+      time: off
+      level: off
+      trace_id: off
+      span_id: off
+  # loki.process.pods
+  - name: pods-8
+    signal: logs
+    drop:
+      user: probe
+  # loki.process.pods
+  - name: pods-9
     signal: logs
     delete: [ filename ]
 

@@ -1,5 +1,6 @@
 //! Pathological inputs, and secrets in every possible position.
 
+use super::meaning::LOKI;
 use super::{alloy, tests_dir};
 use convert::{Input, SourceFormat, convert};
 use proptest::prelude::*;
@@ -119,15 +120,23 @@ fn expanding_references_take_bounded_time() {
     );
     let targets = many(3_000, &|n| format!("{{ __address__ = \"a:1\", l = \"{n}\" }},"));
     assert!(any(sent("endpoint {\nurl = \"http://a/\"\n}\n".to_owned(), targets)).contains("s-2999"));
+    let parsers = "stage.regex { expression = \"(?P<a>.)\" }\nstage.labels { values = { a = \"\" } }\n".repeat(3_000);
+    let parsing = format!(
+        "loki.source.journal \"j\" {{ forward_to = [loki.process.p.receiver] }}\n{LOKI}\
+         loki.process \"p\" {{\nforward_to = [loki.write.l.receiver]\n{parsers}}}\n"
+    );
+    assert!(any(parsing).contains("more than 100 parsers"));
     // The limit is far above the actual time, and far below the time to follow every path.
     assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
 }
 
 /// Every format other than Alloy's.
-const OTHERS: [(SourceFormat, &str); 3] = [
+const OTHERS: [(SourceFormat, &str); 5] = [
     (SourceFormat::Prometheus, "others/prometheus.yml"),
     (SourceFormat::Promtail, "others/promtail.yml"),
+    (SourceFormat::Promtail, "others/parsing.yml"),
     (SourceFormat::Otelcol, "others/otelcol.yml"),
+    (SourceFormat::Otelcol, "others/filelog.yml"),
 ];
 
 #[test]
@@ -152,7 +161,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_yaml_does_not_panic(from in 0_usize..2_000, length in 0_usize..100, which in 0_usize..3) {
+    fn damaged_yaml_does_not_panic(from in 0_usize..2_000, length in 0_usize..100, which in 0..OTHERS.len()) {
         let (kind, name) = OTHERS[which];
         let mut text = std::fs::read_to_string(tests_dir().join(name)).expect("failed to read the test file");
         let from = from % text.len();

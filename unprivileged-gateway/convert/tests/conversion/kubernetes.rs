@@ -138,8 +138,7 @@ fn labels_of_pod_logs_follow_their_rules() {
 #[test]
 fn logs_of_other_namespaces_are_dropped_first() {
     let limited = promtail("namespaces: { names: [ a ] }", &[], "pipeline_stages: [ labeldrop: [ namespace ] ]");
-    let stage =
-        "process: - name: other-namespaces signal: logs where: stream: stdout|stderr drop: namespace: (?:|[^a].*|a.+)";
+    let stage = "process: - name: other-namespaces signal: logs where: stream: stdout|stderr drop: namespace: not: a ";
     check(&limited, &[stage], &[]);
     let with_unlimited = promtail("namespaces: { names: [ a ] } }, { role: pod", &[], "");
     assert!(!check(&with_unlimited, &[], &[]).contains("process"));

@@ -5,10 +5,12 @@
 
 mod azure;
 mod connections;
+mod filelog;
 mod hostile;
 mod kubernetes;
 mod meaning;
 mod metrics;
+mod parsing;
 mod parts;
 mod scraping;
 
@@ -38,11 +40,13 @@ fn whole_deployments_match_their_golden_files() {
     let all = [
         (SourceFormat::Alloy, "alloy/gateway.alloy", 0),
         (SourceFormat::Alloy, "alloy/collector.alloy", 1),
-        (SourceFormat::Alloy, "alloy/stages.alloy", 6),
+        (SourceFormat::Alloy, "alloy/stages.alloy", 4),
         (SourceFormat::AlloyChart, "alloy/gateway-values.yml", 0),
         (SourceFormat::Alloy, "alloy/collector-values.yml", 1),
         (SourceFormat::Prometheus, "others/prometheus.yml", 2),
-        (SourceFormat::Promtail, "others/promtail.yml", 1),
+        (SourceFormat::Promtail, "others/promtail.yml", 0),
+        (SourceFormat::Promtail, "others/parsing.yml", 0),
+        (SourceFormat::Otelcol, "others/filelog.yml", 0),
         (SourceFormat::Otelcol, "others/otelcol.yml", 1),
         (SourceFormat::Alloy, "alloy/kubernetes.alloy", 0),
         (SourceFormat::Alloy, "others/agent.yml", 0),

@@ -142,12 +142,13 @@ fn files_that_are_read_differently_are_reported_as_losses() {
     };
     check(&promtail("__path__: /var/log/pods/*/*/*.log", "pipeline_stages: [ cri: {} ]"), &["pods: {}"], &[]);
     check(&promtail("__path__: /var/log/containers/a-*.log, team: a", ""), &[], &["logs of all are read", "`team`"]);
+    check(&promtail("__path__: /a/*", "encoding: gbk"), &["encoding: gbk"], &[]);
+    check(&promtail("__path__: a/*", ""), &[], &["`a/*` is not an absolute path"]);
     check(
-        &promtail("__path__: /a/*, __path_exclude__: /a/b", "encoding: gbk"),
-        &["encoding: gbk"],
-        &["__path_exclude__"],
+        &promtail("__path__: /var/log/containers/*.log, __path_exclude__: /var/log/containers/a-*", ""),
+        &[],
+        &["`/var/log/containers/a-*` is not excluded"],
     );
-    check(&promtail("__path__: /a/*", "pipeline_stages: [ docker: {} ]"), &[], &["the stage `docker` is not applied"]);
     let journal = |unit| {
         format!(
             "loki.source.journal \"{unit}\" {{\nmatches = \"_SYSTEMD_UNIT={unit}\"\n\

@@ -1,6 +1,7 @@
 //! Checks the conversion of single components, and the report for those that cannot be converted.
 
 use super::alloy;
+use super::meaning::check;
 
 /// Converts a scrape job with these settings that sends to one Prometheus.
 fn scraped(settings: &str, more: &str) -> convert::Converted {
@@ -161,12 +162,8 @@ fn stages_of_one_branch_do_not_affect_other_branches() {
         BESIDE_OTLP.replace("logs = [otelcol.exporter.loki.e.input]", "logs = [otelcol.processor.attributes.a.input]");
     let done = alloy(&format!("{}{otlp}", text.replace("STAGES", "").replace("TO", "loki.write.w.receiver")));
     assert_in(&done.yaml, &["where:\n      filename: \"\"\n    set:\n      env: prod\n"]);
-    // Labels belong to the file, `stream` to the line.
     let labels = beside_otlp("stage.label_drop {\nvalues = [\"pod\"]\n}", "loki.write.w.receiver");
-    assert_in(
-        &labels.losses[0],
-        &["the stage `label_drop` was not converted: labels cannot be changed for only the lines of a file"],
-    );
+    assert_in(&labels.yaml, &["where:\n      stream: \"stdout|stderr\"\n    delete: [ pod ]\n"]);
 }
 
 #[test]
@@ -219,16 +216,15 @@ fn credentials_move_to_files_and_variables_stay() {
 }
 
 #[test]
-fn labels_that_streams_have_themselves_are_not_replaced() {
-    let done = alloy(
-        "loki.source.file \"f\" {\ntargets = [{ __path__ = \"/var/log/*.log\" }]\n\
-         forward_to = [loki.write.w.receiver]\n}\n\
-         loki.write \"w\" {\nendpoint {\nurl = \"http://l/loki/api/v1/push\"\n}\n\
-         external_labels = { job = \"x\", site = \"cellar\" }\n}\n",
-    );
-    assert_in(&done.yaml, &["external_labels:\n        site: cellar\n"]);
-    assert_eq!(done.losses.len(), 1);
-    assert_in(&done.losses[0], &["the external label `job`"]);
+fn external_labels_reach_the_streams_that_had_no_such_label() {
+    let text = "loki.source.file \"f\" {\n\
+        targets = [{ __path__ = \"/a\" }, { __path__ = \"/b\", job = \"own\" }]\n\
+        forward_to = [loki.write.w.receiver]\n}\n\
+        loki.write \"w\" {\nendpoint {\nurl = \"http://l/loki/api/v1/push\"\n}\n\
+        external_labels = { job = \"x\", instance = \"i\" }\n}\n";
+    check(text, &["f: labels: job: x own: labels: job: own", "external_labels: job: x instance: i"], &[]);
+    let journal = "loki.source.journal \"j\" { forward_to = [loki.write.w.receiver] }\n";
+    check(&format!("{text}{journal}"), &[], &["on logs of the journal, the built-in label `job` overrides"]);
 }
 
 #[test]
@@ -274,13 +270,13 @@ fn promtail_stages_convert_like_those_of_alloy() {
         "    relabel:\n      - action: labelkeep\n        regex: \"namespace|app|stream\"\n",
         "    sample: 10%\n",
         "    where:\n      app: \"a|b\"\n    set:\n      team: x\n",
+        "    drop:\n      app: c\n      line:\n        not: d\n",
     ];
     assert_in(&done.yaml, &stages);
-    assert!(!done.yaml.contains("drop:") && !done.yaml.contains("stream: \"stdout"), "{}", done.yaml);
+    assert!(!done.yaml.contains("stream: \"stdout"), "{}", done.yaml);
     assert_in(&done.report, &["two of them together keep the smaller percentage"]);
-    assert_eq!(done.losses.len(), 2, "{:#?}", done.losses);
-    assert_in(&done.losses[0], &["its selector specifies what a line must not contain"]);
-    assert_in(&done.losses[1], &["lines cannot be selected by their length"]);
+    assert_eq!(done.losses.len(), 1, "{:#?}", done.losses);
+    assert_in(&done.losses[0], &["lines cannot be selected by their length"]);
 }
 
 #[test]

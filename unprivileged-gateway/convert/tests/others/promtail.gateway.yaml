@@ -28,6 +28,7 @@ process:
     signal: logs
     where:
       stream: "stdout|stderr"
+      pod: ".+"
     drop:
       container: "istio.*"
   # job pods
@@ -35,6 +36,7 @@ process:
     signal: logs
     where:
       stream: "stdout|stderr"
+      pod: ".+"
       namespace: shop
       line: card
     redact:

@@ -12,12 +12,13 @@ use crate::series_as_otlp::{NO_OTLP_FORM, SeriesAsOtlp};
 use bytes::Bytes;
 use model::attributes::{self, splice};
 use model::chunk::FileLabels;
-use model::chunk::join::{self, Line, LineAssembler};
+use model::chunk::join::LineAssembler;
 use model::chunk::otlp::Requests;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::loki::{Encoder, Filled, LineAdded, Packing, ResumePoint};
 use model::otlp;
+use model::record::Line;
 use model::signal::Signal;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ use std::ops::Range;
 use std::time::Instant;
 use store::QuarantineItem;
 use store::frame_codec::{self, DecodedFrame};
-use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
+use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES, Place};
 use telemetry::destination::NOT_OTLP;
 use telemetry::now_ns;
 use wal::{DestinationId, Frame};
@@ -72,7 +73,7 @@ pub(super) struct EncodePosition {
     point: usize,
     /// The unfinished lines of files. `lines` is the position of the next line within a chunk.
     assembler: LineAssembler,
-    lines: Option<join::Walk>,
+    lines: Option<Place>,
 }
 
 impl EncodePosition {
@@ -204,8 +205,8 @@ impl RecipientFilter<'_> {
         out: &mut PushBatch,
     ) -> bool {
         match decoded {
-            Ok(DecodedFrame { kind: FrameKind::OtlpLogs | FrameKind::LogChunk, .. }) if self.signal == Signal::Logs => {
-            }
+            Ok(DecodedFrame { kind: FrameKind::OtlpLogs | FrameKind::LogChunk | FrameKind::LogRecords, .. })
+                if self.signal == Signal::Logs => {}
             Ok(DecodedFrame { kind: FrameKind::Series, .. }) => {
                 *out.dropped.entry(NOT_OTLP).or_default() += u64::from(frame.items);
                 return false;
@@ -218,13 +219,19 @@ impl RecipientFilter<'_> {
                 return false;
             }
         };
-        let Some(chunk) = Chunk::open(frame) else { return false };
+        let chunk = match Chunk::read(frame) {
+            Ok(chunk) => chunk,
+            Err(e) => {
+                out.rejected.push(self.malformed(frame, &e.to_string()));
+                return false;
+            }
+        };
         let (mut builder, mut bytes) = (Requests::default(), 0);
         let mut cut = 0;
         let mut take = |line: Line<'_>| {
             cut += u64::from(line.cut || line.text.len() > OTLP_LINE_BYTES);
             let full = builder.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES);
-            bytes += line.text.len() + LINE_OVERHEAD_BYTES;
+            bytes += line.text.len() + line.metadata.as_bytes().len() + LINE_OVERHEAD_BYTES;
             parts.extend(full.map(|r| (r.body.into(), u64::from(r.items))));
             bytes < PUSH_BYTES
         };

@@ -15,6 +15,7 @@ pub use man_pages::{completions, man};
 pub use wal::{QuarantineCommand, WalCommand};
 
 use crate::commands::convert::ConvertRequest;
+use crate::commands::parse::ParseRequest;
 use crate::commands::top::RefreshOptions;
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
@@ -60,6 +61,7 @@ pub enum Invocation {
     Run { request: Request, log_format: LogFormat, log_level: Option<String> },
     Check { request: Request, offline: bool, format: Format },
     Test { request: Request, files: Vec<PathBuf>, format: Format },
+    Parse { request: Request, sample: ParseRequest },
     ConfigSchema,
     ConfigPrint { request: Request, explain: bool },
     Demo { endpoint: Option<String> },
@@ -132,6 +134,11 @@ enum CliCommand {
     ///
     /// Each FILE lists inputs and their expected results. Exits with 1 if a test fails.
     Test(TestArgs),
+    /// Show what the rules for logs make of a sample file, record by record.
+    ///
+    /// Prints the text, time, level, trace ID, labels and metadata of each record, or the stage that drops it. Hashes
+    /// of `redact` are computed without their key.
+    Parse(ParseArgs),
     /// Show the configuration or its schema.
     Config(ShowArgs),
     /// Send sample logs and traces to a running gateway.
@@ -280,6 +287,14 @@ struct TestArgs {
     /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
+}
+
+#[derive(Args)]
+struct ParseArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    #[command(flatten)]
+    sample: ParseRequest,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -479,6 +494,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         CliCommand::Test(args) => {
             Invocation::Test { request: request(args.config), files: args.files, format: args.format }
         }
+        CliCommand::Parse(args) => Invocation::Parse { request: request(args.config), sample: args.sample },
         CliCommand::Config(ShowArgs { verb: ConfigCommand::Schema, .. }) => Invocation::ConfigSchema,
         CliCommand::Config(ShowArgs { config, verb: ConfigCommand::Print(args) }) => {
             Invocation::ConfigPrint { request: request(config), explain: args.explain }

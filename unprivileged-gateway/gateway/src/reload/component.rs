@@ -107,7 +107,7 @@ impl Component {
         let mut own = Config { node: all.node.clone(), storage: all.storage.clone(), ..Config::default() };
         let (scrape, profiles) = (all.scrape.clone().unwrap_or_default(), all.profiles.clone().unwrap_or_default());
         // Destinations need `logs`, because lines from files get their labels at delivery.
-        let files = || all.logs.clone().map(|logs| Logs { journal: None, ..logs });
+        let files = || all.logs.clone().map(|logs| Logs { journal: None, ..logs.without_parsers() });
         match self {
             Component::Send(kind, name) => {
                 let (from, to) = (&all.send, &mut own.send);
@@ -127,7 +127,8 @@ impl Component {
             Component::Edges => own.receive.edge.clone_from(&all.receive.edge),
             Component::Journal => {
                 let journal = all.logs.as_ref().and_then(|logs| logs.journal.clone());
-                own.logs = Some(Logs { journal, ..Logs::default() });
+                let parse = all.logs.as_ref().and_then(|logs| logs.parse.clone());
+                own.logs = Some(Logs { journal, parse, ..Logs::default() });
             }
             Component::Probe => {
                 own.probe = all.probe.clone();

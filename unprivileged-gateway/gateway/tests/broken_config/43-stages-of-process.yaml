@@ -9,7 +9,7 @@ process:
   - { name: typo, signal: logs, dorp: { line: x } }
   - { name: share, signal: traces, sample: 0.1 }
   - { name: profiles, signal: profiles, sample: 10% }
-  - { name: some, signal: logs, where: { line: x }, set: { env: prod } }
+  - { name: some, signal: logs, where: { line: x }, parse: { multiline: auto } }
   - { name: cards, signal: logs, redact: { line: '\d{16}', with: hash } }
   - { name: key, signal: logs, redact: { line: '\d{16}', key_file: /nix/store/abc/key } }
   - { name: rules, signal: metrics, relabel: [ { action: drop, source_labels: [ __name__ ], regex: "go_(" } ] }

@@ -168,6 +168,9 @@ fn value_type(schema: &Json, node: &Json, plural: bool) -> String {
     if let Some(words) = node.get("enum").and_then(Json::as_array) {
         return words.iter().filter_map(Json::as_str).map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ");
     }
+    if let Some(types) = node["type"].as_array() {
+        return types.iter().filter_map(Json::as_str).collect::<Vec<_>>().join(" or ");
+    }
     let s = if plural { "s" } else { "" };
     match (node["type"].as_str(), node.get("format").and_then(Json::as_str)) {
         (Some("string"), Some("address")) => "address".to_owned(),

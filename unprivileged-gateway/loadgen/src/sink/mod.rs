@@ -137,6 +137,11 @@ impl Sink {
         self.shared.record.lock().kept().cloned().collect()
     }
 
+    /// Removes the kept records and returns them, so that a long test can examine every record.
+    pub fn take_recent(&self) -> Vec<serde_json::Value> {
+        self.shared.record.lock().take_kept()
+    }
+
     /// Calls `inspect` with the series that were received by remote write.
     pub fn series<T>(&self, inspect: impl FnOnce(&series::Series) -> T) -> T {
         inspect(&self.shared.series.lock())

@@ -180,6 +180,10 @@ impl SinkState {
         self.kept.iter()
     }
 
+    pub fn take_kept(&mut self) -> Vec<serde_json::Value> {
+        std::mem::take(&mut self.kept).into()
+    }
+
     pub fn reset(&mut self) {
         *self = SinkState::new(self.keep);
     }

@@ -1,6 +1,7 @@
 //! Chunks of log files in the WAL, each with its position ([`FileRef`]).
 //!
-//! Readers derive lines ([`join`]), labels ([`LogFileInfo`], [`FileLabels`]), a [`level`] and the [`otlp`] form.
+//! Readers derive lines ([`split`], [`join`]), labels ([`LogFileInfo`], [`FileLabels`]), a [`level`] and the [`otlp`]
+//! form.
 //!
 //! A pod's names are parsed from its directory name, from the right. If Kubernetes would not allow a name, the path is
 //! shown in hex in the label `invalid`.
@@ -8,9 +9,11 @@
 pub mod join;
 pub mod level;
 pub mod otlp;
+pub mod split;
 
 use crate::cri::Stream;
 use crate::envelope::FileRef;
+use crate::record::Line;
 use std::collections::BTreeMap;
 
 /// The name of the root that holds the container runtime's log files.
@@ -175,16 +178,18 @@ impl FileLabels {
             metadata.push(("filename".into(), source.path.clone()));
         } else {
             self.file(source, &mut labels);
+            labels.extend(stream.map(|stream| ("stream".to_owned(), stream.name().to_owned())));
         }
         let used = |name: &str| [&APP[..], &HOST[..], &RUNTIME[..]].iter().any(|names| names.contains(&name));
         metadata.extend(source.enrichment.iter().filter(|(name, value)| !used(name) && !value.is_empty()).cloned());
-        for (name, value) in &source.written {
-            labels.retain(|(existing, _)| existing != name);
-            metadata.retain(|(existing, _)| existing != name);
-            if !value.is_empty() {
-                labels.push((name.clone(), value.clone()));
-            }
-        }
+        overwrite(&mut labels, &mut metadata, source.written.iter().map(|(name, value)| (&**name, &**value)));
+        (labels, metadata)
+    }
+
+    /// Returns the same as [`FileLabels::of`], with the labels of the line itself.
+    pub fn of_line(&self, line: &Line<'_>) -> (Pairs, Pairs) {
+        let (mut labels, mut metadata) = self.of(&line.source, line.stream);
+        overwrite(&mut labels, &mut metadata, line.labels.iter());
         (labels, metadata)
     }
 
@@ -224,6 +229,17 @@ impl FileLabels {
     }
 }
 
+/// Sets labels, which replace labels and metadata of the same name. An empty value only removes them.
+fn overwrite<'a>(labels: &mut Pairs, metadata: &mut Pairs, written: impl Iterator<Item = (&'a str, &'a str)>) {
+    for (name, value) in written {
+        labels.retain(|(existing, _)| existing != name);
+        metadata.retain(|(existing, _)| existing != name);
+        if !value.is_empty() {
+            labels.push((name.to_owned(), value.to_owned()));
+        }
+    }
+}
+
 /// Returns the start of a path in hex.
 fn hex(path: &str) -> String {
     path.bytes().take(INVALID_BYTES_MAX).map(|b| format!("{b:02x}")).collect()
@@ -245,7 +261,8 @@ mod tests {
         let source = LogFileInfo::new(&file(root, path), &enrichment);
         let config = BTreeMap::from([("job".to_owned(), "syslog".to_owned()), ("env".to_owned(), "prod".to_owned())]);
         let files = BTreeMap::from([("sys".to_owned(), config)]);
-        let (mut labels, metadata) = FileLabels { pods: Vec::new(), files }.of(&source, Some(Stream::Stderr));
+        let (mut labels, metadata) =
+            FileLabels { pods: Vec::new(), files }.of(&source, (root == PODS).then_some(Stream::Stderr));
         labels.sort();
         let text = |pairs: Pairs| pairs.iter().map(|(n, v)| format!("{n}={v}")).collect::<Vec<_>>().join(" ");
         format!("{} | {}", text(labels), text(metadata))

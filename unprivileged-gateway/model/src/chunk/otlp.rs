@@ -1,12 +1,12 @@
 //! Encodes lines of files as OTLP logs requests, for OTLP destinations.
 //!
-//! Lines of one source and stream share a resource, and a request is closed at the receiver's size limit. Attribute
-//! names follow OpenTelemetry's semantic conventions. Invalid UTF-8 becomes U+FFFD, because a string body must be valid
-//! text. The same lines always produce the same bytes.
+//! Lines of one source and stream share a resource, their own labels and metadata become attributes, and a request is
+//! closed at the receiver's size limit. Attribute names follow OpenTelemetry's semantic conventions. Invalid UTF-8
+//! becomes U+FFFD, because a string body must be valid text. The same lines always produce the same bytes.
 
-use super::join::Line;
 use super::{APP, FileLabels, HOST, LogFileInfo, level};
 use crate::cri::Stream;
+use crate::record::Line;
 use crate::wire::{put_bytes, put_varint};
 use std::sync::Arc;
 
@@ -41,10 +41,11 @@ impl Requests {
             self.close_group(labels);
             self.group = Some((line.source.clone(), line.stream));
         }
-        let grown = self.request.len() + self.records.len() + line.text.len().min(line_bytes) + RECORD_OVERHEAD_BYTES;
+        let record = record(line, line_bytes);
+        let own = record.len().max(line.text.len().min(line_bytes) + RECORD_OVERHEAD_BYTES);
+        let grown = self.request.len() + self.records.len() + own;
         let full = if self.items > 0 && grown > max { self.finish(labels) } else { None };
         self.group.get_or_insert_with(|| (line.source.clone(), line.stream));
-        let record = record(line, line_bytes);
         put_bytes(&mut self.records, 2, &record);
         self.items += 1;
         full
@@ -77,9 +78,9 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(kept.len() + RECORD_OVERHEAD_BYTES);
     record.push(1 << 3 | crate::wire::FIXED64);
     record.extend_from_slice(&line.at.to_le_bytes());
-    if let Some(level) = level::detect(&line.text) {
+    if let Some(level) = line.level() {
         record.push(2 << 3 | crate::wire::VARINT);
-        put_varint(&mut record, severity_number(level));
+        put_varint(&mut record, level::severity_number(level));
         put_bytes(&mut record, 3, level.to_ascii_uppercase().as_bytes());
     }
     let mut body = Vec::with_capacity(kept.len() + 8);
@@ -88,19 +89,12 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     if line.cut || kept.len() < text.len() {
         put_bytes(&mut record, 6, &key_value("log.truncated", "true"));
     }
-    record
-}
-
-/// Returns the lowest of the level's four OTLP severity numbers.
-fn severity_number(level: &str) -> u64 {
-    match level {
-        "trace" => 1,
-        "debug" => 5,
-        "warn" => 13,
-        "error" => 17,
-        "fatal" | "critical" => 21,
-        _ => 9,
+    for (name, value) in line.labels.iter().chain(line.metadata.iter()) {
+        put_bytes(&mut record, 6, &key_value(name, value));
     }
+    line.trace_id.iter().for_each(|id| put_bytes(&mut record, 9, id));
+    line.span_id.iter().for_each(|id| put_bytes(&mut record, 10, id));
+    record
 }
 
 fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -> Vec<u8> {
@@ -156,6 +150,7 @@ fn key_value(name: &str, value: &str) -> Vec<u8> {
 mod tests {
     use super::*;
     use crate::envelope::FileRef;
+    use crate::record::Record;
     use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
     use prost::Message;
     use std::borrow::Cow;
@@ -166,7 +161,7 @@ mod tests {
     }
 
     fn line<'a>(source: &Arc<LogFileInfo>, stream: Option<Stream>, at: u64, text: &'a [u8]) -> Line<'a> {
-        Line { source: source.clone(), at, stream, text: Cow::Borrowed(text), cut: false }
+        Line { source: source.clone(), record: Record { at, stream, text: Cow::Borrowed(text), ..Record::default() } }
     }
 
     #[test]

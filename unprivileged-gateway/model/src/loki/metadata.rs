@@ -30,7 +30,7 @@ pub(super) fn name_hash(clean: &[u8]) -> u64 {
 
 /// Appends a pair whose name needs no sanitising.
 pub(super) fn plain_pair(out: &mut Vec<u8>, name: &str, value: &[u8]) -> Pair {
-    let fields = 2 + name.len() + 1 + varint_len(value.len() as u64) + value.len();
+    let fields = 1 + varint_len(name.len() as u64) + name.len() + 1 + varint_len(value.len() as u64) + value.len();
     out.push(len_key(PAIR));
     put_varint(out, fields as u64);
     put_bytes(out, 1, name.as_bytes());

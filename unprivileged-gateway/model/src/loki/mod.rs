@@ -36,6 +36,7 @@ pub use entry::CUT_MARKER;
 pub use label::metadata_name;
 pub use label_table::{JOURNAL, JOURNAL_LABELS, LabelTable};
 pub use resource::is_on_lines;
+pub use severity::level as severity_level;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LineFormat {

@@ -7,8 +7,7 @@
 //! A sender uses few severities, so each is rendered once and then copied.
 
 use super::metadata::{Pair, name_hash, plain_pair};
-
-const LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
+use crate::chunk::level::{LEVELS, of_value};
 
 /// The number of cached severities. There is one slot per severity number, including 0 for unset.
 const SLOTS: usize = 32;
@@ -84,21 +83,12 @@ fn render(slot: &mut Severity, number: i32, text: &[u8]) {
     add("detected_level", level.as_bytes());
 }
 
-/// Returns Loki's name for the level, from the number if it is valid, or else from the texts that Loki recognises.
-pub(crate) fn level(number: i32, text: &[u8]) -> &'static str {
+/// Returns Loki's name for the level, from the number if it is valid, or else from the text.
+pub fn level(number: i32, text: &[u8]) -> &'static str {
     if let 1..=24 = number {
         return LEVELS[(number as usize - 1) / 4];
     }
-    match &text.to_ascii_lowercase()[..] {
-        b"trace" | b"trc" => "trace",
-        b"debug" | b"dbg" => "debug",
-        b"info" | b"inf" | b"information" => "info",
-        b"warn" | b"wrn" | b"warning" => "warn",
-        b"error" | b"err" => "error",
-        b"critical" => "critical",
-        b"fatal" => "fatal",
-        _ => "unknown",
-    }
+    of_value(text).unwrap_or("unknown")
 }
 
 /// The precomputed hashes of the metadata names of the record's own fields.

@@ -11,9 +11,11 @@
 
 mod repair;
 mod shape;
+mod times;
 
 pub use repair::{Repair, repaired};
 pub use shape::{FieldLimit, Shape, occurrences, put_field};
+pub use times::{ORIGINAL_TIME, has_impossible_times, with_possible_times};
 
 use crate::Malformed;
 use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError, is_text};
@@ -32,6 +34,8 @@ pub struct Counts {
     pub items: u32,
     /// Whether a trace or span ID has an invalid length, or a span has no ID; see [`repaired`].
     pub odd_ids: bool,
+    /// The earliest and the latest time of a log record or data point, or zeros if none has a time.
+    pub times: (u64, u64),
 }
 
 /// Checks a whole `Export{Logs,Trace,Metrics}ServiceRequest` and counts its items. Allocates nothing.
@@ -53,9 +57,9 @@ impl RequestKind {
 }
 
 fn check_message(shape: &'static MessageSchema, bytes: &[u8], levels: u32) -> Result<Counts, Malformed> {
-    let mut walk = Walk { stopped: None, odd_ids: false, ids: 0 };
+    let mut walk = Walk { stopped: None, odd_ids: false, ids: 0, times: (u64::MAX, 0) };
     match walk.message(bytes, shape, levels) {
-        Ok(items) => Ok(Counts { items, odd_ids: walk.odd_ids }),
+        Ok(items) => Ok(Counts { items, odd_ids: walk.odd_ids, times: (walk.times.0.wrapping_add(1), walk.times.1) }),
         Err(error) => {
             let (part, address) = walk.stopped.unwrap_or((shape.name, bytes.as_ptr() as usize));
             Err(Malformed { part, what: error.text(), at: address.saturating_sub(bytes.as_ptr() as usize) })
@@ -69,6 +73,8 @@ struct Walk {
     odd_ids: bool,
     /// Bit n is set if field n of the current span holds a non-zero ID.
     ids: u32,
+    /// The earliest time less one, so that 0 is never the earliest, and the latest time.
+    times: (u64, u64),
 }
 
 impl Walk {
@@ -123,6 +129,10 @@ impl Walk {
             }
             (FieldType::Varint | FieldType::Varints, VARINT) => drop(wire::varint(b)?),
             (FieldType::Fixed64 | FieldType::Fixed64s, FIXED64) => drop(wire::fixed64(b)?),
+            (FieldType::Time, FIXED64) => {
+                let time = wire::fixed64(b)?;
+                self.times = (self.times.0.min(time.wrapping_sub(1)), self.times.1.max(time));
+            }
             (FieldType::Fixed32, FIXED32) => drop(wire::fixed32(b)?),
             (FieldType::Varints, LEN) => {
                 let mut packed = wire::bytes(b)?;
@@ -175,6 +185,8 @@ enum FieldType {
     Unknown,
     Varint,
     Fixed64,
+    /// The time of a log record or of a data point.
+    Time,
     Fixed32,
     Text,
     Bytes,
@@ -245,7 +257,9 @@ const fn choice(mut shape: MessageSchema) -> MessageSchema {
     shape
 }
 
-use FieldType::{Bytes, Fixed32 as F32, Fixed64 as F64, Fixed64s as F64s, Id, Message as M, Text, Varint, Varints};
+use FieldType::{
+    Bytes, Fixed32 as F32, Fixed64 as F64, Fixed64s as F64s, Id, Message as M, Text, Time, Varint, Varints,
+};
 
 // opentelemetry.proto.common.v1 and resource.v1
 static ANY_VALUE: MessageSchema = choice(singular(
@@ -282,7 +296,7 @@ static LOG_RECORD: MessageSchema = item(singular(
     shape(
         "LogRecord",
         &[
-            (1, F64),
+            (1, Time),
             (2, Varint),
             (3, Text),
             (5, M(&ANY_VALUE)),
@@ -291,7 +305,7 @@ static LOG_RECORD: MessageSchema = item(singular(
             (8, F32),
             (9, Id(16)),
             (10, Id(8)),
-            (11, F64),
+            (11, Time),
             (12, Text),
         ],
     ),
@@ -357,13 +371,13 @@ static EXPONENTIAL_HISTOGRAM: MessageSchema = shape("ExponentialHistogram", &[(1
 static SUMMARY: MessageSchema = shape("Summary", &[(1, M(&SUMMARY_POINT))]);
 static NUMBER_POINT: MessageSchema = item(shape(
     "NumberDataPoint",
-    &[(2, F64), (3, F64), (4, F64), (5, M(&EXEMPLAR)), (6, F64), (7, M(&KEY_VALUE)), (8, Varint)],
+    &[(2, F64), (3, Time), (4, F64), (5, M(&EXEMPLAR)), (6, F64), (7, M(&KEY_VALUE)), (8, Varint)],
 ));
 static HISTOGRAM_POINT: MessageSchema = item(shape(
     "HistogramDataPoint",
     &[
         (2, F64),
-        (3, F64),
+        (3, Time),
         (4, F64),
         (5, F64),
         (6, F64s),
@@ -380,7 +394,7 @@ static EXPONENTIAL_POINT: MessageSchema = item(shape(
     &[
         (1, M(&KEY_VALUE)),
         (2, F64),
-        (3, F64),
+        (3, Time),
         (4, F64),
         (5, F64),
         (6, Varint),
@@ -397,11 +411,11 @@ static EXPONENTIAL_POINT: MessageSchema = item(shape(
 static BUCKETS: MessageSchema = shape("Buckets", &[(1, Varint), (2, Varints)]);
 static SUMMARY_POINT: MessageSchema = item(shape(
     "SummaryDataPoint",
-    &[(2, F64), (3, F64), (4, F64), (5, F64), (6, M(&QUANTILE)), (7, M(&KEY_VALUE)), (8, Varint)],
+    &[(2, F64), (3, Time), (4, F64), (5, F64), (6, M(&QUANTILE)), (7, M(&KEY_VALUE)), (8, Varint)],
 ));
 static QUANTILE: MessageSchema = shape("ValueAtQuantile", &[(1, F64), (2, F64)]);
 static EXEMPLAR: MessageSchema =
-    shape("Exemplar", &[(2, F64), (3, F64), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
+    shape("Exemplar", &[(2, F64), (3, Time), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
 
 /// Merges the duplicate singular fields of a log record. This is slow, but no known encoder produces such fields.
 pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {

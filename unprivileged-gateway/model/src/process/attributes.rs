@@ -124,7 +124,7 @@ pub(super) fn without(
 }
 
 /// Appends a string attribute as the field `number`.
-pub(super) fn append(message: &mut Vec<u8>, number: u8, name: &str, value: &str) {
+pub(crate) fn append(message: &mut Vec<u8>, number: u8, name: &str, value: &str) {
     let mut pair = Vec::with_capacity(name.len() + value.len() + 16);
     put(&mut pair, name, value);
     // `put` writes it as field 1.

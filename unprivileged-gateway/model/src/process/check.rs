@@ -1,8 +1,10 @@
 //! Compiles stages and collects their errors with key and hint. Also holds the checks that several kinds share.
 
+use super::condition::{Quantity, Test};
 use super::field::{Conditions, Field};
 use super::kinds::{self, Name};
-use super::{CompiledStage, Pairs, Stage, StageSignal};
+use super::{Action, CompiledStage, Condition, FieldConditions, Pairs, Stage, StageSignal};
+use crate::parse::{Parser, Settings};
 use crate::relabel::Budget;
 
 /// The maximum total size of the names and values that one stage writes.
@@ -21,49 +23,103 @@ pub struct StageError {
 
 pub(super) fn compile(stages: &[Stage]) -> Result<Vec<CompiledStage>, Vec<StageError>> {
     let (mut errors, mut budget) = (Vec::new(), Budget::default());
-    let compiled = stages.iter().enumerate().map(|(at, stage)| {
-        let mut check = StageValidator { at, stage, errors: &mut errors, budget: &mut budget };
+    let compiled = stages.iter().enumerate().filter_map(|(at, stage)| {
+        let mut check = StageValidator { at, stages, errors: &mut errors, budget: &mut budget };
         let selector = check.conditions("where", &stage.selector);
-        CompiledStage {
-            name: stage.name.clone(),
-            signal: stage.signal,
-            selector,
-            kind: kinds::compile(&stage.action, &mut check),
-        }
+        let writes_labels = match &stage.action {
+            Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_) => true,
+            Action::Redact(pairs, _) => pairs.iter().any(|(name, _)| name != "line"),
+            Action::Parse(_) | Action::Drop(_) | Action::Sample(_) => false,
+        };
+        let kind = kinds::compile(&stage.action, &mut check)?;
+        Some(CompiledStage { name: stage.name.as_str().into(), signal: stage.signal, selector, kind, writes_labels })
     });
     let compiled: Vec<CompiledStage> = compiled.collect();
     if errors.is_empty() { Ok(compiled) } else { Err(errors) }
 }
 
+/// Returns the names that the stages for logs read, other than `line` and `level`.
+pub(super) fn matched_fields(stages: &[Stage]) -> Vec<String> {
+    let mut names = Vec::new();
+    for stage in stages.iter().filter(|stage| stage.signal == StageSignal::Logs) {
+        names.extend(stage.selector.iter().map(|(name, _)| name));
+        match &stage.action {
+            Action::Drop(conditions) => names.extend(conditions.iter().map(|(name, _)| name)),
+            Action::Parse(settings) => names.extend(&settings.source),
+            _ => {}
+        }
+    }
+    names.into_iter().filter(|name| matches!(Field::new(name), Field::Attribute { .. })).cloned().collect()
+}
+
 pub(super) struct StageValidator<'a> {
     at: usize,
-    stage: &'a Stage,
+    stages: &'a [Stage],
     errors: &'a mut Vec<StageError>,
     /// Bounds the size of the compiled expressions of all stages together.
     pub(super) budget: &'a mut Budget,
 }
 
-impl StageValidator<'_> {
+impl<'a> StageValidator<'a> {
+    fn stage(&self) -> &'a Stage {
+        &self.stages[self.at]
+    }
+
+    pub(super) fn signal(&self) -> StageSignal {
+        self.stage().signal
+    }
+
+    /// Whether an earlier stage may have copied text out of the line.
+    pub(super) fn follows_parser(&self) -> bool {
+        self.stages[..self.at].iter().any(|stage| matches!(stage.action, Action::Parse(_)))
+    }
+
     pub(super) fn error(&mut self, path: &str, why: impl Into<String>, help: impl Into<String>) {
         self.errors.push(StageError { at: self.at, path: path.to_owned(), why: why.into(), help: help.into() });
     }
 
-    pub(super) fn conditions(&mut self, key: &str, pairs: &Pairs) -> Conditions {
-        let mut conditions = Conditions::default();
-        for (name, expression) in pairs {
+    pub(super) fn conditions(&mut self, key: &str, conditions: &FieldConditions) -> Conditions {
+        let mut tests = Vec::new();
+        for (name, condition) in conditions {
             let path = format!("{key}.{name}");
-            if let Some(field) = self.field(&path, name)
-                && let Err(why) = conditions.add(field, expression, self.budget)
-            {
-                self.invalid_regex(&path, expression, &why);
+            let Some(field) = self.field(&path, name) else { continue };
+            if *condition == Condition::default() {
+                self.error(&path, "has no condition", "write a regex, or a comparison such as `{ ge: 500 }`");
+            }
+            for (expression, is_negated) in [(&condition.matches, false), (&condition.not, true)] {
+                let Some(expression) = expression else { continue };
+                match Test::expression(expression, field == Field::Line, self.budget) {
+                    Ok(test) => tests.push((field.clone(), if is_negated { Test::Not(Box::new(test)) } else { test })),
+                    Err(why) => self.invalid_regex(&path, expression, &why),
+                }
+            }
+            for (comparison, bound) in &condition.bounds {
+                match Quantity::read(bound) {
+                    Some(bound) => tests.push((field.clone(), Test::Compare(*comparison, bound))),
+                    None => {
+                        let why = format!("is compared with `{bound:.60}`, which is not a number");
+                        self.error(&path, why, "write a number such as 500 or 0.5, or a duration such as 250ms");
+                    }
+                }
             }
         }
-        conditions
+        Conditions(tests)
+    }
+
+    /// Compiles a parser that also provides the fields which later stages refer to.
+    pub(super) fn parser(&mut self, settings: &Settings) -> Option<Parser> {
+        let matched = matched_fields(&self.stages[self.at + 1..]);
+        let errors = match Parser::new(&self.stage().name, settings, &matched, self.budget) {
+            Ok(parser) => return Some(parser),
+            Err(errors) => errors,
+        };
+        errors.into_iter().for_each(|error| self.error(&format!("parse.{}", error.path), error.why, error.help));
+        None
     }
 
     /// Parses a field name. Records an error and returns `None` if the stage's signal has no such field.
     pub(super) fn field(&mut self, path: &str, name: &str) -> Option<Field> {
-        let (field, signal) = (Field::new(name), self.stage.signal);
+        let (field, signal) = (Field::new(name), self.signal());
         if field.is_of(signal) {
             return Some(field);
         }
@@ -84,7 +140,7 @@ impl StageValidator<'_> {
 
     /// Validates the names that `set`, `delete` or `rename` writes.
     pub(super) fn written_names(&mut self, pairs: &Pairs) -> Vec<Name> {
-        let key = self.stage.action.name();
+        let key = self.stage().action.name();
         if pairs.is_empty() {
             self.error(key, "is empty", "specify an attribute or a label");
         }
@@ -94,22 +150,14 @@ impl StageValidator<'_> {
         if pairs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > WRITTEN_BYTES_MAX {
             self.error(key, "writes more than 4 KiB to each record", "use fewer or shorter names and values");
         }
-        self.selects_whole_files();
         pairs.iter().map(|(name, value)| Name::new(name, value)).collect()
     }
 
-    /// All lines of a file share their labels, so a stage that writes labels cannot select single lines.
-    pub(super) fn selects_whole_files(&mut self) {
-        let stage = self.stage;
-        if stage.signal != StageSignal::Logs {
-            return;
-        }
-        for (name, _) in stage.selector.iter().filter(|(name, _)| ["line", "level", "stream"].contains(&name.as_str()))
-        {
-            let why = format!(
-                "cannot be used with `{}`, because all lines of a file share their labels",
-                stage.action.name()
-            );
+    /// Lines are joined before any stage runs, so a stage that says how cannot select single lines.
+    pub(super) fn selects_whole_files(&mut self, key: &str) {
+        let is_of_line = |name: &&String| ["line", "level", "stream"].contains(&name.as_str());
+        for name in self.stage().selector.iter().map(|(name, _)| name).filter(is_of_line) {
+            let why = format!("cannot be used with `{key}`, because lines are joined before the stages see them");
             self.error(&format!("where.{name}"), why, "select by namespace, pod, container, app or another label");
         }
     }

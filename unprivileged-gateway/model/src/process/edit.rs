@@ -30,7 +30,7 @@ impl From<EncodeError> for EditError {
 }
 
 #[derive(Debug)]
-pub(super) enum FieldEdit {
+pub(crate) enum FieldEdit {
     Keep,
     Drop,
     /// Replaces the field's content.
@@ -48,7 +48,7 @@ impl From<Option<Vec<u8>>> for FieldEdit {
 }
 
 /// Calls the visitor for each length-delimited field, and keeps other fields. Returns `None` if nothing changes.
-pub(super) fn edit<'a>(
+pub(crate) fn edit<'a>(
     message: &'a [u8],
     mut visit: impl FnMut(u8, &'a [u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<Option<Vec<u8>>, EditError> {

@@ -3,7 +3,7 @@
 //! Kubernetes metadata has a label name and an attribute name, and either matches both. A missing field is empty.
 
 use super::StageSignal;
-use crate::relabel::{Budget, Pattern, Search};
+use super::condition::Test;
 use std::borrow::Cow;
 
 /// The label name and the attribute name of each field that has both.
@@ -66,49 +66,34 @@ impl Field {
         }
     }
 
+    /// Returns the names of the attribute that this field refers to, if it is one.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let names = match self {
+            Field::Attribute { attribute, alias, .. } => [Some(attribute.as_str()), *alias],
+            _ => [None, None],
+        };
+        names.into_iter().flatten()
+    }
+
     /// Whether this field refers to the attribute with this name.
     pub(super) fn is(&self, name: &[u8]) -> bool {
-        match self {
-            Field::Attribute { attribute, alias, .. } => {
-                attribute.as_bytes() == name || alias.is_some_and(|alias| alias.as_bytes() == name)
-            }
-            _ => false,
-        }
+        self.names().any(|own| own.as_bytes() == name)
     }
 }
 
-#[derive(Clone, Debug)]
-enum Expression {
-    /// Matches the whole value.
-    Whole(Pattern),
-    /// Matches anywhere in the value.
-    Within(Search),
-}
-
-/// Fields with the expressions that they must match. An empty list matches every record.
+/// Fields with the tests that they must pass. An empty list matches every record.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Conditions(Vec<(Field, Expression)>);
+pub(super) struct Conditions(pub(super) Vec<(Field, Test)>);
 
 impl Conditions {
-    /// Adds a condition. The error is phrased to follow the expression, as in `has ...`.
-    pub(super) fn add(&mut self, field: Field, expression: &str, budget: &mut Budget) -> Result<(), String> {
-        let expression = match field {
-            Field::Line => Expression::Within(Search::new(expression, budget)?),
-            _ => Expression::Whole(Pattern::new(expression, budget)?),
-        };
-        self.0.push((field, expression));
-        Ok(())
+    pub(super) fn fields(&self) -> impl Iterator<Item = &Field> {
+        self.0.iter().map(|(field, _)| field)
     }
 
     /// Whether all conditions match. `get` is called for a field only if the preceding conditions matched.
     pub(super) fn pass<'a, E>(&self, mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>) -> Result<bool, E> {
-        for (field, expression) in &self.0 {
-            let value = get(field)?;
-            let matches = match expression {
-                Expression::Within(search) => search.is_match(&value),
-                Expression::Whole(pattern) => pattern.is_match(&String::from_utf8_lossy(&value)),
-            };
-            if !matches {
+        for (field, test) in &self.0 {
+            if !test.holds(&get(field)?) {
                 return Ok(false);
             }
         }

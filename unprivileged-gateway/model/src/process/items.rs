@@ -7,6 +7,7 @@ use super::StageSignal;
 use super::attributes::{get, text_of};
 use super::edit::{EditError, FieldEdit, all, edit, edit_each, last};
 use super::field::Field;
+use super::lifted::MATCHED_FIELD;
 use crate::loki::severity::level;
 use crate::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
@@ -49,15 +50,20 @@ impl<'a> RecordView<'a> {
             Field::Name if self.signal == StageSignal::Metrics => last(self.metric, 1).into(),
             Field::Name => last(self.content, 5).into(),
             Field::Level => severity(self.content)?.as_bytes().into(),
-            Field::Attribute { attribute, alias, .. } => {
-                for name in [Some(attribute.as_str()), *alias].into_iter().flatten() {
+            Field::Attribute { attribute, .. } => {
+                for name in field.names() {
                     if let Some(value) = self.attribute(name)? {
                         return Ok(value);
                     }
                 }
-                Cow::Borrowed(&[])
+                let is_log = self.signal == StageSignal::Logs;
+                if is_log { get(self.content, MATCHED_FIELD, attribute)?.unwrap_or_default() } else { Cow::default() }
             }
         })
+    }
+
+    pub(super) fn is_from_journal(&self) -> Result<bool, EditError> {
+        Ok(get(self.shared.resource, 1, crate::loki::JOURNAL)?.is_some())
     }
 
     /// Looks up an attribute in the record, its scope, its resource and the enrichment, in that order.

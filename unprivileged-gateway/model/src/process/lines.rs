@@ -1,313 +1,318 @@
-//! Applies the stages to chunks of log files.
+//! Applies a file's parser and the stages to its records.
 //!
-//! A changed chunk keeps its range in the file ([`crate::envelope::FileRef::len`]), and [`ProcessedLines::labels`]
-//! apply to all its lines. Partial CRI records (`P`) are matched as one line and written back as the same number of
-//! records. If a chunk ends within a line, the decision to keep or drop it also applies to the rest
-//! ([`ContinuedLines`]).
+//! Most stages that write labels give the same result for all records of a file. [`FileRules`] computes that result
+//! once, and it is stored with the frame. Only a stage that depends on the record, or that concerns one of the record's
+//! own fields, runs again for each record.
 //!
-//! Limitation: a secret that spans two chunks is not redacted.
+//! Invariant: a name is looked up in the record's labels, the file's labels, the record's metadata and its other
+//! fields, in this order. The text of a line can therefore not hide the namespace that it comes from.
 
-use super::edit::EditError;
 use super::field::{Conditions, Field};
-use super::{CompiledStage, DropCounts, Pairs, StagePipeline, StageSignal, add};
-use crate::chunk::level;
-use crate::cri::{self, Stream};
+use super::{CompiledStage, Pairs, StagePipeline, StageSignal, Tally};
+use crate::chunk::split::Wrapping;
+use crate::cri::Stream;
+use crate::parse::time::Reference;
+use crate::parse::{Failure, Parsed, Parser};
+use crate::record::assemble::{AssemblyRules, stream_index};
+use crate::record::multiline::Multiline;
+use crate::record::{Fields, Record};
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::convert::Infallible;
-use std::ops::Range;
+use xxhash_rust::xxh3::xxh3_64;
 
+/// The file whose records are processed.
 #[derive(Clone, Copy, Debug)]
-pub struct FileChunk<'a> {
-    pub raw: &'a [u8],
-    /// The file offset of the first byte.
-    pub offset: u64,
+pub struct FileSource<'a> {
     /// Whether its lines are a container runtime's records.
     pub is_pods: bool,
-    /// The labels and metadata of the chunk's lines.
+    /// The labels and metadata that all its records share.
     pub known: &'a [(String, String)],
-    /// The decisions carried over from the previous chunk.
-    pub open: ContinuedLines,
+    pub parser: Option<&'a Parser>,
+    /// Whether the pod's annotation has chosen the parser. Its fields then cannot replace the file's labels.
+    pub is_annotated: bool,
 }
 
-/// The decisions for lines that continue in the next chunk: an unterminated line, and a partial line per CRI stream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ContinuedLines {
-    raw: Option<LineDecision>,
-    parts: [Option<LineDecision>; 2],
+/// Everything that applies to the records of one file at one time.
+pub struct FileRules<'a> {
+    pipeline: &'a StagePipeline,
+    source: FileSource<'a>,
+    stages: Vec<FileStage<'a>>,
+    /// The file's labels after the last stage.
+    after: Pairs,
+    /// The labels that the stages set on all records; an empty value removes a label.
+    written: Pairs,
+    /// The parser that says how lines are joined.
+    joining: Option<&'a Parser>,
+    /// Identifies the namespace or the set of files, which has its own limit of label values.
+    scope: u64,
 }
 
-impl ContinuedLines {
-    /// Returns the state for the next file after a rotation, in which an unterminated line does not continue.
-    pub fn after_rotation(self) -> ContinuedLines {
-        ContinuedLines { raw: None, ..self }
+struct FileStage<'a> {
+    stage: &'a CompiledStage,
+    /// The file's labels before this stage.
+    labels: Pairs,
+    /// Whether `where` selects the file, or `None` if that depends on the record.
+    is_selected: Option<bool>,
+    /// A decision of the stage that is the same for all records of a stream.
+    is_stream_kept: [OnceCell<bool>; 3],
+}
+
+/// A record while the stages work on it.
+#[derive(Debug)]
+pub struct Draft<'a> {
+    pub record: Record<'a>,
+    /// The file offset of the record.
+    pub offset: u64,
+    /// The time that the record had before it was parsed.
+    pub reference: Reference,
+    pub own_time: Option<u64>,
+    /// Whether a parser has looked for the record's own time.
+    pub wants_time: bool,
+    /// The parsed fields that are not stored.
+    pub(super) matched: Fields<'static>,
+}
+
+impl<'a> Draft<'a> {
+    #[inline]
+    pub fn new(record: Record<'a>, offset: u64, received_at: u64) -> Draft<'a> {
+        let reference = Reference { at: record.at, is_of_writing: record.stream.is_some(), received_at };
+        Draft { record, offset, reference, own_time: None, wants_time: false, matched: Fields::default() }
     }
 
-    /// Whether no line continues.
-    pub fn is_none(&self) -> bool {
-        *self == ContinuedLines::default()
+    /// Takes over what a parser has read.
+    #[inline]
+    pub(super) fn merge(&mut self, parser: &Parser, parsed: Parsed, tally: &mut Tally) {
+        let record = &mut self.record;
+        parsed.failure.into_iter().for_each(|failure| tally.fail(parser.name(), failure));
+        record.parsed_level = parsed.level.or(record.parsed_level);
+        record.trace_id = parsed.trace_id.or(record.trace_id);
+        record.span_id = parsed.span_id.or(record.span_id);
+        if let Some(line) = parsed.line {
+            // The level may stand in the part of the line that is removed.
+            record.parsed_level = record.level();
+            record.text = Cow::Owned(line);
+        }
+        self.own_time = parsed.at.or(self.own_time);
+        self.wants_time |= parser.reads_time();
+        record.labels.extend(parsed.labels);
+        record.metadata.extend(parsed.metadata);
+        self.matched.extend(parsed.matched);
     }
 }
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LineDecision {
-    Kept,
-    /// The stage with this index dropped the line.
-    Dropped(usize),
-}
-
-#[derive(Debug, Default, PartialEq)]
-pub struct ProcessedLines {
-    /// The new content, or `None` if it is unchanged. It is empty if all lines were dropped.
-    pub body: Option<Vec<u8>>,
-    /// The labels that the stages set on all lines; an empty value removes a label.
-    pub labels: Pairs,
-    pub dropped: DropCounts,
-    pub open: ContinuedLines,
-}
-
-/// One physical line of the chunk: a full or partial CRI record, or a plain line.
-#[derive(Clone, Debug)]
-struct Record {
-    /// The range including the line ending.
-    whole: Range<usize>,
-    /// The range of the content.
-    text: Range<usize>,
-}
-
-/// A range of the chunk and its replacement.
-type Edit = (Range<usize>, Vec<u8>);
 
 impl StagePipeline {
-    /// Applies the stages for logs to a chunk. Fails if the replacements would exceed `max` bytes.
-    pub fn lines(&self, chunk: &FileChunk<'_>, max: usize) -> Result<ProcessedLines, EditError> {
-        let (views, labels) = self.labels_by_stage(chunk.known);
-        let mut context = LineProcessor {
-            pipeline: self,
-            chunk,
-            views,
-            max,
-            edits: Vec::new(),
-            result: ProcessedLines::default(),
-            is_stream_kept: vec![Default::default(); self.stages.len()],
-            replaced_bytes: 0,
-        };
-        context.read()?;
-        let LineProcessor { mut edits, mut result, .. } = context;
-        result.labels = labels;
-        if !edits.is_empty() {
-            edits.sort_by_key(|(range, _)| range.start);
-            let (mut out, mut copied) = (Vec::with_capacity(chunk.raw.len()), 0);
-            for (range, new) in edits {
-                out.extend_from_slice(chunk.raw.get(copied..range.start).unwrap_or_default());
-                out.extend_from_slice(&new);
-                copied = range.end;
-            }
-            out.extend_from_slice(chunk.raw.get(copied..).unwrap_or_default());
-            result.body = Some(out);
-        }
-        Ok(result)
-    }
-
-    /// Returns the file's labels as each stage sees them, and the combined changes of all stages.
-    fn labels_by_stage(&self, labels: &[(String, String)]) -> (Vec<Pairs>, Pairs) {
-        let (mut current, mut written) = (labels.to_vec(), Pairs::new());
-        let mut views = Vec::with_capacity(self.stages.len());
-        for stage in &self.stages {
-            views.push(current.clone());
-            if stage.signal != StageSignal::Logs {
-                continue;
-            }
-            for (name, value) in stage.file_labels(&current) {
+    /// Prepares the stages for logs for one file.
+    pub fn for_file<'a>(&'a self, source: FileSource<'a>) -> FileRules<'a> {
+        let (mut current, mut written) = (source.known.to_vec(), Pairs::new());
+        let (mut stages, mut has_fields) = (Vec::new(), source.parser.is_some());
+        let mut joining = None;
+        for stage in self.stages(StageSignal::Logs) {
+            let value = |field: &Field| file_label(&current, field).map(|(_, value)| value);
+            let is_of_file = |field: &Field| {
+                matches!(field, Field::Attribute { .. })
+                    && !field.is(b"stream")
+                    && (!has_fields || value(field).is_some())
+            };
+            let get = |field: &Field| Ok::<_, Infallible>(value(field).unwrap_or_default().as_bytes().into());
+            let selects_file = stage.selector.pass(get) == Ok(true);
+            let is_selected = stage.selector.fields().all(is_of_file).then_some(selects_file);
+            let parser = stage.kind.parser();
+            joining = joining.or(parser.filter(|parser| selects_file && parser.multiline().is_some()));
+            has_fields |=
+                is_selected != Some(false) && parser.is_some() || is_selected.is_none() && stage.writes_labels;
+            stages.push(FileStage { stage, labels: current.clone(), is_selected, is_stream_kept: Default::default() });
+            for (name, value) in if is_selected == Some(true) { stage.kind.labels(&current) } else { Pairs::new() } {
                 for pairs in [&mut current, &mut written] {
                     pairs.retain(|(existing, _)| *existing != name);
                     pairs.push((name.clone(), value.clone()));
                 }
             }
         }
-        (views, written)
+        let joining = if source.is_annotated { source.parser } else { joining.or(source.parser) };
+        let scope =
+            ["namespace", "job"].into_iter().find_map(|name| source.known.iter().find(|(found, _)| found == name));
+        let scope = scope.map_or(0, |(_, value)| xxh3_64(value.as_bytes()));
+        FileRules { pipeline: self, source, stages, after: current, written, joining, scope }
+    }
+}
+
+impl<'a> FileRules<'a> {
+    pub fn assembly(&self) -> AssemblyRules<'a> {
+        let is_pods = self.source.is_pods;
+        let wrapping = match self.source.parser {
+            Some(parser) if parser.settings().unwrap => Wrapping::Any { is_pods },
+            _ if is_pods => Wrapping::Cri,
+            _ => Wrapping::None,
+        };
+        AssemblyRules { wrapping, multiline: self.multiline() }
+    }
+
+    /// Returns the labels to store with a frame: `chosen`, overridden by those that the stages set on all records.
+    pub fn labels_over(&self, chosen: &[(String, String)]) -> Pairs {
+        let kept = chosen.iter().filter(|(name, _)| self.written.iter().all(|(written, _)| written != name));
+        kept.chain(&self.written).cloned().collect()
+    }
+
+    pub(super) fn multiline(&self) -> Option<&'a Multiline> {
+        self.joining.and_then(Parser::multiline)
+    }
+
+    /// Returns the parser that joins lines, or else the source's. Without one, each line is a record as it is.
+    pub(super) fn joining(&self) -> Option<&'a Parser> {
+        self.joining
+    }
+
+    /// Whether a parser may give the records a time, a stream or a text that the lines of the file do not show.
+    pub(super) fn has_parser(&self) -> bool {
+        let parses = |stage: &FileStage<'_>| stage.is_selected != Some(false) && stage.stage.kind.parser().is_some();
+        self.joining.is_some() || self.stages.iter().any(parses)
+    }
+
+    /// Applies the parser and the stages. Returns `false` if a stage drops the record.
+    #[inline]
+    pub fn apply(&self, draft: &mut Draft<'_>, tally: &mut Tally) -> bool {
+        if let Some(parser) = self.source.parser.filter(|parser| parser.reads_fields()) {
+            draft.merge(parser, parser.parse(&draft.record.text, draft.reference), tally);
+            if self.source.is_annotated {
+                self.protect_file_labels(&mut draft.record);
+            }
+        }
+        for (at, FileStage { stage, labels, is_selected, is_stream_kept }) in self.stages.iter().enumerate() {
+            let is_stream_kept = &is_stream_kept[stream_index(draft.record.stream)];
+            let mut line = LineView { draft, labels, is_stream_kept, tally };
+            let has_own_labels = !line.draft.record.labels.is_empty();
+            if !is_selected.filter(|_| !has_own_labels).unwrap_or_else(|| line.matches(&stage.selector)) {
+                continue;
+            }
+            if let LineEdit::Drop = stage.kind.line(&mut line) {
+                tally.count_drops(&stage.name, 1);
+                return false;
+            }
+            let record = &line.draft.record;
+            let concerns_own =
+                || record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| stage.kind.concerns(name));
+            if stage.writes_labels && (*is_selected != Some(true) || concerns_own()) {
+                let changes = stage.kind.labels(&line.all_labels());
+                let shared = self.stages.get(at + 1).map_or(&self.after, |next| &next.labels);
+                write_labels(&mut draft.record, changes, shared);
+            }
+        }
+        if !draft.record.labels.is_empty() {
+            self.limit_label_values(draft, tally);
+        }
+        true
+    }
+
+    /// Keeps a field that has the name of one of the file's labels as metadata, with the suffix that Loki uses.
+    fn protect_file_labels(&self, record: &mut Record<'_>) {
+        let is_taken = |name: &str| name == "stream" || file_label(self.source.known, &Field::new(name)).is_some();
+        let own = record.labels.iter().chain(record.metadata.iter());
+        for (name, value) in owned(own.filter(|(name, _)| is_taken(name))) {
+            record.labels.remove(name.as_bytes());
+            record.metadata.remove(name.as_bytes());
+            record.metadata.set(format!("{name}_extracted").as_bytes(), value.as_bytes());
+        }
+    }
+
+    /// Turns a label into metadata if it has too many values.
+    fn limit_label_values(&self, draft: &mut Draft<'_>, tally: &mut Tally) {
+        let (record, values) = (&mut draft.record, &self.pipeline.label_values);
+        let is_refused = |(name, value): &(&[u8], &[u8])| !values.admit(self.scope, name, value, tally.now);
+        if !record.labels.pairs().any(|pair| is_refused(&pair)) {
+            return;
+        }
+        let refused = record.labels.pairs().filter(is_refused).map(|(name, value)| (name.to_vec(), value.to_vec()));
+        for (name, value) in refused.collect::<Vec<_>>() {
+            record.labels.remove(&name);
+            record.metadata.set(&name, &value);
+            tally.fail(values.name(), Failure::LabelValues);
+        }
+    }
+}
+
+fn owned<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Pairs {
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+/// Applies a stage's changes to one record. `shared` holds the file's labels after the stage.
+fn write_labels(record: &mut Record<'_>, changes: Pairs, shared: &[(String, String)]) {
+    // Metadata stays metadata when it is renamed.
+    let removed = changes.iter().filter(|(_, value)| value.is_empty());
+    let renamed: Vec<Vec<u8>> =
+        removed.filter_map(|(name, _)| Some(record.metadata.get(name.as_bytes())?.into())).collect();
+    for (name, value) in &changes {
+        let shared = shared.iter().find(|(found, _)| found == name).map_or("", |(_, value)| value);
+        let is_shared = shared == value;
+        let (name, value) = (name.as_bytes(), value.as_bytes());
+        let is_metadata = record.metadata.get(name).is_some() || renamed.iter().any(|old| old == value);
+        record.labels.remove(name);
+        record.metadata.remove(name);
+        match () {
+            () if is_shared => {}
+            () if is_metadata && !value.is_empty() => record.metadata.set(name, value),
+            () => record.labels.set(name, value),
+        }
     }
 }
 
 /// Finds the name and value of a field among a file's labels.
 pub(super) fn file_label<'a>(pairs: &'a [(String, String)], field: &Field) -> Option<(&'a str, &'a str)> {
-    let Field::Attribute { attribute, alias, .. } = field else { return None };
-    let names = [Some(attribute.as_str()), *alias];
     let find =
         |name| pairs.iter().find(|(found, _)| found == name).map(|(name, value)| (name.as_str(), value.as_str()));
-    names.into_iter().flatten().find_map(find)
+    field.names().find_map(find)
 }
 
-impl CompiledStage {
-    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
-        let value = |field: &Field| file_label(labels, field).map_or("", |(_, value)| value).as_bytes();
-        let is_selected = self.selector.pass(|field| Ok::<_, Infallible>(value(field).into())) == Ok(true);
-        if is_selected { self.kind.file_labels(labels) } else { Pairs::new() }
-    }
+/// One record as a stage sees it.
+pub(super) struct LineView<'v, 'a> {
+    pub(super) draft: &'v mut Draft<'a>,
+    /// The file's labels and metadata.
+    labels: &'v [(String, String)],
+    /// Caches a decision that is the same for all records of this stream that have no fields.
+    pub(super) is_stream_kept: &'v OnceCell<bool>,
+    pub(super) tally: &'v mut Tally,
 }
 
-/// One line as a stage sees it.
-pub(super) struct LineView<'a> {
-    pub(super) text: &'a [u8],
-    pub(super) stream: Option<Stream>,
-    /// The file offset of the line.
-    pub(super) offset: u64,
-    pub(super) labels: &'a [(String, String)],
-    /// Caches a decision that is the same for all lines of this stream in the chunk.
-    pub(super) is_stream_kept: &'a OnceCell<bool>,
-    /// The maximum length of a replacement.
-    pub(super) max: usize,
-}
-
-impl LineView<'_> {
-    pub(super) fn matches(&self, conditions: &Conditions) -> bool {
-        let value = |field: &Field| match field {
-            Field::Line => self.text,
-            Field::Level => level::detect(self.text).unwrap_or_default().as_bytes(),
-            field if field.is(b"stream") => self.stream.map_or("", Stream::name).as_bytes(),
-            field => file_label(self.labels, field).map_or("", |(_, value)| value).as_bytes(),
+impl LineView<'_, '_> {
+    pub(super) fn get(&self, field: &Field) -> &[u8] {
+        let Draft { record, matched, .. } = &*self.draft;
+        fn own<'f>(fields: &'f Fields<'_>, field: &Field) -> Option<&'f [u8]> {
+            field.names().find_map(|name| fields.get(name.as_bytes()))
+        }
+        let shared = || match field.is(b"stream") {
+            true => record.stream.map(Stream::name),
+            false => file_label(self.labels, field).map(|(_, value)| value).filter(|value| !value.is_empty()),
         };
-        conditions.pass(|field| Ok::<_, Infallible>(value(field).into())) == Ok(true)
+        match field {
+            Field::Line => &record.text,
+            Field::Level => record.level().unwrap_or_default().as_bytes(),
+            _ => {
+                let label = own(&record.labels, field).or_else(|| shared().map(str::as_bytes));
+                label.or_else(|| own(&record.metadata, field)).or_else(|| own(matched, field)).unwrap_or_default()
+            }
+        }
+    }
+
+    pub(super) fn matches(&self, conditions: &Conditions) -> bool {
+        conditions.pass(|field| Ok::<_, Infallible>(self.get(field).into())) == Ok(true)
+    }
+
+    /// Returns the labels and metadata of the record and of its file, each name once.
+    pub(super) fn all_labels(&self) -> Pairs {
+        let record = &self.draft.record;
+        let shared = self.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut all = Pairs::new();
+        for (name, value) in record.labels.iter().chain(record.metadata.iter()).chain(shared) {
+            if all.iter().all(|(existing, _)| existing != name) {
+                all.push((name.to_owned(), value.to_owned()));
+            }
+        }
+        all
     }
 }
 
-/// The effect of one stage on one line.
+/// The effect of one stage on one record, besides the changes that it makes.
 pub(super) enum LineEdit {
     Keep,
-    Replace(Vec<u8>),
     Drop,
-}
-
-struct LineProcessor<'a> {
-    pipeline: &'a StagePipeline,
-    chunk: &'a FileChunk<'a>,
-    /// The labels and metadata that each stage sees.
-    views: Vec<Pairs>,
-    max: usize,
-    edits: Vec<Edit>,
-    result: ProcessedLines,
-    /// The cached decisions of each stage for stdout, stderr and lines without a stream.
-    is_stream_kept: Vec<[OnceCell<bool>; 3]>,
-    /// The total size of the replacements.
-    replaced_bytes: usize,
-}
-
-impl LineProcessor<'_> {
-    fn read(&mut self) -> Result<(), EditError> {
-        let (raw, mut open) = (self.chunk.raw, self.chunk.open);
-        let mut waiting: [Vec<Record>; 2] = Default::default();
-        let mut at = 0;
-        while at < raw.len() {
-            let rest = raw.get(at..).unwrap_or_default();
-            let end = memchr::memchr(b'\n', rest);
-            let whole = at..at + end.map_or(rest.len(), |end| end + 1);
-            at = whole.end;
-            let mut text = whole.start..whole.end - usize::from(end.is_some());
-            if end.is_some() && raw.get(text.clone()).is_some_and(|text| text.ends_with(b"\r")) {
-                text.end -= 1;
-            }
-            if let Some(decision) = open.raw {
-                // This is the rest of a line that began in the previous chunk.
-                self.decide(&[Record { whole, text }], None, Some(decision))?;
-                open.raw = Some(decision).filter(|_| end.is_none());
-                continue;
-            }
-            let line = raw.get(text.clone()).unwrap_or_default();
-            let record = if self.chunk.is_pods { cri::parse(line) } else { None };
-            let Some(record) = record else {
-                let decision = self.decide(&[Record { whole, text }], None, None)?;
-                open.raw = Some(decision).filter(|_| end.is_none());
-                continue;
-            };
-            text.start = text.end - record.content.len();
-            let stream = record.stream as usize;
-            waiting[stream].push(Record { whole, text });
-            if end.is_none() || !record.partial {
-                let records = std::mem::take(&mut waiting[stream]);
-                let decision = self.decide(&records, Some(record.stream), open.parts[stream].take())?;
-                open.raw = Some(decision).filter(|_| end.is_none());
-            }
-        }
-        for (stream, records) in [Stream::Stdout, Stream::Stderr].into_iter().zip(&waiting) {
-            if !records.is_empty() {
-                let before = open.parts[stream as usize];
-                open.parts[stream as usize] = Some(self.decide(records, Some(stream), before)?);
-            }
-        }
-        self.result.open = open;
-        Ok(())
-    }
-
-    /// Applies the stages to one logical line, which consists of one or more records.
-    fn decide(
-        &mut self,
-        records: &[Record],
-        stream: Option<Stream>,
-        before: Option<LineDecision>,
-    ) -> Result<LineDecision, EditError> {
-        let raw = self.chunk.raw;
-        let slice = |range: &Range<usize>| raw.get(range.clone()).unwrap_or_default();
-        let text: Cow<'_, [u8]> = match records {
-            [only] => Cow::Borrowed(slice(&only.text)),
-            several => Cow::Owned(several.iter().flat_map(|record| slice(&record.text)).copied().collect()),
-        };
-        let offset = records.first().map_or(0, |record| record.whole.start) as u64;
-        let new = match before {
-            Some(LineDecision::Dropped(stage)) => Err(stage),
-            _ => self.apply_stages(&text, stream, self.chunk.offset.wrapping_add(offset), before.is_some())?,
-        };
-        match new {
-            Err(stage) => {
-                let ended = records.iter().filter(|record| slice(&record.whole).ends_with(b"\n")).count();
-                // A chunk without any line ending counts as one record.
-                let alone = ended == 0 && memchr::memchr(b'\n', raw).is_none();
-                add(&mut self.result.dropped, stage, u32::try_from(ended.max(alone.into())).unwrap_or(u32::MAX));
-                self.edits.extend(records.iter().map(|record| (record.whole.clone(), Vec::new())));
-                return Ok(LineDecision::Dropped(stage));
-            }
-            Ok(None) => {}
-            Ok(Some(new)) => {
-                self.replaced_bytes += new.len();
-                if self.replaced_bytes > self.max {
-                    return Err(EditError::TooLarge(self.max));
-                }
-                let mut rest = &new[..];
-                for (at, record) in records.iter().enumerate() {
-                    let length = if at + 1 == records.len() { rest.len() } else { record.text.len().min(rest.len()) };
-                    let (head, tail) = rest.split_at(length);
-                    self.edits.push((record.text.clone(), head.to_vec()));
-                    rest = tail;
-                }
-            }
-        }
-        Ok(LineDecision::Kept)
-    }
-
-    /// The inner `Err` is the stage that drops the line. A `begun` line is partly stored and cannot be dropped.
-    fn apply_stages(
-        &self,
-        text: &[u8],
-        stream: Option<Stream>,
-        offset: u64,
-        begun: bool,
-    ) -> Result<Result<Option<Vec<u8>>, usize>, EditError> {
-        let mut current = Cow::Borrowed(text);
-        for (at, stage) in self.pipeline.stages(StageSignal::Logs) {
-            let is_stream_kept = &self.is_stream_kept[at][stream.map_or(2, |stream| stream as usize)];
-            let line =
-                LineView { text: &current, stream, offset, labels: &self.views[at], is_stream_kept, max: self.max };
-            if !line.matches(&stage.selector) {
-                continue;
-            }
-            match stage.kind.line(&line)? {
-                LineEdit::Drop if !begun => return Ok(Err(at)),
-                LineEdit::Drop | LineEdit::Keep => {}
-                LineEdit::Replace(new) => current = Cow::Owned(new),
-            }
-        }
-        Ok(Ok(match current {
-            Cow::Owned(new) => Some(new),
-            Cow::Borrowed(_) => None,
-        }))
-    }
 }

@@ -1,31 +1,41 @@
-//! The stages of `process`, which drop, redact, sample and rename records before they are appended to the WAL.
+//! The stages of `process`, which parse, drop, redact, sample and rename records before they are appended to the WAL.
 //!
 //! Stages run in order and count their drops. An unchanged request is not copied.
 //!
 //! [`StagePipeline::new`] compiles the stages or returns all their errors. [`otlp`], [`lines`] and [`series`] walk the
-//! three forms of records; [`kinds`] has one file for each kind of stage. The same bytes and stages give the same
-//! result on every node.
+//! three forms of records; [`kinds`] has one file for each kind of stage, and [`stream`] feeds the records of a file
+//! through them. The same bytes and stages give the same result on every node, until a label has too many values.
 //!
 //! Limitation: each stage walks the request again, so ten stages cost ten walks.
 
-mod attributes;
+pub(crate) mod attributes;
 mod check;
-mod edit;
+mod condition;
+pub(crate) mod edit;
 mod field;
 mod items;
 mod kinds;
+mod label_values;
+mod lifted;
 pub mod lines;
 pub mod otlp;
 pub mod series;
+pub mod stream;
+mod tally;
 
 pub use check::StageError;
+pub use condition::{Comparison, Condition};
 pub use edit::EditError;
 pub use kinds::redact::{Hasher, Replacement};
+pub use label_values::LABEL_VALUES_MAX;
+pub use tally::Tally;
 
+use crate::parse::Settings;
 use crate::relabel::Rule;
 use field::Conditions;
 pub(crate) use field::{as_attribute, is_same};
 use kinds::StageKind;
+use label_values::LabelValues;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -46,21 +56,25 @@ impl StageSignal {
 }
 
 pub type Pairs = Vec<(String, String)>;
+/// Pairs of a field and the condition on its value.
+pub type FieldConditions = Vec<(String, Condition)>;
 
 /// One stage as it is configured.
 #[derive(Clone, Debug)]
 pub struct Stage {
     pub name: String,
     pub signal: StageSignal,
-    /// Pairs of field and expression that must all match. An empty selector matches every record.
-    pub selector: Pairs,
+    /// The conditions that must all hold. An empty selector matches every record.
+    pub selector: FieldConditions,
     pub action: Action,
 }
 
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Drops the records that match all pairs of field and expression.
-    Drop(Pairs),
+    /// Reads fields out of the line.
+    Parse(Box<Settings>),
+    /// Drops the records for which all conditions hold.
+    Drop(FieldConditions),
     /// Replaces the text that these pairs of field and expression match.
     Redact(Pairs, Replacement),
     Set(Pairs),
@@ -76,6 +90,7 @@ impl Action {
     /// Returns the action's configuration key.
     pub const fn name(&self) -> &'static str {
         match self {
+            Action::Parse(_) => "parse",
             Action::Drop(_) => "drop",
             Action::Redact(..) => "redact",
             Action::Set(_) => "set",
@@ -88,26 +103,48 @@ impl Action {
 }
 
 /// The compiled stages, in order. Building a pipeline is expensive.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub struct StagePipeline {
     stages: Vec<CompiledStage>,
+    matched_fields: Vec<String>,
+    label_values: LabelValues,
+}
+
+impl Default for StagePipeline {
+    fn default() -> StagePipeline {
+        StagePipeline {
+            stages: Vec::new(),
+            matched_fields: Vec::new(),
+            label_values: LabelValues::new(LABEL_VALUES_MAX),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
 struct CompiledStage {
-    name: String,
+    name: Arc<str>,
     signal: StageSignal,
     selector: Conditions,
     kind: Arc<dyn StageKind>,
+    /// Whether the stage may change labels, metadata or attributes.
+    writes_labels: bool,
 }
-
-/// Pairs of a stage index and the number of records that the stage dropped.
-pub type DropCounts = Vec<(usize, u32)>;
 
 impl StagePipeline {
     /// Compiles the stages, or returns all their errors.
     pub fn new(stages: &[Stage]) -> Result<StagePipeline, Vec<StageError>> {
-        check::compile(stages).map(|stages| StagePipeline { stages })
+        let matched_fields = check::matched_fields(stages);
+        check::compile(stages).map(|stages| StagePipeline { stages, matched_fields, ..StagePipeline::default() })
+    }
+
+    /// Sets the maximum number of values of a label that single records get.
+    pub fn with_label_values(self, max: u32) -> StagePipeline {
+        StagePipeline { label_values: LabelValues::new(max), ..self }
+    }
+
+    /// Returns the names that the stages for logs refer to. A source's parser has to provide those that are its fields.
+    pub fn matched_fields(&self) -> &[String] {
+        &self.matched_fields
     }
 
     /// Whether any stage applies to this signal.
@@ -115,25 +152,12 @@ impl StagePipeline {
         self.stages.iter().any(|stage| stage.signal == signal)
     }
 
-    pub fn name(&self, stage: usize) -> &str {
-        self.stages.get(stage).map_or("", |stage| &stage.name)
-    }
-
     /// Returns the signals and names of the stages that can drop records.
     pub fn dropping_stages(&self) -> impl Iterator<Item = (StageSignal, &str)> {
-        self.stages.iter().filter(|stage| stage.kind.can_drop()).map(|stage| (stage.signal, stage.name.as_str()))
+        self.stages.iter().filter(|stage| stage.kind.can_drop()).map(|stage| (stage.signal, &*stage.name))
     }
 
-    fn stages(&self, signal: StageSignal) -> impl Iterator<Item = (usize, &CompiledStage)> {
-        self.stages.iter().enumerate().filter(move |(_, stage)| stage.signal == signal)
-    }
-}
-
-fn add(dropped: &mut DropCounts, stage: usize, records: u32) {
-    if records > 0 {
-        match dropped.iter_mut().find(|(at, _)| *at == stage) {
-            Some((_, sum)) => *sum = sum.saturating_add(records),
-            None => dropped.push((stage, records)),
-        }
+    fn stages(&self, signal: StageSignal) -> impl Iterator<Item = &CompiledStage> {
+        self.stages.iter().filter(move |stage| stage.signal == signal)
     }
 }

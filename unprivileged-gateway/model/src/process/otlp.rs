@@ -6,8 +6,9 @@
 
 use super::edit::{EditError, FieldEdit, edit, edit_each, last};
 use super::items::{EditResult, RecordView, Shared, walk};
-use super::{CompiledStage, DropCounts, StagePipeline, StageSignal, add};
+use super::{CompiledStage, StagePipeline, StageSignal, Tally, lifted};
 use crate::attributes::{ResourceAttributes, ResourceAttributesBuilder};
+use crate::envelope::IntakeMetadata;
 use crate::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -18,7 +19,9 @@ pub struct ProcessedRequest {
     pub body: Option<Vec<u8>>,
     /// The new enrichment of the resources, if that changed too.
     pub resources: Option<ResourceAttributes>,
-    pub dropped: DropCounts,
+    /// The resource attributes that `parse` has made labels.
+    pub promoted: Vec<String>,
+    pub tally: Tally,
 }
 
 /// One `Resource{Logs,Spans,Metrics}` with its enrichment.
@@ -35,10 +38,11 @@ impl StagePipeline {
         &self,
         signal: StageSignal,
         request: &[u8],
-        enrichment: &ResourceAttributes,
+        intake_meta: &IntakeMetadata,
         max: usize,
     ) -> Result<ProcessedRequest, EditError> {
-        let mut result = ProcessedRequest::default();
+        let (mut result, enrichment) = (ProcessedRequest::default(), &intake_meta.resources);
+        result.tally.now = intake_meta.received_at;
         let (mut fields, mut copied, mut resource) = (Fields(request), 0, 0);
         let mut out: Option<Vec<u8>> = None;
         // This collects the enrichment of each remaining resource.
@@ -49,7 +53,7 @@ impl StagePipeline {
             let (1, Value::Bytes(content)) = field? else { continue };
             let group = ResourceGroup { content: content.into(), enrichment: enrichment.of(resource).into() };
             resource += 1;
-            let Some(groups) = self.group(signal, &group, &mut result.dropped, max)? else {
+            let Some(groups) = self.group(signal, &group, &mut result, max)? else {
                 sets.push(group.enrichment);
                 continue;
             };
@@ -78,18 +82,16 @@ impl StagePipeline {
         &self,
         signal: StageSignal,
         group: &ResourceGroup<'a>,
-        dropped: &mut DropCounts,
+        ProcessedRequest { tally, promoted, .. }: &mut ProcessedRequest,
         max: usize,
     ) -> Result<Option<Vec<ResourceGroup<'a>>>, EditError> {
         let mut current: Option<Vec<ResourceGroup<'a>>> = None;
-        for (at, stage) in self.stages(signal) {
+        for stage in self.stages(signal) {
             let mut next = Vec::new();
-            let (mut count, mut changed) = (0, false);
+            let mut changed = false;
             for one in current.as_deref().unwrap_or(std::slice::from_ref(group)) {
-                changed |=
-                    stage.kind.otlp(GroupPass { stage, group: one, dropped: &mut count, out: &mut next, max })?;
+                changed |= stage.kind.otlp(GroupPass { stage, group: one, tally, out: &mut next, max })?;
             }
-            add(dropped, at, count);
             if !changed {
                 continue;
             }
@@ -102,7 +104,21 @@ impl StagePipeline {
                 break;
             }
         }
-        Ok(current)
+        if !self.stages(signal).any(|stage| stage.kind.parser().is_some()) {
+            return Ok(current);
+        }
+        let Some(groups) = current else { return Ok(None) };
+        let (mut finished, mut space) = (Vec::new(), max);
+        for group in groups {
+            let Some(split) = lifted::finish(&group.content, &self.label_values, tally, promoted, &mut space)? else {
+                finished.push(group);
+                continue;
+            };
+            let enriched =
+                |content: Vec<u8>| ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() };
+            finished.extend(split.into_iter().map(enriched));
+        }
+        Ok(Some(finished))
     }
 }
 
@@ -120,7 +136,7 @@ fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
 pub(super) struct GroupPass<'p, 'a> {
     stage: &'p CompiledStage,
     group: &'p ResourceGroup<'a>,
-    dropped: &'p mut u32,
+    tally: &'p mut Tally,
     out: &'p mut Vec<ResourceGroup<'a>>,
     /// The maximum size to which the request may grow.
     pub(super) max: usize,
@@ -159,12 +175,24 @@ impl<'a> GroupPass<'_, 'a> {
         self,
         edit: &mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>,
     ) -> Result<bool, EditError> {
-        let GroupPass { stage, group, dropped, out, .. } = self;
+        self.records_with_tally(&mut |record, _| edit(record))
+    }
+
+    /// Does the same as [`GroupPass::records`] for a stage that counts failures.
+    pub(super) fn records_with_tally(
+        self,
+        edit: &mut dyn FnMut(&RecordView<'_>, &mut Tally) -> Result<FieldEdit, EditError>,
+    ) -> Result<bool, EditError> {
+        let GroupPass { stage, group, tally, out, max } = self;
+        let (mut dropped, mut written) = (0, 0);
         let result = walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
-            let change = if stage.selector.pass(|field| record.get(field))? { edit(record)? } else { FieldEdit::Keep };
-            *dropped += u32::from(matches!(change, FieldEdit::Drop) && record.is_effective);
-            Ok(change)
+            let change =
+                if stage.selector.pass(|field| record.get(field))? { edit(record, tally)? } else { FieldEdit::Keep };
+            dropped += u32::from(matches!(change, FieldEdit::Drop) && record.is_effective);
+            written += if let FieldEdit::Put(record) = &change { record.len() } else { 0 };
+            if written > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
         })?;
+        tally.count_drops(&stage.name, dropped);
         let has_changed = !matches!(result, EditResult::Same);
         match result {
             EditResult::Same => out.push(group.clone()),

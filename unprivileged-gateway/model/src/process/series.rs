@@ -4,7 +4,7 @@
 
 use super::edit::{EditError, FieldEdit, all, edit};
 use super::field::{Conditions, Field};
-use super::{DropCounts, StagePipeline, StageSignal, add};
+use super::{StagePipeline, StageSignal, Tally};
 use crate::labels::{LabelsBuilder, NAME};
 use crate::series::{fits_in_record, put_label};
 use crate::wire::{Fields, Value};
@@ -14,7 +14,7 @@ use std::borrow::Cow;
 pub struct ProcessedSeries {
     /// The new request, or `None` if it is unchanged. It is empty if all series were dropped.
     pub body: Option<Vec<u8>>,
-    pub dropped: DropCounts,
+    pub tally: Tally,
 }
 
 impl StagePipeline {
@@ -27,7 +27,7 @@ impl StagePipeline {
             if number != 1 {
                 return Ok(FieldEdit::Keep);
             }
-            let change = self.process_series(series, &mut labels, &mut result.dropped)?;
+            let change = self.process_series(series, &mut labels, &mut result.tally)?;
             kept |= !matches!(change, FieldEdit::Drop);
             written += if let FieldEdit::Put(new) = &change { new.len() } else { 0 };
             if written > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
@@ -40,7 +40,7 @@ impl StagePipeline {
         &self,
         series: &[u8],
         labels: &mut LabelsBuilder,
-        dropped: &mut DropCounts,
+        tally: &mut Tally,
     ) -> Result<FieldEdit, EditError> {
         labels.clear();
         for label in all(series, 1) {
@@ -55,14 +55,14 @@ impl StagePipeline {
             labels.set(&String::from_utf8_lossy(name), &String::from_utf8_lossy(value));
         }
         let mut changed = false;
-        for (at, stage) in self.stages(StageSignal::Metrics) {
+        for stage in self.stages(StageSignal::Metrics) {
             if !series_matches(labels, &stage.selector) {
                 continue;
             }
             match stage.kind.series(labels) {
                 SeriesEdit::Drop => {
                     let samples = all(series, 2).count() + all(series, 4).count();
-                    add(dropped, at, u32::try_from(samples).unwrap_or(u32::MAX));
+                    tally.count_drops(&stage.name, u32::try_from(samples).unwrap_or(u32::MAX));
                     return Ok(FieldEdit::Drop);
                 }
                 SeriesEdit::Changed => changed = true,

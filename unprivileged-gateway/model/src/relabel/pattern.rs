@@ -28,6 +28,10 @@ impl Default for Budget {
 }
 
 impl Budget {
+    pub fn of(bytes: usize) -> Budget {
+        Budget { bytes }
+    }
+
     /// Tries small limits first and charges the smallest that the expression fits.
     fn compile<T>(&mut self, build: impl Fn(usize) -> Result<T, regex::Error>) -> Result<T, String> {
         for size in SIZES {
@@ -53,7 +57,11 @@ impl Budget {
 
 /// An unanchored RE2 expression for text that may be invalid UTF-8. `.` does not match a newline.
 #[derive(Clone, Debug)]
-pub struct Search(regex::bytes::Regex);
+pub struct Search {
+    regex: regex::bytes::Regex,
+    /// The group names by number.
+    names: Box<[Option<String>]>,
+}
 
 impl Search {
     /// Compiles an expression. The error is phrased to follow the expression, as in `has ...`.
@@ -61,20 +69,31 @@ impl Search {
         if expression.len() > EXPRESSION_BYTES_MAX {
             return Err(format!("is longer than {} KiB; split it into several stages", EXPRESSION_BYTES_MAX / 1024));
         }
-        let text = re2::translate(expression)?.text;
+        let re2::Translated { text, names } = re2::translate(expression)?;
         let build = |size: usize| {
             regex::bytes::RegexBuilder::new(&text).size_limit(size).dfa_size_limit(size.max(64 << 10)).build()
         };
-        budget.compile(build).map(Search)
+        Ok(Search { regex: budget.compile(build)?, names: names.into() })
     }
 
     pub fn is_match(&self, text: &[u8]) -> bool {
-        self.0.is_match(text)
+        self.regex.is_match(text)
     }
 
     /// Returns the non-overlapping, non-empty matches from left to right.
     pub fn matches(&self, text: &[u8]) -> impl Iterator<Item = std::ops::Range<usize>> {
-        self.0.find_iter(text).map(|found| found.range()).filter(|range| !range.is_empty())
+        self.regex.find_iter(text).map(|found| found.range()).filter(|range| !range.is_empty())
+    }
+
+    pub fn group_names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().flatten().map(String::as_str)
+    }
+
+    /// Returns the name and text of each named group that takes part in the first match, if there is a match.
+    pub fn named_groups<'t>(&self, text: &'t [u8]) -> Option<impl Iterator<Item = (&str, &'t [u8])>> {
+        let groups = self.regex.captures(text)?;
+        let names = self.names.iter().enumerate();
+        Some(names.filter_map(move |(number, name)| Some((name.as_deref()?, groups.get(number)?.as_bytes()))))
     }
 }
 

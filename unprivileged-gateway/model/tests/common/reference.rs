@@ -248,7 +248,7 @@ fn severity(record: &LogRecord) -> Vec<(String, String)> {
         _ => match lower.as_str() {
             "trace" | "trc" => "trace",
             "debug" | "dbg" => "debug",
-            "info" | "inf" | "information" => "info",
+            "info" | "inf" | "information" | "notice" => "info",
             "warn" | "wrn" | "warning" => "warn",
             "error" | "err" => "error",
             "critical" => "critical",

@@ -3,9 +3,11 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod lines;
+mod parsed_requests;
 
 use common::{Prng, damage};
 use model::attributes::{ResourceAttributes, ResourceAttributesBuilder, pairs, put};
+use model::envelope::IntakeMetadata;
 use model::otlp::{RequestKind, check};
 use model::process::{Action, Hasher, Replacement, Stage, StagePipeline, StageSignal, otlp::ProcessedRequest};
 use model::series::{Part, SeriesWriter, parts};
@@ -27,8 +29,8 @@ const KINDS: [(StageSignal, RequestKind); 3] = [
     (StageSignal::Metrics, RequestKind::Metrics),
 ];
 
-pub(crate) fn owned(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
-    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+pub(crate) fn owned<T: for<'a> From<&'a str>>(pairs: &[(&str, &str)]) -> Vec<(String, T)> {
+    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())).collect()
 }
 
 pub(crate) fn stage(signal: StageSignal, chosen: &[(&str, &str)], action: Action) -> Stage {
@@ -86,6 +88,10 @@ fn drop_rule() -> model::relabel::Rule {
     model::relabel::Rule { source_labels, action: model::relabel::Action::Drop, ..Default::default() }
 }
 
+fn enriched() -> IntakeMetadata {
+    IntakeMetadata { resources: enrichment(), ..IntakeMetadata::default() }
+}
+
 fn enrichment() -> ResourceAttributes {
     let mut table = ResourceAttributesBuilder::default();
     let mut pod = Vec::new();
@@ -97,7 +103,7 @@ fn enrichment() -> ResourceAttributes {
 }
 
 fn dropped_count(result: &ProcessedRequest) -> usize {
-    result.dropped.iter().map(|(_, records)| *records as usize).sum()
+    result.tally.dropped.iter().map(|(_, records)| *records as usize).sum()
 }
 
 proptest! {
@@ -123,7 +129,7 @@ proptest! {
         for (signal, _) in KINDS {
             let bytes = encoded(signal, rng);
             for stages in [Vec::new(), never(signal)] {
-                let result = pipeline(&stages).otlp(signal, &bytes, &enrichment(), MAX);
+                let result = pipeline(&stages).otlp(signal, &bytes, &enriched(), MAX);
                 prop_assert_eq!(result, Ok(ProcessedRequest::default()));
             }
         }
@@ -135,13 +141,13 @@ proptest! {
         for (signal, kind) in KINDS {
             let bytes = encoded(signal, rng);
             let stages = rng.many(4, |rng| any_stage(signal, rng));
-            let result = pipeline(&stages).otlp(signal, &bytes, &enrichment(), MAX).unwrap();
+            let result = pipeline(&stages).otlp(signal, &bytes, &enriched(), MAX).unwrap();
             let before = check(kind, &bytes).unwrap().items as usize;
             let left = result.body.as_ref().map_or(&bytes, |body| body);
             let after = check(kind, left).map(|counts| counts.items as usize);
             prop_assert_eq!(after, Ok(before - dropped_count(&result)), "{:?}", stages);
             prop_assert!(left.len() <= MAX);
-            let again = pipeline(&stages).otlp(signal, &bytes, &enrichment(), MAX).unwrap();
+            let again = pipeline(&stages).otlp(signal, &bytes, &enriched(), MAX).unwrap();
             prop_assert_eq!(again, result, "processing is deterministic");
         }
     }
@@ -155,7 +161,7 @@ proptest! {
                 bytes = damage(rng, &bytes, &encoded(signal, &mut Prng(seed ^ 1)));
                 let stages = rng.many(4, |rng| any_stage(signal, rng));
                 let pipeline = pipeline(&stages);
-                let _ = (pipeline.otlp(signal, &bytes, &enrichment(), MAX), pipeline.series(&bytes, MAX));
+                let _ = (pipeline.otlp(signal, &bytes, &enriched(), MAX), pipeline.series(&bytes, MAX));
             }
         }
     }
@@ -167,7 +173,7 @@ proptest! {
         let bytes = request.encode_to_vec();
         let action = Action::Drop(owned(&[("line", "GET|x")]));
         let drop = pipeline(&[stage(StageSignal::Logs, &[("service.name", "shop|cart")], action)]);
-        let result = drop.otlp(StageSignal::Logs, &bytes, &ResourceAttributes::default(), MAX).unwrap();
+        let result = drop.otlp(StageSignal::Logs, &bytes, &IntakeMetadata::default(), MAX).unwrap();
         let text = |attributes: &[KeyValue]| {
             attributes.iter().find(|pair| pair.key == "service.name").map(|pair| shown(pair.value.as_ref()))
         };
@@ -228,12 +234,11 @@ fn each_stage_sees_the_output_of_the_previous_one() {
         stage(StageSignal::Logs, &[("service.name", "shop")], Action::Drop(owned(&[("line", r"\*\*\*$")]))),
     ];
     let request = logs("shop", &["card 1234567890123456 and 6543210987654321 ok", "card 1234567890123456", "hello"]);
-    let result = pipeline(&stages)
-        .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
-        .unwrap();
+    let result =
+        pipeline(&stages).otlp(StageSignal::Logs, &request.encode_to_vec(), &IntakeMetadata::default(), MAX).unwrap();
     let left = Logs::decode(&result.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), ["card *** and *** ok", "hello"]);
-    assert_eq!(result.dropped, [(2, 1)]);
+    assert_eq!(result.tally.dropped, [("logs-drop".into(), 1)]);
 }
 
 #[test]
@@ -251,9 +256,8 @@ fn secret_in_a_map_is_found_at_any_position() {
     };
     records[1].body = Some(map(vec![number]));
     let redact = stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", r"hunter2|\d{8}")]), stars()));
-    let result = pipeline(&[redact])
-        .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
-        .unwrap();
+    let result =
+        pipeline(&[redact]).otlp(StageSignal::Logs, &request.encode_to_vec(), &IntakeMetadata::default(), MAX).unwrap();
     let left = Logs::decode(&result.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), [r#"{"password":"***!","user":"ann"}"#, r#"{"card":***}"#]);
 }
@@ -263,9 +267,8 @@ fn equal_secrets_have_equal_hashes() {
     let hash = Replacement::Hash(Hasher(Arc::new(|text| text.len() as u64)));
     let redact = stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", "a+")]), hash));
     let request = logs("shop", &["aa b aa c aaa"]);
-    let result = pipeline(&[redact])
-        .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
-        .unwrap();
+    let result =
+        pipeline(&[redact]).otlp(StageSignal::Logs, &request.encode_to_vec(), &IntakeMetadata::default(), MAX).unwrap();
     let left = Logs::decode(&result.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), ["0000000000000002 b 0000000000000002 c 0000000000000003"]);
 }
@@ -291,7 +294,7 @@ fn set_overrides_and_applies_only_to_selected_records() {
         Action::Set(owned(&[("env", "prod"), ("host.name", "h")])),
     )];
     let request = spans(&[(1, "one", "/a"), (2, "two", "/b"), (3, "three", "/a")]).encode_to_vec();
-    let result = pipeline(&stages).otlp(StageSignal::Traces, &request, &enrichment(), MAX).unwrap();
+    let result = pipeline(&stages).otlp(StageSignal::Traces, &request, &enriched(), MAX).unwrap();
     let left = Traces::decode(&result.body.unwrap()[..]).unwrap();
     let shown: Vec<String> = left
         .resource_spans
@@ -322,12 +325,12 @@ fn spans_of_a_trace_are_sampled_together() {
     let sample = pipeline(&[stage(StageSignal::Traces, &[], Action::Sample(0.3))]);
     let all: Vec<(u8, &str, &str)> = (0..200).flat_map(|trace| [(trace, "a", "/a"), (trace, "b", "/b")]).collect();
     let together =
-        sample.otlp(StageSignal::Traces, &spans(&all).encode_to_vec(), &ResourceAttributes::default(), MAX).unwrap();
+        sample.otlp(StageSignal::Traces, &spans(&all).encode_to_vec(), &IntakeMetadata::default(), MAX).unwrap();
     let kept = Traces::decode(&together.body.unwrap()[..]).unwrap().resource_spans[0].scope_spans[0].spans.clone();
     assert!(kept.len().is_multiple_of(2) && (80..160).contains(&kept.len()), "{}", kept.len());
     for span in &all {
         let alone = sample
-            .otlp(StageSignal::Traces, &spans(&[*span]).encode_to_vec(), &ResourceAttributes::default(), MAX)
+            .otlp(StageSignal::Traces, &spans(&[*span]).encode_to_vec(), &IntakeMetadata::default(), MAX)
             .unwrap();
         let is_dropped = alone.body.is_some_and(|body| body.is_empty());
         assert_eq!(
@@ -362,7 +365,7 @@ fn relabelling_renames_the_metric_of_some_points() {
         Action::Relabel(vec![rule("b", "__name__", "other"), rule("a", "device", "A"), drop_c]),
     )];
     let result = pipeline(&stages)
-        .otlp(StageSignal::Metrics, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
+        .otlp(StageSignal::Metrics, &request.encode_to_vec(), &IntakeMetadata::default(), MAX)
         .unwrap();
     let left = Metrics::decode(&result.body.unwrap()[..]).unwrap();
     let shown: Vec<String> = left.resource_metrics[0].scope_metrics[0]
@@ -375,7 +378,7 @@ fn relabelling_renames_the_metric_of_some_points() {
         })
         .collect();
     assert_eq!(shown, ["disk By device=A", "other By device=b"]);
-    assert_eq!(result.dropped, [(0, 1)]);
+    assert_eq!(result.tally.dropped_total(), 1);
 }
 
 #[test]
@@ -410,11 +413,11 @@ fn stages_edit_and_drop_series() {
             "__name__=net instance=*** job=node nic=eth0",
         ]
     );
-    assert_eq!(result.dropped, [(0, 1)]);
+    assert_eq!(result.tally.dropped_total(), 1);
     let nothing = pipeline(&[stage(StageSignal::Metrics, &[], Action::Drop(owned(&[("name", ".*")])))])
         .series(&raw, MAX)
         .unwrap();
-    assert_eq!((nothing.body, nothing.dropped), (Some(Vec::new()), vec![(0, 4)]));
+    assert_eq!((nothing.body, nothing.tally.dropped_total()), (Some(Vec::new()), 4));
 }
 
 #[test]
@@ -422,6 +425,6 @@ fn replacement_that_exceeds_the_size_limit_is_rejected() {
     let grow = Replacement::Text("x".repeat(32));
     let redact = pipeline(&[stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", "a")]), grow))]);
     let request = logs("shop", &[&"a".repeat(100_000)]).encode_to_vec();
-    assert!(redact.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), 1 << 20).is_err());
-    assert!(redact.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), 16 << 20).is_ok());
+    assert!(redact.otlp(StageSignal::Logs, &request, &IntakeMetadata::default(), 1 << 20).is_err());
+    assert!(redact.otlp(StageSignal::Logs, &request, &IntakeMetadata::default(), 16 << 20).is_ok());
 }

@@ -38,12 +38,12 @@ pub(super) struct Entry {
     pub(super) cursor: String,
     /// The timestamp, in Unix nanoseconds.
     at: u64,
-    message: String,
+    pub(super) message: String,
     unit: String,
     host: String,
     /// The OTLP severity number and the name of the level.
     level: Option<(i32, &'static str)>,
-    attributes: Vec<(&'static str, String)>,
+    pub(super) attributes: Vec<(&'static str, String)>,
 }
 
 impl Entry {
@@ -77,6 +77,12 @@ impl Entry {
             level: level(&first("PRIORITY")),
             attributes: kept.collect(),
         })
+    }
+
+    /// Whether both entries are lines that the same process has written with the same priority.
+    pub(super) fn has_writer_of(&self, other: &Entry) -> bool {
+        (&self.unit, &self.host, self.level, &self.attributes)
+            == (&other.unit, &other.host, other.level, &other.attributes)
     }
 
     /// Returns the approximate number of bytes that the entry adds to a request.

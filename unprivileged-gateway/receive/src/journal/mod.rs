@@ -8,12 +8,16 @@
 
 mod entry;
 mod export;
+mod join;
 
-use config::{Config, Journal};
+use config::{Config, Journal, Logs};
 use entry::{Entry, FIELDS};
 use export::Fields;
+use join::EntryJoiner;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::loki::JOURNAL_LABELS;
+use model::parse::Parser;
+use model::record::multiline::Multiline;
 use model::signal::Signal;
 use prost::Message;
 use retry::Backoff;
@@ -57,7 +61,10 @@ pub fn start(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let stream = stream(&journal);
     let (store, telemetry, stop) = (store.clone(), telemetry.clone(), stop.clone());
-    let reader = JournalReader { journal, stream, store, telemetry, stop, runtime };
+    let settings = config.logs.as_ref().and_then(Logs::journal_parser);
+    let parser = settings.and_then(|settings| Parser::new("", &settings, &[], &mut Default::default()).ok());
+    let multiline = parser.and_then(|parser| parser.multiline().cloned());
+    let reader = JournalReader { multiline, journal, stream, store, telemetry, stop, runtime };
     std::thread::Builder::new().name("journal".into()).spawn(move || reader.run()).map(Some)
 }
 
@@ -68,6 +75,7 @@ fn stream(journal: &Journal) -> [u8; 16] {
 }
 
 struct JournalReader {
+    multiline: Option<Multiline>,
     journal: Journal,
     stream: [u8; 16],
     store: Store,
@@ -159,28 +167,35 @@ impl JournalReader {
     /// journalctl must be restarted.
     fn append_entries(&self, received: &Receiver<Fields>) -> Result<(), String> {
         let (mut batch, mut bytes, mut first): (Vec<Entry>, usize, Option<Instant>) = (Vec::new(), 0, None);
+        let (mut joiner, mut last_entry) = (EntryJoiner::new(self.multiline.as_ref()), Instant::now());
         loop {
+            let known = batch.len();
             let wait = first.map_or(POLL_INTERVAL, |at| LINGER.saturating_sub(at.elapsed()));
             let ended = match received.recv_timeout(wait) {
                 Ok(fields) => {
                     match Entry::parse(&fields) {
-                        Ok(entry) => {
-                            bytes += entry.estimated_size();
-                            batch.push(entry);
-                            first.get_or_insert_with(Instant::now);
-                        }
+                        Ok(entry) => joiner.add(entry, &mut batch),
                         Err(why) => self.unreadable(why),
                     }
+                    last_entry = Instant::now();
                     false
                 }
-                Err(RecvTimeoutError::Timeout) => false,
+                Err(RecvTimeoutError::Timeout) => {
+                    joiner.expire(last_entry.elapsed(), &mut batch);
+                    false
+                }
                 Err(RecvTimeoutError::Disconnected) => true,
             };
+            for entry in &batch[known..] {
+                bytes += entry.estimated_size();
+                first.get_or_insert_with(Instant::now);
+            }
             let due = first.is_some_and(|at| at.elapsed() >= LINGER);
             if !batch.is_empty() && (ended || due || bytes >= BATCH_BYTES || batch.len() >= BATCH_ENTRIES) {
+                let storing = Instant::now();
                 self.store(&batch)?;
                 batch.clear();
-                (bytes, first) = (0, None);
+                (bytes, first, last_entry) = (0, None, last_entry + storing.elapsed());
             }
             if ended || self.stop.is_cancelled() {
                 return Ok(());

@@ -10,7 +10,7 @@ use crate::listener::errors::RequestError;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::otlp::{Repair, RequestKind, check, repaired};
+use model::otlp::{Repair, RequestKind, check, has_impossible_times, repaired, with_possible_times};
 use model::pod_metadata::MetadataTarget;
 use model::signal::Signal;
 use model::wire::{put_bytes, put_varint};
@@ -186,6 +186,9 @@ impl<I: Intake> ReceiverContext<I> {
     }
 }
 
+/// The encoded size of the attribute that keeps a record's impossible time, and of its new time.
+const ORIGINAL_TIME_BYTES: u64 = 64;
+
 struct Validated {
     items: u32,
     bytes: Bytes,
@@ -210,7 +213,17 @@ async fn validate(
             checked = check(request, &bytes);
         }
     }
-    let items = checked.map_err(|error| RequestError::Malformed(format!("invalid OTLP request: {error}")))?.items;
+    let counts = checked.map_err(|error| RequestError::Malformed(format!("invalid OTLP request: {error}")))?;
+    let (items, now) = (counts.items, now_ns());
+    if has_impossible_times(counts, now) {
+        // The message is copied once for each level of nesting, and every record may get an attribute.
+        memory.shrink_to(bytes.len() as u64);
+        memory.grow(2 * (bytes.len() as u64 + u64::from(items) * ORIGINAL_TIME_BYTES)).await?;
+        if let Some(body) = with_possible_times(request, &bytes, counts, now) {
+            bytes = body.into();
+            repair.get_or_insert_default();
+        }
+    }
     match repair {
         // If no record is valid, the body is something else, such as a request of another signal.
         Some(repair) if items == 0 && repair.malformed > 0 => {

@@ -2,7 +2,7 @@
 //!
 //! A byte order mark determines the encoding. Without one, the configured encoding or UTF-8 is used. Chunks end at a
 //! line boundary, so each is decoded separately. The mark and NUL bytes before a line are removed, and invalid bytes
-//! become U+FFFD.
+//! become U+FFFD. In a file whose lines end with a carriage return, that becomes a line feed.
 
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -13,6 +13,7 @@ use std::borrow::Cow;
 pub(super) struct Decoder {
     encoding: &'static Encoding,
     flushed_at: Option<u64>,
+    has_cr_line_ends: bool,
 }
 
 impl Decoder {
@@ -23,10 +24,16 @@ impl Decoder {
             Some(Mark::Utf16(ByteOrder::Big)) => UTF_16BE,
             None => configured.unwrap_or(UTF_8),
         };
-        Decoder { encoding, flushed_at: text.flushed_at }
+        Decoder { encoding, flushed_at: text.flushed_at, has_cr_line_ends: text.has_cr_line_ends }
     }
 
-    pub(super) fn utf16(&self) -> Option<ByteOrder> {
+    /// Returns the length of the complete lines in the undecoded bytes at `offset`.
+    pub(super) fn whole_lines(&self, offset: u64, bytes: &[u8]) -> Option<usize> {
+        let rule = if self.has_cr_line_ends { ipc::whole_cr_lines } else { ipc::whole_lines };
+        rule(self.utf16(), offset, bytes)
+    }
+
+    fn utf16(&self) -> Option<ByteOrder> {
         let orders = [(UTF_16LE, ByteOrder::Little), (UTF_16BE, ByteOrder::Big)];
         orders.into_iter().find(|(encoding, _)| *encoding == self.encoding).map(|(_, order)| order)
     }
@@ -37,6 +44,8 @@ impl Decoder {
         let misalignment = usize::from(self.utf16().is_some() && offset % 2 == 1).min(bytes.len());
         let (decoded, has_errors) = self.encoding.decode_without_bom_handling(&bytes[misalignment..]);
         let mut text = decoded.strip_prefix('\u{feff}').unwrap_or(&decoded);
+        let with_line_feeds = self.has_cr_line_ends.then(|| text.replace("\r\n", "\n").replace('\r', "\n"));
+        text = with_line_feeds.as_deref().unwrap_or(text);
         if self.flushed_at == Some(offset) {
             text = text.strip_prefix("\r\n").or_else(|| text.strip_prefix('\n')).unwrap_or(text);
         }
@@ -47,9 +56,20 @@ impl Decoder {
             return (text.into(), has_errors || is_misread);
         }
         match decoded {
-            Cow::Borrowed(_) => (bytes.slice_ref(text.as_bytes()), has_errors),
-            Cow::Owned(_) => (Bytes::copy_from_slice(text.as_bytes()), has_errors),
+            Cow::Borrowed(_) if with_line_feeds.is_none() => (bytes.slice_ref(text.as_bytes()), has_errors),
+            _ => (Bytes::copy_from_slice(text.as_bytes()), has_errors),
         }
+    }
+
+    /// Returns the length of the first line of the undecoded bytes at `offset`, with its line ending.
+    pub(super) fn first_line_len(&self, offset: u64, bytes: &[u8]) -> usize {
+        let (line_feed, width) = self.utf16().map_or(([b'\n', 0], 1), |order| (order.newline(), 2));
+        let carriage_return = line_feed.map(|byte| if byte == b'\n' { b'\r' } else { byte });
+        let is = |at: usize, unit: [u8; 2]| bytes.get(at..at + width) == Some(&unit[..width]);
+        let is_end = |at: &usize| {
+            is(*at, line_feed) || self.has_cr_line_ends && is(*at, carriage_return) && !is(at + width, line_feed)
+        };
+        (offset as usize % width..bytes.len()).step_by(width).find(is_end).map_or(bytes.len(), |at| at + width)
     }
 }
 
@@ -77,6 +97,16 @@ mod tests {
         assert_eq!(decoded(Text::default(), None, b"Ger\xe4t\n"), ("Ger\u{fffd}t\n".into(), true));
         assert!(decoded(Text::default(), None, b"o\0k\0\n\0").1);
         assert_eq!(decoded(Text::default(), None, b"\0a\n\0\0\0\0b\n"), ("a\nb\n".into(), false));
+    }
+
+    #[test]
+    fn a_carriage_return_ends_a_line_only_in_a_file_with_such_line_ends() {
+        let with_cr = Text { has_cr_line_ends: true, ..Text::default() };
+        assert_eq!(decoded(with_cr, None, b"a\rb\r\nc\r").0, "a\nb\nc\n");
+        assert_eq!(decoded(Text::default(), None, b"10 %\r20 %\n").0, "10 %\r20 %\n");
+        let first = |text, encoding, bytes: &[u8]| Decoder::new(text, encoding).first_line_len(0, bytes);
+        assert_eq!([b"a\rb\n", b"a\r\nb"].map(|bytes| first(with_cr, None, bytes)), [2, 3]);
+        assert_eq!(first(Text::default(), Some(UTF_16BE), b"\x0a\x4e\x4e\x0a\0\n\0x"), 6);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::decode::Decoder;
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use ipc::{Closed, Opened, Root};
-use model::chunk::{PODS, PodLogPath};
+use model::chunk::{LogFileInfo, PODS, PodLogPath};
 use model::envelope::{FileRef, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::collections::{BTreeMap, HashMap};
@@ -30,6 +30,10 @@ pub(super) type Sources = BTreeMap<String, Option<&'static Encoding>>;
 /// A file that the probe has announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogFile {
+    /// The file's number on the socket.
+    pub(super) number: u32,
+    /// Identifies the sequence of lines. The successive files of a container have the same key.
+    pub(super) join_key: Arc<str>,
     /// `pods`, or the name of the file source.
     pub(super) root: String,
     /// The path, with invalid UTF-8 escaped as `\xNN`.
@@ -37,6 +41,8 @@ pub(super) struct LogFile {
     pub(super) key: FileKey,
     /// The pod and container, if a container runtime wrote the file.
     pub(super) pod: Option<PodLogPath>,
+    /// The offset at which the probe begins on purpose, or after a line that had no line end.
+    pub(super) flushed_at: Option<u64>,
     /// Pod logs have no decoder, because a runtime may split a long line within a character.
     decoder: Option<Decoder>,
 }
@@ -69,15 +75,60 @@ impl LogFile {
         let len = bytes.len() as u64;
         let (text, is_misread) = self.decoder.map_or((bytes.clone(), false), |decoder| decoder.decode(offset, &bytes));
         let lines = memchr::memchr_iter(b'\n', &text).count().max(usize::from(!text.is_empty()));
-        let origin = Origin::LogBytes { file: self.key, offset, len };
-        let place = FileRef { len: (text.len() != bytes.len()).then_some(len), ..self.place(offset, None) };
-        (chunk_frame(context, names, place, u32::try_from(lines).unwrap_or(u32::MAX), text, Some(origin)), is_misread)
+        (self.frame(context, names, (offset, len), u32::try_from(lines).unwrap_or(u32::MAX), text), is_misread)
+    }
+
+    /// Builds the frame that covers `len` bytes of the file from `offset` on.
+    pub(super) fn frame(
+        &self,
+        context: &ChunkContext,
+        names: &FileMetadata,
+        (offset, len): (u64, u64),
+        items: u32,
+        body: Bytes,
+    ) -> IncomingFrame {
+        let place = FileRef { len: (body.len() as u64 != len).then_some(len), ..self.place(offset, None) };
+        chunk_frame(context, names, place, items, body, Some(Origin::LogBytes { file: self.key, offset, len }))
+    }
+
+    /// Returns the file as readers of its frames will see it.
+    pub(super) fn info(&self, context: &ChunkContext, names: &FileMetadata) -> LogFileInfo {
+        LogFileInfo::new(&FileRef { labels: names.labels.clone(), ..self.place(0, None) }, &enrichment(context, names))
+    }
+
+    /// Passes decoded text to `take` with its length in the file: all of it, or line by line if decoding changes it.
+    /// `take` returns how many bytes of the file it has consumed, and whether it wants more. Returns the number of
+    /// consumed bytes, and whether they seem to have another encoding.
+    pub(super) fn decode_lines(
+        &self,
+        offset: u64,
+        bytes: &Bytes,
+        mut take: impl FnMut(&[u8], usize) -> (usize, bool),
+    ) -> (usize, bool) {
+        let Some(decoder) = self.decoder else { return (take(bytes, bytes.len()).0, false) };
+        let (text, is_misread) = decoder.decode(offset, bytes);
+        if std::ptr::eq(&text[..], &bytes[..]) {
+            return (take(bytes, bytes.len()).0, is_misread);
+        }
+        let (mut at, mut wants_more) = (0, true);
+        while at < bytes.len() && wants_more {
+            let offset = offset + at as u64;
+            let line = bytes.slice(at..at + decoder.first_line_len(offset, &bytes[at..]));
+            let consumed;
+            (consumed, wants_more) = take(&decoder.decode(offset, &line).0, line.len());
+            at += consumed;
+        }
+        (at, is_misread)
     }
 
     /// Returns where to split an oversized chunk, which is after the last whole line of its first half.
     pub(super) fn cut(&self, offset: u64, bytes: &[u8]) -> usize {
         let half = (bytes.len() / 2) & !1;
-        ipc::whole_lines(self.decoder.and_then(|decoder| decoder.utf16()), offset, &bytes[..half]).unwrap_or(half)
+        let whole_lines = match self.decoder {
+            Some(decoder) => decoder.whole_lines(offset, &bytes[..half]),
+            None => ipc::whole_lines(None, offset, &bytes[..half]),
+        };
+        whole_lines.unwrap_or(half)
     }
 
     /// Builds the chunk that marks the end of the file. It holds no bytes and no record.
@@ -98,6 +149,10 @@ pub(super) struct ChunkContext {
 /// The peer in the intake metadata.
 pub(super) const PEER: &str = "probe";
 
+fn enrichment(context: &ChunkContext, names: &FileMetadata) -> Vec<(String, String)> {
+    [("host.name".to_owned(), context.host.clone())].into_iter().chain(names.enrichment.iter().cloned()).collect()
+}
+
 fn chunk_frame(
     context: &ChunkContext,
     names: &FileMetadata,
@@ -106,7 +161,6 @@ fn chunk_frame(
     bytes: Bytes,
     origin: Option<Origin>,
 ) -> IncomingFrame {
-    let host = ("host.name".to_owned(), context.host.clone());
     IncomingFrame {
         signal: Signal::Logs,
         kind: FrameKind::LogChunk,
@@ -114,7 +168,7 @@ fn chunk_frame(
         intake_meta: IntakeMetadata {
             received_at: context.received_at,
             peer: PEER.into(),
-            enrichment: [host].into_iter().chain(names.enrichment.iter().cloned()).collect(),
+            enrichment: enrichment(context, names),
             file: Some(FileRef { labels: names.labels.clone(), ..file }),
             ..IntakeMetadata::default()
         },
@@ -151,7 +205,19 @@ impl AnnouncedFiles {
         let path = escape_path(&opened.path);
         let pod = if root == PODS { PodLogPath::parse(&path) } else { None };
         let decoder = (root != PODS).then(|| Decoder::new(opened.text, self.sources.get(&root).copied().flatten()));
-        let file = Arc::new(LogFile { root, path, key, pod, decoder });
+        let place = FileRef { root, path, id: key.id, ..FileRef::default() };
+        let join_key = LogFileInfo::new(&place, &[]).key(&place).into();
+        let FileRef { root, path, .. } = place;
+        let file = Arc::new(LogFile {
+            number: opened.file,
+            flushed_at: opened.text.flushed_at,
+            join_key,
+            root,
+            path,
+            key,
+            pod,
+            decoder,
+        });
         match self.open.get(&opened.file) {
             Some(existing) if existing.key != key => {
                 return Err(format!("file number {} was reused for a second file", opened.file));

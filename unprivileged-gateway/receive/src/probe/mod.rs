@@ -2,12 +2,15 @@
 //!
 //! Invariants: each stream is appended in order ([`stream_queue`]); duplicates are recognised by sequence number or
 //! file offset; while the WAL is full nothing more is read. [`session`] reads, appends and acknowledges concurrently;
-//! [`client`] reconnects. Both streams share a connection, so 4 MiB of stacks delay the next log line.
+//! [`records`] holds the open records of files with rules; [`client`] reconnects. Both streams share a connection, so
+//! 4 MiB of stacks delay the next log line.
 
+mod append;
 mod client;
 mod decode;
 mod files;
 mod inbox;
+mod records;
 mod session;
 mod stacks;
 mod status;

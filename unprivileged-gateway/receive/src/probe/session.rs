@@ -4,7 +4,7 @@ use super::files::{AnnouncedFiles, ChunkContext, Sources};
 use super::inbox::{FrameError, FrameReader, ReceivedFrame};
 use super::stacks::{self, WindowContext};
 use super::status::ProbeState;
-use super::stream_queue::{Gap, QueuedFrame, StreamQueue};
+use super::stream_queue::{Gap, QueuedFrame, StreamQueue, Synced};
 use super::window_check::WindowCheck;
 use bytes::Bytes;
 use ipc::{Ack, Hello, LogBytes, Message, Opened, Root, Stacks, StreamId, VERSION};
@@ -18,6 +18,7 @@ use store::enrich::lines::LogFileMetadata;
 use telemetry::{FileFault, ProbeGap, Telemetry, now_ns};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wal::Stream;
 
@@ -27,6 +28,10 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The retry interval for a frame that the WAL refused.
 const APPEND_RETRY: Duration = Duration::from_millis(500);
+/// How often open records are checked for their timeout.
+const TICK: Duration = Duration::from_millis(100);
+/// The probe sends its status every second. After this long without a frame it has stalled, and open records wait.
+const STALLED_AFTER: Duration = Duration::from_millis(1_500);
 /// The maximum number of distinct warnings that [`ProbeContext::warn_once`] logs.
 const REPORTED_MAX: usize = 64;
 
@@ -53,9 +58,10 @@ impl From<FrameError> for Disconnect {
 /// The event that ends the wait of one iteration.
 enum Event {
     Stop,
-    Durable(StreamId, u64),
+    Durable(StreamId, Synced),
     Arrived(Box<ReceivedFrame>),
     Retry,
+    Tick,
 }
 
 /// The state that is kept across connections.
@@ -91,6 +97,8 @@ pub(super) struct Session<'a, S> {
     blocked_by: [Option<String>; 2],
     /// Signals added or removed pods, so that frames that wait for metadata are retried.
     pods_changed: watch::Receiver<()>,
+    last_frame: Instant,
+    last_tick: Instant,
 }
 
 /// Runs one connection. Returns why it ended, and whether it began with a valid Hello.
@@ -123,6 +131,10 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     {
         context.telemetry.probe().cannot_sample(&cpu.reason);
     }
+    if !hello.can_keep {
+        let text = "the probe is older than this gateway, so `parse` may split records that span lines; update it";
+        context.warn_once("can_keep", text);
+    }
     let pods_changed = context.lines.pods().changes();
     let files = AnnouncedFiles::new(context.sources.clone());
     let session = Session {
@@ -132,12 +144,14 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
         start: hello.start,
         host: hello.host,
         files,
-        logs: StreamQueue::new(Signal::Logs),
-        profiles: StreamQueue::new(Signal::Profiles),
+        logs: StreamQueue::new(Signal::Logs, hello.can_keep),
+        profiles: StreamQueue::new(Signal::Profiles, false),
         lengths: WindowCheck::default(),
         stop,
         blocked_by: [None, None],
         pods_changed,
+        last_frame: Instant::now(),
+        last_tick: Instant::now(),
     };
     (session.serve().await, true)
 }
@@ -171,31 +185,48 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     async fn begin(&mut self) -> Result<(), Disconnect> {
         let mark = self.context.store.synced_watermark(Signal::Profiles, &Stream::Stack(self.start));
         let held = mark.and_then(|m| m.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
-        self.send_ack(StreamId::Logs, 0).await?;
-        self.send_ack(StreamId::Profiles, held).await
+        self.send([Ack::new(StreamId::Logs, 0), Ack::new(StreamId::Profiles, held)]).await
     }
 
     /// Appends the queued frames, then waits for a frame, a sync, a retry or the stop signal.
     async fn turn(&mut self) -> Result<(), Disconnect> {
+        if !self.logs.has_open_records() {
+            self.last_tick = Instant::now();
+        }
         self.append_frames()?;
         let context = &*self.context;
         let has_capacity = !self.logs.is_full() && !self.profiles.is_full();
         let waiting = self.logs.is_waiting() || self.profiles.is_waiting();
+        let has_open_records = self.logs.has_open_records();
         let event = tokio::select! {
             () = self.stop.cancelled() => Event::Stop,
-            seq = self.logs.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Logs, seq?),
-            seq = self.profiles.acknowledged(&context.store, &context.telemetry) => {
-                Event::Durable(StreamId::Profiles, seq?)
+            synced = self.logs.acknowledged(&context.store, &context.telemetry) => {
+                Event::Durable(StreamId::Logs, synced?)
+            }
+            synced = self.profiles.acknowledged(&context.store, &context.telemetry) => {
+                Event::Durable(StreamId::Profiles, synced?)
             }
             arrived = self.inbox.next(), if has_capacity => Event::Arrived(Box::new(arrived?)),
             () = tokio::time::sleep(APPEND_RETRY), if waiting => Event::Retry,
+            () = tokio::time::sleep_until(self.last_tick + TICK), if has_open_records => Event::Tick,
             _ = self.pods_changed.changed(), if waiting => Event::Retry,
         };
         match event {
             Event::Stop => Err(Disconnect::Stopped),
-            Event::Durable(index, seq) => self.send_ack(index, seq).await,
+            Event::Durable(index, Synced { keeps, seq }) => {
+                let keeps = keeps.into_iter().map(|(file, offset)| Ack::keep(file, offset));
+                self.send(keeps.chain(seq.map(|seq| Ack::new(index, seq)))).await
+            }
             Event::Arrived(arrived) => self.handle_frame(*arrived),
             Event::Retry => Ok(()),
+            Event::Tick => {
+                // A longer time has passed only if this process did not run, and then it read no lines either.
+                let elapsed = std::mem::replace(&mut self.last_tick, Instant::now()).elapsed().min(2 * TICK);
+                if self.last_frame.elapsed() < STALLED_AFTER {
+                    self.logs.advance(&self.context.store, elapsed);
+                }
+                Ok(())
+            }
         }
     }
 
@@ -218,8 +249,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         Ok(())
     }
 
-    async fn send_ack(&mut self, index: StreamId, seq: u64) -> Result<(), Disconnect> {
-        let record = Ack::new(index, seq).to_bytes();
+    async fn send(&mut self, acks: impl IntoIterator<Item = Ack>) -> Result<(), Disconnect> {
+        let record: Vec<u8> = acks.into_iter().flat_map(Ack::to_bytes).collect();
         match tokio::time::timeout(WRITE_TIMEOUT, self.out.write_all(&record)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(Disconnect::Gone(format!("writing to the probe failed: {e}"))),
@@ -229,6 +260,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
     fn handle_frame(&mut self, arrived: ReceivedFrame) -> Result<(), Disconnect> {
         let ReceivedFrame { frame, permit } = arrived;
+        self.last_frame = Instant::now();
         match frame.message {
             Message::Hello(_) => Err("received a second Hello".to_owned()),
             Message::Opened(opened) => self.opened(&opened),

@@ -108,10 +108,11 @@ impl ProbeState {
     /// Returns a consistent snapshot.
     pub fn shown(&self) -> ProbeResponse {
         let state = self.0.state.lock();
-        let hello = state.hello.clone().map(|Hello { version, start, boot, host, kernel, cpus, hz, features }| {
-            let start = start.iter().map(|byte| format!("{byte:02x}")).collect();
-            ProbeHello { host, kernel, cpus, hz, start, boot, version, features }
-        });
+        let hello =
+            state.hello.clone().map(|Hello { version, start, boot, host, kernel, cpus, hz, features, .. }| {
+                let start = start.iter().map(|byte| format!("{byte:02x}")).collect();
+                ProbeHello { host, kernel, cpus, hz, start, boot, version, features }
+            });
         ProbeResponse {
             configured: true,
             connected: state.connected,

@@ -166,6 +166,7 @@ impl Contents {
             FrameKind::OtlpTraces => Some(Signal::Traces),
             FrameKind::OtlpMetrics => Some(Signal::Metrics),
             FrameKind::LogChunk
+            | FrameKind::LogRecords
             | FrameKind::Series
             | FrameKind::Pprof
             | FrameKind::Quarantined
@@ -203,6 +204,7 @@ fn name(kind: FrameKind) -> &'static str {
         FrameKind::OtlpTraces => "otlp_traces",
         FrameKind::OtlpMetrics => "otlp_metrics",
         FrameKind::LogChunk => "log_chunk",
+        FrameKind::LogRecords => "log_records",
         FrameKind::Series => "series",
         FrameKind::Pprof => "pprof",
         FrameKind::Quarantined => "quarantined",

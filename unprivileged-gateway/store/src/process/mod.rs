@@ -1,62 +1,44 @@
-//! Applies `process` to everything that is appended ([`Stages::apply`]), except frames of other gateways.
+//! Applies `parse` and `process` to everything that this gateway receives, except frames of other gateways.
+//!
+//! [`Stages::apply`] processes a request when it is appended. The records of files are assembled first, so their source
+//! gets its rules from [`files`] and appends the result.
 //!
 //! Invariants: dropped and redacted text never reaches the disk; drops are counted only after the rest is appended; a
-//! frame with an origin that is dropped entirely is stored empty, so that it is not requested again. After a restart or
-//! a change of stages, the remainder of a line that spans two chunks is matched separately.
+//! frame with an origin that is dropped entirely is stored empty, so that it is not requested again.
+
+pub mod files;
+pub mod sample;
 
 use crate::intake::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
-use crate::reader::file_lines;
 use bytes::Bytes;
 use config::Config;
-use model::chunk::{FileLabels, LogFileInfo};
-use model::envelope::{FileRef, FrameKind};
-use model::process::lines::{ContinuedLines, FileChunk};
-use model::process::{DropCounts, EditError, Hasher, StagePipeline, StageSignal};
+use files::FileParsers;
+use model::envelope::FrameKind;
+use model::parse::Settings;
+use model::process::{Action, EditError, Hasher, LABEL_VALUES_MAX, Stage, StagePipeline, StageSignal, Tally};
 use model::signal::Signal;
-use parking_lot::Mutex;
 use pods::PodIndex;
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use telemetry::Telemetry;
-use wal::{FileKey, PAYLOAD_BYTES_MAX};
+use telemetry::source::Source;
+use wal::PAYLOAD_BYTES_MAX;
 
 /// The maximum size that stages may add to a request. A journal batch cannot grow by more than this.
 const GROWTH_BYTES_MAX: usize = 48 << 20;
 /// The space reserved for the envelope.
 const ENVELOPE_BYTES: usize = 4 << 20;
-/// The maximum number of files for which an unfinished line is tracked.
-const OPEN_FILES_MAX: usize = 65_536;
 /// Only this many bytes of a key file are read.
 const KEY_BYTES_MAX: u64 = 4096;
 
-/// The compiled `process` section.
+/// The compiled `process` section, and the parsers of the sources of logs. The default has no rules.
+#[derive(Default)]
 pub struct Stages {
     pipeline: StagePipeline,
-    labels: Arc<FileLabels>,
-    pods: PodIndex,
-    /// The unfinished line of each container or file.
-    open: Mutex<HashMap<String, ContinuedLine>>,
-}
-
-/// A line that continues in the next chunk of its file, or in the next file after a rotation.
-#[derive(Clone, Copy)]
-struct ContinuedLine {
-    file: FileKey,
-    /// The expected file offset of the next chunk.
-    at: u64,
-    rotated: bool,
-    open: ContinuedLines,
-}
-
-impl ContinuedLine {
-    /// Returns the state that a chunk inherits from the previous one.
-    fn inherited_by(self, file: FileKey, offset: u64) -> ContinuedLines {
-        let same = file == self.file;
-        let follows = if self.rotated { !same && offset == 0 } else { same && offset == self.at };
-        if follows { self.open } else { ContinuedLines::default() }
-    }
+    /// The same stages after the journal's parser, if it has one.
+    journal: Option<StagePipeline>,
+    files: FileParsers,
 }
 
 #[derive(Default)]
@@ -65,32 +47,36 @@ pub struct ProcessedFrame {
     pub modified: Option<IncomingFrame>,
     /// Whether every record was dropped.
     pub is_all_dropped: bool,
-    dropped: DropCounts,
-    continued: Option<(String, ContinuedLine)>,
+    pub tally: Tally,
 }
 
 impl Stages {
-    /// Returns `None` if no stages are configured. Fails with a message if a key file cannot be read.
-    pub fn new(config: &Config, pods: &PodIndex) -> Result<Option<Arc<Stages>>, String> {
+    /// Fails with a message if a key file cannot be read.
+    pub fn new(config: &Config, pods: &PodIndex) -> Result<Arc<Stages>, String> {
         let mut stages = Vec::new();
         for stage in &config.process {
             let hasher = hasher(stage.key_file().as_deref())
                 .map_err(|e| format!("cannot use the key_file of stage `{}` of `process`: {e}", stage.name))?;
             stages.extend(stage.compiled(hasher));
         }
-        if stages.is_empty() {
-            return Ok(None);
-        }
+        let logs = config.logs.clone().unwrap_or_default();
         // Validation of the configuration has already reported these errors, with line numbers and fixes.
-        let describe = |bad: Vec<model::process::StageError>| {
-            bad.first().map_or_else(String::new, |bad| {
-                format!("stage {} of `process`: `{}` {}", bad.at + 1, bad.path, bad.why)
-            })
+        let compile = |stages: &[Stage]| match StagePipeline::new(stages) {
+            Ok(pipeline) => Ok(pipeline.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX))),
+            Err(bad) => Err(bad.first().map_or_else(String::new, |bad| {
+                format!("stage `{}`: `{}` {}", stages[bad.at].name, bad.path, bad.why)
+            })),
         };
-        let pipeline = StagePipeline::new(&stages).map_err(describe)?;
-        // Stages can match every label, whichever of them a stream carries.
-        let labels = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
-        Ok(Some(Arc::new(Stages { pipeline, labels: Arc::new(labels), pods: pods.clone(), open: Mutex::default() })))
+        let pipeline = compile(&stages)?;
+        let journal = logs.journal_parser().map(|settings| {
+            // The journal's reader joins lines itself.
+            let action = Action::Parse(Box::new(Settings { multiline: None, ..settings }));
+            let name = "logs.journal.parse".to_owned();
+            stages.insert(0, Stage { name, signal: StageSignal::Logs, selector: Vec::new(), action });
+            compile(&stages)
+        });
+        let files = FileParsers::new(config, &pipeline, pods)?;
+        Ok(Arc::new(Stages { journal: journal.transpose()?, pipeline, files }))
     }
 
     /// Initialises the counter of every stage that can drop records to zero.
@@ -100,9 +86,11 @@ impl Stages {
         }
     }
 
-    /// Applies the stages of the frame's signal. Fails if the result would be too large; a smaller frame may succeed.
+    /// Applies the stages of the frame's signal, unless it holds the records of a file. Fails if the result would be
+    /// too large; a smaller frame may succeed.
     pub fn apply(&self, incoming: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
-        let Some(stage_signal) = stage_signal(incoming.signal).filter(|signal| self.pipeline.is_for(*signal)) else {
+        let pipeline = self.journal.as_ref().filter(|_| incoming.source == Source::Journal).unwrap_or(&self.pipeline);
+        let Some(stage_signal) = stage_signal(incoming.signal).filter(|signal| pipeline.is_for(*signal)) else {
             return Ok(ProcessedFrame::default());
         };
         let raw = match &incoming.body[..] {
@@ -110,96 +98,36 @@ impl Stages {
             several => Cow::Owned(several.concat()),
         };
         let max = (raw.len() + GROWTH_BYTES_MAX).min(PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
-        let processed = match incoming.kind {
+        match incoming.kind {
             FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::OtlpMetrics => {
-                self.request(stage_signal, incoming, &raw, max)
+                let passed = pipeline.otlp(stage_signal, &raw, &incoming.intake_meta, max).map_err(refused)?;
+                let mut processed = processed_frame(incoming, passed.body, passed.tally);
+                if let Some(IncomingFrame { intake_meta, .. }) = &mut processed.modified {
+                    passed.resources.into_iter().for_each(|resources| intake_meta.resources = resources);
+                    intake_meta.promoted.splice(..0, passed.promoted);
+                }
+                Ok(processed)
             }
             FrameKind::Series => {
-                self.pipeline.series(&raw, max).map(|passed| processed_frame(incoming, passed.body, passed.dropped))
+                let passed = pipeline.series(&raw, max).map_err(refused)?;
+                Ok(processed_frame(incoming, passed.body, passed.tally))
             }
-            FrameKind::LogChunk => self.lines(incoming, &raw, max),
-            FrameKind::Pprof | FrameKind::Quarantined | FrameKind::PyroscopeIngest => {
-                return Ok(ProcessedFrame::default());
-            }
-        };
-        processed.map_err(refused)
-    }
-
-    /// Returns the names of the stages that dropped records of a request.
-    pub fn droppers<'a>(&'a self, processed: &'a ProcessedFrame) -> impl Iterator<Item = &'a str> {
-        processed.dropped.iter().map(|(stage, _)| self.pipeline.name(*stage))
-    }
-
-    fn request(
-        &self,
-        stage_signal: StageSignal,
-        incoming: &IncomingFrame,
-        raw: &[u8],
-        max: usize,
-    ) -> Result<ProcessedFrame, EditError> {
-        let passed = self.pipeline.otlp(stage_signal, raw, &incoming.intake_meta.resources, max)?;
-        let mut processed = processed_frame(incoming, passed.body, passed.dropped);
-        if let (Some(modified), Some(resources)) = (&mut processed.modified, passed.resources) {
-            modified.intake_meta.resources = resources;
+            FrameKind::LogChunk
+            | FrameKind::LogRecords
+            | FrameKind::Pprof
+            | FrameKind::Quarantined
+            | FrameKind::PyroscopeIngest => Ok(ProcessedFrame::default()),
         }
-        Ok(processed)
     }
+}
 
-    fn lines(&self, incoming: &IncomingFrame, raw: &[u8], max: usize) -> Result<ProcessedFrame, EditError> {
-        let Some(file) = &incoming.intake_meta.file else { return Ok(ProcessedFrame::default()) };
-        let id = FileKey { id: file.id, generation: file.generation };
-        let source = LogFileInfo::new(file, &incoming.intake_meta.enrichment);
-        let (key, known) = (source.key(file), self.known(&source));
-        let open =
-            self.open.lock().get(&key).map(|continued| continued.inherited_by(id, file.offset)).unwrap_or_default();
-        let chunk = FileChunk { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
-        let passed = self.pipeline.lines(&chunk, max)?;
-        let is_written = !passed.labels.is_empty();
-        let mut processed = processed_frame(incoming, passed.body, passed.dropped);
-        if processed.modified.is_some() || is_written {
-            let modified =
-                processed.modified.get_or_insert_with(|| with_body(incoming, incoming.body.clone(), incoming.items));
-            let len = file.len.or((modified.body != incoming.body).then_some(raw.len() as u64));
-            let mut labels = file.labels.clone();
-            labels.retain(|(name, _)| passed.labels.iter().all(|(written, _)| written != name));
-            labels.extend(passed.labels);
-            modified.intake_meta.file = Some(FileRef { len, labels, ..file.clone() });
-        }
-        let (at, rotated) =
-            (file.offset.saturating_add(file.len.unwrap_or(raw.len() as u64)), file.end.as_deref() == Some("rotated"));
-        let open = match &file.end {
-            None => passed.open,
-            Some(_) if rotated => passed.open.after_rotation(),
-            Some(_) => ContinuedLines::default(),
-        };
-        processed.continued = Some((key, ContinuedLine { file: id, at, rotated, open }));
-        Ok(processed)
+/// Counts what the rules did to the records of a frame. Call it after the append.
+pub fn count(tally: &Tally, signal: Signal, telemetry: &Telemetry) {
+    for (stage, records) in &tally.dropped {
+        telemetry.processed(signal, stage, (*records).into());
     }
-
-    /// Returns the fields that stages can match in a file's lines: labels, metadata and the pod's labels.
-    fn known(&self, source: &LogFileInfo) -> Vec<(String, String)> {
-        let (mut known, metadata) = self.labels.of(source, None);
-        known.extend(metadata);
-        if let Some(pod) = source.pod.as_ref().and_then(|pod| self.pods.by_uid(&pod.uid)) {
-            let own = pod.meta.labels.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-            let new: Vec<_> = own.filter(|(name, _)| !known.iter().any(|(held, _)| held == name)).collect();
-            known.extend(new);
-        }
-        known
-    }
-
-    /// Counts the dropped records and tracks an unfinished line. Call it after the append.
-    pub fn appended(&self, processed: ProcessedFrame, signal: Signal, telemetry: &Telemetry) {
-        for (stage, records) in processed.dropped {
-            telemetry.processed(signal, self.pipeline.name(stage), records.into());
-        }
-        let Some((key, continued)) = processed.continued else { return };
-        let mut all = self.open.lock();
-        if continued.open.is_none() {
-            all.remove(&key);
-        } else if all.len() < OPEN_FILES_MAX || all.contains_key(&key) {
-            all.insert(key, continued);
-        }
+    for ((rule, failure), records) in &tally.failed {
+        telemetry.parse_failed(rule, failure.name(), (*records).into());
     }
 }
 
@@ -220,12 +148,11 @@ fn signal_of(stage_signal: StageSignal) -> Signal {
     }
 }
 
-fn processed_frame(incoming: &IncomingFrame, body: Option<Vec<u8>>, dropped: DropCounts) -> ProcessedFrame {
-    let dropped_count = dropped.iter().fold(0_u32, |sum, (_, records)| sum.saturating_add(*records));
+fn processed_frame(incoming: &IncomingFrame, body: Option<Vec<u8>>, tally: Tally) -> ProcessedFrame {
     let is_all_dropped = body.as_ref().is_some_and(Vec::is_empty);
-    let items = if is_all_dropped { 0 } else { incoming.items.saturating_sub(dropped_count) };
+    let items = if is_all_dropped { 0 } else { incoming.items.saturating_sub(tally.dropped_total()) };
     let modified = body.map(|body| with_body(incoming, vec![Bytes::from(body)], items));
-    ProcessedFrame { modified, is_all_dropped, dropped, continued: None }
+    ProcessedFrame { modified, is_all_dropped, tally }
 }
 
 fn with_body(incoming: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame {

@@ -3,15 +3,13 @@ use crate::intake::Intake;
 use crate::{AppendResult, Store, SubmitResult};
 use config::{FakeEnvironment, Request, load};
 use model::attributes::put;
-use model::envelope::IntakeMetadata;
+use model::envelope::{FileRef, IntakeMetadata};
 use model::wire::put_bytes;
 use wal::{Origin, Stream};
 
-const UID: &str = "0d1c2b3a-0000-4000-8000-00000000abcd";
 const STAGES: &str = "process:
   - { name: noise, signal: logs, drop: { line: ^noise } }
   - { name: cards, signal: logs, redact: { line: '\\d{8}' } }
-  - { name: team, signal: logs, where: { tier: backend }, set: { team: blue } }
 ";
 
 fn config(dir: &Path, stages: &str) -> Config {
@@ -29,21 +27,6 @@ fn store(dir: &Path, stages: &str, pods: &PodIndex) -> (Store, Telemetry) {
     let store = Store::open(&config, telemetry.clone()).expect("failed to open the store");
     store.process(Stages::new(&config, pods).expect("failed to compile the stages"));
     (store, telemetry)
-}
-
-fn chunk(offset: u64, text: &str) -> IncomingFrame {
-    let (key, len) = (FileKey { id: [7; 16], generation: 1 }, text.len() as u64);
-    let path = format!("shop_cart-1_{UID}/web/0.log");
-    let file = FileRef { root: "pods".into(), path, id: key.id, generation: 1, offset, ..FileRef::default() };
-    IncomingFrame {
-        signal: Signal::Logs,
-        kind: FrameKind::LogChunk,
-        items: text.matches('\n').count() as u32,
-        intake_meta: IntakeMetadata { received_at: 1, file: Some(file), ..IntakeMetadata::default() },
-        body: vec![Bytes::copy_from_slice(text.as_bytes())],
-        source: telemetry::source::Source::Probe,
-        origin: Some(Origin::LogBytes { file: key, offset, len }),
-    }
 }
 
 /// Returns an OTLP request with one record per line.
@@ -96,69 +79,6 @@ async fn dropped_records_are_acknowledged_counted_and_not_stored() {
 }
 
 #[tokio::test]
-async fn a_file_continues_after_dropped_lines_also_after_a_restart() {
-    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let line = |text: &str| format!("2026-01-01T00:00:00Z stdout F {text}\n");
-    let (noise, other) =
-        ([line("noise 1"), line("noise 2")].concat(), [line("noise 3"), line("card 12345678")].concat());
-    let (first, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
-    assert_eq!(first.append_and_sync(chunk(0, &noise)).await, Ok(SubmitResult::New));
-    assert_eq!(
-        first.append_and_sync(chunk(0, &noise)).await,
-        Ok(SubmitResult::Duplicate),
-        "a dropped chunk should be recognised as a duplicate"
-    );
-    assert_eq!(first.append_and_sync(chunk(noise.len() as u64, &other)).await, Ok(SubmitResult::New));
-    assert_eq!(telemetry.processed_so_far()[&Signal::Logs]["noise"], 3, "a duplicate should not be counted again");
-    first.close();
-    drop(first);
-    let (second, _) = store(dir.path(), STAGES, &PodIndex::default());
-    let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
-    let end = (noise.len() + other.len()) as u64;
-    assert_eq!(second.synced_watermark(Signal::Logs, &stream).and_then(|mark| mark.contiguous_end()), Some(end));
-    let frames = frames(&second);
-    let shown: Vec<_> = frames
-        .iter()
-        .map(|(items, file, text)| (*items, file.as_ref().map(|file| (file.offset, file.len)), text.as_str()))
-        .collect();
-    assert_eq!(
-        shown,
-        [
-            (0, Some((0, Some(noise.len() as u64))), ""),
-            (1, Some((noise.len() as u64, Some(other.len() as u64))), "2026-01-01T00:00:00Z stdout F card ***\n"),
-        ]
-    );
-    second.close();
-}
-
-#[test]
-fn a_line_is_dropped_whole_across_a_rotation() {
-    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let (store, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
-    let part = |tag: &str, text: &str| format!("2026-01-01T00:00:00Z stdout {tag} {text}\n");
-    let begun = part("P", "noise that ");
-    let mut end = chunk(begun.len() as u64, "");
-    (end.items, end.origin) = (0, None);
-    end.intake_meta.file.as_mut().expect("the frame should refer to a file").end = Some("rotated".to_owned());
-    let other = |offset: usize, text: &str| {
-        let mut chunk = chunk(offset as u64, text);
-        let key = FileKey { id: [8; 16], generation: 1 };
-        chunk.intake_meta.file.as_mut().expect("the frame should refer to a file").id = key.id;
-        chunk.origin = Some(Origin::LogBytes { file: key, offset: offset as u64, len: text.len() as u64 });
-        chunk
-    };
-    let rest = [part("F", "goes on"), part("P", "hello ")].concat();
-    for chunk in [chunk(0, &begun), end, other(0, &rest), other(rest.len(), &part("F", "noise of its own"))] {
-        assert!(matches!(store.append(&chunk, None), Ok(AppendResult::New(_))), "{chunk:?}");
-    }
-    store.close();
-    let texts: String = frames(&store).into_iter().map(|frame| frame.2).collect();
-    let kept = [part("P", "hello "), part("F", "noise of its own")].concat();
-    assert_eq!(texts, kept, "a line whose beginning is kept is kept whole");
-    assert_eq!(telemetry.processed_so_far()[&Signal::Logs]["noise"], 2);
-}
-
-#[tokio::test]
 async fn the_journal_continues_after_dropped_entries() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let (store, _) = store(dir.path(), STAGES, &PodIndex::default());
@@ -179,34 +99,13 @@ async fn the_journal_continues_after_dropped_entries() {
 }
 
 #[tokio::test]
-async fn stages_match_pod_labels_and_set_labels_are_stored_with_the_lines() {
+async fn the_parser_of_the_journal_runs_before_the_stages_and_not_for_other_senders() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let pods = PodIndex::default();
-    let mut pod = pods::sample(UID, "10.0.0.1");
-    pod.meta.labels.insert("tier".into(), "backend".into());
-    pods.put(Arc::new(pod));
-    let (store, _) = store(dir.path(), STAGES, &pods);
-    assert_eq!(store.append_and_sync(chunk(0, "hello\n")).await, Ok(SubmitResult::New));
-    let frames = frames(&store);
-    let [(1, Some(file), text)] = &frames[..] else { panic!("{frames:?}") };
-    assert_eq!(
-        (&text[..], &file.labels[..], file.len),
-        ("hello\n", &[("team".to_owned(), "blue".to_owned())][..], None)
-    );
-    store.close();
-}
-
-#[tokio::test]
-async fn stages_keep_the_chosen_labels_that_they_do_not_set() {
-    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let (store, _) = store(dir.path(), STAGES, &PodIndex::default());
-    let pairs = |pairs: [(&str, &str); 2]| pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-    let mut frame = chunk(0, "hello\n");
-    frame.intake_meta.file.as_mut().expect("the frame should refer to a file").labels =
-        pairs([("team", "red"), ("tier", "backend")]);
-    assert_eq!(store.append_and_sync(frame).await, Ok(SubmitResult::New));
-    let stored = frames(&store).remove(0).1.expect("the frame should refer to a file");
-    assert_eq!(stored.labels, pairs([("tier", "backend"), ("team", "blue")]));
+    let rules = format!("logs: {{ journal: {{ parse: {{ format: logfmt, line: msg }} }} }}\n{STAGES}");
+    let (store, _) = store(dir.path(), &rules, &PodIndex::default());
+    let entry = IncomingFrame { source: Source::Journal, ..request(&["msg=noise"]) };
+    assert_eq!(store.append(&entry, None), Ok(AppendResult::Dropped));
+    assert!(matches!(store.append(&request(&["msg=noise"]), None), Ok(AppendResult::New(_))));
     store.close();
 }
 

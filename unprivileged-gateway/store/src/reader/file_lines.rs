@@ -1,4 +1,4 @@
-//! Reads frames as lines of log files, using [`model::chunk::join`].
+//! Reads frames as the records of log files: chunks through [`model::chunk::join`], and stored records as they are.
 //!
 //! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`]
 //! appends an empty one, so the result depends on the WAL alone.
@@ -8,9 +8,10 @@ use crate::frame_codec::{self, DecodedFrame};
 use bytes::Bytes;
 use config::Config;
 use model::Malformed;
-use model::chunk::FileLabels;
-use model::chunk::join::{self, FileChunk, Line, LineAssembler, OPEN_NS};
+use model::chunk::join::{self, FileChunk, LineAssembler, OPEN_NS};
+use model::chunk::{FileLabels, LogFileInfo};
 use model::envelope::{self, FrameKind, IntakeMetadata};
+use model::record::{Line, stored};
 use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +41,14 @@ pub fn labels(config: &Config) -> Arc<FileLabels> {
     })
 }
 
+/// How far a frame has been read.
+#[derive(Clone, Debug)]
+pub enum Place {
+    Lines(join::Walk),
+    /// The offset of the next record.
+    Records(usize),
+}
+
 /// A decoded frame of the logs WAL.
 pub struct Chunk<'a> {
     frame: &'a Frame,
@@ -51,6 +60,9 @@ pub struct Chunk<'a> {
 impl<'a> Chunk<'a> {
     pub fn read(frame: &'a Frame) -> Result<Chunk<'a>, Malformed> {
         let DecodedFrame { kind, intake_meta, raw } = frame_codec::open(frame)?;
+        if kind == FrameKind::LogRecords {
+            stored::check(&raw)?;
+        }
         Ok(Chunk { frame, kind, intake_meta, raw })
     }
 
@@ -69,7 +81,7 @@ impl<'a> Chunk<'a> {
     pub fn walk(
         &self,
         assembler: &mut LineAssembler,
-        place: &mut Option<join::Walk>,
+        place: &mut Option<Place>,
         take: &mut dyn FnMut(Line<'_>) -> bool,
     ) -> bool {
         let file = self.intake_meta.file.as_ref().filter(|_| self.kind == FrameKind::LogChunk);
@@ -84,7 +96,7 @@ impl<'a> Chunk<'a> {
                     return true;
                 }
             }
-            return false;
+            return self.kind == FrameKind::LogRecords && self.walk_records(place, take);
         };
         let chunk = FileChunk {
             seq,
@@ -94,9 +106,25 @@ impl<'a> Chunk<'a> {
             enrichment: &self.intake_meta.enrichment,
             raw: &self.raw,
         };
-        let walk = place.get_or_insert_with(|| assembler.begin(&chunk));
+        let Place::Lines(walk) = place.get_or_insert_with(|| Place::Lines(assembler.begin(&chunk))) else {
+            return false;
+        };
         while let Some(line) = assembler.next(&chunk, walk) {
             if !take(line) {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn walk_records(&self, place: &mut Option<Place>, take: &mut dyn FnMut(Line<'_>) -> bool) -> bool {
+        let Place::Records(at) = place.get_or_insert(Place::Records(0)) else { return false };
+        let file = self.intake_meta.file.clone().unwrap_or_default();
+        let source = Arc::new(LogFileInfo::new(&file, &self.intake_meta.enrichment));
+        let mut rest = self.raw.get(*at..).unwrap_or_default();
+        while let Some(record) = stored::read(&mut rest) {
+            *at = self.raw.len() - rest.len();
+            if !take(Line { source: source.clone(), record }) {
                 return true;
             }
         }

@@ -155,11 +155,12 @@ async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
 async fn only_the_line_that_exceeds_a_limit_is_quarantined_and_can_be_replayed() {
     let _guard = shared().await;
     const HOUR: i64 = 3_600_000_000_000;
-    let (setup, gateway, sink) = scenario(Loki { max_line_size: 1_024, ..Loki::default() }).await;
+    let (setup, gateway, sink) =
+        scenario(Loki { max_line_size: 1_024, creation_grace_period_s: 60, ..Loki::default() }).await;
     let now = unix_ns();
     let cases = [
         (line_at(now - 8 * 24 * HOUR, BAD, 0, 0, &[]), "has timestamp too old"),
-        (line_at(now + HOUR, BAD, 1, 0, &[]), "has timestamp too new"),
+        (line_at(now + HOUR / 12, BAD, 1, 0, &[]), "has timestamp too new"),
         (line(BAD, 2, 2_000, &[]), "max entry size '1024' bytes exceeded"),
     ];
     let good = lines(GOOD, 30, 0);
@@ -178,7 +179,7 @@ async fn only_the_line_that_exceeds_a_limit_is_quarantined_and_can_be_replayed()
     assert!(row.sent == 30 && row.quarantined == 3 && row.adds_up(), "{row:?}");
     assert_eq!((arrived(&sink, RecordKind::Loki, GOOD), arrived(&sink, RecordKind::Loki, BAD)), ((30, 0), (0, 0)));
 
-    sink.set(Settings::default());
+    sink.set(Settings { loki: Loki { creation_grace_period_s: 60, ..Loki::default() }, ..Settings::default() });
     setup.run(&["wal", "quarantine", "replay", "loki/logs"]);
     assert_eq!(
         (arrived(&sink, RecordKind::Loki, GOOD), arrived(&sink, RecordKind::Loki, BAD)),

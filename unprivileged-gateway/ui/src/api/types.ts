@@ -559,7 +559,7 @@ export interface LogCounts {
   read: number;
   /** Bytes written to the socket, including retransmissions. */
   sent: number;
-  /** Bytes that were read and are not yet acknowledged. */
+  /** Bytes that were read and are not yet acknowledged, or are kept for a record that is not complete. */
   waiting: number;
 }
 /** Line counts by value. Each facet applies all filters but its own, so that the other choices stay visible. */
@@ -964,6 +964,28 @@ export interface SignalReplay {
   stopped_at_ms: number | null;
   /** Why the replay stopped, or else the reason for the first rejection. */
   why: string | null;
+}
+/** A record of a sample as destinations would get it. */
+export interface SampleRecord {
+  /** The stage that drops the record. */
+  dropped_by: string | null;
+  /** The rules that could not be applied in full, each with the reason. */
+  failures: string[];
+  /** Whether the time comes from the sample. Otherwise it is the time of reading. */
+  has_own_time: boolean;
+  labels: { [k: string]: string };
+  level: string | null;
+  line: string;
+  /** The number of its first line in the sample, from 1. */
+  line_number: number;
+  metadata: { [k: string]: string };
+  span_id: string | null;
+  /** The time in RFC 3339. */
+  time: string;
+  trace_id: string | null;
+}
+export interface SampleResponse {
+  records: SampleRecord[];
 }
 /** The totals of one job. Filters do not affect them. */
 export interface ScrapeJob {

@@ -8,6 +8,7 @@ import { button, copy, field, segments } from '../dom/parts';
 import { skeleton, errorNotice } from '../placeholders';
 import { pathsOf } from './paths';
 import { changeTable, preview } from './preview';
+import { sample } from './sample';
 
 type Layer = 'all' | ConfigValue['layer'];
 type View = 'effective' | 'explain';
@@ -19,7 +20,7 @@ export const config: Page = {
   timeless: true,
   mount(context) {
     const body = h('div');
-    context.main.append(preview(context.scope.signal), body);
+    context.main.append(preview(context.scope.signal), sample(context.scope.signal), body);
     body.append(skeleton([28, 400]));
     const load = () => {
       getJson<ConfigResponse>('config', {}, context.scope.signal).then(

@@ -7,6 +7,7 @@ import { button, copy, keyValues } from '../dom/parts';
 import type { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { levelClass } from './facets';
+import { jsonFields } from './fields';
 
 const ROWS_MAX = 400;
 const MARKS_MAX = 16;
@@ -205,6 +206,7 @@ export class LogList {
     const { exception_type: type, exception_message: message, exception_stacktrace: stack, ...others } = line.metadata;
     const part = (ofResource: boolean) =>
       Object.fromEntries(Object.entries(others).filter(([name]) => RESOURCE.test(name) === ofResource));
+    const fields = jsonFields(line.line);
     const ids = {
       ...(line.trace_id ? { trace_id: line.trace_id } : {}),
       ...(line.span_id ? { span_id: line.span_id } : {}),
@@ -222,6 +224,7 @@ export class LogList {
       type || message || stack
         ? h('pre.raw', null, [[type, message].filter(Boolean).join(': '), stack].filter(Boolean).join('\n'))
         : null,
+      fields.length ? block('Fields of the line', Object.fromEntries(fields)) : null,
       block('Structured metadata', { timestamp: when, ...ids, ...part(false) }),
       block('Stream labels', line.labels),
       h('details', null, h('summary.dim', null, 'Resource'), keyValues(Object.entries(part(true)))),

@@ -97,7 +97,7 @@ fn a_frame_names_the_labels_of_its_lines() {
 fn severity_is_repeated_only_where_the_level_does_not_imply_it() {
     let view = view();
     let texted = |number, text: &str| LogRecord { severity_text: text.to_owned(), ..record(T0, number, "x") };
-    let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Notice"), texted(0, "")];
+    let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Audit"), texted(0, "")];
     view.logs(1, &intake_meta(T0), &request(&[], records)).unwrap();
     let response = query(&view, LogFilter::default());
     let reported = |line: &LogLine| {
@@ -106,7 +106,7 @@ fn severity_is_repeated_only_where_the_level_does_not_imply_it() {
     };
     let reported: Vec<_> = response.lines.iter().rev().map(reported).collect();
     let expected =
-        [("info", "", ""), ("info", "", "10"), ("error", "SEVERE", ""), ("unknown", "Notice", ""), ("unknown", "", "")];
+        [("info", "", ""), ("info", "", "10"), ("error", "SEVERE", ""), ("unknown", "Audit", ""), ("unknown", "", "")];
     assert_eq!(reported, expected.map(|(a, b, c)| (a.to_owned(), b.to_owned(), c.to_owned())));
 }
 

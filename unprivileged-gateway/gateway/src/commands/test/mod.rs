@@ -151,6 +151,9 @@ fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
     };
     expected.line.iter().for_each(|wanted| one("line", wanted, &output.text));
     expected.name.iter().for_each(|wanted| one("name", wanted, &output.text));
+    for (key, wanted) in expected.of_log() {
+        wanted.iter().for_each(|wanted| one(key, wanted, output.of_log.get(key).map_or("", String::as_str)));
+    }
     let found = |name: &str| output.fields.get(name).map_or("", String::as_str);
     let expected_fields = expected.labels.as_ref().or(expected.attributes.as_ref());
     expected_fields.into_iter().flatten().for_each(|(name, wanted)| one(name, wanted, found(name)));
@@ -173,6 +176,8 @@ fn describe_effect(before: &Outcome, now: &Outcome) -> String {
             let names = before.fields.keys().chain(now.fields.keys().filter(|name| !before.fields.contains_key(*name)));
             let changed = names.filter(|name| before.fields.get(*name) != now.fields.get(*name)).map(String::as_str);
             let text = (before.text != now.text).then_some("its text");
+            let others = now.of_log.iter().filter(|(key, value)| before.of_log.get(*key) != Some(value));
+            let changed = changed.chain(others.map(|(key, _)| key.as_str()));
             format!("changed {}", text.into_iter().chain(changed).collect::<Vec<_>>().join(", "))
         }
         (_, Outcome::Kept(_)) => "made it valid".to_owned(),

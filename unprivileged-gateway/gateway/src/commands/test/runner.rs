@@ -8,10 +8,12 @@ use super::test_file::{Case, Log, METRIC_RELABEL, Output, RELABEL, Sample, Span,
 use config::{Config, ScrapeSettings, Stage};
 use deliver::remote_write;
 use discovery::{Job, dry_run};
-use model::chunk;
+use model::chunk::LogFileInfo;
 use model::cri::{self, Stream};
-use model::envelope::{FileRef, FrameKind, IntakeMetadata};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
+use model::loki::severity_level;
+use model::record::Line;
 use model::remote_write::{Encoder, Protocol, SplitOptions, body};
 use model::scrape::{Format, ScrapeTime, TargetCache};
 use model::series::{Part, SeriesWriter, parts};
@@ -27,15 +29,17 @@ use pods::PodIndex;
 use prost::Message;
 use scrape::how;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use store::intake::IncomingFrame;
-use store::process::Stages;
+use store::process::{Stages, sample};
 use store::reader::file_lines;
 use telemetry::source::Source;
 
 /// The timestamp of every record. It is fixed because the sampling of log records depends on all their bytes.
 const AT_MS: i64 = 1_767_225_600_000;
 const AT_TEXT: &str = "2026-01-01T00:00:00Z";
+/// The time of receipt. It is the present, because a line's own time may not be later.
+static RECEIVED_AT: LazyLock<u64> = LazyLock::new(telemetry::now_ns);
 
 type Texts = BTreeMap<String, String>;
 
@@ -56,12 +60,14 @@ pub(super) struct RecordOutput {
     pub(super) text: String,
     /// The labels, or the record's attributes merged over those of its resource.
     pub(super) fields: Texts,
+    /// The other values of a log record, by their keys in `expect`.
+    pub(super) of_log: Texts,
 }
 
 /// A configuration that is prepared for cases with one `sample` setting.
 pub(super) struct TestRunner<'a> {
     config: &'a Config,
-    stages: Option<Arc<Stages>>,
+    stages: Arc<Stages>,
 }
 
 impl<'a> TestRunner<'a> {
@@ -85,7 +91,7 @@ impl<'a> TestRunner<'a> {
 
     pub(super) fn run(&self, case: &Case) -> Outcome {
         let result = match case {
-            Case { log: Some(log), .. } if log.pod.is_some() || log.file.is_some() => self.line(log),
+            Case { log: Some(log), .. } if log.pod.is_some() || log.file.is_some() => self.lines(log),
             Case { log: Some(log), .. } => self.log(log),
             Case { span: Some(span), .. } => self.span(span),
             Case { series: Some(series), .. } => self.series(case, series),
@@ -103,11 +109,10 @@ impl<'a> TestRunner<'a> {
 
     /// Applies `process`, as the store does before it appends.
     fn process(&self, frame: IncomingFrame) -> Result<IncomingFrame, Outcome> {
-        let Some(stages) = &self.stages else { return Ok(frame) };
-        let processed = stages.apply(&frame).map_err(|refusal| Outcome::Unusable(refusal.message))?;
+        let processed = self.stages.apply(&frame).map_err(|refusal| Outcome::Unusable(refusal.message))?;
         if processed.is_all_dropped {
-            let stage = stages.droppers(&processed).next().unwrap_or_default();
-            return Err(Outcome::Dropped(stage.to_owned()));
+            let stage = processed.tally.dropped.first().map(|(stage, _)| stage.to_string());
+            return Err(Outcome::Dropped(stage.unwrap_or_default()));
         }
         Ok(processed.modified.unwrap_or(frame))
     }
@@ -130,6 +135,9 @@ impl<'a> TestRunner<'a> {
         for all in request.resource_logs {
             output.add(all.resource.map(|resource| resource.attributes));
             for record in all.scope_logs.into_iter().flat_map(|scope| scope.log_records) {
+                let has_level = record.severity_number != 0 || !record.severity_text.is_empty();
+                let level = has_level.then(|| severity_level(record.severity_number, record.severity_text.as_bytes()));
+                output.of_log = log_values(level, record.time_unix_nano, [&record.trace_id, &record.span_id], 1);
                 output.text = text(record.body);
                 output.add(Some(record.attributes));
             }
@@ -162,25 +170,37 @@ impl<'a> TestRunner<'a> {
         Ok(output)
     }
 
-    /// Runs a line from a container or a file, in the form in which the probe sends it.
-    fn line(&self, log: &Log) -> Result<RecordOutput, Outcome> {
+    /// Runs the lines of a container or a file, in the form in which the probe sends them. Returns the first record.
+    fn lines(&self, log: &Log) -> Result<RecordOutput, Outcome> {
         let stream = if log.stream == Output::Stderr { Stream::Stderr } else { Stream::Stdout };
-        let (root, path, raw) = match log.path() {
-            Some(Ok(path)) => (chunk::PODS, path, format!("{AT_TEXT} {} F {}\n", stream.name(), log.line)),
-            _ => (log.file.as_deref().unwrap_or_default(), String::new(), format!("{}\n", log.line)),
+        let file =
+            log.pod.as_ref().or(log.file.as_ref()).and_then(|source| sample::file_of(source)).unwrap_or_default();
+        let prefix = if log.pod.is_some() { format!("{AT_TEXT} {} F ", stream.name()) } else { String::new() };
+        let lines = log.line.strip_suffix('\n').unwrap_or(&log.line).split('\n');
+        let text: String = lines.flat_map(|line| [&prefix, line, "\n"]).collect();
+        let source = LogFileInfo::new(&file, &Vec::from_iter(log.attributes.clone()));
+        let (source, traced) = self.stages.trace(&source, text.as_bytes(), *RECEIVED_AT);
+        let dropped_by = traced.iter().find_map(|one| Some(one.tally.dropped.first()?.0.to_string()));
+        let kept: Vec<_> =
+            traced.into_iter().filter(|one| one.tally.dropped.is_empty()).flat_map(|one| one.records).collect();
+        let count = kept.len();
+        let Some(record) = kept.into_iter().next() else {
+            return Err(Outcome::Dropped(dropped_by.unwrap_or_default()));
         };
-        let mut frame = incoming_frame(Signal::Logs, FrameKind::LogChunk, raw.into_bytes());
-        frame.intake_meta.enrichment = log.attributes.clone().into_iter().collect();
-        frame.intake_meta.file = Some(FileRef { root: root.to_owned(), path, ..FileRef::default() });
-        let frame = self.process(frame)?;
-        let bytes = frame.body.concat();
-        let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
-        let content = if root == chunk::PODS { cri::parse(line).map_or(line, |record| record.content) } else { line };
-        let file = frame.intake_meta.file.unwrap_or_default();
-        let source = chunk::LogFileInfo::new(&file, &frame.intake_meta.enrichment);
-        let (labels, metadata) = file_lines::labels(self.config).of(&source, Some(stream));
-        let text = String::from_utf8_lossy(content).into_owned();
-        Ok(RecordOutput { text, fields: metadata.into_iter().chain(labels).collect() })
+        let line = Line { source: Arc::new(source), record };
+        let (labels, metadata) = file_lines::labels(self.config).of_line(&line);
+        let own = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let (trace_id, span_id) = (line.trace_id.map(Vec::from), line.span_id.map(Vec::from));
+        Ok(RecordOutput {
+            text: String::from_utf8_lossy(&line.text).into_owned(),
+            fields: metadata.into_iter().chain(own).chain(labels).collect(),
+            of_log: log_values(
+                line.level(),
+                line.at,
+                [&trace_id.unwrap_or_default(), &span_id.unwrap_or_default()],
+                count,
+            ),
+        })
     }
 
     /// Returns the job with only this target, or an outcome if the target is dropped or invalid.
@@ -238,7 +258,7 @@ impl<'a> TestRunner<'a> {
             None => {
                 let mut config = self.config.clone();
                 job_settings(&mut config, case).into_iter().for_each(|job| job.relabel.clear());
-                let bare = TestRunner { config: &config, stages: None };
+                let bare = TestRunner { config: &config, stages: Arc::default() };
                 (bare.target(case, &placeholder)?, Labels::default())
             }
         };
@@ -266,8 +286,20 @@ impl<'a> TestRunner<'a> {
     }
 }
 
+fn log_values(level: Option<&str>, at: u64, ids: [&[u8]; 2], records: usize) -> Texts {
+    let [trace_id, span_id] = ids.map(sample::hex);
+    let values = [
+        ("level", level.unwrap_or_default().to_owned()),
+        ("time", cri::time_text(at).to_string()),
+        ("trace_id", trace_id),
+        ("span_id", span_id),
+        ("records", records.to_string()),
+    ];
+    values.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
 fn incoming_frame(signal: Signal, kind: FrameKind, body: Vec<u8>) -> IncomingFrame {
-    let intake_meta = IntakeMetadata { received_at: AT_MS as u64 * 1_000_000, ..IntakeMetadata::default() };
+    let intake_meta = IntakeMetadata { received_at: *RECEIVED_AT, ..IntakeMetadata::default() };
     IncomingFrame {
         signal,
         kind,
@@ -317,7 +349,7 @@ fn labels(texts: &Texts) -> Labels {
 
 fn label_output(labels: Labels) -> RecordOutput {
     let fields = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    RecordOutput { text: String::new(), fields }
+    RecordOutput { fields, ..RecordOutput::default() }
 }
 
 fn target_output(job: &Job) -> RecordOutput {

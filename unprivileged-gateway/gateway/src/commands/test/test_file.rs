@@ -5,11 +5,11 @@
 
 use config::unit::FreeText;
 use config::{Config, SemanticError, Stage, nearest};
-use model::chunk::PodLogPath;
 use model::relabel::{Budget, Pattern};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use store::process::sample;
 
 /// The stage names that are reported when relabelling drops a target or series.
 pub(super) const RELABEL: &str = "relabel";
@@ -17,8 +17,6 @@ pub(super) const METRIC_RELABEL: &str = "metric_relabel";
 pub(super) const WRITE_RELABEL: &str = "write_relabel";
 /// `dropped: true` matches any stage.
 pub(super) const BY_ANY: &str = "true";
-/// A placeholder for the pod UID in the path of a container's log file.
-const UID: &str = "00000000-0000-4000-8000-000000000000";
 
 type Texts = BTreeMap<String, String>;
 
@@ -63,6 +61,7 @@ pub(super) struct Case {
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Log {
+    /// For a container or a file this may be several lines, which `parse` may join.
     #[schemars(with = "FreeText")]
     pub(super) line: String,
     #[serde(default)]
@@ -127,6 +126,13 @@ pub(super) struct Expected {
     /// The name of the stage that must drop the record, or `true` for any stage.
     pub(super) dropped: Option<String>,
     pub(super) line: Option<ExpectedValue>,
+    pub(super) level: Option<ExpectedValue>,
+    /// The time of a log record in RFC 3339 and UTC, without trailing zeros in its fraction.
+    pub(super) time: Option<ExpectedValue>,
+    pub(super) trace_id: Option<ExpectedValue>,
+    pub(super) span_id: Option<ExpectedValue>,
+    /// The number of records that the lines become. The other expectations apply to the first.
+    pub(super) records: Option<ExpectedValue>,
     pub(super) name: Option<ExpectedValue>,
     pub(super) attributes: Option<BTreeMap<String, ExpectedValue>>,
     pub(super) labels: Option<BTreeMap<String, ExpectedValue>>,
@@ -169,26 +175,22 @@ impl ExpectedValue {
 }
 
 impl Expected {
+    /// Returns the expectations that only a log record has, other than its line.
+    pub(super) fn of_log(&self) -> [(&'static str, &Option<ExpectedValue>); 5] {
+        let Expected { level, time, trace_id, span_id, records, .. } = self;
+        [("level", level), ("time", time), ("trace_id", trace_id), ("span_id", span_id), ("records", records)]
+    }
+
     fn wanted(&self) -> impl Iterator<Item = (String, &ExpectedValue)> {
         let one = |key: &str, wanted| (key.to_owned(), wanted);
         let texts = [("line", &self.line), ("name", &self.name)];
         let maps = [("attributes", &self.attributes), ("labels", &self.labels)];
-        let texts = texts.into_iter().filter_map(move |(key, wanted)| Some(one(key, wanted.as_ref()?)));
+        let texts =
+            texts.into_iter().chain(self.of_log()).filter_map(move |(key, wanted)| Some(one(key, wanted.as_ref()?)));
         let below = |(key, map): (&'static str, _)| {
             Option::iter(map).flatten().map(move |(name, wanted)| (format!("{key}.{name}"), wanted))
         };
         texts.chain(maps.into_iter().flat_map(below))
-    }
-}
-
-impl Log {
-    /// Returns the path of the container's log file if `pod` is set, or an error if `pod` is invalid.
-    pub(super) fn path(&self) -> Option<Result<String, ()>> {
-        let path = match self.pod.as_ref()?.split('/').collect::<Vec<_>>()[..] {
-            [namespace, pod, container] => format!("{namespace}_{pod}_{UID}/{container}/0.log"),
-            _ => return Some(Err(())),
-        };
-        Some(if PodLogPath::parse(&path).is_some() { Ok(path) } else { Err(()) })
     }
 }
 
@@ -263,7 +265,7 @@ impl CaseValidator<'_> {
         if log.pod.is_some() && log.file.is_some() {
             self.emit("log.file", "`pod` and `file` are mutually exclusive", "remove `pod` or `file`");
         }
-        if matches!(log.path(), Some(Err(()))) {
+        if log.pod.as_ref().is_some_and(|pod| !pod.contains('/') || sample::file_of(pod).is_none()) {
             self.emit(
                 "log.pod",
                 "invalid container reference",
@@ -276,9 +278,6 @@ impl CaseValidator<'_> {
         }
         if log.pod.is_none() && log.file.is_none() {
             return;
-        }
-        if log.line.contains(['\n', '\r']) {
-            self.emit("log.line", "the line contains a line break", "write one test per line");
         }
         if log.level.is_some() {
             self.emit("log.level", "the level of a container or file line is detected from its text", "remove `level`");
@@ -319,7 +318,7 @@ impl CaseValidator<'_> {
         }
         let has_labels = case.target.is_some() || case.series.is_some();
         let applies = |key: &str| match key {
-            "line" => case.log.is_some(),
+            "line" | "level" | "time" | "trace_id" | "span_id" | "records" => case.log.is_some(),
             "name" => case.span.is_some(),
             "labels" => has_labels,
             _ => !has_labels,

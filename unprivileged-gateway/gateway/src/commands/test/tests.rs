@@ -30,7 +30,7 @@ fn result(rules: &str, tests: &str, format: Format) -> (Exit, String, String) {
 fn the_documented_example_passes() {
     let example = |name: &str| Path::new(EXAMPLES).join(name);
     let (exit, out, err) = run_command(&example("rules.yaml"), &example("rules.test.yaml"), Format::Text);
-    assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, "11 tests passed\n", ""));
+    assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, "12 tests passed\n", ""));
 }
 
 const RULES: &str = "process:

@@ -1,19 +1,17 @@
-//! Joins chunks into whole lines.
+//! Reads the chunks of all files in the WAL as whole lines, with one [`Splitter`] for each file or container.
 //!
 //! An unfinished line is buffered for at most [`OPEN_NS`] of receive time and [`OPEN_FRAMES`] frames. When the buffer
-//! exceeds its byte limit, the oldest lines are evicted. A CRI record tagged `P` is buffered in the same way until its
-//! `F` arrives, separately for stdout and stderr, and across a rotation.
+//! exceeds its byte limit, the oldest lines are evicted. The pieces of a container's line continue across a rotation.
 //!
 //! No clock is read: time advances only with frames ([`LineAssembler::advance_time`]), so the same frames always
 //! produce the same lines. Frames from other gateways carry their original receive time, which applies only to their
 //! own lines. A reader that resumes must begin at [`LineAssembler::first_needed_frame`], not after the last frame.
-//! Limitation: a line that is closed before its end is emitted in parts, and a reader that starts in the middle of an
-//! endless line splits it at other positions.
+//! Limitation: a reader that starts in the middle of an endless line splits it at other positions.
 
 use super::LogFileInfo;
-use crate::cri::{self, Stream};
+use super::split::{Origin, Slot, SplitLine, SplitOptions, Splitter, Wrapping};
 use crate::envelope::FileRef;
-use std::borrow::Cow;
+use crate::record::{Line, Record};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -40,19 +38,6 @@ pub struct FileChunk<'a> {
     pub raw: &'a [u8],
 }
 
-/// A line without its line feed.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Line<'a> {
-    pub source: Arc<LogFileInfo>,
-    /// The time in Unix nanoseconds: the runtime's timestamp of the last CRI record, or else the receive time plus the
-    /// line's index in its chunk.
-    pub at: u64,
-    pub stream: Option<Stream>,
-    pub text: Cow<'a, [u8]>,
-    /// The line exceeded the buffer and was truncated.
-    pub cut: bool,
-}
-
 /// The buffer of unfinished lines. Cloning is cheap: its content is copy-on-write.
 #[derive(Clone)]
 pub struct LineAssembler {
@@ -73,52 +58,19 @@ struct OpenLines {
     clock_id: u64,
     /// The file offset at which the next chunk is expected.
     next: u64,
-    /// A line whose end has not been read.
-    raw: Option<PartialLine>,
-    /// The partial CRI lines, indexed by stream.
-    parts: [Option<PartialLine>; 2],
+    /// The origin of a line is the sequence number and the receive time of the frame in which it began.
+    splitter: Splitter,
     /// The file was rotated, and its successor continues these lines.
     rotated: bool,
 }
 
-#[derive(Clone)]
-struct PartialLine {
-    /// The frame in which the line began.
-    seq: u64,
-    received_at: u64,
-    /// The timestamp of the last fragment.
-    at: u64,
-    bytes: Vec<u8>,
-    cut: bool,
-}
-
-impl PartialLine {
-    fn new((seq, received_at): (u64, u64)) -> PartialLine {
-        PartialLine { seq, received_at, at: 0, bytes: Vec::new(), cut: false }
-    }
-
-    /// Appends up to a total of `max` bytes, and returns the number of bytes appended.
-    fn add(&mut self, bytes: &[u8], max: usize, at: u64) -> usize {
-        let capacity = max.saturating_sub(self.bytes.len());
-        let kept = bytes.get(..capacity).unwrap_or(bytes);
-        self.bytes.extend_from_slice(kept);
-        self.cut |= kept.len() < bytes.len();
-        self.at = at;
-        kept.len()
-    }
-}
-
 impl OpenLines {
-    fn partial_lines(&self) -> impl Iterator<Item = &PartialLine> {
-        self.raw.iter().chain(self.parts.iter().flatten())
-    }
-
-    fn is_empty(&self) -> bool {
-        self.partial_lines().next().is_none()
+    fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.splitter.unfinished().map(|(began, _)| began)
     }
 
     fn bytes(&self) -> usize {
-        self.partial_lines().map(|line| OPEN_OVERHEAD_BYTES + line.bytes.len()).sum()
+        self.splitter.unfinished().map(|(_, len)| OPEN_OVERHEAD_BYTES + len).sum()
     }
 }
 
@@ -147,22 +99,22 @@ impl LineAssembler {
 
     /// Returns the first frame that must be read again to restore the open lines, if there are any.
     pub fn first_needed_frame(&self) -> Option<u64> {
-        self.open.values().flat_map(|open| open.partial_lines()).map(|held| held.seq).min()
+        self.open.values().flat_map(|open| open.origins()).map(|began| began.position).min()
     }
 
     /// Returns the receive time of the oldest open line, in Unix nanoseconds.
     pub fn oldest(&self) -> Option<u64> {
-        self.open.values().flat_map(|open| open.partial_lines()).map(|held| held.received_at).min()
+        self.open.values().flat_map(|open| open.origins()).map(|began| began.time).min()
     }
 
     /// Advances the clock `clock_id`, or all clocks if it is `None`, and closes lines that have been open for too long.
     /// Fetch them with [`LineAssembler::closed`].
     pub fn advance_time(&mut self, seq: u64, received_at: u64, clock_id: Option<u64>) {
-        let timed_out = |held: &PartialLine| received_at.saturating_sub(held.received_at) >= OPEN_NS;
-        let too_many_frames = |held: &PartialLine| seq.saturating_sub(held.seq) >= OPEN_FRAMES;
+        let timed_out = |began: Origin| received_at.saturating_sub(began.time) >= OPEN_NS;
+        let too_many_frames = |began: Origin| seq.saturating_sub(began.position) >= OPEN_FRAMES;
         let is_same_clock = |open: &OpenLines| clock_id.is_none_or(|clock_id| clock_id == open.clock_id);
         let has_expired = |open: &OpenLines| {
-            open.partial_lines().any(|held| too_many_frames(held) || is_same_clock(open) && timed_out(held))
+            open.origins().any(|began| too_many_frames(began) || is_same_clock(open) && timed_out(began))
         };
         if self.open.is_empty() || !self.open.values().any(|open| has_expired(open)) {
             return;
@@ -170,7 +122,7 @@ impl LineAssembler {
         let found = self.open.iter().filter(|(_, open)| has_expired(open));
         let keys: Vec<(String, bool)> = found.map(|(key, open)| (key.clone(), is_same_clock(open))).collect();
         for (key, is_same_clock) in keys {
-            self.close(&key, &|held| too_many_frames(held) || is_same_clock && timed_out(held));
+            self.close(&key, &|began| too_many_frames(began) || is_same_clock && timed_out(began));
         }
     }
 
@@ -207,8 +159,7 @@ impl LineAssembler {
             if let Some(line) = self.ready.pop_front() {
                 return Some(line);
             }
-            let rest = chunk.raw.get(walk.at..).unwrap_or_default();
-            let at = chunk.received_at.saturating_add(walk.line);
+            let mut rest = chunk.raw.get(walk.at..).unwrap_or_default();
             if rest.is_empty() {
                 if walk.ended {
                     return None;
@@ -217,98 +168,51 @@ impl LineAssembler {
                 self.end(chunk, walk);
                 continue;
             }
-            let Some(end) = memchr::memchr(b'\n', rest) else {
-                walk.at = chunk.raw.len();
-                self.buffer(walk, Slot::Raw, (chunk.seq, chunk.received_at), rest, at);
-                continue;
-            };
-            walk.at += end + 1;
-            walk.line += 1;
-            let line = rest.get(..end).unwrap_or_default();
-            let complete = match self.take(&walk.key, Slot::Raw) {
+            let began = Origin { position: chunk.seq, time: chunk.received_at };
+            let (at, options) = (chunk.received_at.saturating_add(walk.line), self.options(&walk.source));
+            let mut split = |splitter: &mut Splitter| splitter.next(&mut rest, began, at, options);
+            let line = match self.change(&walk.key, &mut split) {
+                Some(line) => line,
                 None => {
-                    CompleteLine { bytes: Cow::Borrowed(line), at, cut: false, began: (chunk.seq, chunk.received_at) }
-                }
-                Some(mut held) => {
-                    held.add(line, self.line_bytes, at);
-                    let began = (held.seq, held.received_at);
-                    CompleteLine { bytes: Cow::Owned(held.bytes), at, cut: held.cut, began }
+                    let mut splitter = Splitter::default();
+                    let line = split(&mut splitter);
+                    if line.is_none() {
+                        self.insert(walk, splitter);
+                    }
+                    line
                 }
             };
-            if let Some(line) = self.parse_line(walk, complete) {
-                return Some(line);
+            (walk.at, walk.line) = (chunk.raw.len() - rest.len(), walk.line + 1);
+            match line {
+                Some(line) => return Some(line_of(walk.source.clone(), line)),
+                None if self.bytes > self.open_bytes_max => self.evict(),
+                None => {}
             }
         }
     }
 
-    /// Parses a terminated line. Returns `None` if it is a partial CRI record, which is buffered.
-    fn parse_line<'a>(&mut self, walk: &Walk, mut complete: CompleteLine<'a>) -> Option<Line<'a>> {
-        if complete.bytes.last() == Some(&b'\r') {
-            complete.bytes = slice(complete.bytes, |b| &b[..b.len() - 1]);
-        }
-        let source = walk.source.clone();
-        let record = if source.is_pods() { cri::parse(&complete.bytes) } else { None };
-        let Some(record) = record else {
-            return Some(Line { source, at: complete.at, stream: None, text: complete.bytes, cut: complete.cut });
-        };
-        let (at, stream, partial) = (record.at.unwrap_or(complete.at), record.stream, record.partial);
-        let content_start = complete.bytes.len() - record.content.len();
-        let slot = Slot::Part(stream);
-        if partial {
-            self.buffer(walk, slot, complete.began, &complete.bytes[content_start..], at);
-            if complete.cut
-                && let Some(held) = self.held_mut(&walk.key, slot)
-            {
-                held.cut = true;
-            }
-            return None;
-        }
-        let content = slice(complete.bytes, |b| &b[content_start..]);
-        let (text, cut) = match self.take(&walk.key, slot) {
-            None => (content, complete.cut),
-            Some(mut held) => {
-                held.add(&content, self.line_bytes, at);
-                (Cow::Owned(held.bytes), held.cut || complete.cut)
-            }
-        };
-        Some(Line { source, at, stream: Some(stream), text, cut })
+    fn options(&self, source: &LogFileInfo) -> SplitOptions {
+        let wrapping = if source.is_pods() { Wrapping::Cri } else { Wrapping::None };
+        SplitOptions { wrapping, line_bytes: self.line_bytes }
     }
 
-    /// Appends bytes to the buffer. `began` is the frame and the receive time of the first byte.
-    fn buffer(&mut self, walk: &Walk, slot: Slot, began: (u64, u64), bytes: &[u8], at: u64) {
-        let fresh = || OpenLines {
-            source: walk.source.clone(),
-            clock_id: walk.clock_id,
-            next: 0,
-            raw: None,
-            parts: [None, None],
-            rotated: false,
-        };
-        let open = Arc::make_mut(self.open.entry(walk.key.clone()).or_insert_with(|| Arc::new(fresh())));
-        (open.source, open.rotated) = (walk.source.clone(), false);
-        let place = slot.of(open);
-        let before = place.as_ref().map_or(0, |_| OPEN_OVERHEAD_BYTES);
-        let held = place.get_or_insert_with(|| PartialLine::new(began));
-        self.bytes += OPEN_OVERHEAD_BYTES - before + held.add(bytes, self.line_bytes, at);
-        if self.bytes > self.open_bytes_max {
-            self.evict();
-        }
+    fn insert(&mut self, walk: &Walk, splitter: Splitter) {
+        let open =
+            OpenLines { source: walk.source.clone(), clock_id: walk.clock_id, next: 0, splitter, rotated: false };
+        self.bytes += open.bytes();
+        self.open.insert(walk.key.clone(), Arc::new(open));
     }
 
-    fn held_mut(&mut self, key: &str, slot: Slot) -> Option<&mut PartialLine> {
-        slot.of(Arc::make_mut(self.open.get_mut(key)?)).as_mut()
-    }
-
-    fn take(&mut self, key: &str, slot: Slot) -> Option<PartialLine> {
-        let entry = self.open.get_mut(key)?;
-        slot.of_ref(entry)?;
-        let open = Arc::make_mut(entry);
-        let held = slot.of(open).take()?;
-        if open.is_empty() {
+    /// Calls `change` with the splitter of `key` and updates the byte count. Returns `None` if no line is open there.
+    fn change<T>(&mut self, key: &str, change: impl FnOnce(&mut Splitter) -> T) -> Option<T> {
+        let open = Arc::make_mut(self.open.get_mut(key)?);
+        let before = open.bytes();
+        let result = change(&mut open.splitter);
+        self.bytes = self.bytes - before + open.bytes();
+        if open.splitter.is_empty() {
             self.open.remove(key);
         }
-        self.bytes = self.bytes.saturating_sub(OPEN_OVERHEAD_BYTES + held.bytes.len());
-        Some(held)
+        Some(result)
     }
 
     /// Finishes a frame: records where the file continues, and closes lines that cannot continue.
@@ -331,11 +235,10 @@ impl LineAssembler {
         }
     }
 
-    /// Closes the open lines of one entry that `selected` matches. The raw remainder is closed first, because it may
-    /// belong to a partial CRI line.
-    fn close(&mut self, key: &str, selected: &dyn Fn(&PartialLine) -> bool) {
-        for slot in [Slot::Raw, Slot::Part(Stream::Stdout), Slot::Part(Stream::Stderr)] {
-            if self.open.get(key).and_then(|open| slot.of_ref(open)).is_some_and(selected) {
+    /// Closes the open lines of one entry that `selected` matches.
+    fn close(&mut self, key: &str, selected: &dyn Fn(Origin) -> bool) {
+        for slot in Slot::ALL {
+            if self.open.get(key).and_then(|open| open.splitter.began(slot)).is_some_and(selected) {
                 self.close_slot(key, slot);
             }
         }
@@ -343,79 +246,31 @@ impl LineAssembler {
 
     fn close_slot(&mut self, key: &str, slot: Slot) {
         let Some(source) = self.open.get(key).map(|open| open.source.clone()) else { return };
-        let Some(held) = self.take(key, slot) else { return };
-        let stream = match slot {
-            Slot::Part(stream) => Some(stream),
-            Slot::Raw => None,
-        };
-        let record = if slot == Slot::Raw && source.is_pods() { cri::parse(&held.bytes) } else { None };
-        let Some(record) = record else {
-            let text = Cow::Owned(held.bytes);
-            return self.ready.push_back(Line { source, at: held.at, stream, text, cut: held.cut });
-        };
-        // The record is unterminated. Its content so far belongs to the open line of its stream.
-        let (at, part) = (record.at.unwrap_or(held.at), Slot::Part(record.stream));
-        let (mut bytes, mut cut) = self.take(key, part).map_or((Vec::new(), false), |part| (part.bytes, part.cut));
-        bytes.extend_from_slice(record.content);
-        cut |= held.cut || bytes.len() > self.line_bytes;
-        bytes.truncate(self.line_bytes);
-        self.ready.push_back(Line { source, at, stream: Some(record.stream), text: Cow::Owned(bytes), cut });
+        let options = self.options(&source);
+        let line = self.change(key, |splitter| splitter.close(slot, options)).flatten();
+        self.ready.extend(line.map(|line| line_of(source, line)));
     }
 
     #[cold]
     fn evict(&mut self) {
         let mut ages: Vec<(u64, u64, String)> = Vec::new();
         for (key, open) in &self.open {
-            ages.extend(open.partial_lines().map(|held| (held.seq, held.received_at, key.clone())));
+            ages.extend(open.origins().map(|began| (began.position, began.time, key.clone())));
         }
         ages.sort();
         for (seq, _, key) in ages {
             if self.bytes <= self.open_bytes_max / 4 * EVICT_TO_QUARTERS {
                 break;
             }
-            self.close(&key, &|held| held.seq <= seq);
+            self.close(&key, &|began| began.position <= seq);
         }
         debug_assert_eq!(self.bytes, self.open.values().map(|open| open.bytes()).sum::<usize>());
     }
 }
 
-/// Selects one of the lines in an [`OpenLines`].
-#[derive(Clone, Copy, PartialEq)]
-enum Slot {
-    Raw,
-    Part(Stream),
-}
-
-impl Slot {
-    fn of(self, open: &mut OpenLines) -> &mut Option<PartialLine> {
-        match self {
-            Slot::Raw => &mut open.raw,
-            Slot::Part(stream) => &mut open.parts[stream as usize],
-        }
-    }
-
-    fn of_ref(self, open: &OpenLines) -> Option<&PartialLine> {
-        match self {
-            Slot::Raw => open.raw.as_ref(),
-            Slot::Part(stream) => open.parts[stream as usize].as_ref(),
-        }
-    }
-}
-
-struct CompleteLine<'a> {
-    bytes: Cow<'a, [u8]>,
-    at: u64,
-    cut: bool,
-    /// The frame and the receive time of the first byte.
-    began: (u64, u64),
-}
-
-/// Returns a subslice of `bytes`, which is borrowed if `bytes` is.
-fn slice(bytes: Cow<'_, [u8]>, part: impl for<'b> Fn(&'b [u8]) -> &'b [u8]) -> Cow<'_, [u8]> {
-    match bytes {
-        Cow::Borrowed(bytes) => Cow::Borrowed(part(bytes)),
-        Cow::Owned(bytes) => Cow::Owned(part(&bytes).to_vec()),
-    }
+fn line_of(source: Arc<LogFileInfo>, line: SplitLine<'_>) -> Line<'_> {
+    let SplitLine { text, at, stream, cut, .. } = line;
+    Line { source, record: Record { at, stream, text, cut, ..Record::default() } }
 }
 
 #[cfg(test)]

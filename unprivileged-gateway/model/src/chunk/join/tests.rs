@@ -1,6 +1,7 @@
 //! Tests that every line is emitted once, in order and complete, however a file is split into chunks.
 
 use super::*;
+use crate::cri::{self, Stream};
 use proptest::prelude::*;
 
 const SECOND: u64 = 1_000_000_000;

@@ -3,19 +3,21 @@
 //! A file's labels and metadata are rendered once and reused for its lines. The cache does not affect the output.
 
 use super::Encoder;
+use super::line_metadata::SharedMetadata;
 use crate::chunk::LogFileInfo;
-use crate::chunk::join::Line;
-use crate::chunk::level;
 use crate::cri::Stream;
 use crate::loki::entry::{ENTRY, cut, patch_timestamp, reserve_timestamp};
 use crate::loki::label::Labels;
-use crate::loki::metadata::{MetadataLevel, Pair, plain_pair};
+use crate::loki::metadata::MetadataLevel;
 use crate::loki::{LimitViolation, Limits, Options, fit, label, metadata, resource};
+use crate::record::{Line, is_equal};
 use crate::wire::{close, is_text, open, put_bytes};
 use std::sync::Arc;
 
-/// The maximum number of cached stream headers. A chunk needs up to three: stdout, stderr and plain lines.
-const HEADERS_MAX: usize = 3;
+/// The number of stream headers that stay cached for earlier chunks.
+const HEADERS_KEPT: usize = 3;
+/// The maximum number of cached stream headers. A chunk needs one for each stream and each set of labels of its lines.
+const HEADERS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub enum LineAdded {
@@ -33,20 +35,20 @@ pub struct RefusedLine {
     pub labels: Arc<str>,
 }
 
-/// The encoded labels and metadata that all lines of one file and stream share.
+/// The encoded labels and metadata that the lines of one file and stream with the same labels share.
 pub(super) struct FileStreamHeader {
     source: Arc<LogFileInfo>,
     stream: Option<Stream>,
+    /// The encoded labels of the line itself.
+    own_labels: Box<[u8]>,
     labels: Arc<str>,
     hash: u64,
-    metadata: MetadataLevel,
-    /// Whether the limits leave space for the level of each line.
-    has_level: bool,
+    metadata: SharedMetadata,
     violation: Option<LimitViolation>,
 }
 
 impl Encoder {
-    /// Adds one line of a file. The line format option does not apply, because such a line has no attributes.
+    /// Adds one line of a file. The line format option applies only to OTLP records.
     pub fn add_line(&mut self, line: &Line<'_>) -> LineAdded {
         let header_index = self.header(line);
         let Some(FileStreamHeader { labels, hash, violation, .. }) = self.file_headers.get(header_index) else {
@@ -60,11 +62,11 @@ impl Encoder {
             _ => self.stream(&labels.clone(), *hash),
         };
         let Encoder { options, streams, snappy, bytes, file_headers, .. } = self;
-        let (Some(stream), Some(header)) = (streams.get_mut(index), file_headers.get(header_index)) else {
+        let (Some(stream), Some(header)) = (streams.get_mut(index), file_headers.get_mut(header_index)) else {
             return LineAdded::Entry { cut: false };
         };
         let before = stream.entries.len();
-        let cut = entry(&mut stream.entries, line, header, options.limits.line_bytes);
+        let cut = entry(&mut stream.entries, line, &mut header.metadata, &options.limits);
         *bytes += stream.entries.len() - before;
         stream.added(line.at);
         stream.pack(snappy);
@@ -75,27 +77,28 @@ impl Encoder {
     /// Returns the index of the line's stream header, which is rendered if it is not cached.
     fn header(&mut self, line: &Line<'_>) -> usize {
         let is_match = |header: &FileStreamHeader| {
-            header.stream == line.stream && (Arc::ptr_eq(&header.source, &line.source) || header.source == line.source)
+            header.stream == line.stream
+                && is_equal(&header.own_labels, line.labels.as_bytes())
+                && (Arc::ptr_eq(&header.source, &line.source) || header.source == line.source)
         };
         if let Some(cached) = self.file_headers.iter().rposition(is_match) {
             // The next line is probably from the same chunk, and is then found by pointer comparison.
-            let last = self.file_headers.len() - 1;
-            if cached != last || !Arc::ptr_eq(&self.file_headers[last].source, &line.source) {
-                self.file_headers[cached..].rotate_left(1);
-                self.file_headers[last].source = line.source.clone();
+            if !Arc::ptr_eq(&self.file_headers[cached].source, &line.source) {
+                self.file_headers[cached].source = line.source.clone();
             }
-            return last;
+            return cached;
         }
-        if self.file_headers.len() >= HEADERS_MAX {
-            self.file_headers.remove(0);
-        }
+        let is_earlier = |header: &&FileStreamHeader| !Arc::ptr_eq(&header.source, &line.source);
+        let earlier = self.file_headers.iter().take_while(is_earlier).count();
+        let is_full = self.file_headers.len() >= HEADERS_MAX;
+        self.file_headers.drain(..earlier.saturating_sub(HEADERS_KEPT).max(is_full.into()));
         self.file_headers.push(render_header(line, &self.options));
         self.file_headers.len() - 1
     }
 }
 
 fn render_header(line: &Line<'_>, options: &Options) -> FileStreamHeader {
-    let (pairs, shared) = options.files.of(&line.source, line.stream);
+    let (pairs, shared) = options.files.of_line(line);
     let mut labels = Labels::default();
     for (name, value) in &pairs {
         labels.set(&label::label_name(name), value.as_bytes());
@@ -125,10 +128,10 @@ fn render_header(line: &Line<'_>, options: &Options) -> FileStreamHeader {
     FileStreamHeader {
         source: line.source.clone(),
         stream: line.stream,
+        own_labels: line.labels.as_bytes().into(),
         labels: labels.into(),
         hash,
-        metadata,
-        has_level,
+        metadata: SharedMetadata::new(metadata, has_level),
         violation,
     }
 }
@@ -137,7 +140,8 @@ fn render_header(line: &Line<'_>, options: &Options) -> FileStreamHeader {
 const LEVEL_BYTES: usize = 24;
 
 /// Appends the entry, and returns whether the line was truncated.
-fn entry(out: &mut Vec<u8>, line: &Line<'_>, header: &FileStreamHeader, max: usize) -> bool {
+fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limits: &Limits) -> bool {
+    let (before, max) = (out.len(), limits.line_bytes);
     let start = open(out, ENTRY);
     let time = reserve_timestamp(out);
     let mut was_cut = line.cut;
@@ -149,12 +153,12 @@ fn entry(out: &mut Vec<u8>, line: &Line<'_>, header: &FileStreamHeader, max: usi
         was_cut |= cut(out, at, max);
         close(out, at);
     }
-    out.extend_from_slice(&header.metadata.rendered);
-    if let Some(level) = level::detect(&line.text).filter(|_| header.has_level) {
-        let Pair { .. } = plain_pair(out, "detected_level", level.as_bytes());
-    }
+    let counted = metadata.append(out, line);
     patch_timestamp(out, time, line.at);
     close(out, start);
+    if counted.is_some_and(|(entries, size)| entries > limits.metadata_entries || size > limits.metadata_bytes) {
+        fit::fit(out, before, limits);
+    }
     was_cut
 }
 
@@ -164,6 +168,7 @@ mod tests {
     use crate::chunk::FileLabels;
     use crate::envelope::FileRef;
     use crate::loki::{self, Packing, Push};
+    use crate::record::Record;
     use std::borrow::Cow;
 
     const PATH: &str = "shop_cart_0d1c2b3a-0000-4000-8000-00000000abcd/web/0.log";
@@ -175,7 +180,7 @@ mod tests {
 
     fn line<'a>(source: &Arc<LogFileInfo>, at: u64, text: &'a [u8]) -> Line<'a> {
         let stream = (source.root == "pods").then_some(Stream::Stdout);
-        Line { source: source.clone(), at, stream, text: Cow::Borrowed(text), cut: false }
+        Line { source: source.clone(), record: Record { at, stream, text: Cow::Borrowed(text), ..Record::default() } }
     }
 
     fn encoder(line: loki::LineFormat, line_bytes: usize) -> Encoder {
@@ -212,6 +217,23 @@ mod tests {
                 assert!(raw.contains(part), "{part} in {raw:?}");
             }
         }
+    }
+
+    #[test]
+    fn labels_of_a_line_choose_its_stream_and_its_metadata_is_fitted_to_the_limits() {
+        let limits = loki::Limits { metadata_bytes: 100, ..loki::Limits::default() };
+        let mut encoder = Encoder::new(Options { limits, ..encoder(loki::LineFormat::Body, 1000).options });
+        let file = source("sys", "/x");
+        for code in ["200", "500", "200"] {
+            let mut line = line(&file, 7, b"x");
+            line.record.labels.set(b"code", code.as_bytes());
+            line.record.labels.set(b"filename", b"");
+            line.record.metadata.set(b"long", &[b'y'; 500]);
+            encoder.add_line(&line);
+        }
+        let push = encoder.finish(&Packing::default()).remove(0);
+        assert_eq!(push.streams, [500, 200].map(|code| format!(r#"{{cluster="c1", code="{code}", job="sys"}}"#)));
+        assert!(raw(&push).contains("y...[cut]") && !raw(&push).contains(&"y".repeat(100)));
     }
 
     #[test]

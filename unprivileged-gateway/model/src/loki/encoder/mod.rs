@@ -19,6 +19,7 @@ use crate::{Malformed, otlp};
 use std::sync::Arc;
 
 pub(super) mod file_lines;
+mod line_metadata;
 
 /// Collects the entries for one destination until [`Encoder::finish`] builds pushes from them.
 pub struct Encoder {

@@ -28,13 +28,17 @@ impl StageKind for Delete {
         pass.rewrite(self)
     }
 
-    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+    fn labels(&self, labels: &[(String, String)]) -> Pairs {
         let found = self.0.iter().filter_map(|name| file_label(labels, &Field::new(&name.attribute)));
         found.map(|(name, _)| (name.to_owned(), String::new())).collect()
     }
 
-    fn line(&self, _: &LineView<'_>) -> Result<LineEdit, EditError> {
-        Ok(LineEdit::Keep)
+    fn concerns(&self, name: &str) -> bool {
+        self.0.iter().any(|own| own.is(name))
+    }
+
+    fn line(&self, _: &mut LineView<'_, '_>) -> LineEdit {
+        LineEdit::Keep
     }
 
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {

@@ -2,19 +2,19 @@
 
 use super::StageKind;
 use crate::labels::LabelsBuilder;
-use crate::process::Pairs;
 use crate::process::check::StageValidator;
 use crate::process::edit::{EditError, FieldEdit};
 use crate::process::field::Conditions;
 use crate::process::lines::{LineEdit, LineView};
 use crate::process::otlp::GroupPass;
 use crate::process::series::{SeriesEdit, series_matches};
+use crate::process::{FieldConditions, Pairs};
 
 #[derive(Debug)]
 pub(super) struct DropMatching(Conditions);
 
 impl DropMatching {
-    pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> DropMatching {
+    pub(super) fn new(pairs: &FieldConditions, check: &mut StageValidator<'_>) -> DropMatching {
         if pairs.is_empty() {
             let help = "write FIELD: REGEX, such as `line: healthz`";
             check.error("drop", "has no field, so it would drop every record", help);
@@ -34,12 +34,16 @@ impl StageKind for DropMatching {
         })
     }
 
-    fn file_labels(&self, _: &[(String, String)]) -> Pairs {
+    fn labels(&self, _: &[(String, String)]) -> Pairs {
         Pairs::new()
     }
 
-    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
-        Ok(if line.matches(&self.0) { LineEdit::Drop } else { LineEdit::Keep })
+    fn concerns(&self, _: &str) -> bool {
+        false
+    }
+
+    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+        if line.matches(&self.0) { LineEdit::Drop } else { LineEdit::Keep }
     }
 
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {

@@ -1,23 +1,28 @@
 //! The `redact` stage replaces matched text with a fixed string or a hash.
 //!
-//! With [`Replacement::Hash`] equal values stay equal. Text that the expression misses stays unchanged.
+//! With [`Replacement::Hash`] equal values stay equal. Text that the expression misses stays unchanged. What is
+//! redacted in a line is also redacted in the fields that a parser has copied out of it.
 
 use super::StageKind;
 use crate::labels::{LabelsBuilder, NAME};
 use crate::process::attributes::{self, AttributeEdit, any_text, text_of};
 use crate::process::check::StageValidator;
-use crate::process::edit::{EditError, FieldEdit, edit, edit_each};
+use crate::process::edit::{EditError, FieldEdit, edit, edit_each, last};
 use crate::process::field::Field;
+use crate::process::lifted::MATCHED_FIELD;
 use crate::process::lines::{LineEdit, LineView};
 use crate::process::otlp::{AttributeRewrite, GroupPass, List};
 use crate::process::series::{SeriesEdit, edit_labels, label_of};
 use crate::process::{Pairs, StageSignal};
+use crate::record::Fields;
 use crate::relabel::{Pattern, Search};
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
 const REPLACEMENT_BYTES_MAX: usize = 32;
+/// The maximum length of a redacted record of a file. One that would grow beyond it is truncated first.
+const LINE_BYTES_MAX: usize = 8 << 20;
 
 type Hash = dyn Fn(&[u8]) -> u64 + Send + Sync;
 
@@ -53,6 +58,8 @@ pub(super) struct Redaction {
     /// The patterns for fields other than `line`. They match and replace the whole value.
     fields: Vec<(Field, Pattern)>,
     with: Replacement,
+    /// Whether attributes of OTLP records may hold text that a `parse` stage has copied out of the body.
+    follows_parser: bool,
 }
 
 impl Redaction {
@@ -85,10 +92,7 @@ impl Redaction {
                 check.invalid_regex(&path, expression, &why);
             }
         }
-        if pairs.iter().any(|(name, _)| name != "line") {
-            check.selects_whole_files();
-        }
-        Redaction { lines, fields, with: with.clone() }
+        Redaction { lines, fields, with: with.clone(), follows_parser: check.follows_parser() }
     }
 
     /// Returns the redacted line, or `None` if nothing matches.
@@ -114,6 +118,57 @@ impl Redaction {
             Cow::Owned(new) => Some(new),
             Cow::Borrowed(_) => None,
         })
+    }
+
+    /// Returns the same as [`Redaction::text`], and whether the text had to be truncated.
+    fn bounded(&self, text: &[u8]) -> (Option<Vec<u8>>, bool) {
+        self.text(text, LINE_BYTES_MAX).map(|new| (new, false)).unwrap_or_else(|_| {
+            let kept = &text[..text.len().min(LINE_BYTES_MAX / REPLACEMENT_BYTES_MAX)];
+            (Some(self.text(kept, usize::MAX).ok().flatten().unwrap_or_else(|| kept.to_vec())), true)
+        })
+    }
+
+    /// Returns the redacted form of a value that may be a copy of a part of the line, or `None` if it is not secret.
+    /// `change` holds the line before and after it was redacted, if that has changed it.
+    fn copy(&self, value: &[u8], change: Option<(&[u8], &[u8])>) -> Option<Vec<u8>> {
+        self.bounded(value).0.or_else(|| {
+            // The expression may need the text around the value, as `password=\S+` does. A value that is written with
+            // escapes cannot be found in the line, so it is redacted in case of doubt.
+            let (old, new) = change?;
+            let is_in = |line: &[u8]| memchr::memmem::find(line, value).is_some();
+            let may_be_escaped = || old.contains(&b'\\') && value.iter().any(|byte| !byte.is_ascii_alphanumeric());
+            let is_secret = !is_in(new) && (is_in(old) || may_be_escaped());
+            is_secret.then(|| {
+                let mut out = Vec::new();
+                self.with.write(value, &mut out);
+                out
+            })
+        })
+    }
+
+    fn copies(&self, fields: &mut Fields<'_>, change: Option<(&[u8], &[u8])>) {
+        let redacted = fields.pairs().filter_map(|(name, value)| Some((name.to_vec(), self.copy(value, change)?)));
+        for (name, value) in redacted.collect::<Vec<_>>() {
+            fields.set(&name, &value);
+        }
+    }
+
+    /// Redacts the body of an OTLP log record, and the attributes that a `parse` stage may have copied out of it.
+    fn log_record(&self, record: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
+        let mut edited = edit_each(record, 5, |any| Ok(self.body(any, max)?.into()))?;
+        if !self.follows_parser || self.lines.is_empty() {
+            return Ok(edited);
+        }
+        let old = text_of(last(record, 5))?;
+        let new = edited.as_ref().map(|record| text_of(last(record, 5)).map(Cow::into_owned)).transpose()?;
+        let change = new.as_deref().map(|new| (&*old, new));
+        for list in [6, MATCHED_FIELD] {
+            let changed = attributes::change(edited.as_deref().unwrap_or(record), list, &mut |_, value| {
+                Ok(self.copy(&text_of(value)?, change).map_or(AttributeEdit::Keep, AttributeEdit::Value))
+            })?;
+            edited = changed.or(edited);
+        }
+        Ok(edited)
     }
 
     /// Returns the replacement for a value, or `None` if nothing matches. `is_field` identifies the value's field.
@@ -168,10 +223,10 @@ impl StageKind for Redaction {
             return pass.rewrite(self);
         }
         let max = pass.max;
-        pass.records(&mut |record| Ok(edit_each(record.content, 5, |any| Ok(self.body(any, max)?.into()))?.into()))
+        pass.records(&mut |record| Ok(self.log_record(record.content, max)?.into()))
     }
 
-    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+    fn labels(&self, labels: &[(String, String)]) -> Pairs {
         let redacted = |(name, value): &(String, String)| {
             let new = self.value(value.as_bytes(), |field| field.is(name.as_bytes()))?;
             Some((name.clone(), String::from_utf8_lossy(&new).into_owned()))
@@ -179,8 +234,21 @@ impl StageKind for Redaction {
         labels.iter().filter_map(redacted).collect()
     }
 
-    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
-        Ok(self.text(line.text, line.max)?.map_or(LineEdit::Keep, LineEdit::Replace))
+    fn concerns(&self, name: &str) -> bool {
+        self.fields.iter().any(|(field, _)| field.is(name.as_bytes()))
+    }
+
+    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+        let draft = &mut *line.draft;
+        let (redacted, is_cut) = self.bounded(&draft.record.text);
+        let old = redacted.map(|new| std::mem::replace(&mut draft.record.text, Cow::Owned(new)));
+        draft.record.cut |= is_cut;
+        let (record, matched) = (&mut draft.record, &mut draft.matched);
+        let change = old.as_deref().map(|old| (old, &*record.text));
+        self.copies(&mut record.labels, change);
+        self.copies(&mut record.metadata, change);
+        self.copies(matched, change);
+        LineEdit::Keep
     }
 
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
@@ -206,11 +274,13 @@ impl AttributeRewrite for Redaction {
     }
 
     fn record(&self, signal: StageSignal, record: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
-        edit(record, |number, part| match (signal, number) {
-            (StageSignal::Logs, 5) => Ok(self.body(part, max)?.into()),
-            (StageSignal::Traces, 5) => Ok(self.value(part, |field| *field == Field::Name).into()),
-            _ => Ok(FieldEdit::Keep),
-        })
+        match signal {
+            StageSignal::Logs => self.log_record(record, max),
+            StageSignal::Traces => {
+                edit_each(record, 5, |name| Ok(self.value(name, |field| *field == Field::Name).into()))
+            }
+            StageSignal::Metrics => Ok(None),
+        }
     }
 
     fn metric(&self, metric: &[u8]) -> Result<Option<Vec<u8>>, EditError> {

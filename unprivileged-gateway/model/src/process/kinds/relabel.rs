@@ -40,7 +40,7 @@ impl StageKind for Relabel {
         pass.records(&mut |record| relabel_record(&self.0, record))
     }
 
-    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+    fn labels(&self, labels: &[(String, String)]) -> Pairs {
         let (before, names) = labels_of(labels, None);
         let mut after = before.edit();
         self.0.apply(&mut after);
@@ -50,10 +50,16 @@ impl StageKind for Relabel {
         written.chain(removed).map(|(name, value)| (original(name), value.to_owned())).collect()
     }
 
-    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
-        let is_kept =
-            line.is_stream_kept.get_or_init(|| self.0.apply(&mut labels_of(line.labels, line.stream).0.edit()));
-        Ok(if *is_kept { LineEdit::Keep } else { LineEdit::Drop })
+    fn concerns(&self, _: &str) -> bool {
+        true
+    }
+
+    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+        let record = &line.draft.record;
+        let decide = || self.0.apply(&mut labels_of(&line.all_labels(), record.stream).0.edit());
+        let is_plain = record.labels.is_empty() && record.metadata.is_empty();
+        let is_kept = if is_plain { *line.is_stream_kept.get_or_init(decide) } else { decide() };
+        if is_kept { LineEdit::Keep } else { LineEdit::Drop }
     }
 
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {

@@ -32,7 +32,7 @@ impl StageKind for Rename {
         pass.rewrite(self)
     }
 
-    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+    fn labels(&self, labels: &[(String, String)]) -> Pairs {
         let moved = |name: &Name| {
             let (old, value) =
                 file_label(labels, &Field::new(&name.attribute)).filter(|(_, value)| !value.is_empty())?;
@@ -41,8 +41,12 @@ impl StageKind for Rename {
         self.0.iter().filter_map(moved).flatten().collect()
     }
 
-    fn line(&self, _: &LineView<'_>) -> Result<LineEdit, EditError> {
-        Ok(LineEdit::Keep)
+    fn concerns(&self, name: &str) -> bool {
+        self.0.iter().any(|own| own.is(name) || own.value == name)
+    }
+
+    fn line(&self, _: &mut LineView<'_, '_>) -> LineEdit {
+        LineEdit::Keep
     }
 
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {

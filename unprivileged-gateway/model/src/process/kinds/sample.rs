@@ -32,12 +32,20 @@ impl StageKind for Sample {
         pass.records(&mut |record| Ok(if record.hash() < self.0 { FieldEdit::Keep } else { FieldEdit::Drop }))
     }
 
-    fn file_labels(&self, _: &[(String, String)]) -> Pairs {
+    fn labels(&self, _: &[(String, String)]) -> Pairs {
         Pairs::new()
     }
 
-    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
-        Ok(if xxh3_64_with_seed(line.text, line.offset) < self.0 { LineEdit::Keep } else { LineEdit::Drop })
+    fn concerns(&self, _: &str) -> bool {
+        false
+    }
+
+    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+        if xxh3_64_with_seed(&line.draft.record.text, line.draft.offset) < self.0 {
+            LineEdit::Keep
+        } else {
+            LineEdit::Drop
+        }
     }
 
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {

@@ -29,7 +29,7 @@ impl StageKind for Set {
         pass.rewrite(self)
     }
 
-    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+    fn labels(&self, labels: &[(String, String)]) -> Pairs {
         let set = |new: &Name| {
             let name = file_label(labels, &Field::new(&new.attribute)).map_or(new.attribute.as_str(), |(name, _)| name);
             (name.to_owned(), new.value.clone())
@@ -37,8 +37,12 @@ impl StageKind for Set {
         self.0.iter().map(set).collect()
     }
 
-    fn line(&self, _: &LineView<'_>) -> Result<LineEdit, EditError> {
-        Ok(LineEdit::Keep)
+    fn concerns(&self, name: &str) -> bool {
+        self.0.iter().any(|own| own.is(name))
+    }
+
+    fn line(&self, _: &mut LineView<'_, '_>) -> LineEdit {
+        LineEdit::Keep
     }
 
     fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {

@@ -356,7 +356,15 @@ impl ValueVisitor<'_> {
                 let value = fit!(u32);
                 self.fixed(value.to_le_bytes());
             }
-            Type::Fixed64 => {
+            Type::LogTime if self.out.repair.is_some() && u64::try_from(value).is_err() => {
+                // Without a time the record gets its observed time, or else the time of receipt.
+                if self.field.number == 1 {
+                    let start = self.out.bytes.len();
+                    model::attributes::put(&mut self.out.bytes, model::otlp::ORIGINAL_TIME, &value.to_string());
+                    self.out.bytes[start] = model::wire::len_key(6);
+                }
+            }
+            Type::Fixed64 | Type::LogTime => {
                 let value = fit!(u64);
                 self.fixed(value.to_le_bytes());
             }
@@ -406,7 +414,8 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
             return Ok(());
         }
         // 1e3 is an integer too. No integer type holds a value above 2^64.
-        if value.fract() == 0.0 && value.abs() <= 18_446_744_073_709_551_616.0 {
+        let is_time = matches!(self.field.kind, Type::LogTime) && self.out.repair.is_some();
+        if is_time || value.fract() == 0.0 && value.abs() <= 18_446_744_073_709_551_616.0 {
             return self.integer(value as i128);
         }
         Err(self.wrong())

@@ -18,6 +18,8 @@ pub(super) enum Type {
     Sint32,
     Fixed32,
     Fixed64,
+    /// The time of a log record. One that does not fit into 64 bits is repaired.
+    LogTime,
     Sfixed64,
     Double,
     /// An enum, given by number or by name.
@@ -160,8 +162,8 @@ messages! {
         one("schemaUrl", 3, Type::Text),
     ];
     LOG_RECORD = [
-        one("timeUnixNano", 1, Type::Fixed64),
-        one("observedTimeUnixNano", 11, Type::Fixed64),
+        one("timeUnixNano", 1, Type::LogTime),
+        one("observedTimeUnixNano", 11, Type::LogTime),
         one("severityNumber", 2, SEVERITY),
         one("severityText", 3, Type::Text),
         one("body", 5, Type::Message(&ANY_VALUE)),

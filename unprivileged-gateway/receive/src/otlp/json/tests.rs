@@ -84,7 +84,7 @@ fn number_of(kind: Type) -> i32 {
         Type::Int64 => 3,
         Type::Uint64 => 4,
         Type::Int32 => 5,
-        Type::Fixed64 => 6,
+        Type::Fixed64 | Type::LogTime => 6,
         Type::Fixed32 => 7,
         Type::Bool => 8,
         Type::Text => 9,

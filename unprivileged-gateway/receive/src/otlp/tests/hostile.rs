@@ -106,7 +106,9 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
         if let Some(items @ 1..) = expected {
             kept += 1;
             let last = listeners.intake.got().pop().ok_or("no request was stored")?;
-            assert_eq!((last.items, &last.body[..]), (items, &stored[..]), "case {n}");
+            let has_other_time = memchr::memmem::find(&last.body, otlp::ORIGINAL_TIME.as_bytes()).is_some();
+            assert_eq!((last.items, items_of(&last.body)), (items, Some(items)), "case {n}");
+            assert!(has_other_time || last.body[..] == stored[..], "case {n}");
         }
     }
     assert_eq!(listeners.intake.got().len(), kept);

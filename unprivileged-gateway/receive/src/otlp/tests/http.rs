@@ -36,7 +36,7 @@ async fn a_protobuf_export_is_stored_unchanged_and_gets_an_empty_partial_success
 #[tokio::test]
 async fn a_json_export_is_stored_as_protobuf_and_gets_a_json_response() -> Outcome {
     let listeners = open_listeners();
-    let json = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"timeUnixNano":"5","body":{"stringValue":"hello"},
+    let json = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"timeUnixNano":"1700000000000000005","body":{"stringValue":"hello"},
         "traceId":"000102030405060708090A0B0C0D0E0F"}]}]}]}"#;
     let headers = [("content-type", "application/json; charset=utf-8")];
     let (status, headers, reply) = send(listeners.http, post("/v1/logs", &headers, json)).await?;
@@ -44,7 +44,10 @@ async fn a_json_export_is_stored_as_protobuf_and_gets_a_json_response() -> Outco
     assert_eq!(&reply[..], br#"{"partialSuccess":{}}"#);
     let kept = ExportLogsServiceRequest::decode(&listeners.intake.got()[0].body[..])?;
     let record = &kept.resource_logs[0].scope_logs[0].log_records[0];
-    assert_eq!((record.time_unix_nano, &record.body, record.trace_id[15]), (5, &text("hello"), 15));
+    assert_eq!(
+        (record.time_unix_nano, &record.body, record.trace_id[15]),
+        (1_700_000_000_000_000_005, &text("hello"), 15)
+    );
     Ok(())
 }
 

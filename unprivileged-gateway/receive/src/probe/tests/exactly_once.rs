@@ -144,7 +144,7 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
     let fixture = TestStorage::new();
     let (store, telemetry) = fixture.store(&fixture.storage);
     let mut again = |store: &Store| {
-        let mut queue = super::super::stream_queue::StreamQueue::new(Signal::Profiles);
+        let mut queue = super::super::stream_queue::StreamQueue::new(Signal::Profiles, true);
         let pieces =
             super::super::stacks::window(&head, &table.encode(), &from, limits).expect("the window is valid").pieces;
         let item = super::super::stream_queue::QueuedFrame::Window {

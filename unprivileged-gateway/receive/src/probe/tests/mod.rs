@@ -5,6 +5,7 @@ mod delivery;
 mod exactly_once;
 mod hostile;
 mod names;
+mod records;
 
 use super::{ProbeState, Setup};
 use config::{FakeEnvironment, Request, load};
@@ -226,7 +227,7 @@ impl FakeConnection<'_> {
 
 pub(super) fn hello(start: u8) -> Hello {
     let host = "machine".into();
-    Hello { version: VERSION, start: [start; 16], host, cpus: 2, hz: 97, ..Hello::default() }
+    Hello { version: VERSION, start: [start; 16], host, cpus: 2, hz: 97, can_keep: true, ..Hello::default() }
 }
 
 pub(super) fn opened(file: u32, id: u8, position: u64) -> Opened {

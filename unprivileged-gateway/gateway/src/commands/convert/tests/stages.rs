@@ -2,9 +2,11 @@
 
 use config::{FakeEnvironment, Request, Stage, load, read_section};
 use convert::{Input, SourceFormat};
-use model::attributes::ResourceAttributes;
-use model::process::lines::{ContinuedLines, FileChunk};
-use model::process::{Hasher, StagePipeline, StageSignal};
+use model::cri::Stream;
+use model::envelope::IntakeMetadata;
+use model::process::lines::{Draft, FileSource};
+use model::process::{Hasher, StagePipeline, StageSignal, Tally};
+use model::record::Record;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
@@ -34,16 +36,10 @@ fn stages(with_sampling: bool) -> StagePipeline {
 fn line(pipeline: &StagePipeline, pod: [&str; 4], offset: u64, text: &str) -> Option<String> {
     let names = ["namespace", "app", "pod", "container"];
     let known: Vec<_> = names.iter().zip(pod).map(|(name, value)| ((*name).to_owned(), value.to_owned())).collect();
-    let raw = format!("2026-01-01T00:00:00Z stdout F {text}\n");
-    let chunk =
-        FileChunk { raw: raw.as_bytes(), offset, is_pods: true, known: &known, open: ContinuedLines::default() };
-    let processed = pipeline
-        .lines(&chunk, MAX)
-        .expect("the result is within the size limit")
-        .body
-        .unwrap_or_else(|| raw.clone().into_bytes());
-    let processed = String::from_utf8(processed).expect("the line is UTF-8");
-    processed.trim_end().split_once(" F ").map(|(_, text)| text.to_owned())
+    let rules = pipeline.for_file(FileSource { is_pods: true, known: &known, parser: None, is_annotated: false });
+    let record = Record { stream: Some(Stream::Stdout), text: text.as_bytes().into(), ..Record::default() };
+    let mut draft = Draft::new(record, offset, 0);
+    rules.apply(&mut draft, &mut Tally::default()).then(|| String::from_utf8_lossy(&draft.record.text).into_owned())
 }
 
 #[test]
@@ -102,7 +98,7 @@ fn span(
     };
     let bytes = request.encode_to_vec();
     let processed = pipeline
-        .otlp(StageSignal::Traces, &bytes, &ResourceAttributes::default(), MAX)
+        .otlp(StageSignal::Traces, &bytes, &IntakeMetadata::default(), MAX)
         .expect("the result is within the size limit")
         .body
         .unwrap_or(bytes);

@@ -4,6 +4,8 @@
 //! that falls behind loses lines. Tests enable the rest through [`Behaviour`]. Each stream of each run of a container
 //! is one sender, with an even number for stdout and an odd one for stderr.
 
+pub mod traces;
+
 use crate::Signal;
 use crate::payload::{self, ID_LEN, Shape};
 use crate::run::Summary;
@@ -54,20 +56,25 @@ pub struct Options {
     pub out: Option<PathBuf>,
     #[arg(skip = Behaviour { delete_after: Some(Duration::ZERO), ..Behaviour::default() })]
     pub behaviour: Behaviour,
+    /// Writes the records of [`traces`], each of which counts as one line. A write can end anywhere in such a record,
+    /// but a container completes its records before it stops.
+    #[arg(skip)]
+    pub traces: bool,
 }
 
 impl Options {
     /// Returns options that write until the [`Kubelet`] is stopped, and delete nothing.
     pub fn new(directory: &Path, pods: u32, rate: u32, rotate_bytes: u64, behaviour: Behaviour) -> Options {
         let directory = directory.to_owned();
-        Options { directory, pods, rate, lines: u64::MAX, line_bytes: 216, rotate_bytes, out: None, behaviour }
+        let (lines, line_bytes) = (u64::MAX, 216);
+        Options { directory, pods, rate, lines, line_bytes, rotate_bytes, out: None, behaviour, traces: false }
     }
 }
 
 /// The parts of a node's behaviour that only tests enable.
 #[derive(Clone, Debug, Default)]
 pub struct Behaviour {
-    /// Splits every thirteenth line into partial records, even if it is short.
+    /// Splits one line in thirteen into partial records, even if it is short.
     pub split_lines: bool,
     /// Gives lines lengths of up to 100 kB. Other records and rotations can come between their partial records.
     pub long_lines: bool,
@@ -115,6 +122,8 @@ pub struct Written {
     pub lines: u64,
     pub bytes: u64,
     pub rotations: u64,
+    /// The rotations that came between two parts of a line, or of a record with several lines.
+    pub rotations_in_a_record: u64,
 }
 
 /// One run of a container, with its files.
@@ -226,6 +235,7 @@ impl Node {
 
     /// Restarts a random container, or replaces its pod.
     fn churn(&mut self) -> anyhow::Result<()> {
+        self.complete_traces()?;
         let old = self.containers.swap_remove(self.rng.usize(..self.containers.len()));
         if self.one_in(2) {
             return self.start_container(old.directory(), old.restarts + 1);
@@ -236,27 +246,46 @@ impl Node {
         self.start_pod()
     }
 
-    /// Appends `records` records to a container's file in one write.
+    fn complete_traces(&mut self) -> io::Result<()> {
+        for index in 0..self.containers.len() {
+            for stream in 0..STREAMS.len() {
+                while self.options.traces && !self.containers[index].pending[stream].is_empty() {
+                    self.append_to(index, stream, 1)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends `records` CRI records to a container's file in one write.
     fn append(&mut self, index: usize, records: usize) -> io::Result<()> {
         let stream = usize::from(self.one_in(3));
+        self.append_to(index, stream, records)
+    }
+
+    fn append_to(&mut self, index: usize, stream: usize, records: usize) -> io::Result<()> {
         let (container, mut buffer) = (&mut self.containers[index], Vec::new());
         let (sender, pending) = (container.first_sender + stream as u32, &mut container.pending[stream]);
         let seq = self.written.senders.entry(sender).or_default();
         let prefix = format!("{:.9} {} ", Timestamp::now(), STREAMS[stream]);
         let mut put_record = |pending: &mut Vec<u8>, limit: usize| {
-            let length = pending.len().min(limit);
-            let tag = if length < pending.len() { b"P " } else { b"F " };
+            let line_end = memchr::memchr(b'\n', pending).unwrap_or(pending.len());
+            let length = line_end.min(limit);
+            let tag = if length < line_end { b"P " } else { b"F " };
             [prefix.as_bytes(), tag, &pending[..length], b"\n"].iter().for_each(|part| buffer.extend_from_slice(part));
-            pending.drain(..length);
+            pending.drain(..pending.len().min(length + usize::from(length == line_end)));
         };
         for _ in 0..records {
-            if pending.is_empty() {
+            if pending.is_empty() && self.options.traces {
+                *pending = traces::written(sender, *seq).into_bytes();
+            } else if pending.is_empty() {
                 self.lines.fill(pending, sender, *seq);
                 if self.options.behaviour.split_lines && seq.is_multiple_of(13) && pending.len() > ID_LEN {
                     put_record(pending, ID_LEN);
                 }
             }
-            put_record(pending, RECORD_BYTES);
+            let is_split = self.options.traces && self.options.behaviour.split_lines && self.rng.u8(..13) == 0;
+            put_record(pending, if is_split { self.rng.usize(1..80) } else { RECORD_BYTES });
             *seq += u64::from(pending.is_empty());
             self.written.lines += u64::from(pending.is_empty());
         }
@@ -286,6 +315,7 @@ impl Node {
         let container = &mut self.containers[index];
         (container.file, container.bytes) = (File::create_new(&container.path)?, 0);
         self.written.rotations += 1;
+        self.written.rotations_in_a_record += u64::from(container.pending.iter().any(|rest| !rest.is_empty()));
         Ok(())
     }
 
@@ -315,6 +345,7 @@ impl Node {
                 fs::remove_dir_all(pod)?;
             }
         }
+        self.complete_traces()?;
         Ok(self.written)
     }
 }
@@ -371,5 +402,27 @@ mod tests {
         let found = lines.map(|line| (line.len(), payload::find_id(line.as_bytes())));
         assert!(found.eq((384..640).map(|seq| (216, Some((2, seq))))));
         assert!(write(&options).is_err(), "existing files must not be overwritten");
+    }
+
+    #[test]
+    fn the_cri_records_of_each_stream_add_up_to_its_traces() {
+        let scratch = tempfile::tempdir().unwrap();
+        let behaviour = Behaviour { split_lines: true, churn: Some(1), ..Behaviour::default() };
+        let options = Options::new(scratch.path(), 1, u32::MAX, 20_000, behaviour);
+        let node = Node::new(Options { lines: 200, traces: true, ..options }).unwrap();
+        let (live, (_running, stop)) = (node.containers[0].path.clone(), mpsc::channel());
+        let written = node.run(&stop).unwrap();
+        assert!(written.rotations_in_a_record > 0, "{written:?}");
+        let mut files = sorted_entries(live.parent().unwrap());
+        // The live file has the first name and the last records.
+        files.rotate_left(1);
+        let text: String = files.iter().map(|file| fs::read_to_string(file).unwrap()).collect();
+        assert!(text.contains(" stderr P "));
+        for (sender, stream) in (0..).zip(STREAMS) {
+            let records = text.split_inclusive('\n').filter_map(|record| record.split_once(&format!("Z {stream} ")));
+            let found = records.map(|(_, rest)| &rest[2..rest.len() - usize::from(rest.starts_with('P'))]);
+            let expected = (0..written.senders[&sender]).map(|seq| traces::written(sender, seq) + "\n");
+            assert_eq!(found.collect::<String>(), expected.collect::<String>());
+        }
     }
 }

@@ -1,0 +1,71 @@
+//! Converts the external labels of Loki destinations.
+//!
+//! In the old programs and in the gateway, a stream's own label overrides an external one. The gateway gives streams
+//! labels that they may have lacked before, so an external label of such a name needs more than a copy.
+
+use crate::conversion::{Conversion, SourceSection};
+use crate::log_sources::{FILE_LABELS, JOURNAL_LABELS, POD_LABELS, all_sets, set_label};
+use crate::source::Position;
+use crate::value::Body;
+use crate::yaml_output::{Map, Yaml};
+
+/// The labels that streams of OTLP records may get automatically.
+const OTLP_LABELS: [&str; 8] =
+    ["job", "instance", "level", "exporter", "service_name", "namespace", "pod", "container"];
+
+/// The external labels of one destination, with its ID and position.
+pub(crate) struct ExternalLabels(String, Position, Map);
+
+/// Writes the `external_labels` of a Loki destination.
+pub(crate) fn put(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    conversion.put_labels(part, "external_labels", out, "external_labels");
+    let labels = if let Some(Yaml::Map(labels)) = out.get("external_labels") { labels.clone() } else { Map::default() };
+    let at = part.body.peek("external_labels").map_or(part.at, |entry| entry.at);
+    conversion.external_labels.push(ExternalLabels(part.id.to_owned(), at, labels));
+}
+
+/// Handles the external labels that built-in ones would override. Call it after all sources and stages.
+pub(crate) fn resolve(conversion: &mut Conversion) {
+    let all = std::mem::take(&mut conversion.external_labels);
+    let sets: Vec<String> = all_sets(conversion).map(str::to_owned).collect();
+    let others: [(_, &[&str], _); 3] = [
+        (["logs", "pods"], &POD_LABELS, "pods"),
+        (["logs", "journal"], &JOURNAL_LABELS, "the journal"),
+        (["receive", "otlp"], &OTLP_LABELS, "OTLP"),
+    ];
+    for ExternalLabels(id, at, labels) in &all {
+        let part = SourceSection { id, at: *at, body: &Body::default() };
+        for (name, value) in labels.entries() {
+            for (path, _, source) in others.iter().filter(|(_, built_in, _)| built_in.contains(&name)) {
+                if conversion.out.find(&path.map(str::to_owned)).is_some() {
+                    let what = format!("on logs of {source}, the built-in label `{name}` overrides the external one");
+                    conversion.lost(part, *at, what, "rename the external label, or set it in a stage of `process`");
+                }
+            }
+            if !FILE_LABELS.contains(&name) || name == "filename" {
+                continue;
+            }
+            let is_shared = all.iter().all(|ExternalLabels(.., labels)| labels.get(name) == Some(value));
+            let can_move = is_shared && !is_tested(&conversion.out, name);
+            for set in &sets {
+                if set_label(conversion, set, name).is_some() {
+                    continue;
+                }
+                if can_move {
+                    conversion.out.at(&["logs", "files", set, "labels"]).put(name, value.clone());
+                } else {
+                    let what = format!("on the files `{set}`, the built-in label `{name}` overrides the external one");
+                    conversion.lost(part, *at, what, format!("set it in `logs.files.{set}.labels`"));
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether a stage selects records by this label.
+fn is_tested(config: &Map, name: &str) -> bool {
+    let Some(Yaml::List(stages)) = config.get("process") else { return false };
+    let tests =
+        |stage: &Map| ["where", "drop"].iter().any(|key| stage.find(&[*key, name].map(str::to_owned)).is_some());
+    stages.iter().any(|stage| matches!(stage, Yaml::Map(stage) if tests(stage)))
+}

@@ -1,0 +1,162 @@
+//! Converts the patterns that select log files, to sets below `logs.files` and to flags of the probe.
+//!
+//! A pattern below a directory of container logs enables `logs.pods` instead.
+
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::log_sources::{self, Sources};
+use crate::report::ItemStatus;
+use crate::source::Position;
+use crate::yaml_output::{Map, Yaml};
+
+/// The directories that contain container logs. The probe reads the first, to which the links in the second point.
+const POD_LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
+
+/// The advice for a file of read positions.
+pub(crate) const POSITIONS: &str = "is not imported, so log files are read again from the beginning unless the probe \
+    has `--start-at NAME=end`";
+
+/// Which files are read, and from where.
+#[derive(Clone, Default)]
+pub(crate) struct Selection {
+    pub(crate) include: Vec<String>,
+    pub(crate) exclude: Vec<String>,
+    pub(crate) from_end: bool,
+    pub(crate) max_age: Option<String>,
+}
+
+impl Selection {
+    /// Tells the operator the flags of the probe that select these files for a set.
+    pub(crate) fn report(&self, conversion: &mut Conversion, part: SourceSection<'_>, at: Position, set: &str) {
+        let quoted = |flag: &str, pattern: &String| format!("--{flag} '{set}={}'", pattern.replace('\'', r"'\''"));
+        let mut flags: Vec<String> = self.include.iter().map(|pattern| quoted("files", pattern)).collect();
+        flags.extend(self.exclude.iter().map(|pattern| quoted("exclude", pattern)));
+        flags.extend(self.from_end.then(|| format!("--start-at {set}=end")));
+        flags.extend(self.max_age.iter().map(|age| format!("--max-age {set}={age}")));
+        if !flags.is_empty() {
+            let fix = format!("start the probe with `{}`", flags.join(" "));
+            conversion.report.add(ItemStatus::Changed, at, part.id, "the probe selects and reads its files", fix);
+        }
+    }
+}
+
+/// Reads the age above which files are skipped. 0 means no limit.
+pub(crate) fn max_age(conversion: &mut Conversion, part: SourceSection<'_>, name: &str) -> Option<String> {
+    let age = crate::unit::duration(&conversion.plain(part, name)?);
+    if age.is_none() {
+        conversion.lost(part, part.at, format!("`{name}` could not be parsed"), "give the probe `--max-age` manually");
+    }
+    age.filter(|age| age != "0s")
+}
+
+/// Converts a target with `__path__` and its labels. `stem` names the set of files if it has no `job` label.
+pub(crate) fn target(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    target: SourceSection<'_>,
+    rules: &[SourceSection<'_>],
+    mut selection: Selection,
+    stem: &str,
+) -> Sources {
+    selection.include.extend(conversion.plain(target, "__path__"));
+    selection.exclude.extend(conversion.plain(target, "__path_exclude__").filter(|pattern| !pattern.is_empty()));
+    let mut labels = Map::default();
+    for label in target.body.0.iter().filter(|label| !label.name.starts_with("__")) {
+        labels.put_if_set(&label.name, conversion.read(target, label).map(Yaml::Text));
+    }
+    if let Some(tenant) = target.body.peek("__tenant_id__") {
+        conversion.lost(
+            part,
+            tenant.at,
+            "`__tenant_id__` is not supported, so its lines go to the destination's tenant",
+            "run one gateway for each tenant",
+        );
+    }
+    target.body.mark_all_read();
+    if selection.include.is_empty() {
+        conversion.lost(part, target.at, "a target has no `__path__`", "list its files below `logs.files`");
+        return Sources::default();
+    }
+    for rule in rules {
+        rule.body.mark_all_read();
+        let what = "relabelling rules are not applied to log files";
+        conversion.lost(*rule, rule.at, what, "set the labels below `logs.files`");
+    }
+    add(conversion, part, target.at, selection, labels, stem)
+}
+
+/// Writes the sources that read the selected files.
+pub(crate) fn add(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    at: Position,
+    mut selection: Selection,
+    labels: Map,
+    stem: &str,
+) -> Sources {
+    selection
+        .exclude
+        .iter_mut()
+        .filter(|pattern| pattern.starts_with("**/"))
+        .for_each(|pattern| pattern.insert(0, '/'));
+    for pattern in selection.include.iter().chain(&selection.exclude).filter(|pattern| !pattern.starts_with('/')) {
+        let what = format!("the pattern `{pattern}` is not an absolute path");
+        conversion.lost(part, at, what, "prefix it with the old program's working directory in the probe's flag");
+    }
+    let split = |patterns: &[String]| -> (Vec<String>, Vec<String>) {
+        patterns.iter().cloned().partition(|pattern| POD_LOGS.iter().any(|dir| pattern.starts_with(dir)))
+    };
+    let ((of_pods, include), (_, exclude)) = (split(&selection.include), split(&selection.exclude));
+    let mut sources = Sources { pods: !of_pods.is_empty(), ..Sources::default() };
+    if sources.pods {
+        pods(conversion, part, at, Selection { include: of_pods, ..selection.clone() }, &labels);
+    }
+    if include.is_empty() {
+        return sources;
+    }
+    let job = match labels.get("job") {
+        Some(Yaml::Text(job)) => job.plain().map(slug),
+        _ => None,
+    };
+    // In the probe's flags, `pods` means the logs of pods.
+    let name = job.unwrap_or_else(|| stem.to_owned());
+    let set = conversion.out.at(&["logs", "files"]).free(if name == "pods" { "pods-files" } else { &name });
+    let exclude = if sources.pods { exclude } else { selection.exclude };
+    Selection { include, exclude, ..selection }.report(conversion, part, at, &set);
+    let encoding =
+        conversion.text(part, "encoding").filter(|name| !matches!(name.plain(), Some("" | "nop" | "utf-8-raw")));
+    let all = conversion.out.at(&["logs", "files"]);
+    all.at(&[&set]).put_if_set("encoding", encoding.map(Yaml::Text));
+    if !labels.is_empty() {
+        all.at(&[&set]).put("labels", labels);
+    }
+    all.note(&set, part.id);
+    conversion.kept(part, &format!("logs.files.{set}"));
+    sources.sets.push(set);
+    sources
+}
+
+fn pods(conversion: &mut Conversion, part: SourceSection<'_>, at: Position, mut selection: Selection, labels: &Map) {
+    let fix = "drop the others by `namespace`, `pod` or `container` in `process`";
+    for pattern in std::mem::take(&mut selection.include) {
+        let below = POD_LOGS.iter().find_map(|dir| pattern.strip_prefix(dir)).unwrap_or_default();
+        if below.replace("log", "").contains(|c| !"*/._".contains(c)) {
+            conversion.lost(
+                part,
+                at,
+                format!("`{pattern}` selects some containers, but the logs of all are read"),
+                fix,
+            );
+        }
+    }
+    for pattern in selection.exclude.extract_if(.., |pattern| pattern.starts_with(POD_LOGS[1])) {
+        let what = format!("`{pattern}` is not excluded, because the probe reads the files below `{}`", POD_LOGS[0]);
+        conversion.lost(part, at, what, "give the probe `--exclude 'pods=PATTERN'` with a pattern for those files");
+    }
+    for (name, _) in labels.entries() {
+        let what = format!("the label `{name}` is not set on pod logs");
+        conversion.lost(part, at, what, "add it with a `set` stage in `process`");
+    }
+    selection.report(conversion, part, at, "pods");
+    conversion.log_namespaces.add(part, None);
+    log_sources::pods(conversion, part);
+}

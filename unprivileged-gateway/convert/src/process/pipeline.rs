@@ -1,0 +1,458 @@
+//! Collects the steps of one pipeline of logs, and writes them as the sources' `parse` and as stages of `process`.
+//!
+//! The old programs extract a field in one stage and use it in a later one, whereas `parse` does both. A use therefore
+//! joins the parser of its field if no step in between could notice. Otherwise it becomes a `parse` of its own, at its
+//! old position, whose source is the field. The errors are sentences for the report.
+
+use super::parser::{self, Format, Parser, Role};
+use super::{Action, Test, Tests, is_identifier, put, words};
+use crate::conversion::{Conversion, SourceSection};
+use crate::log_sources::Sources;
+use crate::source::Position;
+use crate::unit;
+use crate::value::Text;
+use crate::yaml_output::{Map, Yaml};
+use std::collections::BTreeSet;
+
+/// The maximum number of parsers in a pipeline. A use of a field may be copied to each of them.
+const PARSERS_MAX: usize = 100;
+
+/// The range of `multiline.wait` in nanoseconds.
+const WAIT_MIN: u128 = 100_000_000;
+const WAIT_MAX: u128 = 60_000_000_000;
+
+/// The names that have a fixed meaning in a condition.
+const RESERVED: [&str; 3] = ["line", "level", "name"];
+
+/// One place that a value may come from.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    /// The position of the parser among the steps, or `None` for a label or an attribute.
+    pub(crate) parser: Option<usize>,
+    pub(crate) path: String,
+}
+
+/// A value of the old pipeline. Of several origins, the last one that a record has prevails.
+pub(crate) type Field = Vec<Origin>;
+
+/// Returns the field that is a label or an attribute.
+pub(crate) fn stored(name: &str) -> Field {
+    vec![Origin { parser: None, path: name.to_owned() }]
+}
+
+/// A part of the old pipeline, as the report names it.
+#[derive(Clone, Default)]
+pub(crate) struct OldStage {
+    pub(crate) at: Position,
+    /// For example "the stage `json`".
+    pub(crate) name: String,
+    /// The advice in case it is not converted.
+    pub(crate) fix: &'static str,
+}
+
+impl OldStage {
+    pub(crate) fn lost(&self, conversion: &mut Conversion, part: SourceSection<'_>, why: &str) {
+        conversion.lost(part, self.at, format!("{} was not converted: {why}", self.name), self.fix);
+    }
+}
+
+enum Work {
+    Parse(Parser),
+    /// The settings of `multiline`.
+    Join(Map),
+    Act(Action),
+}
+
+struct Step {
+    old: OldStage,
+    chosen: Tests,
+    work: Work,
+}
+
+impl Step {
+    fn parser(&self) -> Option<&Parser> {
+        if let Work::Parse(parser) = &self.work { Some(parser) } else { None }
+    }
+
+    /// Returns whether it has a condition on the line, the label or the field of this name.
+    fn tests(&self, name: &str) -> bool {
+        let own: &[Test] = if let Work::Act(Action::Drop(tests)) = &self.work { tests } else { &[] };
+        self.chosen.iter().chain(own).any(|test| test.field == name)
+    }
+
+    /// Returns whether it may change the line, or the label or metadata of this name.
+    fn changes(&self, name: &str) -> bool {
+        match &self.work {
+            Work::Parse(parser) => parser.roles.iter().any(|(role, _)| match role {
+                Role::Line => name == "line",
+                role => role.slot().1 == Some(name),
+            }),
+            Work::Act(Action::Redact { field, .. } | Action::Set(field, _) | Action::Recase(field, _)) => field == name,
+            Work::Act(Action::Delete(names)) => names.iter().any(|deleted| deleted == name),
+            Work::Act(Action::Rename(old, new)) => old == name || new == name,
+            Work::Act(Action::Keep(names)) => {
+                !["line", "stream", "bulkhead.journal"].contains(&name) && !names.iter().any(|kept| kept == name)
+            }
+            Work::Join(_) | Work::Act(_) => false,
+        }
+    }
+
+    /// Returns the conditions of `scope` that still select the pipeline's lines after this step.
+    fn remaining(&self, scope: Tests) -> Result<Tests, String> {
+        let (changed, rest): (Tests, Tests) = scope.into_iter().partition(|test| self.changes(&test.field));
+        match changed.first().filter(|_| rest.is_empty()) {
+            Some(Test { field, .. }) => {
+                Err(format!("only `{field}` distinguishes its lines from others, and {} changes it", self.old.name))
+            }
+            None => Ok(rest),
+        }
+    }
+
+    /// Returns whether the result would differ if the field at `path` got its role before this step.
+    fn must_precede(&self, role: &Role, path: &str) -> bool {
+        let reads = |name: Option<&str>| self.parser().is_some_and(|parser| parser.source.as_deref() == name);
+        match role {
+            Role::Line => self.tests("line") || self.changes("line") || reads(None),
+            Role::Label(name) | Role::Metadata(name) => {
+                self.changes(name) || name != path && (self.tests(name) || reads(Some(name)))
+            }
+            _ => self.parser().is_some_and(|parser| parser.rival(role).is_some()),
+        }
+    }
+}
+
+pub(crate) struct Pipeline {
+    /// The prefix for the names of stages.
+    stem: String,
+    /// The sources whose lines arrive here.
+    pub(crate) sources: Sources,
+    /// Whether all lines of the sources, and no others, arrive here unchanged.
+    is_own: bool,
+    /// The labels of the sources, which hide fields of the same name.
+    labels: BTreeSet<String>,
+    /// The conditions of the lines that reach the next step.
+    pub(crate) chosen: Tests,
+    /// The part of the old pipeline that the next step comes from.
+    pub(crate) old: OldStage,
+    /// The stage that decodes the format of a container runtime.
+    unwrap: Option<OldStage>,
+    steps: Vec<Step>,
+}
+
+impl Pipeline {
+    pub(crate) fn new(conversion: &Conversion, stem: String, sources: Sources, is_own: bool) -> Pipeline {
+        let is_own = is_own && !sources.paths().is_empty();
+        let (labels, old) = (sources.labels(conversion), OldStage::default());
+        Pipeline { stem, sources, is_own, labels, chosen: Tests::new(), old, unwrap: None, steps: Vec::new() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.unwrap.is_none() && self.steps.is_empty()
+    }
+
+    pub(crate) fn step_count(&self) -> usize {
+        self.steps.len()
+    }
+
+    /// Returns whether the pipeline belongs to sets of files alone.
+    pub(crate) fn owns_files(&self) -> bool {
+        self.is_own && !self.sources.pods && !self.sources.journal && !self.sources.sets.is_empty()
+    }
+
+    /// Returns the names of the structured metadata that the steps so far set.
+    pub(crate) fn metadata_names(&self) -> impl Iterator<Item = &str> {
+        let roles = self.steps.iter().filter_map(Step::parser).flat_map(|parser| &parser.roles);
+        roles.filter_map(|(role, _)| if let Role::Metadata(name) = role { Some(name.as_str()) } else { None })
+    }
+
+    /// Returns a field of `tests` that one of the steps from `first` on changes before the last step tests it again.
+    pub(crate) fn changed_between<'t>(&self, first: usize, tests: &'t Tests) -> Option<&'t str> {
+        let (_, before) = self.steps[first..].split_last()?;
+        tests.iter().map(|test| test.field.as_str()).find(|field| before.iter().any(|step| step.changes(field)))
+    }
+
+    fn push(&mut self, work: Work) {
+        self.steps.push(Step { old: self.old.clone(), chosen: self.chosen.clone(), work });
+    }
+
+    fn parser_mut(&mut self, at: Option<usize>) -> Option<&mut Parser> {
+        if let Work::Parse(parser) = &mut self.steps[at?].work { Some(parser) } else { None }
+    }
+
+    pub(crate) fn act(&mut self, action: Action) {
+        let last = self.steps.last_mut().filter(|last| last.chosen == self.chosen).map(|last| &mut last.work);
+        match (last, action) {
+            (Some(Work::Act(Action::Delete(names))), Action::Delete(more)) => names.extend(more),
+            (_, action) => self.push(Work::Act(action)),
+        }
+    }
+
+    /// Gives the lines a constant label, on their sets of files if that has the same effect.
+    pub(crate) fn set(&mut self, conversion: &mut Conversion, name: &str, value: Text) -> Result<(), String> {
+        if crate::value::looks_secret(name) {
+            return Err(format!("`{name}` may be a secret and was not copied"));
+        }
+        let is_unnoticed = !self.steps.iter().any(|step| step.tests(name) || step.changes(name));
+        if self.owns_files() && self.chosen.is_empty() && is_identifier(name) && is_unnoticed {
+            for set in &self.sources.sets {
+                conversion.out.at(&["logs", "files", set, "labels"]).put(name, Yaml::Text(value.clone()));
+            }
+            self.labels.insert(name.to_owned());
+        } else {
+            conversion.line_labels.insert(name.to_owned());
+            self.act(Action::Set(name.to_owned(), value));
+        }
+        Ok(())
+    }
+
+    /// Decodes the format of a container runtime, as the gateway always does for pods.
+    pub(crate) fn unwrap(&mut self) -> Result<(), String> {
+        if self.sources.sets.is_empty() {
+            return Ok(());
+        }
+        if !self.chosen.is_empty() || self.steps.iter().any(|step| step.changes("line")) {
+            return Err("a container runtime's format can be decoded only for all lines of a set, at the start".into());
+        }
+        self.labels.insert("stream".to_owned());
+        self.unwrap = Some(self.old.clone());
+        Ok(())
+    }
+
+    /// Joins lines with these settings of `multiline`.
+    pub(crate) fn join(
+        &mut self,
+        conversion: &mut Conversion,
+        part: SourceSection<'_>,
+        mut settings: Map,
+    ) -> Result<(), String> {
+        let is_per_line = |test: &&Test| {
+            ["line", "level", "stream"].contains(&test.field.as_str())
+                || self.steps.iter().any(|step| step.changes(&test.field))
+        };
+        if let Some(test) = self.chosen.iter().find(is_per_line) {
+            return Err(format!("the lines to join can be selected only by their file, not by `{}`", test.field));
+        }
+        if !self.sources.pods && self.sources.sets.is_empty() {
+            return Err("only lines of files and pods can be joined".to_owned());
+        }
+        let mut before =
+            self.steps.iter().filter(|step| step.chosen.iter().zip(&self.chosen).all(|(theirs, ours)| theirs == ours));
+        let conflicts = |step: &&Step| match &step.work {
+            Work::Parse(parser) => parser.rival(&Role::Line).is_some(),
+            work => matches!(work, Work::Join(_)),
+        };
+        if let Some(step) = before.find(conflicts) {
+            return Err(format!("lines are joined once, as they are in the file, and not after {}", step.old.name));
+        }
+        if let Some(Yaml::Word(wait)) = settings.get("wait")
+            && let Some(wait) = unit::nanoseconds(wait).filter(|wait| !(WAIT_MIN..=WAIT_MAX).contains(wait))
+        {
+            let wait = unit::print(wait.clamp(WAIT_MIN, WAIT_MAX));
+            conversion.changed(part, format!("a record waits {wait} for its next line, which is the limit"), "");
+            settings.put("wait", Yaml::Word(wait));
+        }
+        self.push(Work::Join(settings));
+        Ok(())
+    }
+
+    /// Adds a parser of the line or of `source`, and returns its position.
+    pub(crate) fn parse(&mut self, format: Format, source: Option<&Field>) -> Result<usize, String> {
+        if self.steps.iter().filter_map(Step::parser).count() == PARSERS_MAX {
+            return Err(format!("the pipeline has more than {PARSERS_MAX} parsers"));
+        }
+        let source = source.map(|field| self.name_of(field)).transpose()?;
+        self.push(Work::Parse(Parser::new(format, source)));
+        Ok(self.steps.len() - 1)
+    }
+
+    /// Makes every field of a parser metadata.
+    pub(crate) fn store_all(&mut self, parser: usize) {
+        self.parser_mut(Some(parser)).into_iter().for_each(|parser| parser.stores_all = true);
+    }
+
+    /// Gives a field a role from this point on.
+    pub(crate) fn assign(&mut self, field: &Field, role: &Role) -> Result<(), String> {
+        let first = field.first().ok_or("it has no field")?;
+        let barrier = self.steps.iter().rposition(|step| step.must_precede(role, &first.path));
+        let fits = |Origin { parser, path }: &Origin| {
+            parser.filter(|at| barrier.is_none_or(|barrier| barrier <= *at)).is_some_and(|at| {
+                let step = &self.steps[at];
+                step.chosen.starts_with(&self.chosen) && step.parser().is_some_and(|parser| parser.accepts(role, path))
+            })
+        };
+        let origins = if field.iter().all(fits) {
+            field.clone()
+        } else {
+            let mut path = first.path.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+            if !is_identifier(&path) {
+                path.insert(0, '_');
+            }
+            vec![Origin { parser: Some(self.parse(Format::Regex(format!("(?s)(?P<{path}>.+)")), Some(field))?), path }]
+        };
+        for Origin { parser, path } in &origins {
+            self.parser_mut(*parser).into_iter().for_each(|parser| parser.assign(role, path));
+        }
+        Ok(())
+    }
+
+    /// Returns the name by which a later stage refers to a field.
+    fn name_of(&mut self, field: &Field) -> Result<String, String> {
+        let name = field.first().map(|origin| origin.path.clone()).ok_or("it has no field")?;
+        if let Some(other) = field.iter().find(|origin| origin.path != name) {
+            return Err(format!("its value is either the field `{name}` or the field `{}`", other.path));
+        }
+        let (is_reserved, is_label) = (RESERVED.contains(&name.as_str()), self.labels.contains(&name));
+        for origin in field {
+            let Some(parser) = self.parser_mut(origin.parser) else { continue };
+            if is_reserved || is_label && !parser.roles.contains(&(Role::Label(name.clone()), name.clone())) {
+                return Err(format!("in `process`, `{name}` does not mean the field of that name"));
+            }
+            parser.is_read = true;
+        }
+        Ok(name)
+    }
+
+    /// Returns a condition on a field. `test` has the expression, and its own field is ignored.
+    pub(crate) fn test(
+        &mut self,
+        conversion: &mut Conversion,
+        part: SourceSection<'_>,
+        field: &Field,
+        test: Test,
+    ) -> Result<Test, String> {
+        if field.iter().any(|origin| origin.path != "level") {
+            return Ok(Test { field: self.name_of(field)?, ..test });
+        }
+        let regex = of_levels(&test.regex)?;
+        if field.iter().all(|origin| origin.parser.is_some()) {
+            self.assign(field, &Role::Level)?;
+        }
+        let what = "`level` is the level that the gateway detects in a line, in its own spelling such as `warn`";
+        conversion.changed(part, what, "check that it detects the same levels");
+        Ok(Test { field: "level".to_owned(), regex, ..test })
+    }
+
+    /// Writes all steps. `scope` selects the pipeline's lines among all logs, or says why that is impossible.
+    pub(crate) fn write(mut self, conversion: &mut Conversion, part: SourceSection<'_>, scope: &Result<Tests, String>) {
+        self.steps.retain(|step| {
+            let is_unused = step.parser().is_some_and(|parser| !parser.has_effect());
+            if is_unused {
+                let why = format!("{} is not needed, because no converted stage uses its fields", step.old.name);
+                conversion.not_needed(SourceSection { at: step.old.at, ..part }, &why);
+            }
+            !is_unused
+        });
+        for (index, step) in self.steps.iter().enumerate() {
+            self.report_differences(conversion, SourceSection { at: step.old.at, ..part }, index, step);
+        }
+        let mut scope = scope.clone();
+        if let Some(parser) = self.write_sources(conversion, part) {
+            scope = scope.and_then(|scope| parser.remaining(scope));
+        }
+        for step in self.steps {
+            let after = scope.clone().and_then(|scope| step.remaining(scope));
+            let Step { old, chosen, work } = step;
+            let mut scope = match std::mem::replace(&mut scope, after) {
+                Ok(scope) => scope,
+                Err(why) => {
+                    old.lost(conversion, part, &why);
+                    continue;
+                }
+            };
+            let action = match work {
+                Work::Parse(parser) => Action::Parse(parser::section(Some(&parser))),
+                Work::Join(settings) => {
+                    // Joining applies only to files, and cannot depend on `stream`, which belongs to each line.
+                    if scope.iter().any(|test| test.field == "stream") {
+                        scope = vec![Test::new("pod", ".+")];
+                    }
+                    let mut section = parser::section(None);
+                    section.put("multiline", settings);
+                    Action::Parse(section)
+                }
+                Work::Act(action) => action,
+            };
+            // A condition of the old pipeline on `pod` or `stream` makes the test for its presence needless.
+            scope.retain(|mark| !chosen.iter().any(|test| test.implies(mark)));
+            let here = SourceSection { at: old.at, ..part };
+            if !put(conversion, here, &self.stem, "logs", &[scope, chosen].concat(), &action) {
+                old.lost(conversion, part, "it has too many conditions on one label");
+            }
+        }
+    }
+
+    fn report_differences(&self, conversion: &mut Conversion, part: SourceSection<'_>, index: usize, step: &Step) {
+        let is_first = index == 0 && (self.is_own || conversion.stage_count() == 0);
+        if matches!(step.work, Work::Join(_)) && !is_first {
+            let what = "lines are joined before all other stages, which therefore see whole records";
+            conversion.changed(part, what, "check that the expressions of earlier stages still match");
+        }
+        let roles = step.parser().into_iter().flat_map(|parser| &parser.roles);
+        let labels: Vec<&str> =
+            roles.filter_map(|(role, _)| if let Role::Label(name) = role { Some(&**name) } else { None }).collect();
+        if !labels.is_empty() {
+            let what = format!(
+                "a label made from a field (`{}`) has at most `logs.max_label_values` values, 100 by default; further \
+                 values become structured metadata",
+                labels.join("`, `")
+            );
+            conversion.changed(part, what, "raise that limit if a label has more values");
+        }
+    }
+
+    /// Moves the steps that apply to all lines, before any other step, to the `parse` of the sources. Returns the
+    /// parser among them.
+    fn write_sources(&mut self, conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Step> {
+        let (is_own, has_journal) = (self.is_own, self.sources.journal);
+        let is_join = |step: &Step| matches!(step.work, Work::Join(_));
+        let join = self.steps.iter().position(is_join);
+        let join = join.filter(|at| is_own && !has_journal && self.steps[*at].chosen.is_empty());
+        let join = join.map(|at| self.steps.remove(at));
+        let is_constant = |step: &Step| step.chosen.is_empty() && matches!(step.work, Work::Act(Action::Set(..)));
+        let first = self.steps.iter().position(|step| !is_join(step) && !is_constant(step)).filter(|at| {
+            let (before, step) = (&self.steps[..*at], &self.steps[*at]);
+            let overrides = |other: &Step| matches!(&other.work, Work::Act(Action::Set(name, _)) if step.changes(name));
+            let reads_line = step.parser().is_some_and(|parser| parser.source.is_none());
+            is_own && step.chosen.is_empty() && reads_line && !before.iter().any(overrides)
+        });
+        let first = first.map(|at| self.steps.remove(at));
+        let mut section = parser::section(first.as_ref().and_then(Step::parser));
+        match &join {
+            Some(Step { work: Work::Join(settings), .. }) => section.put("multiline", settings.clone()),
+            _ => section.put("multiline", Yaml::word("off")),
+        }
+        for path in self.sources.paths() {
+            let unwrap = self.unwrap.as_ref().filter(|_| path[1] == "files");
+            let moved: Vec<&OldStage> = first.iter().chain(&join).map(|step| &step.old).chain(unwrap).collect();
+            if moved.is_empty() {
+                continue;
+            }
+            let source = conversion.out.at(&path);
+            // An earlier pipeline may have written the section, if this one only adds `unwrap`.
+            if !source.has("parse") {
+                source.put("parse", section.clone());
+            }
+            if path[1] != "pods" {
+                source.at(&["parse"]).put("unwrap", Yaml::word(unwrap.is_some()));
+            }
+            for old in moved {
+                conversion.kept(SourceSection { at: old.at, ..part }, &format!("{}.parse", path.join(".")));
+            }
+        }
+        first
+    }
+}
+
+/// Rewrites an expression for a level as the lines spell it, to one for the gateway's spelling.
+fn of_levels(regex: &str) -> Result<String, String> {
+    let core = regex.trim_start_matches(".*").trim_end_matches(".*");
+    match words(core).filter(|_| !core.is_empty()) {
+        Some(words) => {
+            let level = |word: &String| parser::level(word).ok_or(format!("the gateway has no level `{word}`"));
+            let levels: BTreeSet<&str> = words.iter().map(level).collect::<Result<_, _>>()?;
+            Ok(Vec::from_iter(levels).join("|"))
+        }
+        None if regex.contains(char::is_uppercase) => Ok(format!("(?i){regex}")),
+        None => Ok(regex.to_owned()),
+    }
+}

@@ -1,0 +1,148 @@
+# Converted from parsing.yml
+
+# as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to require a token
+http:
+  auth: none
+
+# the privileged process that reads the log files and samples the stacks of this node
+probe: {}
+
+kubernetes:
+  node: ${K8S_NODE_NAME:-}
+
+logs:
+  files:
+    # job ledger
+    ledger:
+      labels:
+        job: ledger
+      parse:
+        regex: "^(?P<when>\\S+ \\S+) (?P<level>[A-Z]+) \\[(?P<thread>[^\\]]+)\\]"
+        time:
+          field: when
+          layouts: [ "2006-01-02 15:04:05,000", "02.01.2006 15:04:05" ]
+          zone: Europe/Vienna
+        level: level
+        trace_id: off
+        span_id: off
+        labels:
+          level: level
+        metadata:
+          thread: thread
+        multiline:
+          first_line: "^\\d{4}-"
+          wait: 2s
+          max_lines: 128
+        unwrap: false
+    # job containers
+    containers:
+      labels:
+        job: containers
+      parse:
+        format: json
+        time:
+          field: ts
+          layout: unix_ms
+        level: off
+        trace_id: off
+        span_id: off
+        multiline: off
+        unwrap: true
+  # job journal
+  journal:
+    parse:
+      format: logfmt
+      time: off
+      level: off
+      trace_id: off
+      span_id: off
+      labels:
+        component: component
+      multiline: off
+      unwrap: false
+  # job pods
+  pods: {}
+
+process:
+  # job ledger
+  - name: ledger
+    signal: logs
+    where:
+      job: ledger
+    relabel:
+      - source_labels: [ level ]
+        target_label: level
+        action: lowercase
+  # job containers
+  - name: containers
+    signal: logs
+    where:
+      job: containers
+    drop:
+      request.route: /healthz
+  # job containers
+  - name: containers-2
+    signal: logs
+    where:
+      job: containers
+    parse:
+      source: audit
+      format: logfmt
+      time: off
+      level: off
+      trace_id: off
+      span_id: off
+      metadata:
+        actor: user
+  # job containers
+  - name: containers-3
+    signal: logs
+    where:
+      job: containers
+      stream: stdout
+      line:
+        not: keep-json
+    parse:
+      source: msg
+      regex: "(?s)(?P<msg>.+)"
+      time: off
+      level: off
+      trace_id: off
+      span_id: off
+      line: msg
+  # job pods
+  - name: pods
+    signal: logs
+    where:
+      pod: ".+"
+      app: till
+      container:
+        not: "istio-.*"
+    parse:
+      format: none
+      multiline:
+        first_line: "^\\["
+        max_lines: 500
+  # job pods
+  - name: pods-2
+    signal: logs
+    where:
+      stream: "stdout|stderr"
+      pod: ".+"
+      app: till
+      container:
+        not: "istio-.*"
+    parse:
+      regex: "^\\[(?P<when>[^\\]]+)\\]"
+      time:
+        field: when
+        layout: "Mon, 02 Jan 2006 15:04:05 -0700"
+        zone: UTC
+      level: off
+      trace_id: off
+      span_id: off
+
+send:
+  loki:
+    default:
+      url: "http://loki.example.org:3100/loki/api/v1/push"

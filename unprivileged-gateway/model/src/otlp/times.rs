@@ -1,0 +1,152 @@
+//! Repairs times that cannot be true, which backends would reject for good.
+//!
+//! A log record's time is impossible before the year 2000 and from ten minutes after its receipt. The observed time or
+//! the time of receipt replaces it, and the original becomes an attribute. A data point is only repaired if its time is
+//! recent in another unit, because a new attribute would be a new series and equal times would be duplicates.
+
+use super::{Counts, RequestKind};
+use crate::parse::time::{AHEAD_NS_MAX, EARLIEST_NS};
+use crate::process::attributes;
+use crate::process::edit::{EditError, edit};
+use crate::wire::{FIXED64, Fields, Value};
+use std::ops::RangeInclusive;
+
+/// The attribute that keeps the time which a log record had.
+pub const ORIGINAL_TIME: &str = "original_time_unix_nano";
+/// A data point's time in another unit is converted if the result is at most this old.
+const RECENT_NS: u64 = 7 * 86_400_000_000_000;
+
+/// Returns the request with its times repaired, or `None` if all are possible. `counts` is the result of
+/// [`super::check`], and `now` is the time of receipt in Unix nanoseconds.
+pub fn with_possible_times(kind: RequestKind, request: &[u8], counts: Counts, now: u64) -> Option<Vec<u8>> {
+    if !has_impossible_times(counts, now) {
+        return None;
+    }
+    let (possible, mut replacement) = (EARLIEST_NS..=now.saturating_add(AHEAD_NS_MAX), now);
+    let repaired = match kind {
+        RequestKind::Logs => rewrite(request, &[&[1], &[2], &[2]], &mut |record| {
+            // Each record gets its own nanosecond, so that Loki keeps equal lines and their order.
+            replacement += 1;
+            log_record(record, &possible, replacement)
+        }),
+        RequestKind::Metrics => {
+            let recent = now.saturating_sub(RECENT_NS)..=*possible.end();
+            rewrite(request, &[&[1], &[2], &[2], &[5, 7, 9, 10, 11], &[1]], &mut |point| data_point(point, &recent))
+        }
+        RequestKind::Traces => return None,
+    };
+    repaired.ok()?
+}
+
+/// Whether [`with_possible_times`] may change the request. Nothing is judged if the gateway's own clock is not set.
+pub fn has_impossible_times(counts: Counts, now: u64) -> bool {
+    let (earliest, latest) = counts.times;
+    latest > 0 && now >= EARLIEST_NS && (earliest < EARLIEST_NS || latest > now.saturating_add(AHEAD_NS_MAX))
+}
+
+type Change<'f> = &'f mut dyn FnMut(&[u8]) -> Option<Vec<u8>>;
+
+/// Calls `change` for the messages below `path`, which lists the possible field numbers of each level.
+fn rewrite(message: &[u8], path: &[&[u8]], change: Change<'_>) -> Result<Option<Vec<u8>>, EditError> {
+    let Some((numbers, below)) = path.split_first() else { return Ok(change(message)) };
+    edit(message, |number, inner| {
+        Ok(if numbers.contains(&number) { rewrite(inner, below, change)? } else { None }.into())
+    })
+}
+
+fn log_record(record: &[u8], possible: &RangeInclusive<u64>, received_at: u64) -> Option<Vec<u8>> {
+    let (time, observed) = (time_of(record, 1), time_of(record, 11));
+    let original = Some(if time > 0 { time } else { observed }).filter(|at| *at > 0 && !possible.contains(at))?;
+    let mut out = with_time(record, 1, if possible.contains(&observed) { observed } else { received_at });
+    attributes::append(&mut out, 6, ORIGINAL_TIME, &original.to_string());
+    Some(out)
+}
+
+fn data_point(point: &[u8], recent: &RangeInclusive<u64>) -> Option<Vec<u8>> {
+    let (start, time) = (time_of(point, 2), time_of(point, 3));
+    let unit =
+        [1_000, 1_000_000, 1_000_000_000].into_iter().find(|unit| recent.contains(&time.saturating_mul(*unit)))?;
+    let point = with_time(point, 3, time * unit);
+    Some(if (1..=time).contains(&start) { with_time(&point, 2, start * unit) } else { point })
+}
+
+fn time_of(message: &[u8], number: u32) -> u64 {
+    let times = Fields(message).map_while(Result::ok).filter_map(|field| match field {
+        (found, Value::Fixed64(time)) if found == number => Some(time),
+        _ => None,
+    });
+    times.last().unwrap_or(0)
+}
+
+fn with_time(message: &[u8], number: u8, time: u64) -> Vec<u8> {
+    let mut out = vec![number << 3 | FIXED64];
+    out.extend_from_slice(&time.to_le_bytes());
+    crate::wire::copy_fields(&mut out, message, |found| found != u32::from(number));
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest as Logs;
+    use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest as Metrics;
+    use opentelemetry_proto::tonic::common::v1::any_value::Value::StringValue;
+    use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+    use opentelemetry_proto::tonic::metrics::v1::{
+        Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum, metric,
+    };
+    use prost::Message;
+
+    const SECOND: u64 = 1_000_000_000;
+    const NOW: u64 = 1_772_359_200 * SECOND;
+
+    fn repaired(kind: RequestKind, request: &[u8], now: u64) -> Option<Vec<u8>> {
+        with_possible_times(kind, request, crate::otlp::check(kind, request).unwrap(), now)
+    }
+
+    /// Returns the time and the original time of a record after the repair, or `None` if it is unchanged.
+    fn log(time_unix_nano: u64, observed_time_unix_nano: u64, now: u64) -> Option<(u64, String)> {
+        let log_records = vec![LogRecord { time_unix_nano, observed_time_unix_nano, ..LogRecord::default() }];
+        let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
+        let request = Logs { resource_logs: vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }] };
+        let request = Logs::decode(&repaired(RequestKind::Logs, &request.encode_to_vec(), now)?[..]).unwrap();
+        let record = &request.resource_logs[0].scope_logs[0].log_records[0];
+        let Some(StringValue(original)) = record.attributes[0].value.clone().unwrap().value else { panic!() };
+        assert_eq!(record.attributes[0].key, "original_time_unix_nano");
+        Some((record.time_unix_nano, original))
+    }
+
+    #[test]
+    fn an_impossible_time_of_a_log_record_is_replaced_and_kept_as_an_attribute() {
+        for time in
+            [NOW / SECOND, NOW / 1_000_000, 952_557_003_472_458, 11_651_379_494_838_206_464, NOW + 3600 * SECOND]
+        {
+            assert_eq!(log(time, 0, NOW), Some((NOW + 1, time.to_string())));
+            assert_eq!(log(time, NOW - 5, NOW), Some((NOW - 5, time.to_string())));
+            assert_eq!(log(0, time, NOW), Some((NOW + 1, time.to_string())));
+            assert_eq!(log(NOW, time, NOW), None, "the observed time is not used");
+        }
+        for time in [0, NOW - 400 * 86_400 * SECOND, NOW + 60 * SECOND] {
+            assert_eq!(log(time, 0, NOW), None);
+        }
+        assert_eq!(log(NOW, 0, 60 * SECOND), None, "the gateway's own clock is not set");
+    }
+
+    #[test]
+    fn a_recent_time_of_a_data_point_is_converted_from_its_unit() {
+        let request = |start_time_unix_nano, time_unix_nano| {
+            let data_points = vec![NumberDataPoint { start_time_unix_nano, time_unix_nano, ..Default::default() }];
+            let data = Some(metric::Data::Sum(Sum { data_points, ..Sum::default() }));
+            let scope_metrics =
+                vec![ScopeMetrics { metrics: vec![Metric { data, ..Metric::default() }], ..Default::default() }];
+            Metrics { resource_metrics: vec![ResourceMetrics { scope_metrics, ..Default::default() }] }
+        };
+        let repair = |request: Metrics| repaired(RequestKind::Metrics, &request.encode_to_vec(), NOW);
+        let start = NOW - 60 * SECOND;
+        for unit in [SECOND, 1_000_000, 1_000] {
+            let repaired = repair(request(start / unit, NOW / unit)).unwrap();
+            assert_eq!(Metrics::decode(&repaired[..]).unwrap(), request(start, NOW));
+        }
+        assert_eq!((repair(request(start, NOW)), repair(request(0, SECOND))), (None, None));
+    }
+}

@@ -1,0 +1,198 @@
+//! Reads a time by a layout: a name, a strftime layout or a Go layout.
+//!
+//! Both kinds of layout are translated to one list of items. As in Go, a fraction may follow the seconds although the
+//! layout has none. Text after the last item is ignored, so a layout can also read the start of a line.
+
+use super::cursor::Cursor;
+use super::{Civil, Written, in_field, unix};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout(Kind);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Kind {
+    Usual,
+    /// A number since 1970, in a unit of this many nanoseconds.
+    Unix(u64),
+    Items(Vec<Item>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Item {
+    Literal(u8),
+    Year,
+    ShortYear,
+    Month,
+    MonthName,
+    Day,
+    Weekday,
+    Hour,
+    HalfOfDay,
+    Minute,
+    Second,
+    /// The digits of a fraction, whose separator is a literal.
+    FractionDigits,
+    /// A fraction with its separator, which may be absent.
+    Fraction,
+    Zone,
+}
+
+use Item::{
+    Day, Fraction, FractionDigits, HalfOfDay, Hour, Literal, Minute, Month, MonthName, Second, ShortYear, Weekday,
+    Year, Zone,
+};
+
+/// The first entry that matches is used, so longer ones come first.
+const GO: [(&str, &[Item]); 26] = [
+    ("January", &[MonthName]),
+    ("Jan", &[MonthName]),
+    ("Monday", &[Weekday]),
+    ("Mon", &[Weekday]),
+    ("MST", &[Zone]),
+    ("Z07:00", &[Zone]),
+    ("Z0700", &[Zone]),
+    ("Z07", &[Zone]),
+    ("-07:00", &[Zone]),
+    ("-0700", &[Zone]),
+    ("-07", &[Zone]),
+    ("2006", &[Year]),
+    ("06", &[ShortYear]),
+    ("01", &[Month]),
+    ("02", &[Day]),
+    ("_2", &[Day]),
+    ("15", &[Hour]),
+    ("03", &[Hour]),
+    ("04", &[Minute]),
+    ("05", &[Second]),
+    ("PM", &[HalfOfDay]),
+    ("pm", &[HalfOfDay]),
+    ("1", &[Month]),
+    ("2", &[Day]),
+    ("3", &[Hour]),
+    ("4", &[Minute]),
+];
+
+/// The letters of the directives. `L`, `g`, `q`, `l`, `o` and `j` are the OpenTelemetry Collector's.
+const STRFTIME: [(&str, &[Item]); 17] = [
+    ("Y", &[Year]),
+    ("y", &[ShortYear]),
+    ("moq", &[Month]),
+    ("bBh", &[MonthName]),
+    ("deg", &[Day]),
+    ("aA", &[Weekday]),
+    ("HIkl", &[Hour]),
+    ("pP", &[HalfOfDay]),
+    ("M", &[Minute]),
+    ("S", &[Second]),
+    ("fLN", &[FractionDigits]),
+    ("zZj", &[Zone]),
+    ("F", &[Year, Literal(b'-'), Month, Literal(b'-'), Day]),
+    ("D", &[Month, Literal(b'/'), Day, Literal(b'/'), ShortYear]),
+    ("TX", &[Hour, Literal(b':'), Minute, Literal(b':'), Second]),
+    ("R", &[Hour, Literal(b':'), Minute]),
+    ("%", &[Literal(b'%')]),
+];
+
+impl Layout {
+    /// Compiles a layout. The error is phrased to follow the layout, as in `has ...`.
+    pub fn new(text: &str) -> Result<Layout, String> {
+        let items = match text.to_ascii_lowercase().as_str() {
+            "auto" | "rfc3339" | "rfc3339nano" => return Ok(Layout(Kind::Usual)),
+            "unix" | "%s" | "%s.%f" if !text.contains('S') => return Ok(Layout(Kind::Unix(1_000_000_000))),
+            "unix_ms" => return Ok(Layout(Kind::Unix(1_000_000))),
+            "unix_us" => return Ok(Layout(Kind::Unix(1_000))),
+            "unix_ns" => return Ok(Layout(Kind::Unix(1))),
+            _ if text.contains('%') => strftime(text.as_bytes())?,
+            _ => go(text.as_bytes()),
+        };
+        if !(items.contains(&Day) && (items.contains(&Month) || items.contains(&MonthName))) {
+            return Err("has no month or no day".to_owned());
+        }
+        Ok(Layout(Kind::Items(items)))
+    }
+
+    pub(crate) fn read(&self, text: &[u8]) -> Option<Written> {
+        match &self.0 {
+            Kind::Usual => in_field(text),
+            Kind::Unix(unit_ns) => unix(text.split(u8::is_ascii_whitespace).next()?, Some(*unit_ns)),
+            Kind::Items(items) => read_items(items, Cursor(text)).map(Written::Civil),
+        }
+    }
+}
+
+fn go(mut rest: &[u8]) -> Vec<Item> {
+    let mut items = Vec::new();
+    while let Some(&first) = rest.first() {
+        let zeros = rest[1..].iter().take_while(|byte| b"09".contains(byte)).count();
+        let is_fraction = b".,".contains(&first) && zeros > 0 && !rest.get(1 + zeros).is_some_and(u8::is_ascii_digit);
+        let (len, found): (usize, &[Item]) = match GO.iter().find(|(text, _)| rest.starts_with(text.as_bytes())) {
+            _ if is_fraction => (1 + zeros, &[Fraction]),
+            // This is an underscore and a year, not a day.
+            _ if rest.starts_with(b"_2006") => (1, &[Literal(b'_')]),
+            Some((text, found)) => (text.len(), found),
+            None if first == b'5' => (1, &[Second]),
+            None => (1, &[Literal(first)]),
+        };
+        items.extend_from_slice(found);
+        rest = &rest[len..];
+    }
+    items
+}
+
+fn strftime(mut rest: &[u8]) -> Result<Vec<Item>, String> {
+    let mut items = Vec::new();
+    while let Some((&first, after)) = rest.split_first() {
+        rest = after;
+        if first != b'%' {
+            items.push(Literal(first));
+            continue;
+        }
+        // Padding and widths do not matter for reading.
+        let (flags, after) = rest.split_at(rest.iter().take_while(|byte| b"-_:.0369".contains(byte)).count());
+        let Some((letter, after)) = after.split_first() else { return Err("ends within a directive".to_owned()) };
+        match STRFTIME.iter().find(|(letters, _)| letters.as_bytes().contains(letter)) {
+            Some((_, [FractionDigits])) if flags.contains(&b'.') => items.push(Fraction),
+            Some((_, found)) => items.extend_from_slice(found),
+            None => return Err(format!("has the unsupported directive `%{}`", letter.escape_ascii())),
+        }
+        rest = after;
+    }
+    Ok(items)
+}
+
+fn read_items(items: &[Item], mut cursor: Cursor<'_>) -> Option<Civil> {
+    let mut civil = Civil::default();
+    for (index, item) in items.iter().enumerate() {
+        if matches!(item, Day | Hour | Month) {
+            cursor.spaces();
+        }
+        match *item {
+            // Several spaces count as one.
+            Literal(b' ') if index > 0 && items[index - 1] == *item => {}
+            Literal(b' ') => cursor.spaces()?,
+            Literal(byte) => _ = cursor.one_of(&[byte])?,
+            Year => civil.year = Some(cursor.number(4, 4)?),
+            ShortYear => civil.year = cursor.number(2, 2).map(|year| year + if year < 69 { 2000 } else { 1900 }),
+            Month => civil.month = cursor.number(1, 2)?,
+            MonthName => civil.month = cursor.month()?,
+            Day => civil.day = cursor.number(1, 2)?,
+            Weekday => _ = cursor.weekday()?,
+            Hour => civil.hour = cursor.number(1, 2)?,
+            HalfOfDay => civil.hour = cursor.half_of_day(civil.hour)?,
+            Minute => civil.minute = cursor.number(1, 2)?,
+            Second => {
+                civil.second = cursor.number(1, 2)?;
+                if !matches!(items.get(index + 1), Some(Literal(b'.' | b','))) {
+                    civil.nanosecond = cursor.fraction().unwrap_or(0);
+                }
+            }
+            FractionDigits => civil.nanosecond = cursor.fraction_digits()?,
+            Fraction => civil.nanosecond = cursor.fraction().unwrap_or(civil.nanosecond),
+            Zone => {
+                let offset = cursor.attempt(Cursor::offset).map(Some).or_else(|| cursor.abbreviation())?;
+                civil.offset = civil.offset.or(offset);
+            }
+        }
+    }
+    Some(civil)
+}

@@ -1,0 +1,326 @@
+//! Appends the front of a [`super::stream_queue`] to the WAL: the bytes or records of a file, or a window of stacks.
+//!
+//! An attempt that is blocked leaves the rest of its frame in the queue, and the next attempt resumes there.
+
+use super::files::{ChunkContext, LogFile};
+use super::records::{BuiltFrame, Chunk, OpenRecords};
+use super::session::Disconnect;
+use super::stream_queue::{AppendedTotals, Gap, QueuedFrame};
+use bytes::Bytes;
+use ipc::Closed;
+use model::signal::Signal;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+use store::enrich::lines::{FileMetadata, LogFileMetadata};
+use store::intake::{Refusal, RefusalClass, RefusalReason};
+use store::process::files::ANNOTATION;
+use store::{AppendResult, Receipt, SignalLog, Store};
+use telemetry::{FileFault, Telemetry, now_ns};
+use wal::Stream;
+
+/// A chunk that the WAL rejects as too large is halved until it is no larger than this.
+const PIECE_BYTES_MIN: usize = 4 << 10;
+
+/// The reason why a frame stays at the front of the queue.
+pub(super) enum BlockedReason {
+    /// The metadata of the frame's pod may arrive in a moment.
+    AwaitsMetadata,
+    Refused(Refusal),
+    Lost(Disconnect),
+}
+
+/// One attempt to append the front of the queue.
+pub(super) struct AppendAttempt<'a> {
+    pub(super) store: &'a Store,
+    pub(super) telemetry: &'a Telemetry,
+    pub(super) log: &'a SignalLog,
+    pub(super) names: &'a mut LogFileMetadata,
+    /// The time at which the frame was queued.
+    pub(super) since: Instant,
+    pub(super) records: &'a mut OpenRecords,
+    pub(super) can_keep: bool,
+    pub(super) last: &'a mut Option<Receipt>,
+    pub(super) sum: &'a mut AppendedTotals,
+    pub(super) emit: &'a mut dyn FnMut(Gap),
+}
+
+impl AppendAttempt<'_> {
+    pub(super) fn item(&mut self, item: &mut QueuedFrame) -> Result<(), BlockedReason> {
+        self.built_frames()?;
+        match item {
+            QueuedFrame::Expired => Ok(()),
+            QueuedFrame::Bytes { file, offset, bytes, chunk_context, .. } => {
+                self.bytes(file, offset, bytes, chunk_context)
+            }
+            QueuedFrame::Close { file, closed, chunk_context } => self.close(file, closed, chunk_context),
+            QueuedFrame::Window { seq, start, pieces, unreadable } => self.window(*seq, *start, pieces, *unreadable),
+        }
+    }
+
+    /// Removes the appended part from the front of `bytes`, so that the next attempt resumes after it.
+    fn bytes(
+        &mut self,
+        file: &Arc<LogFile>,
+        offset: &mut u64,
+        bytes: &mut Bytes,
+        context: &ChunkContext,
+    ) -> Result<(), BlockedReason> {
+        if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
+            return Err(BlockedReason::AwaitsMetadata);
+        }
+        let (names, stages) = (self.names_of(file), self.store.stages());
+        let chosen = stages.for_file(&file.info(context, &names));
+        if chosen.has_invalid_annotation && !bytes.is_empty() {
+            self.telemetry.parse_failed(ANNOTATION, "annotation", memchr::memchr_iter(b'\n', bytes).count() as u64);
+        }
+        if !chosen.has_rules() {
+            self.records.end(&stages, &file.join_key);
+            self.built_frames()?;
+            return self.unchanged_bytes(file, offset, bytes, context, &names);
+        }
+        let rules = chosen.rules();
+        while !bytes.is_empty() {
+            let chunk = Chunk { file, offset: *offset, context, names: &names };
+            let done = match self.next_range(file, *offset, bytes.len()) {
+                _ if self.records.end_unless_continued(&stages, &chunk) => 0,
+                (len, true) => {
+                    self.records.skip_stored(&stages, &chunk, len as u64);
+                    len
+                }
+                (len, false) => {
+                    let (consumed, is_misread) = self.records.push(&stages, &rules, &chunk, &bytes.slice(..len));
+                    if is_misread {
+                        self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
+                    }
+                    consumed
+                }
+            };
+            *offset += done as u64;
+            drop(bytes.split_to(done));
+            if bytes.is_empty() && !self.can_keep {
+                self.records.flush(&stages, &file.join_key);
+                self.records.pending.keeps.clear();
+            }
+            self.built_frames()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the length of the first bytes at `offset` that are all stored or all new, and whether they are stored.
+    fn next_range(&self, file: &LogFile, offset: u64, len: usize) -> (usize, bool) {
+        let ranges = self.log.log.watermark(&file.stream()).map(|mark| mark.ranges).unwrap_or_default();
+        let (end, is_stored) = match ranges.into_iter().find(|(from, to)| *to > offset && from < to) {
+            Some((from, to)) if from <= offset => (to, true),
+            Some((from, _)) => (from, false),
+            None => (u64::MAX, false),
+        };
+        ((end - offset).min(len as u64) as usize, is_stored)
+    }
+
+    /// Appends the frames of completed records.
+    fn built_frames(&mut self) -> Result<(), BlockedReason> {
+        while let Some(built) = self.records.pending.frames.pop_front() {
+            if let Err(blocked) = self.built_frame(&built) {
+                self.records.pending.frames.push_front(built);
+                return Err(blocked);
+            }
+        }
+        Ok(())
+    }
+
+    fn built_frame(
+        &mut self,
+        BuiltFrame { frame, file, offset, len, tally }: &BuiltFrame,
+    ) -> Result<(), BlockedReason> {
+        self.close_file_gap(file, *offset)?;
+        match self.store.append(frame, *self.last).map_err(blocked)? {
+            AppendResult::New(receipt) => {
+                self.count(receipt, u64::from(frame.items) + u64::from(tally.dropped_total()), *len);
+                store::process::count(tally, Signal::Logs, self.telemetry);
+            }
+            AppendResult::Duplicate(receipt) => self.note(receipt),
+            // The next connection begins at the stored position, with new records.
+            other => return Err(BlockedReason::Lost(Disconnect::Refused(format!("the WAL returned {other:?}")))),
+        }
+        Ok(())
+    }
+
+    fn close_file_gap(&mut self, file: &LogFile, offset: u64) -> Result<(), BlockedReason> {
+        self.close_gap(&file.stream(), 0, offset, |missing| Gap {
+            what: format!("{} bytes of {}/{} before byte {offset}", missing, file.root, file.path),
+            // The probe counts the bytes that it skips on purpose.
+            amount: if file.flushed_at == Some(offset) { 0 } else { missing },
+        })
+    }
+
+    /// Appends the bytes of a file without rules.
+    fn unchanged_bytes(
+        &mut self,
+        file: &LogFile,
+        offset: &mut u64,
+        bytes: &mut Bytes,
+        chunk_context: &ChunkContext,
+        names: &FileMetadata,
+    ) -> Result<(), BlockedReason> {
+        let mut len_max = bytes.len();
+        while !bytes.is_empty() {
+            self.close_file_gap(file, *offset)?;
+            let len = len_max.min(bytes.len());
+            let (frame, is_misread) = file.chunk(chunk_context, names, *offset, bytes.slice(..len));
+            let appended = match self.store.append(&frame, *self.last) {
+                Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
+                    len_max = file.cut(*offset, &bytes[..len]);
+                    continue;
+                }
+                appended => appended.map_err(blocked)?,
+            };
+            let done = match appended {
+                AppendResult::New(receipt) => {
+                    self.count(receipt, frame.items.into(), len as u64);
+                    if is_misread {
+                        self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
+                    }
+                    len
+                }
+                AppendResult::Duplicate(receipt) => {
+                    self.note(receipt);
+                    len
+                }
+                // The bytes before the new part are stored already; only the new part is appended.
+                AppendResult::Trim { from, to } => {
+                    len_max = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
+                    usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len)
+                }
+                AppendResult::Rewind { to } => {
+                    return Err(blocked(unexpected_append(format!(
+                        "the WAL expects the file to continue at byte {to}"
+                    ))));
+                }
+                // The range of a file's bytes is recorded even if they are dropped.
+                AppendResult::Dropped => len,
+            };
+            if !matches!(appended, AppendResult::Trim { .. }) {
+                len_max = bytes.len();
+            }
+            *offset += done as u64;
+            drop(bytes.split_to(done));
+        }
+        Ok(())
+    }
+
+    fn names_of(&self, file: &LogFile) -> FileMetadata {
+        file.pod.as_ref().map(|pod| self.names.known(pod)).unwrap_or_default()
+    }
+
+    /// Readers need an end marker only for a file whose bytes are stored as they are.
+    fn close(&mut self, file: &LogFile, closed: &Closed, chunk_context: &ChunkContext) -> Result<(), BlockedReason> {
+        let (names, stages) = (self.names_of(file), self.store.stages());
+        self.records.closed(&stages, file, &closed.reason);
+        self.built_frames()?;
+        if self.log.log.watermark(&file.stream()).is_none()
+            || stages.for_file(&file.info(chunk_context, &names)).has_rules()
+        {
+            return Ok(());
+        }
+        match self.store.append(&file.last(chunk_context, &names, closed), *self.last).map_err(blocked)? {
+            AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note(receipt),
+            AppendResult::Trim { .. } | AppendResult::Rewind { .. } | AppendResult::Dropped => {}
+        }
+        Ok(())
+    }
+
+    fn window(
+        &mut self,
+        seq: u64,
+        start: [u8; 16],
+        pieces: &mut VecDeque<store::intake::IncomingFrame>,
+        unreadable: bool,
+    ) -> Result<(), BlockedReason> {
+        let stream = Stream::Stack(start);
+        self.close_gap(&stream, 1, seq, |missing| Gap {
+            what: format!("{missing} windows of stacks before number {seq}"),
+            amount: missing,
+        })?;
+        while let Some(piece) = pieces.front() {
+            if let Some(origin @ wal::Origin::Stack { start: of, .. }) = &piece.origin
+                && *of != start
+            {
+                // The streams of additional pieces skip every window that was not split, so their gaps are not losses.
+                let (stream, from, _) = origin.range();
+                self.close_gap(&stream, 1, from, |_| Gap { what: String::new(), amount: 0 })?;
+            }
+            match self.store.append(piece, *self.last) {
+                Ok(AppendResult::New(receipt)) => {
+                    let bytes = piece.body.iter().map(|b| b.len() as u64).sum();
+                    self.count(receipt, piece.items.into(), bytes);
+                }
+                Ok(AppendResult::Duplicate(receipt)) => self.note(receipt),
+                Ok(other) => {
+                    return Err(blocked(unexpected_append(format!(
+                        "the WAL returned {other:?} for a window of stacks"
+                    ))));
+                }
+                Err(e) if e.class == RefusalClass::Invalid => {
+                    (self.emit)(Gap { what: format!("an invalid profile: {e}"), amount: 1 });
+                }
+                Err(e) => return Err(blocked(e)),
+            }
+            pieces.pop_front();
+        }
+        // The number is always marked as stored. Otherwise the window would be requested again after a restart.
+        self.close_gap(&stream, 1, seq.saturating_add(1), |missing| Gap {
+            what: format!("window {seq} of stacks, which could not be read"),
+            amount: if unreadable { missing } else { 0 },
+        })
+    }
+
+    /// Records a gap between the stored end of a stream and `upto`, if there is one.
+    fn close_gap(
+        &mut self,
+        stream: &Stream,
+        first: u64,
+        upto: u64,
+        gap: impl Fn(u64) -> Gap,
+    ) -> Result<(), BlockedReason> {
+        let held = self.log.log.watermark(stream).and_then(|m| m.contiguous_end());
+        let from = held.unwrap_or(first).max(first);
+        if from >= upto {
+            return Ok(());
+        }
+        let reason = match held {
+            Some(_) => "the probe is beyond what this log holds",
+            None => "the probe began here, or an earlier log held what is before",
+        };
+        let declared = self.log.log.gap(stream, from, upto, reason, now_ns());
+        declared.map_err(|e| blocked(Refusal { reason: RefusalReason::Closed, ..unexpected_append(e.to_string()) }))?;
+        let gap = gap(upto - from);
+        if gap.amount > 0 {
+            (self.emit)(gap);
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, receipt: Receipt) {
+        *self.last = Some(receipt);
+        self.sum.receipt = Some(receipt);
+    }
+
+    fn count(&mut self, receipt: Receipt, items: u64, bytes: u64) {
+        self.note(receipt);
+        self.sum.items += items;
+        self.sum.bytes += bytes;
+    }
+}
+
+/// A refusal is retried unless the WAL has discarded the previous frame, in which case the connection must be closed.
+fn blocked(refusal: Refusal) -> BlockedReason {
+    match refusal.reason {
+        RefusalReason::Order => BlockedReason::Lost(Disconnect::Refused(refusal.message)),
+        _ => BlockedReason::Refused(refusal),
+    }
+}
+
+fn unexpected_append(message: String) -> Refusal {
+    Refusal { class: RefusalClass::Unavailable, reason: RefusalReason::Origin, message, retry_after: None }
+}

@@ -1,0 +1,305 @@
+//! Holds the open records of the files that have rules, and builds the frames of those that are complete (ADR 25).
+//!
+//! The bytes of an open record are not in the WAL, so the probe is asked to keep them ([`ipc::Ack::keep`]). After a
+//! disconnect this state is discarded, and the probe sends those bytes again.
+//!
+//! A container's record may begin in one file and end in its successor. Its frame then covers the bytes of the
+//! successor, and an empty frame for the bytes of the earlier file follows it. If only the first of the two survives a
+//! crash, the stored bytes of the successor show that the earlier ones are stored too ([`OpenRecords::skip_stored`]).
+
+use super::files::{ChunkContext, LogFile};
+use bytes::Bytes;
+use ipc::{KEEP_NOTHING, KEPT_BYTES_MAX};
+use model::envelope::FrameKind;
+use model::process::Tally;
+use model::process::lines::FileRules;
+use model::process::stream::RecordStream;
+use model::record::assemble::Times;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+use store::enrich::lines::FileMetadata;
+use store::intake::IncomingFrame;
+use store::process::Stages;
+
+/// The maximum number of bytes in all open records. One chunk and one record more still fit into the probe's limit.
+const HELD_BYTES_MAX: u64 = KEPT_BYTES_MAX as u64 / 2;
+/// A container whose file was rotated is forgotten if no successor comes within this time.
+const SUCCESSOR_NS: u64 = 60_000_000_000;
+
+/// A frame that waits for its append.
+pub(super) struct BuiltFrame {
+    pub(super) frame: IncomingFrame,
+    pub(super) file: Arc<LogFile>,
+    pub(super) offset: u64,
+    pub(super) len: u64,
+    pub(super) tally: Tally,
+}
+
+/// The results, which the caller takes in this order.
+#[derive(Default)]
+pub(super) struct Pending {
+    pub(super) frames: VecDeque<BuiltFrame>,
+    /// Pairs of a file's number and the offset from which the probe has to keep it, once the frames are synced.
+    pub(super) keeps: Vec<(u32, u64)>,
+}
+
+#[derive(Default)]
+pub(super) struct OpenRecords {
+    /// The state of each container or plain file, by [`LogFile::join_key`].
+    sources: HashMap<Arc<str>, Source>,
+    /// The sources that wait for a timeout.
+    waiting: HashSet<Arc<str>>,
+    held_bytes: u64,
+    /// The time in nanoseconds during which the probe could have sent further lines.
+    clock: u64,
+    /// The number of chunks so far.
+    chunks: u64,
+    pub(super) pending: Pending,
+}
+
+struct Source {
+    stream: RecordStream,
+    /// The bytes that are not in a frame yet, file by file. The last range is that of the current file, and is always
+    /// present.
+    ranges: VecDeque<FileRange>,
+    /// The stream's position at the start of the first range.
+    position: u64,
+    context: ChunkContext,
+    names: FileMetadata,
+    /// The clock at the rotation of the current file.
+    rotated_at: Option<u64>,
+    /// The number of its last chunk.
+    last_chunk: u64,
+}
+
+struct FileRange {
+    file: Arc<LogFile>,
+    offset: u64,
+    len: u64,
+    /// The offset that the probe was last asked to keep.
+    kept_from: u64,
+}
+
+/// A chunk of a file.
+pub(super) struct Chunk<'a> {
+    pub(super) file: &'a Arc<LogFile>,
+    pub(super) offset: u64,
+    pub(super) context: &'a ChunkContext,
+    pub(super) names: &'a FileMetadata,
+}
+
+impl OpenRecords {
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Completes the records of a file's source unless the chunk continues them. Returns whether there were any.
+    pub(super) fn end_unless_continued(&mut self, stages: &Stages, chunk: &Chunk<'_>) -> bool {
+        let is_broken = self.sources.get(&chunk.file.join_key).is_some_and(|source| !source.is_continued_by(chunk));
+        is_broken && self.end(stages, &chunk.file.join_key)
+    }
+
+    /// Completes the records of a source and forgets it. Returns whether it was known.
+    pub(super) fn end(&mut self, stages: &Stages, key: &Arc<str>) -> bool {
+        self.change(stages, key, |source, rules| source.stream.flush(rules));
+        self.sources.remove(key).inspect(|_| _ = self.waiting.remove(key)).is_some()
+    }
+
+    /// Handles the first `len` bytes of a chunk, which the WAL already has. Their frame is empty, and only yields the
+    /// receipt that the acknowledgement waits for.
+    pub(super) fn skip_stored(&mut self, stages: &Stages, chunk: &Chunk<'_>, len: u64) {
+        let key = &chunk.file.join_key;
+        if let Some(source) = self.sources.get_mut(key).filter(|source| source.rotated_at.is_some()) {
+            // The frame with the start of this file also holds the records that began in the earlier one.
+            self.held_bytes -= source.held_bytes();
+            source.stream = RecordStream::at(source.stream.position(), true);
+            source.cover(source.stream.position(), None, Vec::new(), &mut self.pending);
+        }
+        self.end(stages, key);
+        let range = FileRange { file: chunk.file.clone(), offset: chunk.offset, len, kept_from: KEEP_NOTHING };
+        self.pending.frames.push_back(range.frame(len, chunk.context, chunk.names, Content::default()));
+    }
+
+    /// Adds the bytes of a chunk, which must continue its source. Returns how many were consumed, and whether they seem
+    /// to have another encoding.
+    pub(super) fn push(
+        &mut self,
+        stages: &Stages,
+        rules: &FileRules<'_>,
+        chunk: &Chunk<'_>,
+        bytes: &Bytes,
+    ) -> (usize, bool) {
+        let Chunk { file, offset, context, names } = *chunk;
+        let source = self.sources.entry(file.join_key.clone()).or_insert_with(|| Source {
+            stream: RecordStream::at(offset, file.flushed_at != Some(offset)),
+            ranges: VecDeque::new(),
+            position: offset,
+            context: context.clone(),
+            names: names.clone(),
+            rotated_at: None,
+            last_chunk: 0,
+        });
+        self.chunks += 1;
+        source.last_chunk = self.chunks;
+        (source.context, source.names, source.rotated_at) = (context.clone(), names.clone(), None);
+        let (held_before, times) = (source.held_bytes(), Times { received_at: context.received_at, clock: self.clock });
+        let (consumed, is_misread) = file.decode_lines(offset, bytes, |text, source_len| {
+            let consumed = source.stream.push(rules, text, source_len as u64, times) as usize;
+            (consumed, !source.stream.is_full())
+        });
+        match source.ranges.back_mut().filter(|range| range.file.number == file.number) {
+            Some(range) => (range.file, range.len) = (file.clone(), range.len + consumed as u64),
+            None => {
+                let range = FileRange { file: file.clone(), offset, len: consumed as u64, kept_from: KEEP_NOTHING };
+                source.ranges.retain(|range| range.len > 0);
+                source.ranges.push_back(range);
+            }
+        }
+        self.settle(&file.join_key, rules, held_before);
+        if self.held_bytes > HELD_BYTES_MAX {
+            self.make_space(stages);
+        }
+        (consumed, is_misread)
+    }
+
+    /// Completes the records of a source, but keeps its state for the next lines.
+    pub(super) fn flush(&mut self, stages: &Stages, key: &Arc<str>) {
+        self.change(stages, key, |source, rules| source.stream.flush(rules));
+    }
+
+    /// Handles the end of a file.
+    pub(super) fn closed(&mut self, stages: &Stages, file: &LogFile, reason: &str) {
+        let (key, clock) = (&file.join_key, self.clock);
+        // A restarted probe may announce and close an earlier file of the container once more.
+        let Some(current) = self.sources.get(key).and_then(|source| source.ranges.back()) else { return };
+        match reason {
+            _ if current.file.key != file.key => {}
+            "rotated" if file.pod.is_some() => self.change(stages, key, |source, rules| {
+                source.stream.end_file(rules, clock);
+                source.rotated_at = Some(clock);
+            }),
+            "quiet" => self.flush(stages, key),
+            _ => _ = self.end(stages, key),
+        }
+    }
+
+    /// Advances the clock, and completes the records that have waited long enough.
+    pub(super) fn advance(&mut self, stages: &Stages, nanoseconds: u64) {
+        self.clock += nanoseconds;
+        let clock = self.clock;
+        let is_abandoned = |source: &Source| source.rotated_at.is_some_and(|at| clock - at >= SUCCESSOR_NS);
+        let waiting = self.waiting.iter().filter_map(|key| self.sources.get_key_value(key));
+        let due = waiting.filter(|(_, source)| source.stream.is_due(clock) || is_abandoned(source));
+        for (key, is_abandoned) in due.map(|(key, source)| (key.clone(), is_abandoned(source))).collect::<Vec<_>>() {
+            match is_abandoned {
+                true => _ = self.end(stages, &key),
+                false => self.change(stages, &key, |source, rules| source.stream.expire(rules, clock)),
+            }
+        }
+    }
+
+    /// Completes open records until half of the limit is free. It begins with those that are least likely to continue:
+    /// the records of silent streams, and then those of the sources that have sent nothing for the longest time.
+    #[cold]
+    fn make_space(&mut self, stages: &Stages) {
+        // The smaller sources together hold less than half of the limit.
+        let small = HELD_BYTES_MAX / 2 / self.waiting.len().max(1) as u64;
+        let large = self.sources.iter().filter(|(_, source)| source.held_bytes() > small);
+        let mut large: Vec<_> = large.map(|(key, source)| (source.last_chunk, key.clone())).collect();
+        large.sort();
+        for release in [RecordStream::release_silent, RecordStream::flush] {
+            for (_, key) in &large {
+                if self.held_bytes <= HELD_BYTES_MAX / 2 {
+                    return;
+                }
+                self.change(stages, key, |source, rules| release(&mut source.stream, rules));
+            }
+        }
+    }
+
+    /// Calls `change` with the current rules of a source, and builds the frames that result.
+    fn change(&mut self, stages: &Stages, key: &Arc<str>, change: impl FnOnce(&mut Source, &FileRules<'_>)) {
+        let Some(source) = self.sources.get_mut(key) else { return };
+        let Some(current) = source.ranges.back() else { return };
+        let context = stages.for_file(&current.file.info(&source.context, &source.names));
+        let (rules, held_before) = (context.rules(), source.held_bytes());
+        change(source, &rules);
+        self.settle(key, &rules, held_before);
+    }
+
+    fn settle(&mut self, key: &Arc<str>, rules: &FileRules<'_>, held_before: u64) {
+        let Some(source) = self.sources.get_mut(key) else { return };
+        let (end, content) = match source.stream.take() {
+            Some(batch) => {
+                let (end, records, tally) = (batch.end, batch.records, batch.tally.clone());
+                let (kind, body) = batch.into_frame();
+                (end, Some(Content { kind, body: body.into(), records, tally }))
+            }
+            None => (source.position, None),
+        };
+        source.cover(end, content, rules.labels_over(&source.names.labels), &mut self.pending);
+        self.held_bytes = self.held_bytes - held_before + source.held_bytes();
+        match source.held_bytes() > 0 || source.rotated_at.is_some() {
+            true => self.waiting.insert(key.clone()),
+            false => self.waiting.remove(key),
+        };
+    }
+}
+
+/// The records of a frame.
+struct Content {
+    kind: FrameKind,
+    body: Bytes,
+    records: u32,
+    tally: Tally,
+}
+
+impl Default for Content {
+    fn default() -> Content {
+        Content { kind: FrameKind::LogChunk, body: Bytes::new(), records: 0, tally: Tally::default() }
+    }
+}
+
+impl Source {
+    fn held_bytes(&self) -> u64 {
+        self.stream.position() - self.position
+    }
+
+    fn is_continued_by(&self, chunk: &Chunk<'_>) -> bool {
+        self.ranges.back().is_none_or(|range| match self.rotated_at {
+            Some(_) => range.file.key != chunk.file.key && chunk.offset == 0,
+            None => range.file.key == chunk.file.key && chunk.offset == range.offset + range.len,
+        })
+    }
+
+    /// Builds the frames for the bytes up to the position `end`, and updates what the probe has to keep.
+    fn cover(&mut self, end: u64, mut content: Option<Content>, labels: Vec<(String, String)>, pending: &mut Pending) {
+        let names = FileMetadata { enrichment: self.names.enrichment.clone(), labels };
+        let first_frame = pending.frames.len();
+        for range in &mut self.ranges {
+            let len = range.len.min(end - self.position);
+            self.position += len;
+            if len > 0 {
+                // The last of these frames holds the records, and is appended before the others.
+                let content = content.take_if(|_| self.position == end);
+                let place = if content.is_some() { first_frame } else { pending.frames.len() };
+                pending.frames.insert(place, range.frame(len, &self.context, &names, content.unwrap_or_default()));
+                (range.offset, range.len) = (range.offset + len, range.len - len);
+            }
+            let kept_from = if range.len > 0 { range.offset } else { KEEP_NOTHING };
+            if std::mem::replace(&mut range.kept_from, kept_from) != kept_from {
+                pending.keeps.push((range.file.number, kept_from));
+            }
+        }
+        while self.ranges.len() > 1 && self.ranges.pop_front_if(|range| range.len == 0).is_some() {}
+    }
+}
+
+impl FileRange {
+    /// Builds the frame for the first `len` bytes.
+    fn frame(&self, len: u64, context: &ChunkContext, names: &FileMetadata, content: Content) -> BuiltFrame {
+        let Content { kind, body, records, tally } = content;
+        let frame = IncomingFrame { kind, ..self.file.frame(context, names, (self.offset, len), records, body) };
+        BuiltFrame { frame, file: self.file.clone(), offset: self.offset, len, tally }
+    }
+}

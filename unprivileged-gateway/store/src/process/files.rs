@@ -1,0 +1,140 @@
+//! Chooses the parser for a log file, and combines it with the stages.
+//!
+//! A pod's annotation comes first, then the `parse` of the source, then `logs.parse`. An annotation is written by the
+//! pod's team, so its size and the memory of its expressions are limited. An invalid one is logged and ignored.
+
+use super::Stages;
+use crate::reader::file_lines;
+use config::{Config, Parse};
+use model::chunk::{FileLabels, LogFileInfo, PODS};
+use model::parse::Parser;
+use model::process::lines::{FileRules, FileSource};
+use model::process::{Pairs, StagePipeline, StageSignal};
+use model::relabel::Budget;
+use parking_lot::Mutex;
+use pods::PodIndex;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// The annotation that chooses the parser for a pod. With `.CONTAINER` appended it applies to one container.
+pub const ANNOTATION: &str = "bulkhead/parse";
+/// The maximum number of different annotations that stay compiled.
+const ANNOTATIONS_MAX: usize = 256;
+/// The maximum size of the compiled expressions of one annotation.
+const ANNOTATION_REGEX_BYTES: usize = 400 << 10;
+
+/// A parser, or `None` for `off`.
+type Chosen = Option<Arc<Parser>>;
+
+#[derive(Default)]
+pub(super) struct FileParsers {
+    /// The parsers by the path of their setting.
+    configured: BTreeMap<String, Chosen>,
+    /// The parsers by the hash of their annotation. An invalid annotation has an error.
+    annotated: Mutex<HashMap<u128, Result<Chosen, ()>>>,
+    labels: FileLabels,
+    pods: PodIndex,
+}
+
+/// The parser of one file and the labels that stages can match, at one time.
+pub struct FileContext<'a> {
+    pipeline: &'a StagePipeline,
+    is_pods: bool,
+    known: Pairs,
+    parser: Chosen,
+    is_annotated: bool,
+    /// Whether the pod has an annotation that cannot be used.
+    pub has_invalid_annotation: bool,
+}
+
+impl FileParsers {
+    pub(super) fn new(config: &Config, pipeline: &StagePipeline, pods: &PodIndex) -> Result<FileParsers, String> {
+        let (mut configured, mut budget) = (BTreeMap::new(), Budget::default());
+        for (path, parse) in config.logs.iter().flat_map(|logs| logs.parsers()) {
+            let parser = compile(&path, parse, pipeline, &mut budget).map_err(|why| format!("`{path}`: {why}"))?;
+            configured.insert(path, parser);
+        }
+        // Stages can match every label, whichever of them a stream carries.
+        let labels = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
+        Ok(FileParsers { configured, annotated: Mutex::default(), labels, pods: pods.clone() })
+    }
+
+    fn of_source(&self, root: &str) -> Chosen {
+        let path = if root == PODS { "logs.pods.parse".to_owned() } else { format!("logs.files.{root}.parse") };
+        self.configured.get(&path).or_else(|| self.configured.get("logs.parse")).cloned().flatten()
+    }
+
+    /// Returns `None` if the file's pod has no annotation.
+    fn of_annotation(&self, source: &LogFileInfo, pipeline: &StagePipeline) -> Option<Result<Chosen, ()>> {
+        let path = source.pod.as_ref()?;
+        let pod = self.pods.by_uid(&path.uid)?;
+        let annotations = &pod.meta.annotations;
+        let text = annotations.get(&*format!("{ANNOTATION}.{}", path.container)).or(annotations.get(ANNOTATION))?;
+        let (key, mut annotated) = (xxhash_rust::xxh3::xxh3_128(text.as_bytes()), self.annotated.lock());
+        if annotated.len() >= ANNOTATIONS_MAX && !annotated.contains_key(&key) {
+            annotated.clear();
+        }
+        let compiled = annotated.entry(key).or_insert_with(|| {
+            let mut budget = Budget::of(ANNOTATION_REGEX_BYTES);
+            Parse::read(text).and_then(|parse| compile(ANNOTATION, &parse, pipeline, &mut budget)).map_err(|why| {
+                let (namespace, pod) = (&path.namespace, &path.pod);
+                tracing::warn!(namespace, pod, why, "ignoring the invalid annotation {ANNOTATION}; correct it");
+            })
+        });
+        Some(compiled.clone())
+    }
+
+    /// Returns the fields that stages can match in a file's lines: labels, metadata and the pod's labels.
+    fn known(&self, source: &LogFileInfo) -> Pairs {
+        let (mut known, metadata) = self.labels.of(source, None);
+        known.extend(metadata);
+        if let Some(pod) = source.pod.as_ref().and_then(|pod| self.pods.by_uid(&pod.uid)) {
+            let own = pod.meta.labels.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+            let new: Vec<_> = own.filter(|(name, _)| !known.iter().any(|(held, _)| held == name)).collect();
+            known.extend(new);
+        }
+        known
+    }
+}
+
+fn compile(name: &str, parse: &Parse, pipeline: &StagePipeline, budget: &mut Budget) -> Result<Chosen, String> {
+    let Some(settings) = parse.of_source() else { return Ok(None) };
+    if settings.source.is_some() {
+        return Err("`source` can only be used in a stage".to_owned());
+    }
+    match Parser::new(name, &settings, pipeline.matched_fields(), budget) {
+        Ok(parser) => Ok(Some(Arc::new(parser))),
+        Err(errors) => {
+            let texts: Vec<String> = errors.iter().map(|error| format!("`{}` {}", error.path, error.why)).collect();
+            Err(texts.join("; "))
+        }
+    }
+}
+
+impl Stages {
+    pub fn for_file(&self, source: &LogFileInfo) -> FileContext<'_> {
+        let annotated = self.files.of_annotation(source, &self.pipeline);
+        let (is_annotated, has_invalid_annotation) =
+            (matches!(annotated, Some(Ok(_))), matches!(annotated, Some(Err(()))));
+        let parser = annotated.and_then(Result::ok).unwrap_or_else(|| self.files.of_source(&source.root));
+        let (pipeline, is_pods) = (&self.pipeline, source.is_pods());
+        let mut context =
+            FileContext { pipeline, is_pods, known: Pairs::new(), parser, is_annotated, has_invalid_annotation };
+        if context.has_rules() {
+            context.known = self.files.known(source);
+        }
+        context
+    }
+}
+
+impl FileContext<'_> {
+    /// Whether the file's records are assembled on receipt. Otherwise its bytes are stored as they are.
+    pub fn has_rules(&self) -> bool {
+        self.parser.is_some() || self.pipeline.is_for(StageSignal::Logs)
+    }
+
+    pub fn rules(&self) -> FileRules<'_> {
+        let FileContext { is_pods, is_annotated, .. } = *self;
+        self.pipeline.for_file(FileSource { is_pods, known: &self.known, parser: self.parser.as_deref(), is_annotated })
+    }
+}

@@ -1,0 +1,156 @@
+//! Shows what the rules make of a sample of a log file, for `gateway parse`, `gateway test` and the web UI.
+//!
+//! The sample passes through the same code as the bytes of the probe. Nothing is stored or counted.
+
+use super::Stages;
+use crate::intake::IncomingFrame;
+use crate::reader::file_lines;
+use api::{SampleRecord, SampleResponse};
+use config::{Config, Parse};
+use model::chunk::{LogFileInfo, PODS, PodLogPath};
+use model::cri;
+use model::envelope::{FileRef, FrameKind};
+use model::process::Tally;
+use model::process::lines::Draft;
+use model::process::stream::{RecordStream, Traced};
+use model::record::assemble::Times;
+use model::record::{Line, stored};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A placeholder for the pod UID in the path of a container's log file.
+const UID: &str = "00000000-0000-4000-8000-000000000000";
+/// The name of the set of files to which a sample belongs if no source is given.
+const ANY_FILES: &str = "sample";
+
+/// Returns the file of a source: the name of a set of files, `pods`, or a container as `NAMESPACE/POD/CONTAINER`.
+pub fn file_of(source: &str) -> Option<FileRef> {
+    let (root, path) = match source.split('/').collect::<Vec<_>>()[..] {
+        [PODS] => return file_of("default/sample/sample"),
+        [files] => (files, String::new()),
+        [namespace, pod, container] => (PODS, format!("{namespace}_{pod}_{UID}/{container}/0.log")),
+        _ => return None,
+    };
+    let is_valid = root != PODS || PodLogPath::parse(&path).is_some();
+    is_valid.then(|| FileRef { root: root.to_owned(), path, ..FileRef::default() })
+}
+
+impl Stages {
+    /// Runs a whole file through its rules. Returns the file with the labels that stages have set, and its records.
+    pub fn trace(&self, source: &LogFileInfo, mut text: &[u8], received_at: u64) -> (LogFileInfo, Vec<Traced>) {
+        let context = self.for_file(source);
+        let (rules, mut stream) = (context.rules(), RecordStream::traced());
+        while !text.is_empty() {
+            let consumed = stream.push(&rules, text, text.len() as u64, Times { received_at, clock: 0 });
+            text = &text[consumed as usize..];
+            stream.take();
+        }
+        stream.flush(&rules);
+        (LogFileInfo { written: rules.labels_over(&source.written), ..source.clone() }, stream.into_trace())
+    }
+
+    /// Returns how many records of a stored frame these stages would drop.
+    pub fn would_drop(&self, frame: &IncomingFrame) -> u32 {
+        let Some(file) = &frame.intake_meta.file else {
+            return self.apply(frame).map_or(0, |processed| processed.tally.dropped_total());
+        };
+        let (source, body) = (LogFileInfo::new(file, &frame.intake_meta.enrichment), frame.body.concat());
+        let context = self.for_file(&source);
+        let (rules, mut tally) = (context.rules(), Tally::default());
+        if frame.kind == FrameKind::LogRecords {
+            stored::records(&body).for_each(|record| {
+                _ = rules.apply(&mut Draft::new(record, 0, frame.intake_meta.received_at), &mut tally)
+            });
+            return tally.dropped_total();
+        }
+        let (mut stream, mut rest, mut dropped) = (RecordStream::default(), &body[..], 0);
+        while !rest.is_empty() {
+            rest = &rest[stream.push(&rules, rest, rest.len() as u64, Times::default()) as usize..];
+            if rest.is_empty() {
+                stream.flush(&rules);
+            }
+            dropped += stream.take().map_or(0, |batch| batch.tally.dropped_total());
+        }
+        dropped
+    }
+}
+
+/// A sample and the rules that it is tried with.
+pub struct Sample<'a> {
+    pub text: &'a [u8],
+    /// See [`file_of`]. Without a source, `logs.parse` applies.
+    pub source: Option<&'a str>,
+    /// Settings of `parse` that replace those of the source.
+    pub parse: Option<&'a str>,
+}
+
+/// Returns the records of a sample, or a message if its source or its settings are invalid.
+///
+/// Hashes are computed without their key, because the caller could otherwise test guesses of redacted values.
+pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleResponse, String> {
+    let mut config = config.clone();
+    let logs = config.logs.get_or_insert_default();
+    let name = sample.source.unwrap_or(ANY_FILES);
+    let file =
+        file_of(name).filter(|file| file.root == PODS || sample.source.is_none() || logs.files.contains_key(name));
+    let Some(file) = file else {
+        let names: String = logs.files.keys().map(|name| format!("`{name}`, ")).collect();
+        return Err(format!("unknown source `{name}`; use {names}`pods`, or a container as NAMESPACE/POD/CONTAINER"));
+    };
+    if let Some(text) = sample.parse {
+        *logs = std::mem::take(logs).without_parsers();
+        logs.parse = Some(Parse::read(text)?);
+    }
+    config.process.iter_mut().for_each(config::Stage::forget_key_file);
+    let stages = Stages::new(&config, &Default::default())?;
+    let text = if file.root == PODS { as_container_log(sample.text, now) } else { sample.text.to_vec() };
+    let (source, traced) = stages.trace(&LogFileInfo::new(&file, &[]), &text, now);
+    let (source, labels) = (Arc::new(source), file_lines::labels(&config));
+    let (mut records, mut newlines) = (Vec::new(), (0..text.len()).filter(|at| text[*at] == b'\n').peekable());
+    let (mut traced, mut line_number) = (traced, 1);
+    traced.sort_by_key(|one| one.start);
+    for Traced { start, records: parts, tally } in traced {
+        while newlines.next_if(|at| (*at as u64) < start).is_some() {
+            line_number += 1;
+        }
+        for record in parts {
+            let line = Line { source: source.clone(), record };
+            let (own_labels, metadata) = labels.of_line(&line);
+            let owned = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+            // The path of a sample is made up.
+            let real = |pairs: Vec<(String, String)>| pairs.into_iter().filter(|(name, _)| name != "filename");
+            records.push(SampleRecord {
+                line_number,
+                time: cri::time_text(line.at).to_string(),
+                has_own_time: line.at.abs_diff(now) > text.len() as u64,
+                level: line.level().map(str::to_owned),
+                trace_id: line.trace_id.map(|id| hex(&id)),
+                span_id: line.span_id.map(|id| hex(&id)),
+                labels: real(own_labels).collect(),
+                metadata: real(metadata).chain(owned).collect::<BTreeMap<_, _>>(),
+                line: String::from_utf8_lossy(&line.text).into_owned(),
+                dropped_by: tally.dropped.first().map(|(stage, _)| stage.to_string()),
+                failures: tally
+                    .failed
+                    .iter()
+                    .map(|((rule, failure), _)| format!("{rule}: {}", failure.text()))
+                    .collect(),
+            });
+        }
+    }
+    Ok(SampleResponse { records })
+}
+
+pub fn hex(id: &[u8]) -> String {
+    id.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Wraps the output of `kubectl logs` as a runtime does. A runtime's own file stays as it is.
+fn as_container_log(text: &[u8], now: u64) -> Vec<u8> {
+    let first = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    if cri::parse(first).is_some_and(|record| record.at.is_some()) || first.starts_with(br#"{"log":""#) {
+        return text.to_vec();
+    }
+    let prefix = format!("{} stdout F ", cri::time_text(now));
+    text.split_inclusive(|byte| *byte == b'\n').flat_map(|line| [prefix.as_bytes(), line]).flatten().copied().collect()
+}
