@@ -9,7 +9,46 @@ let
   cfg = config.services.bulkhead.probe;
   format = pkgs.formats.yaml { };
   inherit (lib) mkOption types;
-  configFile = format.generate "probe.yaml" cfg.settings;
+  # Settings at their defaults are omitted, so that the file also suits a `package` that does not know them.
+  unused = {
+    pods = lib.mapAttrs (_: option: option.default) skipping;
+    link_roots = [ ];
+  };
+  logs = lib.filterAttrs (key: value: !(unused ? ${key} && unused.${key} == value)) cfg.settings.logs;
+  configFile = format.generate "probe.yaml" (cfg.settings // { inherit logs; });
+  # The options that containers' logs and each set of plain files have.
+  skipping = {
+    exclude = mkOption {
+      type = types.listOf types.str;
+      default = [ ];
+      example = [ "*.gz" ];
+      description = "Patterns of files to skip. A pattern without a slash is compared with the file name.";
+    };
+    start_at = mkOption {
+      type = types.enum [
+        "beginning"
+        "end"
+      ];
+      default = "beginning";
+      example = "end";
+      description = "Where to start in the files that exist at the first start. Later files are read completely.";
+    };
+    max_age = mkOption {
+      type = types.nullOr (types.strMatching "([1-9][0-9]*[smhdw])+");
+      default = null;
+      example = "7d";
+      description = "Skip the content of new files that were not modified for this long.";
+    };
+  };
+  fileSet = types.submodule {
+    options = skipping // {
+      paths = mkOption {
+        type = types.listOf types.str;
+        example = [ "/srv/**/*.log" ];
+        description = "Absolute path patterns.";
+      };
+    };
+  };
   # BPF and PERFMON are dropped once the programs are attached. SYS_PTRACE is kept to open other users' executables (ADR
   # 5).
   capabilities = lib.optionals cfg.settings.cpu.enabled [
@@ -52,10 +91,20 @@ in
             '';
           };
           logs.files = mkOption {
-            type = types.attrsOf (types.listOf types.str);
+            type = types.attrsOf (types.either (types.listOf types.str) fileSet);
             default = { };
             example = { syslog = [ "/var/log/syslog*" ]; };
-            description = "Plain log files, as a list of absolute path patterns for each name.";
+            description = ''
+              Plain log files by name: a list of absolute path patterns, or a set with that list as `paths` and the
+              options of `logs.pods`. To parse them, set `services.bulkhead.gateway.settings.logs.files.NAME.parse`.
+            '';
+          };
+          logs.pods = skipping;
+          logs.link_roots = mkOption {
+            type = types.listOf types.str;
+            default = [ ];
+            example = [ "/var/lib/docker/containers" ];
+            description = "Directories into which the links in /var/log/pods may point, as they do with cri-dockerd.";
           };
         };
       };

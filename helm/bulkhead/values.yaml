@@ -268,7 +268,8 @@ collector:
   # Pod Security level `privileged`.
   enabled: true
   # -- The configuration of the collector's gateway. The chart adds `node`, `storage`, `probe`, `kubernetes.node` and
-  # `http.auth`.
+  # `http.auth`. Set `logs.pods.parse: auto` to join stack traces and read each line's time and level
+  # (docs/log-records.md).
   # @schema { $ref: "#/definitions/Config" }
   config:
     http: { listen: "0.0.0.0:12345" }
@@ -317,10 +318,18 @@ collector:
     # -- Also profile off-CPU periods of at least this many milliseconds. 0 disables this.
     # @schema { minimum: 0 }
     offCpuMs: 0
-    # -- Path patterns of plain log files, for each name in `config.logs.files`. The paths are those in the probe
-    # container.
-    # @schema { additionalProperties: { type: array, minItems: 1, items: { type: string, pattern: "^/" } } }
+    # -- The plain log files for each name in `config.logs.files`: a list of patterns, or a map with that list as
+    # `paths` and the keys of `pods`. The paths are those in the probe container.
+    # @schema { additionalProperties: { $ref: "#/definitions/FileSet" } }
     files: {}
+    # -- What to skip of pod logs: `exclude` (a list of patterns), `start_at` (`beginning` or `end`) and `max_age`
+    # (such as `7d`). See docs/log-files.md.
+    # @schema { $ref: "#/definitions/PodFiles" }
+    pods: {}
+    # -- Directories of the node into which the links in `/var/log/pods` may point. They are mounted read-only. Nodes
+    # with cri-dockerd need `/var/lib/docker/containers`.
+    # @schema { items: { type: string, pattern: "^/[^,]+$" } }
+    linkRoots: []
     # -- Additional volume mounts of the probe container, from `extraVolumes`.
     # @schema { items: { type: object, required: [ name, mountPath ] } }
     extraVolumeMounts: []

@@ -41,6 +41,21 @@ PORTS = {
     "type": "array",
     "items": {"type": "object", "additionalProperties": False, "required": ["name", "port"], "properties": PORT},
 }
+PATHS = {"type": "array", "minItems": 1, "items": {"type": "string", "pattern": "^/"}}
+SKIPPING = {
+    "exclude": {"type": "array", "items": {"type": "string", "pattern": r"^(/.+|\*\*/.+|[^/]+)$"}},
+    "start_at": {"enum": ["beginning", "end"]},
+    "max_age": {"type": "string", "pattern": "^([1-9][0-9]*[smhdw])+$"},
+}
+POD_FILES = {"type": "object", "additionalProperties": False, "properties": SKIPPING}
+# Each keyword applies only to its own type, so a list is checked as PATHS and a map as POD_FILES with `paths`.
+FILE_SET = {
+    **PATHS,
+    **POD_FILES,
+    "type": ["array", "object"],
+    "required": ["paths"],
+    "properties": {"paths": PATHS, **SKIPPING},
+}
 
 
 def comments(text):
@@ -91,8 +106,9 @@ def to_draft_7(node):
             out["pattern"] = rf"^({pattern}|.*\$\{{.*)$"
         if node["type"] in ("integer", "boolean", "number"):
             out |= {"type": [node["type"], "string"], "pattern": r"\$\{"}
-        if node.get("enum") == ["off"]:
-            out |= {"type": ["string", "boolean"], "enum": ["off", False]}
+        if "off" in (words := node.get("enum", [node.get("const")])):
+            out.pop("const", None)
+            out |= {"type": ["string", "boolean"], "enum": [*words, False]}
         elif node["type"] == "string" and "enum" not in node and "`off`" in node.get("description", ""):
             out |= {"type": ["string", "boolean"], "not": {"const": True}}
     if node.get("type") == "object":
@@ -116,6 +132,7 @@ def schema(values, documented):
 
     config = to_draft_7(json.loads((ROOT / "docs/config.schema.json").read_text()))
     definitions = {**config.pop("$defs"), "Resources": RESOURCES, "Ports": PORTS}
+    definitions |= {"PodFiles": POD_FILES, "FileSet": FILE_SET}
     config = {key: config[key] for key in ("type", "additionalProperties", "properties")}
     top = section(values, "")
     # Helm also passes the parent chart's `global`, which can have any keys.

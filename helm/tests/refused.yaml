@@ -45,3 +45,7 @@
 - { says: "discovers nodes through the Kubernetes API", values: { existingSecret: a, gateway: { kubelet: { enabled: true }, config: { kubernetes: null } } } }
 - { says: "set workloadIdentity.clientId", values: { workloadIdentity: { tenantId: a } } }
 - { says: "/workloadIdentity/clientId", values: { workloadIdentity: { clientId: my-identity } } }
+- { says: "/collector/probe/pods/start_at", values: { collector: { probe: { pods: { start_at: middle } } } } }
+- { says: "missing property 'paths'", values: { collector: { probe: { files: { app: { max_age: 7d } } } } } }
+- { says: "/collector/probe/files/app/0", values: { collector: { probe: { files: { app: [ app.log ] } } } } }
+- { says: "uses the name of the pod logs", values: { collector: { probe: { files: { pods: [ /a.log ] } } } } }

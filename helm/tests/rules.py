@@ -11,7 +11,10 @@ import yaml
 WORKLOADS = ("Deployment", "StatefulSet", "DaemonSet", "Job")
 # `prepare` is the init container that creates the probe's directories (docs/adr/0005).
 CAPABILITIES = {"probe": {"BPF", "PERFMON", "SYS_PTRACE", "SETUID", "SETGID", "SETPCAP"}, "prepare": {"CHOWN"}}
-NODE_PATHS = re.compile(r"/var/log/(pods|journal|azure)|/var/lib/bulkhead/[^/]+|/proc/sys/kernel/perf_event_paranoid")
+NODE_PATHS = re.compile(
+    r"/var/log/(pods|journal|azure)|/var/lib/bulkhead/[^/]+|/proc/sys/kernel/perf_event_paranoid"
+    r"|/var/lib/docker/containers"
+)
 RESTRICTED_VOLUMES = set("configMap secret projected emptyDir ephemeral persistentVolumeClaim downwardAPI csi".split())
 RULES = []
 

@@ -168,6 +168,12 @@ class Modules(unittest.TestCase):
     def unit(self, settings, name):
         return NIX.module(settings)["units"][name].splitlines()
 
+    def test_a_set_of_log_files_is_a_list_or_has_options(self):
+        logs = "services.bulkhead.probe.settings.logs"
+        files = '{ a = [ "/a" ]; b = { paths = [ "/b" ]; start_at = "end"; }; }'
+        self.assertEqual(NIX.module(f"{{ services.bulkhead.enable = true; {logs}.files = {files}; }}")["refused"], [])
+        self.refused(f'{{ services.bulkhead.enable = true; {logs}.pods.start_at = "middle"; }}', "start_at", "end")
+
     def test_invalid_options_are_rejected_with_a_hint(self):
         gateway = "services.bulkhead.gateway"
         self.refused(

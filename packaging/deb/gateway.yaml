@@ -20,6 +20,8 @@ probe: { }
 profiles:
   cpu: { }
 logs:
+  # Joins stack traces, and reads the time, level and trace ID of each record. `off` makes each line a record.
+  parse: auto
   journal: { }
   pods: { }
 scrape:

@@ -171,6 +171,9 @@
 {{- if not (regexMatch "(0\\.0\\.0\\.0|\\[::\\]|\\}):[0-9]" (dig "receive" "remote_write" "listen" "0.0.0.0:9201" $config | toString)) -}}
 {{- fail "collector.config.receive.remote_write listens on loopback, which other pods cannot reach: remove listen, and set auth" -}}
 {{- end -}}
+{{- if hasKey ($values.probe.files | default dict) "pods" -}}
+{{- fail "collector.probe.files.pods uses the name of the pod logs: rename it, or use collector.probe.pods" -}}
+{{- end -}}
 {{- range $source, $_ := ($config.logs).files -}}
 {{- if not (hasKey ($values.probe.files | default dict) $source) -}}
 {{- fail (printf "collector.config.logs.files.%s has no files: list their patterns in collector.probe.files.%s" $source $source) -}}

@@ -89,6 +89,7 @@ data:
     logs:
       files:
         azure: {}
+        extensions: {}
       journal:
         directory: /var/log/journal
       pods: {}
@@ -232,6 +233,7 @@ data:
     logs:
       files:
         azure: {}
+        extensions: {}
       journal:
         directory: /var/log/journal
       pods: {}
@@ -371,7 +373,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: c45afbe17786ce45e317e26a8d76dae0e5637184e950628b2baff1a0cf555666
+        checksum/config: 3e2ffe3fad4a3d02e2347ddb5eef9e4463798ca2794a225a304fbd9d302d6c99
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -429,6 +431,13 @@ spec:
             - --peer-uid=2000
             - --hz=97
             - "--files=azure=/var/log/azure/*.log"
+            - "--files=extensions=/var/log/azure/*/**/*.{log,txt}"
+            - "--exclude=extensions=debug*"
+            - "--start-at=extensions=end"
+            - "--max-age=extensions=7d"
+            - "--exclude=pods=/var/log/pods/kube-system_*/**"
+            - "--start-at=pods=end"
+            - "--link-root=/var/lib/docker/containers"
           resources:
             limits:
               memory: 512Mi
@@ -457,6 +466,7 @@ spec:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
+            - { name: link-root-0, mountPath: "/var/lib/docker/containers", readOnly: true }
             - mountPath: /var/log/azure
               name: azure
               readOnly: true
@@ -518,6 +528,9 @@ spec:
             type: DirectoryOrCreate
         - name: pod-logs
           hostPath: { path: /var/log/pods, type: Directory }
+        # A node with another runtime does not have this directory.
+        - name: link-root-0
+          hostPath: { path: "/var/lib/docker/containers", type: DirectoryOrCreate }
         - name: perf-event-paranoid
           hostPath: { path: /proc/sys/kernel/perf_event_paranoid, type: File }
         - name: journal

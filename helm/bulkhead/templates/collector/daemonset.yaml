@@ -6,6 +6,7 @@
 {{- $user := (include "bulkhead.securityContext" $workload | fromYaml).runAsUser | default 473 | int }}
 {{- $hasUnseenConfig := ne $values.existingConfigMap "" }}
 {{- $logs := or $hasUnseenConfig (hasKey ($config.logs | default dict) "pods") }}
+{{- $linkRoots := ternary ($values.probe.linkRoots | default list) list $logs }}
 {{- $cpu := and (gt (int $values.probe.hz) 0) (or $hasUnseenConfig (hasKey ($config.profiles | default dict) "cpu")) }}
 {{- $journal := hasKey ($config.logs | default dict) "journal" }}
 apiVersion: apps/v1
@@ -94,10 +95,23 @@ spec:
             {{- if not (or $logs $values.probe.files) }}
             - --no-logs
             {{- end }}
-            {{- range $source, $patterns := $values.probe.files }}
-            {{- range $patterns }}
+            {{- range $source, $set := merge (dict "pods" ($values.probe.pods | default dict)) ($values.probe.files | default dict) }}
+            {{- if kindIs "slice" $set }}{{ $set = dict "paths" $set }}{{ end }}
+            {{- range $set.paths }}
             - {{ printf "--files=%s=%s" $source . | quote }}
             {{- end }}
+            {{- range $set.exclude }}
+            - {{ printf "--exclude=%s=%s" $source . | quote }}
+            {{- end }}
+            {{- with $set.start_at }}
+            - {{ printf "--start-at=%s=%s" $source . | quote }}
+            {{- end }}
+            {{- with $set.max_age }}
+            - {{ printf "--max-age=%s=%s" $source . | quote }}
+            {{- end }}
+            {{- end }}
+            {{- range $linkRoots }}
+            - {{ printf "--link-root=%s" . | quote }}
             {{- end }}
           resources:  {{- toYaml $values.probe.resources | nindent 12 }}
           securityContext:  {{- include "bulkhead.override" (list (include "bulkhead.probe.privileges" .) $values.probe.securityContext) | nindent 12 }}
@@ -106,6 +120,9 @@ spec:
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             {{- if $logs }}
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
+            {{- end }}
+            {{- range $index, $path := $linkRoots }}
+            - { name: link-root-{{ $index }}, mountPath: {{ quote $path }}, readOnly: true }
             {{- end }}
             {{- with $values.probe.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
         - name: gateway
@@ -128,6 +145,11 @@ spec:
         {{- if $logs }}
         - name: pod-logs
           hostPath: { path: /var/log/pods, type: Directory }
+        {{- end }}
+        {{- range $index, $path := $linkRoots }}
+        # A node with another runtime does not have this directory.
+        - name: link-root-{{ $index }}
+          hostPath: { path: {{ quote $path }}, type: DirectoryOrCreate }
         {{- end }}
         {{- if ne (toString $values.perfEventParanoid) "<nil>" }}
         - name: perf-event-paranoid
