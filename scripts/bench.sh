@@ -11,12 +11,19 @@ CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
 tools=$ROOT/target/tools
 
+# otelcol NAME: prints the path of the collector that the manifest NAME.yaml describes.
 otelcol() {
-    local manifest=$ROOT/unprivileged-gateway/benches/otelcol.yaml version
-    version=$(sed -n 's/.*otlpreceiver //p' "$manifest")
-    mkdir -p "$tools/otelcol-$version" && cd "$tools/otelcol-$version" || return 1
+    local manifest=$ROOT/unprivileged-gateway/benches/$1.yaml version
+    version=$(sed -n 's/.*batchprocessor //p' "$manifest")
+    mkdir -p "$tools/$1-$version" && cd "$tools/$1-$version" || return 1
     [ -x otelcol ] || go run "go.opentelemetry.io/collector/cmd/builder@$version" --config "$manifest" >&2 || return 1
     echo "$PWD/otelcol"
+}
+
+# It is optimised and compresses with the C library of zstd, like the releases of vlagent.
+vlagent() {
+    CGO=1 go_program vlagent github.com/VictoriaMetrics/VictoriaLogs/app/vlagent@v1.52.2 -gcflags=all=-dwarf=false \
+        -ldflags='-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=vlagent-v1.52.2'
 }
 
 rotel() {
@@ -24,10 +31,19 @@ rotel() {
     find "$tools/rotel" -type f -name rotel-agent
 }
 
+# Compiling takes minutes, so a program is skipped if none of the selected scenarios uses it.
+case " $* " in
+*" --lanes records "*) : "${BENCH_OTELCOL=}" "${BENCH_ROTEL=}" ;;
+*records*) ;;
+*" --lanes"*) : "${BENCH_OTELCOL_FILELOG=}" "${BENCH_VLAGENT=}" ;;
+esac
+
 # A program that is missing gets the row "not measured".
-: "${BENCH_OTELCOL=$(otelcol)}" "${BENCH_ROTEL=$(rotel)}"
+: "${BENCH_OTELCOL=$(otelcol otelcol)}" "${BENCH_ROTEL=$(rotel)}"
+: "${BENCH_OTELCOL_FILELOG=$(otelcol otelcol-filelog)}"
+: "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && vlagent)}"
 : "${BENCH_PROMETHEUS=$(unpacked prometheus usr/bin/prometheus)}"
 : "${BENCH_VMAGENT=$(unpacked victoria-metrics usr/bin/vmagent)}"
-export BENCH_OTELCOL BENCH_ROTEL BENCH_PROMETHEUS BENCH_VMAGENT
+export BENCH_OTELCOL BENCH_OTELCOL_FILELOG BENCH_VLAGENT BENCH_ROTEL BENCH_PROMETHEUS BENCH_VMAGENT
 [ -n "${BENCH_BIN_DIR:-}" ] || cargo build --locked --release -p gateway -p privileged-probe -p loadgen -p floor-twin
 exec python3 -B unprivileged-gateway/benches/bench.py --bin-dir "${BENCH_BIN_DIR:-$CARGO_TARGET_DIR/release}" "$@"

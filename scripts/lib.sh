@@ -88,7 +88,7 @@ need_conda() {
 
 # go_program NAME PACKAGE@VERSION [FLAG...]: prints the path of a Go program that neither Debian nor conda-forge has, or
 # nothing on failure. It is compiled once under target/tools, with FLAGs for `go build`. With COMPILE=no, only an
-# existing binary is used.
+# existing binary is used. CGO=1 lets it link C code.
 go_program() {
     local name=$1 package=$2 directory
     shift 2
@@ -99,7 +99,7 @@ go_program() {
         # `go install` rejects modules with `replace` directives, so the program is a tool of an empty module.
         # Disabling optimisation shortens the build, and no test measures the program's speed.
         (
-            export CGO_ENABLED=0
+            export CGO_ENABLED=${CGO:-0}
             cd "$directory" && rm -f go.mod go.sum && go mod init tools && go get -tool "$package" &&
                 nice go build -gcflags='all=-N -l -dwarf=false' "$@" -o "$name" "${package%@*}"
         ) >"$directory/log" 2>&1 || printf '%s cannot be compiled; see %s\n' "$package" "$directory/log" >&2

@@ -34,13 +34,29 @@ provide BULKHEAD_PROMETHEUS unpacked prometheus usr/bin/prometheus
 # `make test`, so it uses the last two only if an earlier run has compiled them.
 provide BULKHEAD_PROMETHEUS_BIN prometheus_3
 COMPILE=yes
-case " $* " in *" --short "* | *" work "* | *" standstill "*) COMPILE=no ;; esac
+case " $* " in *" --short "* | *" loggers "* | *" work "* | *" standstill "*) COMPILE=no ;; esac
 provide BULKHEAD_VICTORIALOGS_BIN go_program victoria-logs \
     github.com/VictoriaMetrics/VictoriaLogs/app/victoria-logs@v1.52.2 \
     -ldflags='-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=victoria-logs-v1.52.2'
 provide BULKHEAD_JAEGER_BIN go_program jaeger github.com/jaegertracing/jaeger/cmd/jaeger@v1.75.0 \
     -ldflags='-s -X github.com/jaegertracing/jaeger/internal/version.latestVersion=v2.12.0'
 [ -n "${BULKHEAD_PROMETHEUS_BIN:-}" ] || echo "SKIP real backends, Prometheus 3: BULKHEAD_PROMETHEUS_BIN is not set"
+
+# The scenario `loggers` finds its runtimes on the PATH, and reports a missing one as skipped.
+provide BULKHEAD_PYTHON_BIN command -v python3
+need_runtimes() {
+    local directory
+    need javac default-jdk-headless "logs of Java" || true
+    need mvn maven "Spring Boot's libraries" || true
+    need npm npm "logs of Node.js" || true
+    need ruby ruby "logs of Ruby" || true
+    need_conda go go || true
+    # These two packages keep their programs in other directories. Installing Debian's PostgreSQL would start a service.
+    for directory in /usr/lib/postgresql/*/bin "$(target_dir)/tools/dotnet/lib/dotnet"; do PATH=$PATH:$directory; done
+    need_conda initdb postgresql || true
+    need_conda dotnet dotnet || true
+}
+case " $* " in *" --short "*) ;; "  " | *" loggers "*) need_runtimes ;; esac
 
 # The measurements write Loki's own format, which is compressed with snappy.
 if snappy=$(unpacked libsnappy1v5 "usr/lib/$(uname -m)-linux-gnu/libsnappy.so.1"); then

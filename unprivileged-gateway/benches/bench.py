@@ -3,8 +3,9 @@
 
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
-faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_ROTEL, BENCH_PROMETHEUS and BENCH_VMAGENT name the other
-programs. On loopback, some of the receiver's work runs on the sender's core, which is the same for all systems.
+faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT
+and BENCH_VLAGENT name the other programs. On loopback, some of the receiver's work runs on the sender's core, which is
+the same for all systems.
 """
 
 import json
@@ -16,8 +17,11 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
 from itertools import product
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import lanes
+import pod_files
+import records
 from far import far
 from reading import calibrate
 from report import OUT, ROOT, identity, machine, markdown
@@ -29,7 +33,7 @@ from testkit.process import output
 # A round is repeated if it exceeds one of these limits.
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
-LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "stall", "small-disk", "parse", "scrape", "hop", "far"]
+LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "stall", "small-disk", "parse", "scrape", "hop", "far"]
 
 
 class Bench:
@@ -38,6 +42,7 @@ class Bench:
         for name in ("gateway", "loadgen"):
             expect((settings.bin_dir / name).exists(), f"{settings.bin_dir} has no {name}; `make bench` builds it")
         self.collectors, self.scrapers = collectors(settings.bin_dir), scrapers(settings.bin_dir)
+        self.file_readers = records.file_readers(settings.bin_dir)
         self.calibrations = [calibrate(SUT_CORE) for _ in range(5)]
         self.rows: list[Row] = []
         self.invalid: list[Row] = []
@@ -65,6 +70,16 @@ class Bench:
             if not noise or attempt == retries:
                 return self.rows.append(row | key | {"noise": noise})
 
+    def run_records(self, root: Path) -> None:
+        root.chmod(0o755)
+        systems = [system for system in self.file_readers if system.binary]
+        sample = pod_files.write(root / "sample", pod_files.json_event, 1000)
+        events = {"JSON": pod_files.json_event, "text": pod_files.text_event}
+        inputs = {name: pod_files.write(root / name, event, self.settings.events) for name, event in events.items()}
+        for round, work, system in product(range(1, self.settings.rounds + 1), records.WORKS, systems):
+            if system.kind == "ours" or work is records.FIELDS:
+                self.once(work.name, system, records.measure, work, inputs[work.input], sample, round=round)
+
     def run(self, lane: str) -> None:
         settings, installed = self.settings, [system for system in self.collectors if system.binary]
         products = [system for system in installed if system.kind != "twin" and system.name not in VARIANTS]
@@ -78,6 +93,10 @@ class Bench:
             case "pod-logs":
                 for rotate_mib in (10, 50):
                     self.once(lane, gateway, lanes.pod_logs, rotate_mib)
+            case "records":
+                # The probe's user may be unable to reach the project's directory.
+                with TemporaryDirectory(dir="/var/tmp") as root:
+                    self.run_records(Path(root))
             case "hop":
                 for batch in (1000, 100):
                     self.once(lane, gateway, lanes.hop, batch)
@@ -114,6 +133,7 @@ def parse_arguments() -> Namespace:
     add("--batch", type=int, default=1000, help="records per request in `saturation`")
     add("--outage", type=int, default=3600, help="seconds of backlog in `backlog`; an hour takes 6 GB")
     add("--line-rate", type=int, default=700_000, help="lines per second in `pod-logs`")
+    add("--events", type=int, default=1_500_000, help="log events that each system reads in `records`")
     add("--stall", type=float, default=float(seconds or 60), help="seconds for which the sink stalls in `stall`")
     add("--small", type=float, default=float(seconds or 20), help="seconds of load in `small-disk`")
     add("--small-max", default="16MiB", help="storage.max in `small-disk`")
@@ -135,7 +155,7 @@ def parse_arguments() -> Namespace:
     if settings.short:
         settings.rounds, settings.window, settings.warmup, settings.stall, settings.small = 1, 3, 1, 5, 6
         settings.target_sets, settings.interval, settings.intervals = [(100, 50)], 2, 2
-        settings.far_rounds, settings.outage = 1, 10
+        settings.far_rounds, settings.outage, settings.events = 1, 10, 50_000
     return settings
 
 
@@ -144,7 +164,7 @@ def main() -> int:
     expect(len(os.sched_getaffinity(0)) >= 2, "two cores are needed: one for the system, and one for the load")
     OUT.mkdir(parents=True, exist_ok=True)
     info, bench = machine(), Bench(settings)
-    versions = {system.name: identity(system) for system in bench.collectors + bench.scrapers}
+    versions = {system.name: identity(system) for system in bench.collectors + bench.scrapers + bench.file_readers}
     for lane in settings.lanes:
         bench.run(lane)
     name, text = f"bench-{info['date'].replace(':', '')}", markdown(info, settings, bench.rows, bench.invalid, versions)

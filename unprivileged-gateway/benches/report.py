@@ -13,6 +13,7 @@ from pathlib import Path
 from statistics import median
 
 from lanes import LOADS
+from records import WORKS
 from stage import LOAD_CORE, SUT_CORE, Row, System
 from testkit.process import run
 
@@ -31,6 +32,15 @@ THROUGHPUT = {
     "delivered/s": "{delivered_per_s:,.0f}",
     "ack p99 ms": "{ack_p99_ms:.1f}",
     "bytes per line: disk / sent": "{disk_per_line:.0f} / {wire_bytes_per_line:.0f}",
+}
+RECORDS = {
+    "lines": "{input}",
+    "work": "{work}",
+    "system": "{system}",
+    "lines/s": "{lines_per_s:,.0f}",
+    "CPU-s/M": "{cpu_s_per_m:.2f} ({min_cost:.2f}-{max_cost:.2f})",
+    "CPU relative to bulkhead without rules": "{ratio}",
+    "peak MiB": "{peak_mib:.0f}",
 }
 SCRAPING = {
     "system": "{system}",
@@ -135,6 +145,16 @@ def throughput_rows(rows: list[Row]) -> Iterator[Row]:
         yield row | {"per_core": 1e6 / row["cpu_s_per_m"], "disk_per_line": row["disk_bytes"] / row["records"]}
 
 
+def record_rows(rows: list[Row]) -> Iterator[Row]:
+    plain_lanes = [work.name for work in WORKS if not work.parse]
+    plain = {(row["input"], row["round"]): row["cpu_s_per_m"] for row in rows if row["lane"] in plain_lanes}
+    for row, rounds in medians(rows, "lane", "system"):
+        costs = {(one["input"], one["round"]): one["cpu_s_per_m"] for one in rounds}
+        relative = [cost / plain[key] for key, cost in costs.items() if key in plain]
+        ratio = f"{median(relative):.2f}" if relative else ""
+        yield row | {"min_cost": min(costs.values()), "max_cost": max(costs.values()), "ratio": ratio}
+
+
 def scraping_rows(rows: list[Row]) -> Iterator[Row]:
     for row in rows:
         ours = (one for one in rows if (one["system"], one["targets"]) == ("bulkhead", row["targets"]))
@@ -168,6 +188,8 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
         lines += table(title.format(batch=settings.batch), THROUGHPUT, throughput_rows(rows_of(lane)))
     for lane, (title, columns) in PLAIN_TABLES.items():
         lines += table(title.format(**vars(settings)), columns, rows_of(lane))
+    title = f"Parsing and joining {settings.events:,} events of pods on one core"
+    lines += table(title, RECORDS, record_rows([row for work in WORKS for row in rows_of(work.name)]))
     lines += table(f"Scraping every {settings.interval} s", SCRAPING, scraping_rows(rows_of("scrape")))
     link = f"{settings.rtt:g} ms round trip, {settings.loss:.1%} packet loss and {settings.rate:g} Mbit/s"
     lines += table(f"Edge to core with {link}", FAR, far_rows(rows_of("far")))

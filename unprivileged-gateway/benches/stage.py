@@ -63,6 +63,17 @@ def collectors(bin_dir: Path) -> list[System]:
     ]
 
 
+def otelcol_config(directory: Path, receivers: Json, exporter: Json) -> Path:
+    pipeline = {"receivers": list(receivers), "processors": ["batch"], "exporters": ["otlphttp"]}
+    sections = {
+        "receivers": receivers,
+        "processors": {"batch": {}},
+        "exporters": {"otlphttp": exporter},
+        "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": {"logs": pipeline}},
+    }
+    return write_json(directory / "config", sections)
+
+
 class Stage(ExitStack):
     """The processes of one round. They are stopped, and their data is deleted, when the `with` block is left."""
 
@@ -84,8 +95,8 @@ class Stage(ExitStack):
         self.enter_context(process)
         return process.start(*wrapper, "taskset", "-c", core, "env", "GOMAXPROCS=1")
 
-    def start_sink(self) -> Sink:
-        self.sink = self.start(Sink(self.loadgen, self.directory), LOAD_CORE).wait_ready()
+    def start_sink(self, *flags: str) -> Sink:
+        self.sink = self.start(Sink(self.loadgen, self.directory, *flags), LOAD_CORE).wait_ready()
         return self.sink
 
     def start_sut(self, server: Server) -> None:
@@ -113,14 +124,8 @@ class Stage(ExitStack):
                 listen = f"--server.http.listen-addr={free_address()}"
                 arguments = ["run", "--disable-reporting", listen, f"--storage.path={self.data}", config]
             case "otelcol":
-                pipeline = {"receivers": ["otlp"], "processors": ["batch"], "exporters": ["otlphttp"]}
-                sections = {
-                    "receivers": {"otlp": {"protocols": {"grpc": {"endpoint": self.grpc}}}},
-                    "processors": {"batch": {}},
-                    "exporters": {"otlphttp": otlp},
-                    "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": {"logs": pipeline}},
-                }
-                arguments = ["--config", write_json(config, sections)]
+                receiver = {"otlp": {"protocols": {"grpc": {"endpoint": self.grpc}}}}
+                arguments = ["--config", otelcol_config(self.directory, receiver, otlp)]
             case _:
                 arguments = ["start", "--otlp-grpc-endpoint", self.grpc, "--otlp-http-endpoint", free_address()]
                 arguments += ["--exporter", "otlp", "--otlp-exporter-protocol", "grpc"]

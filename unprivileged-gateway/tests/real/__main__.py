@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import journey  # noqa: F401 - registers its scenarios
+import log_events  # noqa: F401
 import loki  # noqa: F401
 import misconfiguration  # noqa: F401
 import prometheus  # noqa: F401
@@ -34,6 +35,7 @@ VARIABLES = {
     "victorialogs": ["BULKHEAD_VICTORIALOGS_BIN"],
     "jaeger": ["BULKHEAD_JAEGER_BIN"],
     "nginx": ["BULKHEAD_NGINX_BIN"],
+    "python": ["BULKHEAD_PYTHON_BIN"],
     "sdk": ["BULKHEAD_SDK_PYTHON"],
 }
 

@@ -26,6 +26,10 @@ class Fault(Enum):
     BODY_LIMIT = "request bodies are limited to one byte"
 
 
+# Started by root, the workers would run as `nobody`, who cannot enter the scenario's directory.
+COMMON_MAIN = f"daemon off; pid nginx.pid; events {{}} {'user root;' if os.geteuid() == 0 else ''}"
+# The defaults are directories of the system, which only root may create.
+COMMON_HTTP = " ".join(f"{use}_temp_path {use};" for use in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
 SIGN_IN = 'default_type text/html; return 200 "<!DOCTYPE html><html><body><h1>Sign in</h1></body></html>";'
 
 
@@ -75,15 +79,10 @@ class Nginx(Server):
 
     def write_config(self, fault: Fault | None) -> None:
         self.generation += 1
-        # The defaults are directories of the system, which only root may create.
-        temporary = (f"{use}_temp_path {use};" for use in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        # Started by root, the workers would run as `nobody`, who cannot enter the scenario's directory.
-        user = "user root;" if os.geteuid() == 0 else ""
         (self.directory / "nginx.conf").write_text(f"""
-            daemon off; pid nginx.pid; error_log stderr; worker_shutdown_timeout 2s; {user}
-            events {{}}
+            {COMMON_MAIN} error_log stderr; worker_shutdown_timeout 2s;
             http {{
-                access_log access.log; {" ".join(temporary)}
+                {COMMON_HTTP} access_log access.log;
                 proxy_http_version 1.1;
                 ssl_certificate server.pem; ssl_certificate_key server.key; ssl_client_certificate ca.pem;
                 server {{ listen 127.0.0.1:{self.port}; return 200 "{self.generation}"; }}
