@@ -188,6 +188,8 @@ def settings(root, work):
     (node,) = json.loads((ROOT / "vm-tests/runner/nodes/smoke.json").read_text()).values()
     module = json.loads("".join(node["files"]["/nix/store/gateway-checked.yaml"]))
     module.pop("send")
+    # An upgrade keeps the package's file but applies the module's new defaults, so only the package can choose this.
+    module["logs"]["parse"] = "auto"
     (work / "module.yaml").write_text(json.dumps(module | {"local_view": {}}))
     ours, theirs = (output(gateway, "config", "print", "-c", path) for path in [file, work / "module.yaml"])
     check(ours == theirs, f"gateway.yaml of the package and the NixOS module's differ:\n{ours}\n---\n{theirs}")
