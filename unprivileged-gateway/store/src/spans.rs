@@ -4,7 +4,8 @@
 //! Its frame records the metrics that it is counted in, and later gateways skip those. Nothing is counted from the WAL,
 //! so restarts, replays and hand-overs repeat nothing.
 //!
-//! Limitation: the series are in memory, so a crash loses the counts since the last export.
+//! Limitations: the series are in memory, so a crash loses the counts since the last export. A request beyond
+//! [`UNSYNCED_BYTES_MAX`] is counted before its sync, and so twice if that sync fails.
 
 use crate::intake::{IncomingFrame, Intake};
 use crate::process::{ProcessedFrame, Stages};
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use config::Config;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
-use model::spans::{Analyzer, Batch, Counted, Export, Facts, Input, SOURCE};
+use model::spans::{Analyzer, Batch, CallSettings, Counted, Export, Facts, Input, SOURCE, Settings};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -60,6 +61,8 @@ struct Schedule {
 
 struct State {
     analyzer: Analyzer,
+    /// How `analyzer` recognises calls.
+    calls: CallSettings,
     /// The schedules of span metrics and of the service graph.
     schedules: [Option<Schedule>; 2],
     /// The last values of series that a reload has ended.
@@ -83,7 +86,8 @@ impl Spans {
     pub(crate) fn new(config: &Config) -> Spans {
         let has_view = config.local_view.is_some();
         let analyzer = Analyzer::new(fastrand::u64(..), has_view);
-        let state = Mutex::new(State { analyzer, schedules: [None; 2], ended: Vec::new(), has_changed: false });
+        let (calls, schedules, ended) = Default::default();
+        let state = Mutex::new(State { analyzer, calls, schedules, ended, has_changed: false });
         let (unsynced, counts, new_facts) = Default::default();
         Spans { state, unsynced, counts, has_view, since: now_ns(), new_facts }
     }
@@ -184,6 +188,7 @@ impl Store {
         let spans = &self.0.spans;
         *spans.counts.lock() = settings.counts();
         let state = &mut *spans.state.lock();
+        state.calls = settings.calls.clone();
         state.ended.extend(state.analyzer.configure(settings, now_ns()));
         let sections =
             [config.span_metrics.as_ref().map(|it| &it.series), config.service_graph.as_ref().map(|it| &it.series)];
@@ -238,7 +243,7 @@ impl Store {
     pub async fn export_span_metrics(&self, is_last: bool) {
         self.count_synced_spans();
         let exports = {
-            let State { analyzer, schedules, ended, has_changed } = &mut *self.0.spans.state.lock();
+            let State { analyzer, schedules, ended, has_changed, .. } = &mut *self.0.spans.state.lock();
             let (mut exports, now) = (std::mem::take(ended), now_ns());
             let is_forced = is_last && std::mem::take(has_changed);
             if is_last {
@@ -294,6 +299,13 @@ impl Subscription {
         self.spans.since
     }
 
+    /// Returns a new analyzer for the frames before [`Subscription::since`], which recognises calls in the same way.
+    pub fn analyzer(&self) -> Analyzer {
+        let (mut analyzer, calls) = (Analyzer::for_view(fastrand::u64(..)), self.spans.state.lock().calls.clone());
+        analyzer.configure(Settings { calls, ..Settings::default() }, now_ns());
+        analyzer
+    }
+
     /// Waits for further facts. This is cancel safe, and needs a runtime with timers.
     pub async fn next(&mut self) -> Facts {
         if let Some(at) = self.taken_at {
@@ -307,5 +319,154 @@ impl Subscription {
             }
             self.spans.new_facts.notified().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::{FakeEnvironment, Request, load};
+    use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
+    use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+    use opentelemetry_proto::tonic::metrics::v1::{metric::Data, number_data_point::Value};
+    use opentelemetry_proto::tonic::resource::v1::Resource;
+    use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData, span::SpanKind};
+    use prost::Message;
+    use telemetry::Telemetry;
+    use tempfile::TempDir;
+    use wal::{Epoch, Frame, Log, NodeId};
+
+    const SENDER: (NodeId, Epoch) = (NodeId([3; 16]), Epoch { counter: 1, random: 7 });
+
+    /// A store whose traces are synced only by [`Member::sync`].
+    struct Member {
+        store: Store,
+        directory: TempDir,
+    }
+
+    impl Member {
+        fn new() -> Member {
+            let directory = tempfile::tempdir().unwrap();
+            let file = directory.path().join("gateway.yaml");
+            let storage = format!("storage: {{ path: '{}', max: 64MiB }}", directory.path().join("wal").display());
+            let send = "send: { otlp: { all: { endpoint: 'http://127.0.0.1:1', signals: [ traces, metrics ] } } }";
+            std::fs::write(&file, [&storage, send, "span_metrics: {}", "service_graph: {}"].join("\n")).unwrap();
+            let loaded = load(&Request { files: vec![file], ..Request::default() }, &FakeEnvironment::default());
+            let store = Store::open(&loaded.unwrap_or_else(|e| panic!("{e}")).config, Telemetry::new()).unwrap();
+            store.begin_relay(Signal::Traces, SENDER, 0, 0).unwrap();
+            store.shards(Signal::Traces)[0].committer.stop();
+            let member = Member { store, directory };
+            member.sync();
+            member
+        }
+
+        fn log(&self, signal: Signal) -> &Log {
+            &self.store.shards(signal)[0].log
+        }
+
+        fn frames(&self, signal: Signal) -> Vec<Frame> {
+            self.log(signal).reader(0).read(usize::MAX).unwrap().frames
+        }
+
+        fn sync(&self) {
+            let _ = self.log(Signal::Traces).commit(now_ns()).unwrap();
+        }
+
+        /// Makes the WAL refuse the pending frames, because a file is in place of its directory, and reopens it.
+        fn fail_sync(&self) {
+            let path = |name: &str| self.directory.path().join("wal").join(name);
+            std::fs::rename(path("traces"), path("aside")).unwrap();
+            std::fs::write(path("traces"), "").unwrap();
+            assert!(self.log(Signal::Traces).roll(now_ns()).is_err());
+            std::fs::remove_file(path("traces")).unwrap();
+            std::fs::rename(path("aside"), path("traces")).unwrap();
+            self.log(Signal::Traces).reopen(now_ns()).unwrap();
+        }
+
+        fn receive(&self, spans: u32) {
+            let (signal, kind, source) = (Signal::Traces, FrameKind::OtlpTraces, Source::OtlpGrpc);
+            let intake_meta = IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() };
+            let body = vec![request(spans).into()];
+            let frame = IncomingFrame { signal, kind, items: spans, intake_meta, body, source, origin: None };
+            self.store.append(&frame, None).unwrap();
+        }
+
+        /// Appends another gateway's frame, and returns whether it is new.
+        fn relay(&self, source: Source, seq: u64, payload: &[u8]) -> bool {
+            let ((node, epoch), codec, raw_len) = (SENDER, Codec::Raw, payload.len() as u32);
+            let frame = Relayed { node, epoch, seq, items: 1, codec, raw_len, hops: 1, done: &[], payload };
+            self.store.relay(Signal::Traces, source, &frame).unwrap()
+        }
+
+        /// Exports the metrics, and returns the numbers of spans and of calls in them.
+        async fn counted(&self) -> [i64; 2] {
+            self.store.export_span_metrics(true).await;
+            let decode = |frame: Frame| ExportMetricsServiceRequest::decode(frame_codec::open(&frame).unwrap().raw);
+            let resources =
+                self.frames(Signal::Metrics).into_iter().flat_map(|it| decode(it).unwrap().resource_metrics);
+            let metrics: Vec<_> = resources.flat_map(|it| it.scope_metrics).flat_map(|it| it.metrics).collect();
+            ["traces.span.metrics.calls", "traces_service_graph_request_total"].map(|name| {
+                let Some(metric) = metrics.iter().rfind(|metric| metric.name == name) else { return 0 };
+                let Some(Data::Sum(sum)) = &metric.data else { panic!("{metric:?}") };
+                let Some(Value::AsInt(count)) = sum.data_points.last().unwrap().value else { panic!("{sum:?}") };
+                count
+            })
+        }
+    }
+
+    impl Drop for Member {
+        fn drop(&mut self) {
+            self.store.close();
+        }
+    }
+
+    /// Returns a request with root spans of one service. Each of them is also a call.
+    fn request(spans: u32) -> Vec<u8> {
+        let span =
+            Span { trace_id: vec![1; 16], span_id: vec![1; 8], kind: SpanKind::Server.into(), ..Span::default() };
+        let value = Some(AnyValue { value: Some(any_value::Value::StringValue("cart".into())) });
+        let attributes = vec![KeyValue { key: "service.name".into(), value, ..KeyValue::default() }];
+        let resource = Some(Resource { attributes, ..Resource::default() });
+        let scope_spans = vec![ScopeSpans { spans: vec![span; spans as usize], ..ScopeSpans::default() }];
+        TracesData { resource_spans: vec![ResourceSpans { resource, scope_spans, ..Default::default() }] }
+            .encode_to_vec()
+    }
+
+    /// Returns the payload of a frame from an edge that counts nothing.
+    fn of_edge(spans: u32) -> Vec<u8> {
+        [envelope::header(FrameKind::OtlpTraces, &IntakeMetadata::default()), request(spans)].concat()
+    }
+
+    #[tokio::test]
+    async fn spans_that_are_sent_again_after_a_failed_sync_are_counted_once() {
+        let member = Member::new();
+        let send = || {
+            member.receive(1);
+            assert!(member.relay(Source::Edge, 0, &of_edge(10)));
+        };
+        send();
+        assert_eq!(member.counted().await, [0; 2], "the sync is outstanding");
+        member.fail_sync();
+        assert_eq!(member.counted().await, [0; 2], "the sync has failed");
+        send();
+        member.sync();
+        assert!(!member.relay(Source::Edge, 0, &of_edge(10)));
+        assert_eq!(member.counted().await, [11; 2]);
+    }
+
+    #[tokio::test]
+    async fn a_backlog_that_is_handed_over_is_counted_only_by_the_leaving_member() {
+        let (leaving, staying) = (Member::new(), Member::new());
+        leaving.receive(1);
+        assert!(leaving.relay(Source::Edge, 0, &of_edge(10)));
+        leaving.sync();
+        let backlog = leaving.frames(Signal::Traces);
+        assert_eq!((backlog.len(), leaving.counted().await), (2, [11; 2]));
+        for (seq, frame) in (0..).zip(&backlog) {
+            assert!(staying.relay(Source::HandOver, seq, &frame_codec::raw_payload(frame)));
+        }
+        staying.receive(100);
+        staying.sync();
+        assert_eq!(staying.counted().await, [100; 2]);
     }
 }

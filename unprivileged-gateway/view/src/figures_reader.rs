@@ -6,7 +6,7 @@
 use crate::View;
 use crate::reader::first_since;
 use model::envelope::FrameKind;
-use model::spans::{Analyzer, Input};
+use model::spans::Input;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::spans::Subscription;
@@ -40,7 +40,7 @@ impl FiguresReader {
 
     fn reread(&self, since: u64) {
         let mut reader: MergedReader = self.logs.iter().map(|log| log.reader(first_since(log, since))).collect();
-        let (mut analyzer, mut expired_at) = (Analyzer::for_view(fastrand::u64(..)), 0);
+        let (mut analyzer, mut expired_at) = (self.subscription.analyzer(), 0);
         'frames: while !self.stop.is_cancelled() {
             // The reader of the spans reports a WAL that cannot be read.
             let Some(items) = reader.read(BATCH_BYTES).ok().filter(|items| !items.is_empty()) else { break };

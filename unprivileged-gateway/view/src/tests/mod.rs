@@ -1,5 +1,6 @@
 mod incident;
 mod limits;
+mod restart;
 mod service_page;
 
 use super::*;

@@ -1,0 +1,69 @@
+//! Tests that the figures of the services are rebuilt from the WAL when the gateway starts.
+
+use super::*;
+use config::{Config, FakeEnvironment, Request, load};
+use model::envelope::FrameKind;
+use model::signal::Signal;
+use store::Store;
+use store::intake::IncomingFrame;
+use telemetry::source::Source;
+use telemetry::{Telemetry, now_ns, unix_ms};
+use tokio_util::sync::CancellationToken;
+
+const CLIENT: i32 = 3;
+
+fn config(directory: &std::path::Path) -> Config {
+    let (file, storage) = (directory.join("gateway.yaml"), directory.join("wal"));
+    let sections = "local_view: { window: 5m }\nservice_graph: { peer_attributes: [ partner ] }";
+    let text = format!("storage: {{ path: '{}', max: 64MiB, shards: 2 }}\n{sections}", storage.display());
+    std::fs::write(&file, text).unwrap();
+    let loaded = load(&Request { files: vec![file], ..Request::default() }, &FakeEnvironment::default());
+    loaded.unwrap_or_else(|e| panic!("{e}")).config
+}
+
+/// Stores a trace of `orders` that was received `age_s` seconds ago. Its spans have failed, so that the trend of errors
+/// counts them.
+async fn store_trace(store: &Store, age_s: u64, spans: Vec<Span>) {
+    let status = Some(Status { code: 2, ..Status::default() });
+    let spans: Vec<Span> = spans.into_iter().map(|span| Span { status: status.clone(), ..span }).collect();
+    let (items, intake_meta) = (spans.len() as u32, intake_meta(now_ns() - age_s * SECOND));
+    let resource = Some(Resource { attributes: attributes(&[("service.name", "orders")]), ..Resource::default() });
+    let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
+    let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
+    let body = vec![ExportTraceServiceRequest { resource_spans }.encode_to_vec().into()];
+    let (signal, kind, source) = (Signal::Traces, FrameKind::OtlpTraces, Source::OtlpGrpc);
+    store
+        .append_and_sync(IncomingFrame { signal, kind, items, intake_meta, body, source, origin: None })
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path());
+    let request = |trace, name: &str| Span { name: name.into(), ..span(trace, 1, 0, 0, 10) };
+    let call = Span { kind: CLIENT, attributes: attributes(&[("partner", "bank")]), ..span(3, 2, 1, 0, 5) };
+    let before = Store::open(&config, Telemetry::new()).unwrap();
+    store_trace(&before, 600, vec![request(1, "too old")]).await;
+    store_trace(&before, 120, vec![request(2, "before")]).await;
+    store_trace(&before, 20, vec![request(3, "before"), call]).await;
+    before.close();
+    drop(before);
+
+    // The listeners may store a request before the readers start.
+    let (store, view, stop) = (Store::open(&config, Telemetry::new()).unwrap(), view(), CancellationToken::new());
+    store_trace(&store, 0, vec![request(4, "after")]).await;
+    let readers = reader::start(&config, &store, &view, &stop).unwrap();
+    store_trace(&store, 0, vec![request(5, "last")]).await;
+    let page = testkit::eventually("the last request is counted", Duration::from_secs(30), || {
+        view.service("orders", "last", unix_ms()).ok()
+    });
+    let mut routes: Vec<&str> = page.routes.iter().map(|route| &*route.name).collect();
+    routes.sort_unstable();
+    assert_eq!((routes, page.summary.error_trend.iter().sum::<u64>()), (vec!["after", "before", "last"], 4));
+    assert_eq!(page.calls.iter().map(|call| &*call.to.name).collect::<Vec<_>>(), ["bank"]);
+    stop.cancel();
+    readers.into_iter().for_each(|reader| reader.join().unwrap());
+    store.close();
+}
