@@ -17,6 +17,7 @@ mod delta_metrics;
 mod destination;
 mod disk_full;
 mod edge;
+mod empty_profile;
 mod http_discovery;
 mod kubernetes;
 mod leave;

@@ -3,8 +3,10 @@
 use crate::edge::Certificates;
 use crate::shared;
 use e2e::gateway::Setup;
+use e2e::load::sink;
 use e2e::prometheus::{Prometheus, binary};
 use e2e::{eventually, free_address, http};
+use loadgen::sink::fault::Fault;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -162,4 +164,22 @@ async fn each_gateway_of_a_chain_counts_only_what_the_earlier_ones_have_not() {
     reaches(&prometheus, &format!("{CALLS}{{collector_instance_id=\"{id}\"}}"), 1);
     reaches(&prometheus, SPANS, 42);
     reaches(&prometheus, CALLS, 21);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spans_that_are_replayed_from_the_quarantine_are_not_counted_again() {
+    let _guard = shared().await;
+    let Some((prometheus, setup)) = prometheus("spans_that_are_replayed_from_the_quarantine") else { return };
+    let sink = sink().await;
+    sink.fault(Fault { status: Some(400), ..Fault::default() });
+    let setup = Setup { extra: SPAN_METRICS.into(), ..setup }.otlp("traces", sink.otlp_grpc, "signals: [ traces ]");
+    let gateway = setup.start();
+    assert_eq!(send(&setup, "cart", 0..1), 200);
+    eventually("the span is quarantined", TIMEOUT, || gateway.destination("otlp", "traces").quarantined == 1);
+    sink.fault(Fault::default());
+    let report = setup.run_ok(&["wal", "quarantine", "replay", "otlp/traces"]);
+    assert!(report.contains("1 record"), "{report}");
+    // The export of these spans would also hold the replayed one, if it had been counted.
+    assert_eq!(send(&setup, "cart", 1..11), 200);
+    reaches(&prometheus, SPANS, 11);
 }

@@ -70,10 +70,10 @@ fn no_samples(client: &Client, query: &ProfileQuery) -> Failure {
     let probe = probe(client);
     let mut features = probe["hello"]["features"].as_array().into_iter().flatten();
     let has_off_cpu = features.any(|feature| feature["name"] == "off_cpu" && feature["on"] == true);
-    let cause = if query.off_cpu && !has_off_cpu {
-        Some("the probe records off-CPU time only with --off-cpu-ms, or cpu.off_cpu_ms in its configuration".into())
-    } else if probe["configured"] == true && probe["connected"] == false {
+    let cause = if probe["configured"] == true && probe["connected"] == false {
         Some("the probe is not connected; see `probe doctor`".into())
+    } else if query.off_cpu && !has_off_cpu {
+        Some("the probe records off-CPU time only with --off-cpu-ms, or cpu.off_cpu_ms in its configuration".into())
     } else {
         query.selection.service.as_ref().and_then(|name| unmatched_service(client, name))
     };
