@@ -25,7 +25,7 @@ pub(super) fn changes(old: &[ConfigValue], new: &[ConfigValue], needs_restart: &
                 .any(|section| written.contains(section))
         };
         match [&old, &new].map(|text| items(text.as_deref())) {
-            _ if !is_written(sides) && (old.is_none() || new.is_none() && is_explained()) => {}
+            _ if !is_written(sides) && (old.is_none() || new.is_none()) && is_explained() => {}
             [Some(old), Some(new)] if old != new => of_lists(path, &old, &new, &mut differences),
             _ => differences.push(((*path).to_owned(), old, new)),
         }
@@ -107,6 +107,13 @@ mod tests {
             [("scrape.db.targets", "[\"a:1\"]"), ("scrape.db.path", "=/metrics"), ("scrape.db.limits.body", "=1")];
         assert_eq!(listed(&job, &[]), ["scrape.db.targets: [\"a:1\"] > "]);
         assert_eq!(listed(&[("local_view.max", "=64MiB")], &[]), ["local_view.max: 64MiB > "]);
+    }
+
+    #[test]
+    fn an_added_section_is_listed_even_if_it_has_only_defaults() {
+        let section = [("span_metrics.interval", "=15s"), ("span_metrics.unit", "s")];
+        assert_eq!(listed(&[], &section), ["span_metrics.unit:  > s"]);
+        assert_eq!(listed(&[], &section[..1]), ["span_metrics.interval:  > 15s"]);
     }
 
     #[test]
