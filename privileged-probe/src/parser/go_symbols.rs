@@ -112,3 +112,66 @@ impl GoFunction<'_> {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::go_rows::merged;
+    use super::*;
+    use ebpf_abi::UnwindRow;
+    use ebpf_abi::UnwindRule::{self, End, Gap, Go, Rsp};
+
+    const TEXT: u32 = 0x1000;
+    const FUNCTION_BYTES: u32 = 0x10;
+    /// These tables of frame sizes have 0 for 16 bytes, and 0 for 4 bytes followed by 24 for 12 bytes.
+    const FRAMELESS: &[u8] = &[2, 16, 0];
+    const FRAMED: &[u8] = &[2, 4, 48, 12, 0];
+
+    fn row(pc: u32, kind: UnwindRule, cfa: i16, rbp: u8) -> UnwindRow {
+        UnwindRow { pc, cfa, kind: kind as u8, rbp }
+    }
+
+    /// Returns the rows of a program with adjacent Go functions, each given by its name, flags and frame sizes.
+    fn rows(functions: &[(&str, u8, &[u8])], foreign: &[UnwindRow]) -> Vec<UnwindRow> {
+        let (mut names, mut values, mut table) = (Vec::new(), vec![0], vec![0; 8 * (functions.len() + 1)]);
+        let put = |bytes: &mut [u8], number: usize| bytes[..4].copy_from_slice(&(number as u32).to_le_bytes());
+        for (at, (name, flags, sizes)) in functions.iter().enumerate() {
+            let (mut description, offset) = ([0; 44], table.len());
+            put(&mut description[4..], names.len());
+            put(&mut description[16..], if sizes.is_empty() { 0 } else { values.len() });
+            description[41] = *flags;
+            put(&mut table[8 * at + 4..], offset);
+            put(&mut table[8 * at + 8..], (at + 1) * FUNCTION_BYTES as usize);
+            table.extend(description);
+            names.extend(name.bytes().chain([0]));
+            values.extend(*sizes);
+        }
+        let index = &table.as_chunks().0[..=functions.len()];
+        let go = GoSymbols { text: TEXT.into(), names: &names, values: &values, table: &table, index, flags_at: 41 };
+        merged(foreign, &go).expect("the rows should fit")
+    }
+
+    #[test]
+    fn each_kind_of_function_gets_its_rule() {
+        let (top_frame, writes_sp, assembly) = (1, 2, 4);
+        let (by_rbp, outermost) = (vec![row(TEXT, Go, 2, 2)], vec![row(TEXT, End, 0, 0)]);
+        for (name, flags, sizes, mut expected) in [
+            ("main.compiled", 0, FRAMED, by_rbp.clone()),
+            ("main.leaf", 0, FRAMELESS, vec![row(TEXT, Rsp, 1, 0)]),
+            ("sha512.block", assembly, FRAMED, vec![row(TEXT, Rsp, 1, 0), row(TEXT + 4, Rsp, 4, 2)]),
+            ("runtime.systemstack", assembly | writes_sp, FRAMELESS, by_rbp),
+            ("runtime.goexit", assembly | top_frame, FRAMELESS, outermost.clone()),
+            ("runtime.mcall", assembly | writes_sp, FRAMELESS, outermost),
+        ] {
+            expected.push(row(TEXT + FUNCTION_BYTES, Gap, 0, 0));
+            assert_eq!(rows(&[(name, flags, sizes)], &[]), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn compiled_neighbours_share_a_row_and_c_code_keeps_its_own() {
+        let functions = [("main.a", 0, FRAMED), ("main.b", 0, FRAMED), ("cgo_helper", 0, &[][..])];
+        let (before, after) = (row(0x800, Rsp, 3, 0), [row(0x1020, Rsp, 5, 0), row(0x1030, Gap, 0, 0)]);
+        let foreign = [before, row(TEXT, Gap, 0, 0), after[0], after[1]];
+        assert_eq!(rows(&functions, &foreign), [before, row(TEXT, Go, 2, 2), after[0], after[1]]);
+    }
+}

@@ -269,7 +269,7 @@ fn sections_with_an_invalid_size_or_offset_are_rejected_with_a_reason() {
         match parse_file(&bytes[..], &ParseRequest::Layout) {
             ParseReply::Rejected(why) => assert!(!why.is_empty()),
             ParseReply::Layout(layout) => assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc)),
-            ParseReply::Names(_) | ParseReply::Pages(_) => panic!("expected a layout, got names"),
+            ParseReply::Names(_) | ParseReply::Pages(_) => panic!("expected a layout"),
         }
     }
     for cut in [0, 1, 4, 63, 64, 100, original.len() / 2] {
