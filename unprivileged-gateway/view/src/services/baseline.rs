@@ -1,7 +1,7 @@
 //! Decides whether records are slower or fail more often than usual.
 //!
 //! Minutes are added in order. Only normal ones become part of the baseline, so an incident never hides itself or the
-//! next one, however long it lasts. The price is that a lasting change stays marked until the gateway restarts.
+//! next one, however long it lasts. Limitation: a lasting change stays marked until the gateway restarts.
 
 use super::RECORDS_MIN;
 use super::counts::Counts;

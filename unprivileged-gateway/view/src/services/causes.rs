@@ -25,28 +25,28 @@ const NAMED_MAX: usize = 3;
 
 /// A service as it shows one symptom.
 #[derive(Default)]
-pub(super) struct Suspect<'a> {
+pub(super) struct ServiceExcess<'a> {
     pub(super) excess: f64,
     /// The time since which the service is marked, or `None` if it is not.
     pub(super) since_ms: Option<u64>,
     /// The calls that the service waits for.
-    pub(super) calls: Vec<Lead<'a>>,
+    pub(super) calls: Vec<CallExcess<'a>>,
 }
 
-pub(super) struct Lead<'a> {
+pub(super) struct CallExcess<'a> {
     pub(super) callee: &'a NodeName,
     pub(super) excess: f64,
     pub(super) since_ms: Option<u64>,
 }
 
-pub(super) type Suspects<'a> = BTreeMap<&'a str, Suspect<'a>>;
+pub(super) type ExcessByService<'a> = BTreeMap<&'a str, ServiceExcess<'a>>;
 
-impl<'a> Suspect<'a> {
+impl<'a> ServiceExcess<'a> {
     fn explained(&self) -> f64 {
         self.calls.iter().map(|call| call.excess).sum::<f64>() / self.excess.max(f64::MIN_POSITIVE)
     }
 
-    fn followed(&self) -> impl Iterator<Item = &Lead<'a>> {
+    fn followed(&self) -> impl Iterator<Item = &CallExcess<'a>> {
         let worst = self.calls.iter().map(|call| call.excess).fold(0.0, f64::max);
         let is_explained = self.explained() >= EXPLAINED_MIN;
         self.calls.iter().filter(move |call| is_explained && call.excess >= CALL_SHARE_MIN * worst)
@@ -59,19 +59,19 @@ struct Search<'a> {
     /// For each service, the callers that pass its symptom on.
     callers: BTreeMap<&'a str, Vec<&'a str>>,
     /// For each callee that does not show the symptom itself, the callers that see it.
-    ends: BTreeMap<&'a NodeName, Vec<(&'a str, &'a Lead<'a>)>>,
+    ends: BTreeMap<&'a NodeName, Vec<(&'a str, &'a CallExcess<'a>)>>,
 }
 
 impl<'a> Search<'a> {
-    fn run(suspects: &'a Suspects<'a>) -> Search<'a> {
+    fn run(services: &'a ExcessByService<'a>) -> Search<'a> {
         let mut search = Search::default();
-        let marked = suspects.iter().filter(|(_, suspect)| suspect.since_ms.is_some());
+        let marked = services.iter().filter(|(_, service)| service.since_ms.is_some());
         let mut pending: Vec<&str> = marked.map(|(name, _)| *name).collect();
         search.callers.extend(pending.iter().map(|name| (*name, Vec::new())));
         while let Some(caller) = pending.pop() {
-            for call in suspects[caller].followed() {
+            for call in services[caller].followed() {
                 let name = &*call.callee.name;
-                let callee = suspects.get(name).filter(|_| call.callee.kind == NodeKind::Service);
+                let callee = services.get(name).filter(|_| call.callee.kind == NodeKind::Service);
                 if callee.is_some_and(|callee| callee.excess >= CALLEE_SHARE_MIN * call.excess) {
                     pending.extend((!search.callers.contains_key(name)).then_some(name));
                     search.callers.entry(name).or_default().push(caller);
@@ -97,15 +97,15 @@ impl<'a> Search<'a> {
 }
 
 /// Returns the causes of one symptom, those that affect the most services first.
-pub(super) fn find(symptom: Symptom, suspects: &Suspects<'_>) -> Vec<Cause> {
-    let search = Search::run(suspects);
+pub(super) fn find(symptom: Symptom, services: &ExcessByService<'_>) -> Vec<Cause> {
+    let search = Search::run(services);
     let mut origins: Vec<&str> = search.callers.keys().copied().collect();
-    origins.retain(|name| suspects[name].explained() < OWN_BELOW);
-    let witnesses = search.ends.values().flatten().map(|(caller, _)| *caller);
-    let mut settled = BTreeSet::from_iter(search.upstream(origins.iter().copied().chain(witnesses)));
+    origins.retain(|name| services[name].explained() < OWN_BELOW);
+    let callers_of_ends = search.ends.values().flatten().map(|(caller, _)| *caller);
+    let mut settled = BTreeSet::from_iter(search.upstream(origins.iter().copied().chain(callers_of_ends)));
     // In a cycle every member explains another. The one with the most excess of its own stands for all of them.
     let mut rest: Vec<&str> = search.callers.keys().copied().filter(|name| !settled.contains(name)).collect();
-    let own_excess = |name: &str| suspects[name].excess * (1.0 - suspects[name].explained());
+    let own_excess = |name: &str| services[name].excess * (1.0 - services[name].explained());
     let reach: BTreeMap<&str, usize> = rest.iter().map(|name| (*name, search.upstream([*name]).len())).collect();
     rest.sort_by(|a, b| reach[b].cmp(&reach[a]).then(own_excess(b).total_cmp(&own_excess(a))));
     for name in rest {
@@ -117,8 +117,8 @@ pub(super) fn find(symptom: Symptom, suspects: &Suspects<'_>) -> Vec<Cause> {
 
     let cause = |origin: NodeName, service: &str, upstream: &[&str], since_ms: Option<u64>| {
         let mut affected: Vec<String> = upstream.iter().rev().map(|name| (*name).to_owned()).collect();
-        affected.retain(|name| suspects[&**name].since_ms.is_some());
-        let since_ms = since_ms.or_else(|| upstream.iter().filter_map(|name| suspects[name].since_ms).min());
+        affected.retain(|name| services[&**name].since_ms.is_some());
+        let since_ms = since_ms.or_else(|| upstream.iter().filter_map(|name| services[name].since_ms).min());
         let is_own = origin.kind == NodeKind::Service && origin.name == service;
         let text = sentence(symptom, &origin, is_own, &affected);
         Cause { symptom, origin, service: service.to_owned(), affected, since_ms, text }
@@ -126,7 +126,7 @@ pub(super) fn find(symptom: Symptom, suspects: &Suspects<'_>) -> Vec<Cause> {
     let mut causes = Vec::new();
     for name in &origins {
         let origin = NodeName { kind: NodeKind::Service, name: (*name).to_owned() };
-        causes.push(cause(origin, name, &search.upstream([*name])[1..], suspects[name].since_ms));
+        causes.push(cause(origin, name, &search.upstream([*name])[1..], services[name].since_ms));
     }
     for (callee, calls) in &search.ends {
         let Some((worst, _)) = calls.iter().max_by(|a, b| a.1.excess.total_cmp(&b.1.excess)) else { continue };

@@ -266,8 +266,8 @@ pub(super) struct Snapshot<'a> {
 impl Snapshot<'_> {
     fn causes(&self) -> Vec<Cause> {
         let of = |symptom| {
-            let suspects = self.services.iter().map(|service| (service.name, service.suspect(symptom))).collect();
-            causes::find(symptom, &suspects)
+            let services = self.services.iter().map(|service| (service.name, service.excess(symptom))).collect();
+            causes::find(symptom, &services)
         };
         [Symptom::Errors, Symptom::Delay].into_iter().flat_map(of).collect()
     }

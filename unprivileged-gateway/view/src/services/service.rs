@@ -1,7 +1,7 @@
 //! The tracks of one service: its requests, routes, calls and log lines.
 
 use super::baseline::FAILURES_MIN;
-use super::causes::{Lead, Suspect};
+use super::causes::{CallExcess, ServiceExcess};
 use super::track::{Clock, Reading, Track};
 use super::{MINUTE_MS, MINUTES, OTHER_ROUTE, RECORDS_MIN};
 use crate::span::{REQUEST_FIELD, term};
@@ -133,21 +133,21 @@ impl<'a> Readings<'a> {
         }
     }
 
-    pub(super) fn suspect(&self, symptom: Symptom) -> Suspect<'a> {
+    pub(super) fn excess(&self, symptom: Symptom) -> ServiceExcess<'a> {
         let of_routes = self.marked_routes(symptom).map(|(_, reading)| excess(reading, symptom)).sum();
-        let lead = |(callee, reading): &(&'a NodeName, Reading)| Lead {
+        let of_call = |(callee, reading): &(&'a NodeName, Reading)| CallExcess {
             callee,
             excess: excess(reading, symptom),
             since_ms: since_ms(reading, symptom),
         };
         // A few very slow calls need not change the p95, so a call that is not marked may still explain a delay.
-        let calls = self.calls.iter().map(lead).filter(|call| symptom == Symptom::Delay || call.since_ms.is_some());
-        let is_own = |call: &Lead<'_>| call.callee.kind == NodeKind::Service && call.callee.name == self.name;
+        let calls = self.calls.iter().map(of_call).filter(|call| symptom == Symptom::Delay || call.since_ms.is_some());
+        let is_own = |call: &CallExcess<'_>| call.callee.kind == NodeKind::Service && call.callee.name == self.name;
         let (own, calls): (Vec<_>, Vec<_>) = calls.filter(|call| call.excess > 0.0).partition(is_own);
         // A service that calls itself has counted that excess in the inner and in the outer request.
         let all = excess(&self.requests, symptom).max(of_routes);
         let repeated = own.first().map_or(0.0, |call| call.excess.min(all / 2.0));
-        Suspect { excess: all - repeated, since_ms: self.since_ms(symptom), calls }
+        ServiceExcess { excess: all - repeated, since_ms: self.since_ms(symptom), calls }
     }
 
     /// Describes one route, or all requests if `name` is empty.
