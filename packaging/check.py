@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the .deb and the Dockerfile without installing or compiling anything. Usage: check.py BIN_DIR
+"""Checks the .deb, the SBOM and the Dockerfile without installing or compiling anything. Usage: check.py BIN_DIR
 
 It checks the package's files and permissions, the files that the units refer to, the units' exposure scores, and that
 the base image has the libraries that the programs in BIN_DIR need. `installed.py` starts the package under a real
@@ -195,21 +195,32 @@ def settings(root, work):
     check(ours == theirs, f"gateway.yaml of the package and the NixOS module's differ:\n{ours}\n---\n{theirs}")
 
 
+def sbom() -> None:
+    """Compares the SBOM with the libraries whose licences the build has put into the web UI's bundle."""
+    (bundle,) = (ROOT / "unprivileged-gateway/ui/dist/assets").glob("*.js")
+    bundled = {name for names in re.findall(r"^/\*! (.+)$", bundle.read_text(), re.M) for name in names.split(", ")}
+    bill = json.loads(subprocess.check_output([sys.executable, ROOT / "scripts/sbom.py", "gateway"]))
+    components = {entry["bom-ref"]: entry for entry in bill["components"]}
+    listed = {ref: entry for ref, entry in components.items() if ref.startswith("pkg:npm/") and "hashes" in entry}
+    names = {entry["name"] for entry in listed.values()}
+    check(bundled and names == bundled, f"the SBOM lists the npm packages {names}, but the web UI has {bundled}")
+    used = {ref for node in bill["dependencies"] for ref in node["dependsOn"]}
+    check(used == set(components), f"the SBOM's components and dependencies differ in {used ^ set(components)}")
+
+
 def main():
     ok, text = run("python3", "packaging/units.py")
     check(ok, text)
     dockerfile()
+    sbom()
     with tempfile.TemporaryDirectory() as work:
         root = package(Path(work))
         units(root)
         settings(root, Path(work))
     for message in errors:
         print(f"error: {message}")
-    print(
-        f"errors in the .deb and the Dockerfile: {len(errors)}"
-        if errors
-        else "the .deb and the Dockerfile passed all checks"
-    )
+    subject = "the .deb, the SBOM and the Dockerfile"
+    print(f"errors in {subject}: {len(errors)}" if errors else f"{subject} passed all checks")
     sys.exit(bool(errors))
 
 

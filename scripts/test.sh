@@ -65,7 +65,7 @@ nix_files() {
     python3 nix/tests/run.py
 }
 
-# Checks the .deb of the binaries that were built above, and the Dockerfile without building it.
+# Checks the .deb of the binaries that were built above, the SBOM, and the Dockerfile without building it.
 packages() {
     python3 packaging/check.py "$BULKHEAD_BIN_DIR" &&
         echo "SKIP images: the Dockerfile was checked but not built; \`make images\` builds it in about 15 minutes"
