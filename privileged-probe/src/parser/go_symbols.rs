@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn compiled_neighbours_share_a_row_and_c_code_keeps_its_own() {
-        let functions = [("main.a", 0, FRAMED), ("main.b", 0, FRAMED), ("cgo_helper", 0, &[][..])];
-        let (before, after) = (row(0x800, Rsp, 3, 0), [row(0x1020, Rsp, 5, 0), row(0x1030, Gap, 0, 0)]);
-        let foreign = [before, row(TEXT, Gap, 0, 0), after[0], after[1]];
-        assert_eq!(rows(&functions, &foreign), [before, row(TEXT, Go, 2, 2), after[0], after[1]]);
+        let functions = [("cgo_helper", 0, &[][..]), ("main.a", 0, FRAMED), ("main.b", 0, FRAMED)];
+        let [first, helper, last] = [(0x800, 3), (TEXT, 4), (0x1030, 5)].map(|(pc, cfa)| row(pc, Rsp, cfa, 0));
+        let foreign = [first, helper, row(0x1010, Gap, 0, 0), last];
+        assert_eq!(rows(&functions, &foreign), [first, helper, row(0x1010, Go, 2, 2), last]);
     }
 }

@@ -57,4 +57,16 @@ mod tests {
         assert_eq!(fix("/root", true, "c0ffee"), "chmod o+x /root");
         assert_eq!(fix("/it's; $(id)\n.so", false, ""), "setfacl -m u:474:r '/it'\\''s; $(id)\u{fffd}.so'");
     }
+
+    #[test]
+    fn a_file_is_told_from_a_directory_and_the_logged_paths_are_bounded() {
+        let (mut paths, file) = (ClosedPaths::default(), Path::new("/home/app/lib.so"));
+        assert!(paths.report(Path::new("/home/app"), file, "").is_directory);
+        assert!(!paths.report(file, file, "").is_directory);
+        for number in 0..2 * LOGGED_MAX {
+            let long = format!("/{number}/{}", "ü".repeat(PATH_BYTES_MAX));
+            assert!(paths.report(Path::new(&long), file, "").path.len() <= PATH_BYTES_MAX);
+        }
+        assert_eq!(paths.logged.len(), LOGGED_MAX);
+    }
 }

@@ -100,12 +100,13 @@ mod tests {
         let (file, cells) = (tempfile::tempfile().unwrap(), SETS * WAYS * COPY_CELLS);
         file.set_len(cells as u64 * 8).unwrap();
         let copies = Cells::map(&file, cells).unwrap();
-        let key = |n: u64| n * SETS as u64;
-        let stored = || copies.chunks(COPY_CELLS).take(WAYS).map(|copy| copy[0].load(Relaxed)).collect::<Vec<_>>();
+        let (key, set) = (|n: u64| n * SETS as u64 + 1, &copies[WAYS * COPY_CELLS..]);
+        let stored = || set.chunks(COPY_CELLS).take(WAYS).map(|copy| copy[0].load(Relaxed)).collect::<Vec<_>>();
         [1, 2, 2, 3, 4].into_iter().for_each(|n| store(&copies, key(n), &[7; 8]));
         assert_eq!(stored(), [1, 2, 3, 4].map(key));
+        assert_eq!(set[2].load(Relaxed).to_ne_bytes(), [7; 8]);
         // The BPF program uses the first copy.
-        copies[1].store(u64::MAX, Relaxed);
+        set[1].store(u64::MAX, Relaxed);
         store(&copies, key(5), &[7; 8]);
         assert_eq!(stored(), [1, 5, 3, 4].map(key));
     }

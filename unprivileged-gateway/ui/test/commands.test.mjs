@@ -63,6 +63,10 @@ test('-C prints the neighbours of a match, and --details its stack trace', { ski
   assert.match(String(await lines('traces', FAILED, '--details')), /http.status_code: 502/);
 });
 
+test('a search that only excludes lists requests, and not every other span', { skip }, async () => {
+  assert.match((await lines('traces', '--grep=-import')).join('\n'), /^[^\n]* web: POST \/checkout$/);
+});
+
 test('a misspelt service and a missing flag of the probe are named', { skip }, async () => {
   assert.match((await incident.run('logs', '--service=paymnet')).err, /no service named `paymnet`.*`payment`/);
   assert.match((await incident.run('profile', '--off-cpu')).err, /--off-cpu-ms/);

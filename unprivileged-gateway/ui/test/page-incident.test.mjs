@@ -71,7 +71,8 @@ test('a pattern leads to its lines, which can be saved', { skip }, () =>
   visit('#/logs?view=patterns', async (page) => {
     await page.getByRole('link', { name: 'cache miss' }).click();
     await page.getByRole('button', { name: 'Remove pattern cache miss' }).waitFor();
-    assert.equal((await readFile(await download(page, 'Save text'), 'utf8')).match(/web: cache miss/g).length, 2500);
+    const saved = await readFile(await download(page, 'Save text'), 'utf8');
+    assert.deepEqual([saved.match(/web: cache miss/g).length, saved.match(/web: /g).length], [2500, 2500]);
   }),
 );
 

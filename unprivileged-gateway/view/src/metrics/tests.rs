@@ -306,6 +306,50 @@ fn quantiles_come_from_all_series_however_many_there_are() {
     assert_eq!((by_route.series.len(), by_route.cut, &*by_route.series[1].labels["quantile"]), (198, 102, "0.9"));
 }
 
+/// Returns the value of a sum at the first point from this second on.
+fn value_at(response: &RangeResponse, series: usize, second: i64) -> Option<f64> {
+    response.series[series].points.iter().find(|(at_ms, _)| *at_ms >= T0_MS + second * 1000).unwrap().1
+}
+
+#[test]
+fn a_gauge_ends_at_a_stale_marker_and_after_five_minutes_without_a_sample() {
+    let view = view();
+    for second in (0..=600).step_by(30) {
+        sample(&view, &[("worker", "steady")], second, 1.0);
+        sample(&view, &[("worker", "stale")], second, if second < 90 { 10.0 } else { f64::NAN });
+        if !(60..570).contains(&second) {
+            sample(&view, &[("worker", "paused")], second, 100.0);
+        }
+    }
+    let response = sum(&view, false, &[], &[]);
+    assert_eq!([60, 120, 400, 580].map(|second| value_at(&response, 0, second)), [111.0, 101.0, 1.0, 101.0].map(Some));
+}
+
+#[test]
+fn the_rate_of_a_short_first_interval_is_not_continued() {
+    let view = view();
+    for second in [0, 60, 120, 180] {
+        sample(&view, &[("worker", "steady")], second, second as f64);
+    }
+    sample(&view, &[("worker", "new")], 119, 0.0);
+    sample(&view, &[("worker", "new")], 120, 30.0);
+    assert_eq!(value_at(&sum(&view, true, &[], &[]), 0, 150), Some(2.0));
+}
+
+#[test]
+fn a_quantile_is_interpolated_limited_to_the_highest_bound_and_missing_without_requests() {
+    let view = view();
+    for second in [0, 60, 120] {
+        // Two libraries spell the same bounds differently.
+        for (bound, rate) in [("1", 10), ("1.0", 10), ("2", 20), ("2.0", 20), ("+Inf", 25), ("inf", 25)] {
+            sample(&view, &[("le", bound)], second, (rate * second.min(60)) as f64);
+        }
+    }
+    let response = sum(&view, true, &[], &[0.2, 0.5, 0.9]);
+    assert_eq!([0, 1, 2].map(|series| value_at(&response, series, 30)), [0.5, 1.25, 2.0].map(Some));
+    assert_eq!([0, 1, 2].map(|series| value_at(&response, series, 90)), [None; 3]);
+}
+
 #[test]
 fn extreme_timestamps_give_a_bounded_sum() {
     let view = view();

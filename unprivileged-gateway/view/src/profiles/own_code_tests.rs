@@ -3,7 +3,12 @@
 use super::*;
 use crate::View;
 use ipc::stacks::StringTable;
+use model::envelope::FrameKind;
 use model::pprof::{Limits, Location, ProfileHeader, Stack, Tables};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
+use prost::Message;
 use std::time::Duration;
 
 const T0_NS: u64 = 1_700_000_000_000_000_000;
@@ -72,6 +77,41 @@ fn a_profile_is_found_by_every_name_that_the_web_ui_shows() {
     };
     let names = ["ebpf/container/c0ffee", "container/c0ffee", "gunicorn", "shop.py", "celery", "ebpf"];
     assert_eq!(names.map(samples), [11, 11, 10, 10, 1, 0]);
+}
+
+/// Sends one span of each resource on a connection that these processes share. Returns the process of the first span,
+/// and whether its service has profiles.
+fn link_of_span(resources: &[&[(&str, &str)]], pids: &[u32]) -> (Option<Instance>, bool) {
+    let attribute = |(key, text): &(&str, &str)| {
+        let value = Some(AnyValue { value: Some(Value::StringValue((*text).into())) });
+        KeyValue { key: (*key).into(), value, ..KeyValue::default() }
+    };
+    let resource_spans = resources.iter().zip(1..).map(|(pairs, trace)| {
+        let spans = vec![Span { trace_id: vec![trace; 16], span_id: vec![1; 8], ..Span::default() }];
+        let resource = Some(Resource { attributes: pairs.iter().map(attribute).collect(), ..Resource::default() });
+        ResourceSpans { resource, scope_spans: vec![ScopeSpans { spans, ..Default::default() }], ..Default::default() }
+    });
+    let raw = TracesData { resource_spans: resource_spans.collect() }.encode_to_vec();
+    let (view, intake_meta) =
+        (view(), IntakeMetadata { received_at: T0_NS, connection: Some(1), ..Default::default() });
+    view.note_sender(FrameKind::OtlpTraces, &intake_meta, &raw);
+    view.traces(1, &intake_meta, &raw).unwrap();
+    for &pid in pids {
+        let process = ProcessSamples { pid, comm: "app".into(), script: "".into(), service: String::new(), samples: 1 };
+        view.buffers().profiles.senders.add_process(1, &process, T0_NS);
+    }
+    let span = view.trace(&"01".repeat(16)).unwrap().spans.remove(0);
+    (span.instance, span.has_profiles)
+}
+
+#[test]
+fn a_span_leads_to_the_only_process_of_its_connection_unless_that_is_a_relay() {
+    let [orders, billing] = [("service.name", "orders"), ("service.name", "billing")];
+    assert_eq!(link_of_span(&[&[orders], &[orders]], &[7]), (Some(Instance::Process { pid: 7 }), true));
+    assert_eq!(link_of_span(&[&[orders]], &[7, 8]), (None, true));
+    assert_eq!(link_of_span(&[&[orders], &[billing]], &[7]), (None, false));
+    assert_eq!(link_of_span(&[&[billing], &[orders]], &[7]), (None, false));
+    assert_eq!(link_of_span(&[&[orders, ("k8s.pod.name", "orders-0")]], &[7]), (None, false));
 }
 
 #[test]

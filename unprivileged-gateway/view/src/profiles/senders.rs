@@ -189,7 +189,8 @@ mod tests {
         (2..50_000).for_each(|connection| senders.add_services(connection, &["shop".into()].into(), connection));
         assert!(senders.links.len() <= LINKS_MAX);
         assert_eq!(senders.processes(), [(10, "orders")].into());
+        add(&mut senders, 60_000_000_000, "billing", 20, "java");
         senders.expire(60_000_000_000);
-        assert!(senders.links.is_empty());
+        assert_eq!((senders.links.len(), senders.processes()), (1, [(20, "billing")].into()));
     }
 }

@@ -52,12 +52,58 @@ fn an_error_has_its_pattern_among_any_number_of_other_lines() {
     assert_eq!((response.patterns.len(), response.other), (701, 2901));
 }
 
+/// Returns the patterns of one service's lines with their counts, the most frequent first.
+fn patterns_of<'a>(lines: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    let view = view();
+    add(&view, "orders", 9, lines.into_iter().map(str::to_owned));
+    let rows = view.patterns(&LogFilter::default()).patterns;
+    rows.iter().map(|row| format!("{}: {}", row.count, row.pattern)).collect()
+}
+
+#[test]
+fn similar_lines_are_merged_and_a_line_counts_for_the_most_specific_pattern() {
+    assert_eq!(patterns_of(["served cart for ann", "served cart for bob"]), ["2: served cart for <*>"]);
+    assert_eq!(patterns_of(["a b c d", "a 1 c d", "a b 1 2"]), ["2: a <*> c d", "1: a b <*> <*>"]);
+}
+
+#[test]
+fn lines_without_a_constant_word_take_one_place_among_the_patterns() {
+    assert_eq!(patterns_of(["card expired"].into_iter().chain(["7"; 300])), ["300: <*>", "1: card expired"]);
+}
+
+#[test]
+fn rare_errors_are_counted_exactly_while_the_other_lines_are_sampled() {
+    let view = view();
+    add(&view, "orders", 17, vec!["card expired".to_owned(); 7]);
+    add(&view, "orders", 9, vec!["served".to_owned(); 21_000]);
+    let response = view.patterns(&LogFilter::default());
+    assert_eq!((response.sampled, response.matched, response.patterns[1].count), (true, 21_007, 7));
+}
+
+#[test]
+fn the_lines_around_a_line_are_limited_in_number_and_size() {
+    let around = |lines: usize, bytes: usize| {
+        let view = view();
+        for (severity, count) in [(9, lines), (17, 1), (9, lines)] {
+            add(&view, "orders", severity, vec!["x".repeat(bytes); count]);
+        }
+        let error = query(&view, LogFilter { levels: vec!["error".into()], ..LogFilter::default() }).lines.remove(0);
+        let around = view.around(LineId::parse(&error.id).unwrap(), usize::MAX).unwrap();
+        (around.lines.len(), around.has_earlier, around.has_later)
+    };
+    assert_eq!([around(3, 1), around(600, 1)], [(7, false, false), (LINES_MAX + 1, true, true)]);
+    assert!(matches!(around(200, 30_000), (250..300, true, true)));
+}
+
 #[test]
 fn the_lines_around_a_line_are_those_of_its_own_stream() {
     let view = view();
     for number in 0..9 {
         add(&view, "orders", if number == 1 { 17 } else { 9 }, [format!("own {number}")]);
         add(&view, "front", 9, ["other".to_owned()]);
+        let replica = request(&[("service.name", "orders"), ("k8s.pod.name", "replica")], vec![record(T0, 9, "other")]);
+        let seq = view.buffers().logs.last_seq.unwrap() + 1;
+        view.logs(seq, &intake_meta(T0), &replica).unwrap();
     }
     let error = query(&view, LogFilter { levels: vec!["error".into()], ..LogFilter::default() }).lines.remove(0);
     let around = view.around(LineId::parse(&error.id).unwrap(), 2).unwrap();
@@ -88,6 +134,7 @@ fn a_minus_excludes_a_whole_trace_and_a_service_is_ranked_by_its_own_span() {
         view.list_traces(&query).traces.iter().map(|row| (row.duration_ms, row.service_ms)).collect()
     };
     assert_eq!(durations(TraceQuery { q: "-history".into(), ..TraceQuery::default() }), [(300.0, None)]);
+    assert_eq!(durations(TraceQuery { q: "history service=billing".into(), ..TraceQuery::default() }), []);
     let billing = TraceQuery { service: "billing".into(), ..TraceQuery::default() };
     assert_eq!(durations(billing.clone()), [(300.0, Some(290.0)), (579.0, Some(16.0))]);
     assert_eq!(durations(TraceQuery { min_ms: 100.0, ..billing }), [(300.0, Some(290.0))]);

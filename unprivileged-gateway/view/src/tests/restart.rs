@@ -26,7 +26,10 @@ fn config(directory: &std::path::Path) -> Config {
 async fn store_trace(store: &Store, age_s: u64, spans: Vec<Span>) {
     let status = Some(Status { code: 2, ..Status::default() });
     let spans: Vec<Span> = spans.into_iter().map(|span| Span { status: status.clone(), ..span }).collect();
-    let (items, intake_meta) = (spans.len() as u32, intake_meta(now_ns() - age_s * SECOND));
+    // The sender's address chooses the shard.
+    let intake_meta =
+        IntakeMetadata { peer: format!("10.0.0.{}", age_s / 10), ..intake_meta(now_ns() - age_s * SECOND) };
+    let items = spans.len() as u32;
     let resource = Some(Resource { attributes: attributes(&[("service.name", "orders")]), ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
@@ -48,6 +51,10 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
     store_trace(&before, 600, vec![request(1, "too old")]).await;
     store_trace(&before, 120, vec![request(2, "before")]).await;
     store_trace(&before, 20, vec![request(3, "before"), call]).await;
+    let is_in_window = |shard: &store::SignalLog| {
+        reader::first_since(&shard.log, now_ns() - 300 * SECOND) < shard.log.stats().synced_seq
+    };
+    assert!(before.shards(Signal::Traces).iter().all(is_in_window), "each shard should have a recent trace");
     before.close();
     drop(before);
 
