@@ -14,6 +14,7 @@ mod explore;
 mod fleet;
 mod health;
 mod history;
+mod nodes;
 mod preview;
 mod query_string;
 pub mod reloads;

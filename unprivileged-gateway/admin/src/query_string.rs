@@ -38,6 +38,20 @@ impl Query {
         }
     }
 
+    /// Returns the query with `value` for `key`, or without `key` if the value is empty.
+    pub(super) fn with(mut self, key: &str, value: &str) -> Query {
+        self.0.retain(|(name, _)| name != key);
+        if !value.is_empty() {
+            // The pair comes first, so that the receiver's limit on pairs cannot remove it.
+            self.0.insert(0, (key.to_owned(), value.to_owned()));
+        }
+        self
+    }
+
+    pub(super) fn encode(&self) -> String {
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.0).finish()
+    }
+
     /// Returns all pairs whose key starts with `prefix`, with the prefix removed.
     pub(super) fn prefixed(&self, prefix: &str) -> Vec<(String, String)> {
         let strip = |(key, value): &(String, String)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone()));

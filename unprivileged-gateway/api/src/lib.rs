@@ -34,6 +34,7 @@ mod openapi;
 mod probe;
 mod profiles;
 mod quarantine;
+mod search;
 mod services;
 mod status;
 mod targets;
@@ -41,8 +42,8 @@ mod traces;
 mod wal;
 
 pub use {
-    cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, services::*, status::*,
-    targets::*, traces::*, wal::*,
+    cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, search::*, services::*,
+    status::*, targets::*, traces::*, wal::*,
 };
 
 deserializable!(

@@ -19,7 +19,7 @@ serializable!(
         pub overview: Vec<TraceSummary>,
     }
 
-    #[derive(PartialEq)]
+    #[derive(Default, PartialEq)]
     pub struct TraceSummary {
         pub trace_id: String,
         /// The service of the root span, or of the earliest span until the root arrives.

@@ -30,6 +30,13 @@ const PROFILE_FILTER: &[Parameter] = &[
     ("pod", "string", "A pod as `NAMESPACE/POD`."),
     ("kind", "string", "`cpu` (the default) or `off_cpu`."),
 ];
+const SCOPE: Parameter =
+    ("scope", "string", "`cluster` (the default), `edges` for this node and its edges, or `node`.");
+const PLACE: &[Parameter] =
+    &[("namespace", "string", "A Kubernetes namespace."), ("pod", "string", "The name of a pod.")];
+const PAGING: &[Parameter] = &[("order", "string", "`newest` (the default) or `oldest`."), LIMIT, CURSOR, SCOPE];
+const WAIT: Parameter =
+    ("wait_ms", "integer", "The time after which the newest part of the range is returned. The default is 20,000.");
 const TARGET: &[Parameter] =
     &[("scrapePool!", "string", "The target's job."), ("key!", "string", "The target's `key`.")];
 const DESTINATION: &[Parameter] =
@@ -60,6 +67,7 @@ pub(super) fn add_all(api: &mut Document) {
     gateway(api);
     cluster(api);
     queries(api);
+    searches(api);
     wal(api);
 }
 
@@ -242,10 +250,10 @@ fn queries(api: &mut Document) {
         .parameters(TIME_RANGE)
         .json::<ProcessesResponse>()
         .errors(&[NO_VIEW]);
-    profile(api.route("GET /api/v1/profile", "Merges the matching profiles in the local view."))
+    profile::<ProfileResponse>(api.route("GET /api/v1/profile", "Merges the matching profiles in the local view."))
         .parameters(&[("timeline", "string", "`1` adds the usage of the selected processes over time.")])
         .errors(&[(404, "No samples match, and the format is `folded` or `pprof`."), NO_VIEW]);
-    profile(api.route("GET /api/v1/stored/profile", "Merges the matching profiles in the WAL."))
+    profile::<ProfileResponse>(api.route("GET /api/v1/stored/profile", "Merges the matching profiles in the WAL."))
         .errors(&[(404, "The gateway stores no profiles, or no samples match and the format is not `json`.")]);
     api.route("GET /api/v1/stored/logs", "Searches the log lines in the WAL.")
         .parameters(&[("context", "string", "`1` adds the other lines of the services, marked with `is_context`.")])
@@ -262,7 +270,41 @@ fn queries(api: &mut Document) {
         .errors(&[NOT_STORED]);
 }
 
-fn profile(operation: Operation<'_>) -> Operation<'_> {
+fn searches(api: &mut Document) {
+    api.route("GET /api/v1/search/logs", "Searches the log lines in the WALs of all nodes.")
+        .parameters(LOG_FILTER)
+        .parameters(PLACE)
+        .parameters(TIME_RANGE)
+        .parameters(PAGING)
+        .json::<SearchPage<LogLine>>();
+    api.route("GET /api/v1/search/spans", "Searches the spans in the WALs of all nodes, or returns those of a trace.")
+        .parameters(TRACE_FILTER)
+        .parameters(&[TRACE_ID])
+        .parameters(PLACE)
+        .parameters(TIME_RANGE)
+        .parameters(PAGING)
+        .json::<SearchPage<Span>>();
+    api.route(
+        "GET /api/v1/search/traces",
+        "Lists the traces of the matching spans. Two pages may list the same trace.",
+    )
+    .parameters(TRACE_FILTER)
+    .parameters(PLACE)
+    .parameters(TIME_RANGE)
+    .parameters(PAGING)
+    .json::<SearchPage<TraceSummary>>();
+    api.route("GET /api/v1/search/processes", "Lists the processes of all nodes by CPU time.")
+        .parameters(PROFILE_FILTER)
+        .parameters(TIME_RANGE)
+        .parameters(&[WAIT, SCOPE])
+        .json::<ProcessesSearch>();
+    profile::<ProfileSearch>(api.route("GET /api/v1/search/profile", "Merges the matching profiles of all nodes."))
+        .parameters(&[("timeline", "string", "`1` adds the usage of the selected processes in the time range.")])
+        .parameters(&[WAIT, SCOPE])
+        .errors(&[(404, "No samples match, and the format is `folded` or `pprof`.")]);
+}
+
+fn profile<T: JsonSchema>(operation: Operation<'_>) -> Operation<'_> {
     operation
         .parameters(PROFILE_FILTER)
         .parameters(TIME_RANGE)
@@ -271,7 +313,7 @@ fn profile(operation: Operation<'_>) -> Operation<'_> {
             ("lines", "string", "`1` keeps calls from different source lines separate."),
         ])
         .parameters(&[("condensed", "string", "`1` counts the frames of an interpreter as their caller's own time.")])
-        .json::<ProfileResponse>()
+        .json::<T>()
         .content::<String>(200, "text/plain")
         .content::<String>(200, "application/octet-stream")
 }

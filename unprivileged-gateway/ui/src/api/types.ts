@@ -748,6 +748,32 @@ export interface LogLinePage {
   /** The number of records that were deleted during the query, or are damaged. */
   unreadable: number;
 }
+/** One page of a search of the WALs. It may have no records although the search continues. */
+export interface LogLineSearchPage {
+  /** The `cursor` of the next page. Any member accepts it. */
+  next: string;
+  /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
+  records: LogLine[];
+  searched: Searched;
+}
+/** How far a search has come, and which nodes took part. */
+export interface Searched {
+  /** Whether a part of the time range has not been searched yet. */
+  has_more: boolean;
+  /** The nodes that were asked, beginning with the one that responds. */
+  nodes: NodeAnswer[];
+  /** While `has_more` is true, the time up to which the search has come. */
+  reached_ms: number;
+  /** The number of damaged records in the searched part. */
+  unreadable: number;
+}
+export interface NodeAnswer {
+  /** Why the node's records are missing from the result, or null if it has answered. */
+  error: string | null;
+  /** The time at which the node's oldest record of the signal arrived, or null if it has none. */
+  held_since_ms: number | null;
+  name: string;
+}
 export interface LogPattern {
   count: number;
   /** An opaque value for the parameter `pattern`, which selects the lines that are counted here. */
@@ -1008,6 +1034,10 @@ export interface ProcessesResponse {
   timeline: CpuTimeline;
   total_samples: number;
 }
+export interface ProcessesSearch {
+  processes: ProcessesResponse;
+  searched: Searched;
+}
 /** One flame graph. */
 export interface ProfileResponse {
   covers: CoveredRange;
@@ -1032,6 +1062,10 @@ export interface ProfileResponse {
   timeline?: CpuTimeline | null;
   /** With `condensed=1`, the nodes of libraries that only pass their samples on to one callee. */
   trunk?: number[];
+}
+export interface ProfileSearch {
+  profile: ProfileResponse;
+  searched: Searched;
 }
 export interface PurgeResponse {
   destinations: PurgedItems[];
@@ -1393,6 +1427,14 @@ export interface SpanPage {
   /** The number of records that were deleted during the query, or are damaged. */
   unreadable: number;
 }
+/** One page of a search of the WALs. It may have no records although the search continues. */
+export interface SpanSearchPage {
+  /** The `cursor` of the next page. Any member accepts it. */
+  next: string;
+  /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
+  records: Span[];
+  searched: Searched;
+}
 export interface Target {
   discoveredLabels: { [k: string]: string };
   downSinceMs: number | null;
@@ -1461,6 +1503,14 @@ export interface TraceSummary {
   spans: number;
   start_ms: number;
   trace_id: string;
+}
+/** One page of a search of the WALs. It may have no records although the search continues. */
+export interface TraceSummarySearchPage {
+  /** The `cursor` of the next page. Any member accepts it. */
+  next: string;
+  /** The records in the requested order of their own times. A record that several nodes hold occurs once. */
+  records: TraceSummary[];
+  searched: Searched;
 }
 export interface TracesResponse {
   covers: CoveredRange;
