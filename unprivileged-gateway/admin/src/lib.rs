@@ -18,6 +18,7 @@ mod nodes;
 mod preview;
 mod query_string;
 pub mod reloads;
+mod search;
 mod serve;
 mod services;
 mod status;
@@ -56,6 +57,7 @@ use scrape::Targets;
 use telemetry::{StatusSnapshot, StatusSource, Telemetry, logging, unix_ms};
 use tokio_util::sync::CancellationToken;
 use view::View;
+use view::disk::Searcher;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -114,6 +116,7 @@ struct App {
     searches: Semaphore,
     /// WAL searches have their own limit, so that a long query does not block the web UI.
     wal_searches: Arc<Semaphore>,
+    searcher: Searcher,
     streams: Arc<Semaphore>,
     /// The latest status as JSON. It is empty until the first tick.
     latest_status: watch::Sender<Arc<str>>,
@@ -135,6 +138,7 @@ impl Admin {
             history: History::default(),
             searches: Semaphore::new(SEARCHES_MAX),
             wal_searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
+            searcher: Searcher::default(),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             latest_status: watch::channel("".into()).0,
             ended: CancellationToken::new(),
@@ -148,11 +152,13 @@ impl Admin {
         self.app.authorizer.store(Arc::new(authorizer(&self.app.parts, http)));
     }
 
-    /// Serves `listener` and samples the history until `shutdown`. Open requests then get one second to finish.
+    /// Serves `listener` until `shutdown`, and meanwhile samples the history and keeps the search index. Open requests
+    /// then get one second to finish.
     pub async fn serve(self, listener: TcpListener, tls: Option<Arc<tls::Server>>, shutdown: impl Future<Output = ()>) {
-        // Dropping the set on return aborts the tick task.
+        // Dropping the set on return aborts the tasks.
         let mut ticks = JoinSet::new();
         ticks.spawn(tick(self.app.clone()));
+        ticks.spawn(search::keep_index(self.app.clone()));
         serve::serve(self, listener, tls, shutdown).await;
     }
 }
@@ -190,6 +196,12 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/stored/logs", get(stored::logs)),
         ("/api/v1/stored/spans", get(stored::spans)),
         ("/api/v1/stored/profile", get(stored::profile)),
+        ("/api/v1/search/logs", get(search::logs)),
+        ("/api/v1/search/spans", get(search::spans)),
+        ("/api/v1/search/traces", get(search::traces)),
+        ("/api/v1/search/processes", get(search::processes)),
+        ("/api/v1/search/profile", get(search::profile)),
+        (search::PART_PATH, get(search::part)),
         ("/api/v1/config/diff", post(preview::diff)),
         ("/api/v1/config/sample", post(preview::sample)),
         ("/api/v1/targets/relabeling", get(targets::relabeling)),

@@ -19,7 +19,7 @@ deserializable!(
     /// A log line with the labels and structured metadata that it would have in Loki.
     #[derive(PartialEq)]
     pub struct LogLine {
-        /// An opaque ID that sorts in order of arrival.
+        /// An opaque ID that sorts in order of arrival, or by time in the result of a search of all nodes.
         pub id: String,
         pub ts_ns: String,
         /// One of `trace`, `debug`, `info`, `warn`, `error`, `critical`, `fatal` and `unknown`.

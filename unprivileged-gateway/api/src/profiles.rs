@@ -32,7 +32,9 @@ serializable!(
         /// The number of omitted processes.
         pub cut: usize,
     }
+);
 
+deserializable!(
     #[derive(PartialEq)]
     pub struct ProcessSamples {
         pub pid: u32,
@@ -42,9 +44,7 @@ serializable!(
         pub service: String,
         pub samples: u64,
     }
-);
 
-deserializable!(
     /// The CPU cores that the selected processes used over time, or the average number of their sleeping threads.
     #[derive(PartialEq)]
     pub struct CpuTimeline {

@@ -22,6 +22,8 @@ deserializable!(
         pub reached_ms: u64,
         /// The number of damaged records in the searched part.
         pub unreadable: u64,
+        /// The time before which some node has deleted records. It is set if the requested range begins earlier.
+        pub deleted_before_ms: Option<u64>,
         /// The nodes that were asked, beginning with the one that responds.
         pub nodes: Vec<NodeAnswer>,
     }
@@ -47,3 +49,15 @@ serializable!(
         pub searched: Searched,
     }
 );
+
+impl Searched {
+    /// Names the nodes that did not answer for another page, since the sum of both pages lacks their records.
+    pub fn add_failures(&mut self, other: &Searched) {
+        for failed in other.nodes.iter().filter(|node| node.error.is_some()) {
+            match self.nodes.iter_mut().find(|node| node.name == failed.name) {
+                Some(node) => node.error.clone_from(&failed.error),
+                None => self.nodes.push(failed.clone()),
+            }
+        }
+    }
+}

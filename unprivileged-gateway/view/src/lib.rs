@@ -2,8 +2,9 @@
 //!
 //! The [`reader`] feeds frames to the [`View`], which decodes them in parts. After each part it evicts the oldest
 //! records beyond `max` bytes or the `window`. No signal is evicted below a quarter of the space. Allocator overhead is
-//! estimated. [`stored`] runs the same queries on the WAL.
+//! estimated. [`disk`] runs the same queries on the WAL, and [`stored`] follows the WAL in order of arrival.
 
+pub mod disk;
 mod figures_reader;
 mod log_line;
 mod logs;
@@ -340,6 +341,11 @@ impl View {
         let lines = chunks.iter().flat_map(|chunk| chunk.lines.iter());
         let logs = lines.filter(|line| line.trace_id == id).count() as u64;
         detail.map(|detail| TraceResponse { logs, ..detail })
+    }
+
+    /// Returns a span with the process that has sent it, if that is known.
+    fn link_span(&self, span: &span::HeldSpan) -> api::Span {
+        self.buffers().profiles.senders.span_linker()(span)
     }
 
     /// Adds one frame of OTLP metrics like [`View::logs`], and returns its number of samples.

@@ -12,7 +12,7 @@ use model::envelope::IntakeMetadata;
 use model::loki::{LabelTable, is_on_lines, severity_level};
 use model::otlp::RequestKind;
 use model::record;
-use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use std::collections::BTreeMap;
@@ -137,12 +137,11 @@ pub(super) fn decode(
             if records.peek().is_none() {
                 continue;
             }
-            let known = intake_meta.enrichment_of(i).filter(|(name, _)| is_on_lines(name, &intake_meta.promoted));
-            let group = group(&resource.attributes, &scope_logs.header()?, known, &intake_meta.labels);
+            let group = otlp_group(intake_meta, (i, &resource), &scope_logs.header()?);
             let group = Arc::new(group.with_instance(&intake_meta.peer));
             let mut bytes = 0;
             while let Some(record) = records.next() {
-                let line = line(&record?, intake_meta);
+                let line = line(&record?, intake_meta.received_at);
                 bytes += line_bytes(&line);
                 pending.push(line);
                 if pending.len() < CHUNK_LINES_MAX && bytes < CHUNK_BYTES_MAX && records.peek().is_some() {
@@ -203,7 +202,7 @@ pub(super) fn of_files(
     chunks
 }
 
-fn file_group(line: &record::Line<'_>, files: &FileLabels) -> Group {
+pub(super) fn file_group(line: &record::Line<'_>, files: &FileLabels) -> Group {
     let (labels, metadata) = files.of(&line.source, line.stream);
     let labels: BTreeMap<String, String> = labels.into_iter().map(|(n, v)| (n, cut(&v, VALUE_BYTES_MAX))).collect();
     let service =
@@ -216,7 +215,7 @@ pub(super) fn file_level(line: &record::Line<'_>) -> &'static str {
     line.level().unwrap_or(UNKNOWN)
 }
 
-fn file_line(line: &record::Line<'_>) -> Line {
+pub(super) fn file_line(line: &record::Line<'_>) -> Line {
     let level = file_level(line);
     // A line's own labels are kept with its metadata, so that the lines of a file still share one group.
     let own = line.metadata.iter().chain(line.labels.iter());
@@ -233,14 +232,15 @@ fn file_line(line: &record::Line<'_>) -> Line {
     }
 }
 
-fn group<'a>(
-    resource: &[KeyValue],
+/// Returns the group of a scope. `number` is the position of its resource in the request.
+pub(super) fn otlp_group(
+    intake_meta: &IntakeMetadata,
+    (number, resource): (usize, &Resource),
     scope: &InstrumentationScope,
-    known: impl Iterator<Item = (&'a str, &'a str)>,
-    named: &[(String, String)],
 ) -> Group {
-    let mut group = Group::default();
-    let table = LabelTable::of(named, |wanted| resource.iter().any(|attribute| attribute.key == wanted));
+    let (mut group, resource) = (Group::default(), &resource.attributes);
+    let known = intake_meta.enrichment_of(number).filter(|(name, _)| is_on_lines(name, &intake_meta.promoted));
+    let table = LabelTable::of(&intake_meta.labels, |wanted| resource.iter().any(|attribute| attribute.key == wanted));
     let mut put = |name: &str, value: String| {
         if name == "service.name" {
             group.service.clone_from(&value);
@@ -294,7 +294,7 @@ fn severity(record: &LogRecord, level: &str) -> Pairs {
     pairs
 }
 
-fn line(record: &LogRecord, intake_meta: &IntakeMetadata) -> Line {
+pub(super) fn line(record: &LogRecord, received_at: u64) -> Line {
     let level = severity_level(record.severity_number, record.severity_text.as_bytes());
     let mut metadata = Pairs::new();
     for attribute in &record.attributes {
@@ -306,7 +306,7 @@ fn line(record: &LogRecord, intake_meta: &IntakeMetadata) -> Line {
     metadata.extend(severity(record, level));
     let at = [record.time_unix_nano, record.observed_time_unix_nano].into_iter().find(|at| *at != 0);
     Line {
-        at: at.unwrap_or(intake_meta.received_at),
+        at: at.unwrap_or(received_at),
         level,
         line: String::from_utf8_lossy(&ansi::strip(text(record.body.as_ref(), LINE_BYTES_MAX).as_bytes())).into(),
         metadata: metadata.into(),

@@ -194,21 +194,24 @@ impl Searchable for (&Group, &Line) {
 }
 
 pub(super) fn shown(chunk: &Chunk, index: usize) -> Option<LogLine> {
-    let line = chunk.lines.get(index)?;
-    let mut metadata = chunk.group.metadata.clone();
+    Some(shown_line(&chunk.group, chunk.lines.get(index)?, id_of(chunk, index).to_text()))
+}
+
+pub(super) fn shown_line(group: &Group, line: &Line, id: String) -> LogLine {
+    let mut metadata = group.metadata.clone();
     metadata.extend(line.metadata.iter().cloned());
-    Some(LogLine {
-        id: id_of(chunk, index).to_text(),
+    LogLine {
+        id,
         ts_ns: line.at.to_string(),
         level: line.level.to_string(),
-        service: chunk.group.service.clone(),
+        service: group.service.clone(),
         line: line.line.to_string(),
-        labels: chunk.group.labels.clone(),
+        labels: group.labels.clone(),
         metadata,
         trace_id: line.trace_hex(),
         span_id: line.span_hex(),
         is_context: false,
-    })
+    }
 }
 
 fn id_of(chunk: &Chunk, index: usize) -> LineId {

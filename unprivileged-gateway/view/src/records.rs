@@ -56,7 +56,7 @@ macro_rules! attributed {
 }
 attributed!(Resource, InstrumentationScope, LogRecord, Span);
 
-/// An encoded request, or one of its `ResourceLogs`, `ScopeLogs`, `ResourceSpans` or `ScopeSpans`.
+/// An encoded request, or one of its resources, scopes or records.
 #[derive(Clone, Copy)]
 pub(super) struct Encoded<'a> {
     bytes: &'a [u8],
@@ -64,6 +64,18 @@ pub(super) struct Encoded<'a> {
 }
 
 impl<'a> Encoded<'a> {
+    pub(super) fn new(bytes: &'a [u8], shape: Shape) -> Self {
+        Encoded { bytes, shape }
+    }
+
+    pub(super) fn bytes(self) -> &'a [u8] {
+        self.bytes
+    }
+
+    pub(super) fn shape(self) -> Shape {
+        self.shape
+    }
+
     /// Iterates over the resources of a request.
     pub(super) fn resources(kind: RequestKind, bytes: &'a [u8]) -> impl Iterator<Item = Result<Self, WireError>> {
         Encoded { bytes, shape: Shape::of(kind) }.children(HEADER)
@@ -74,9 +86,14 @@ impl<'a> Encoded<'a> {
         self.children(ITEMS)
     }
 
+    /// Iterates over the parts of the description of a resource or scope. There is usually one.
+    pub(super) fn encoded_header(self) -> impl Iterator<Item = Result<&'a [u8], WireError>> + Clone {
+        occurrences(self.bytes, HEADER)
+    }
+
     /// Decodes the description of a resource or scope.
     pub(super) fn header<M: Attributed>(self) -> Result<M, DecodeError> {
-        let parts = occurrences(self.bytes, HEADER);
+        let parts = self.encoded_header();
         let (count, last) =
             parts.clone().try_fold((0, &[][..]), |(count, _), part| part.map(|part| (count + 1, part)))?;
         if count <= 1 && SHARED_LIMIT.admits(last) {
@@ -87,13 +104,19 @@ impl<'a> Encoded<'a> {
 
     /// Iterates over the decoded records of a scope.
     pub(super) fn records<M: Attributed>(self) -> impl Iterator<Item = Result<M, DecodeError>> {
-        self.children(ITEMS).map(|record| {
-            let Encoded { bytes, shape } = record?;
-            if RECORD_LIMIT.admits(bytes) {
-                return Ok(M::decode(bytes)?);
-            }
-            decode_pruned(shape, std::iter::once(bytes), RECORD_LIMIT)
-        })
+        self.encoded_records().map(|record| record?.record())
+    }
+
+    pub(super) fn encoded_records(self) -> impl Iterator<Item = Result<Self, WireError>> {
+        self.children(ITEMS)
+    }
+
+    /// Decodes a record.
+    pub(super) fn record<M: Attributed>(self) -> Result<M, DecodeError> {
+        if RECORD_LIMIT.admits(self.bytes) {
+            return Ok(M::decode(self.bytes)?);
+        }
+        decode_pruned(self.shape, std::iter::once(self.bytes), RECORD_LIMIT)
     }
 
     fn children(self, number: u32) -> impl Iterator<Item = Result<Self, WireError>> {

@@ -30,6 +30,8 @@ struct Term {
     is_negated: bool,
     is_literal: bool,
     may_be_id: bool,
+    /// Whether a record that matches has the term in its encoded bytes.
+    is_stored: bool,
     /// This is `None` if the term is too long to compile, and so longer than any stored text.
     pattern: Option<Regex>,
 }
@@ -62,9 +64,14 @@ impl Search {
         self.0.iter().all(|term| term.is_in(record) != term.is_negated)
     }
 
+    /// Returns the terms that [`Search::may_be_in`] looks for.
+    pub(super) fn stored_terms(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|term| term.is_stored).map(|term| term.text.as_str())
+    }
+
     /// Whether a record within these encoded bytes can match, which avoids decoding most of them.
     pub(super) fn may_be_in(&self, encoded: &[u8]) -> bool {
-        let is_missing = |term: &Term| term.is_stored_as_written() && !term.is_match(encoded);
+        let is_missing = |term: &Term| term.is_stored && !term.is_match(encoded);
         // A colour code may split a word. Its first bytes also occur in ids, so the final `m` is required.
         let has_colour = || {
             memchr::memmem::find_iter(encoded, b"\x1b[")
@@ -82,17 +89,26 @@ impl Term {
     fn new(word: &str, is_alone: bool) -> Term {
         let negated = word.strip_prefix('-').filter(|rest| !rest.is_empty());
         let word = negated.unwrap_or(word);
-        let compile =
-            |pattern: &str| RegexBuilder::new(pattern).case_insensitive(true).size_limit(REGEX_BYTES_MAX).build().ok();
-        let expression = word.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')).and_then(compile);
+        let compile = |pattern: &str, is_unicode| {
+            RegexBuilder::new(pattern)
+                .case_insensitive(true)
+                .unicode(is_unicode)
+                .size_limit(REGEX_BYTES_MAX)
+                .build()
+                .ok()
+        };
+        let expression = word.strip_prefix('/').and_then(|rest| compile(rest.strip_suffix('/')?, true));
         let text = unquoted(word).to_owned();
-        Term {
+        let term = Term {
             is_negated: negated.is_some(),
             is_literal: expression.is_none(),
             may_be_id: (is_alone || text.len() >= ID_DIGITS_MIN) && text.bytes().all(|byte| byte.is_ascii_hexdigit()),
-            pattern: expression.or_else(|| compile(&regex::escape(&text))),
+            is_stored: false,
+            // An ASCII term matches only ASCII, and not the Kelvin sign for `k`, because the index holds only ASCII.
+            pattern: expression.or_else(|| compile(&regex::escape(&text), !text.is_ascii())),
             text,
-        }
+        };
+        Term { is_stored: term.is_stored_as_written(), ..term }
     }
 
     fn is_match(&self, text: &[u8]) -> bool {
@@ -109,10 +125,12 @@ impl Term {
 
     /// Numbers, ids, constants and the punctuation of nested values become text only when a record is decoded.
     fn is_stored_as_written(&self) -> bool {
+        // A number has at most two minus signs, so a UUID is not one.
+        let is_no_number = self.text.matches('-').count() > 2;
         self.is_literal
             && !self.is_negated
             && self.text.chars().all(|c| c.is_alphanumeric() || " _-./".contains(c))
-            && self.text.chars().any(|c| c.is_alphabetic() && !c.is_ascii_hexdigit())
+            && (is_no_number || self.text.chars().any(|c| c.is_alphabetic() && !c.is_ascii_hexdigit()))
             && !self.is_match(b"true false null NaN -Infinity")
     }
 }

@@ -12,7 +12,7 @@ use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object};
 use api::{Instance, SpanEvent};
 use model::envelope::IntakeMetadata;
 use model::otlp::RequestKind;
-use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{Span, span};
 use serde_json::Value;
@@ -154,10 +154,10 @@ pub(super) fn decode(
     for (i, resource_spans) in Encoded::resources(RequestKind::Traces, bytes).enumerate() {
         let resource_spans = resource_spans?;
         let resource: Resource = resource_spans.header()?;
-        let origin = Arc::new(origin(&resource.attributes, intake_meta.enrichment_of(i), intake_meta));
+        let origin = Arc::new(origin(intake_meta, (i, &resource)));
         for scope_spans in resource_spans.scopes() {
             let scope_spans = scope_spans?;
-            let scope: Arc<str> = cut(&scope_spans.header::<InstrumentationScope>()?.name, VALUE_BYTES_MAX).into();
+            let scope = scope_name(scope_spans)?;
             for span in scope_spans.records::<Span>() {
                 let Some(span) = held_span(&span?, &scope, &origin) else { continue };
                 (batch_bytes, count) = (batch_bytes + shown_bytes(&span), count + 1);
@@ -175,12 +175,13 @@ pub(super) fn decode(
     Ok(count)
 }
 
-fn origin<'a>(
-    attributes: &[KeyValue],
-    known: impl Iterator<Item = (&'a str, &'a str)>,
-    meta: &IntakeMetadata,
-) -> Origin {
-    let sent = object(attributes, 0);
+pub(super) fn scope_name(scope: Encoded<'_>) -> Result<Arc<str>, DecodeError> {
+    Ok(cut(&scope.header::<InstrumentationScope>()?.name, VALUE_BYTES_MAX).into())
+}
+
+/// `number` is the position of the resource in its request.
+pub(super) fn origin(meta: &IntakeMetadata, (number, resource): (usize, &Resource)) -> Origin {
+    let (sent, known) = (object(&resource.attributes, 0), meta.enrichment_of(number));
     // Enrichment never overwrites the sender's attributes.
     let mut all: serde_json::Map<String, Value> =
         known.map(|(name, value)| (name.to_owned(), Value::from(cut(value, VALUE_BYTES_MAX)))).collect();
@@ -193,7 +194,7 @@ fn origin<'a>(
     Origin { service, instance, connection: meta.connection, resource: raw(all).into() }
 }
 
-fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<Origin>) -> Option<HeldSpan> {
+pub(super) fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<Origin>) -> Option<HeldSpan> {
     let trace_id: [u8; 16] = span.trace_id.as_slice().try_into().ok().filter(|id| *id != [0; 16])?;
     let id = |bytes: &[u8]| {
         if bytes.iter().all(|byte| *byte == 0) { "".into() } else { hex(&bytes[..bytes.len().min(8)]).into() }

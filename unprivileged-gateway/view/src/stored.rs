@@ -1,6 +1,6 @@
-//! Paginated queries over the whole WAL.
+//! Paginated queries of this node's WAL in order of arrival, by which a client can follow new records.
 //!
-//! There is no index: the start is found by binary search, and a frame is decoded only if its bytes can match. A query
+//! Unlike [`crate::disk`], they use no index: the start is found by binary search, and a frame is decoded only if its bytes can match. A query
 //! keeps one batch and one page in memory. It never holds back deletion, and counts the records that are deleted or
 //! damaged. Limitation: only frames received from [`EARLY_MS`] before the requested range to [`LATE_MS`] after it are
 //! searched.
@@ -210,8 +210,7 @@ pub fn lines(
     Ok(page.finish())
 }
 
-/// Returns one page of the spans of `trace_id`. Without an id, it returns the spans that match the search or have
-/// failed, or the requests if the query has no other filter than excluded terms.
+/// Returns one page of the spans of `trace_id`. Without an id, it returns those that the query lists.
 pub fn spans(
     shards: &[Log],
     query: &TraceQuery,
@@ -219,21 +218,14 @@ pub fn spans(
     cursor: Option<Cursor>,
 ) -> Result<StoredPage<api::Span>, ReadError> {
     let (search, id) = (Search::new(&query.q), text_search::trace_id(trace_id));
-    let is_listed = |span: &span::HeldSpan| {
-        let is_first = if query.service.is_empty() { span.parent_id.is_empty() } else { span.is_request() };
-        (if query.failed { span.status == "error" } else { is_first || search.has_wanted_term() })
-            && (query.service.is_empty() || *query.service == *span.origin.service)
-            && query.overlaps(span.start, span.end)
-            && (span.end - span.start) as f64 >= query.min_ms * 1e6
-            && search.matches(span)
-    };
     Page::read(shards, (query.from_ms, query.to_ms), cursor, |frame, page| {
         let decoded = frame_codec::open(frame)?;
         if decoded.kind == FrameKind::OtlpTraces
             && id.is_none_or(|id| memchr::memmem::find(&decoded.raw, &id).is_some())
         {
-            let is_wanted =
-                |span: &&span::HeldSpan| if trace_id.is_empty() { is_listed(span) } else { id == Some(span.trace_id) };
+            let is_wanted = |span: &&span::HeldSpan| {
+                if trace_id.is_empty() { query.lists(span, &search) } else { id == Some(span.trace_id) }
+            };
             span::decode(&decoded.intake_meta, &decoded.raw, &mut |spans| {
                 for span in spans.iter().filter(is_wanted) {
                     page.offer(frame.seq, || span::shown_bytes(span), || Some(traces::shown(span)));

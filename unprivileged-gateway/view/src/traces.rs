@@ -17,7 +17,7 @@ pub const SPANS_MAX: usize = 10_000;
 /// The maximum size of one trace in a response; further spans are counted as evicted.
 const SHOWN_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of services listed per trace.
-const SERVICES_MAX: usize = 64;
+pub(super) const SERVICES_MAX: usize = 64;
 /// The maximum number of services listed in a response.
 const SERVICES_LISTED_MAX: usize = 1000;
 /// The overview has at most about this many columns of time, each of a whole number of [`COLUMN_MS`].
@@ -54,7 +54,18 @@ pub struct TraceQuery {
 }
 
 impl TraceQuery {
-    pub(super) fn overlaps(&self, start_ns: u64, end_ns: u64) -> bool {
+    /// Whether a search of the WAL lists a span. It lists the spans that match the terms or have failed, or else, if
+    /// the query has no other filter than excluded terms, the requests.
+    pub(super) fn lists(&self, span: &HeldSpan, search: &Search) -> bool {
+        let is_first = if self.service.is_empty() { span.parent_id.is_empty() } else { span.is_request() };
+        (if self.failed { span.status == "error" } else { is_first || search.has_wanted_term() })
+            && (self.service.is_empty() || *self.service == *span.origin.service)
+            && self.overlaps(span.start, span.end)
+            && (span.end - span.start) as f64 >= self.min_ms * 1e6
+            && search.matches(span)
+    }
+
+    fn overlaps(&self, start_ns: u64, end_ns: u64) -> bool {
         self.from_ms.is_none_or(|from| from <= end_ns / 1_000_000)
             && self.to_ms.is_none_or(|to| start_ns / 1_000_000 <= to)
     }

@@ -16,6 +16,7 @@
 //! | several WALs of one signal | `shard` ([`MergedReader`]) |
 //! | read-only inspection | [`inspect`] |
 //! | offset lookup | [`Index`] |
+//! | reading by offset, for a search | `segment_reader` ([`SegmentReader`]) |
 //! | transfer to another node | `hand_over` ([`HandOverReader`]), `relay` |
 #![forbid(unsafe_code)]
 
@@ -39,6 +40,7 @@ mod recover;
 mod relay;
 mod scan;
 mod segment;
+mod segment_reader;
 mod shard;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated_disk;
@@ -66,6 +68,7 @@ pub use reader::{Frame, ReadBatch, ReadError, Reader, SkipReason, Skipped};
 pub use record::{Codec, Epoch, PAYLOAD_BYTES_MAX};
 pub use recover::{Recovery, SeqRange, StateFound};
 pub use relay::StreamProgress;
+pub use segment_reader::{SegmentInfo, SegmentReader};
 pub use shard::{MergedItem, MergedReader, shard_name, split_shard_name};
 pub use space::{Level, Pressure, QUARANTINE, Space};
 pub use state::{Cursor, Destination, DestinationId, OnRemove, StartAt};

@@ -175,7 +175,8 @@ impl Log {
         }
     }
 
-    pub(crate) fn search_reader(&self, from: u64) -> Reader {
+    /// Returns a reader that counts no damage, for a caller that passes the same frames repeatedly.
+    pub fn search_reader(&self, from: u64) -> Reader {
         Reader { is_search: true, ..self.reader(from) }
     }
 }

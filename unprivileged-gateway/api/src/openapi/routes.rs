@@ -9,6 +9,7 @@ const TIME_RANGE: &[Parameter] =
 const SEARCH: Parameter = ("q", "string", "A search: words, \"a phrase\", -excluded, key=value or /regex/.");
 const LIMIT: Parameter = ("limit", "integer", "The maximum number of results.");
 const CURSOR: Parameter = ("cursor", "string", "The `next` of the previous page.");
+const CONTEXT: Parameter = ("context", "string", "`1` adds the other lines of the services, marked with `is_context`.");
 const TRACE_ID: Parameter = ("trace_id", "string", "A trace ID of 32 hexadecimal digits.");
 const LOG_FILTER: &[Parameter] = &[
     SEARCH,
@@ -256,7 +257,7 @@ fn queries(api: &mut Document) {
     profile::<ProfileResponse>(api.route("GET /api/v1/stored/profile", "Merges the matching profiles in the WAL."))
         .errors(&[(404, "The gateway stores no profiles, or no samples match and the format is not `json`.")]);
     api.route("GET /api/v1/stored/logs", "Searches the log lines in the WAL.")
-        .parameters(&[("context", "string", "`1` adds the other lines of the services, marked with `is_context`.")])
+        .parameters(&[CONTEXT])
         .parameters(LOG_FILTER)
         .parameters(TIME_RANGE)
         .parameters(&[CURSOR])
@@ -272,6 +273,7 @@ fn queries(api: &mut Document) {
 
 fn searches(api: &mut Document) {
     api.route("GET /api/v1/search/logs", "Searches the log lines in the WALs of all nodes.")
+        .parameters(&[CONTEXT])
         .parameters(LOG_FILTER)
         .parameters(PLACE)
         .parameters(TIME_RANGE)
@@ -293,6 +295,8 @@ fn searches(api: &mut Document) {
     .parameters(TIME_RANGE)
     .parameters(PAGING)
     .json::<SearchPage<TraceSummary>>();
+    api.route("GET /api/v1/search/part", "Internal: returns a node's part of a page to the node that merges it.")
+        .status(200, "The records with their keys.");
     api.route("GET /api/v1/search/processes", "Lists the processes of all nodes by CPU time.")
         .parameters(PROFILE_FILTER)
         .parameters(TIME_RANGE)

@@ -37,6 +37,9 @@ pub struct Selection {
     /// End of the time range: a duration before now or a timestamp.
     #[arg(long, value_name = "TIME", env = "BULKHEAD_UNTIL", hide_env_values = true, value_parser = unix_ms)]
     pub until: Option<u64>,
+    /// Search only this gateway, and not the other members, collectors and edges.
+    #[arg(long, env = "BULKHEAD_LOCAL", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub local: bool,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -46,7 +49,13 @@ pub struct Listing {
     /// Search expression: words in any order, "a phrase", -excluded, key=value or /regex/.
     #[arg(long, value_name = "SEARCH", env = "BULKHEAD_GREP", hide_env_values = true, allow_hyphen_values = true)]
     pub grep: Option<String>,
-    /// Keep printing new records as they arrive.
+    /// Show only the records of this Kubernetes namespace.
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_NAMESPACE", hide_env_values = true, conflicts_with = "follow")]
+    pub namespace: Option<String>,
+    /// Show only the records of this pod.
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_POD", hide_env_values = true, conflicts_with = "follow")]
+    pub pod: Option<String>,
+    /// Keep printing new records as they arrive at this gateway. Other nodes are not asked.
     #[arg(
         short,
         long,
@@ -93,7 +102,7 @@ pub struct LogsQuery {
         env = "BULKHEAD_PATTERNS",
         hide_env_values = true,
         value_parser = FalseyValueParser::new(),
-        conflicts_with = "follow"
+        conflicts_with_all = ["follow", "namespace", "pod"]
     )]
     pub patterns: bool,
 }
@@ -134,6 +143,9 @@ pub enum ProfileOrder {
 pub struct ProfileQuery {
     #[command(flatten)]
     pub selection: Selection,
+    /// Show only this pod.
+    #[arg(long, value_name = "NAMESPACE/NAME", env = "BULKHEAD_POD", hide_env_values = true)]
+    pub pod: Option<String>,
     /// Show only the process with this PID.
     #[arg(long, value_name = "N", env = "BULKHEAD_PID", hide_env_values = true)]
     pub pid: Option<u32>,

@@ -7,6 +7,7 @@ mod condense;
 mod export;
 mod queries;
 mod senders;
+pub(super) mod transfer;
 mod tree;
 
 use crate::log_line::ALLOCATION_BYTES;
@@ -62,7 +63,7 @@ pub struct ProfileQuery {
 }
 
 /// The labels that identify a profile's source.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 struct ProfileLabels {
     service: Arc<str>,
     container: Arc<str>,
@@ -71,6 +72,12 @@ struct ProfileLabels {
 }
 
 impl ProfileLabels {
+    /// Returns the service that is known for the pod, or else for the process.
+    fn service_of(&self, pid: u32, services: &BTreeMap<Instance, String>) -> Option<String> {
+        let pod = Instance::Pod { namespace: self.namespace.to_string(), pod: self.pod.to_string() };
+        services.get(&pod).or(services.get(&Instance::Process { pid })).cloned()
+    }
+
     fn runs(&self, instance: &Instance, process: u32) -> bool {
         match instance {
             Instance::Pod { namespace, pod } => (&**namespace, &**pod) == (&*self.namespace, &*self.pod),
@@ -143,6 +150,16 @@ impl Window {
 
     pub(super) fn samples(&self) -> u64 {
         self.samples
+    }
+
+    /// Returns the namespace and the name of the pod.
+    pub(super) fn pod(&self) -> (&str, &str) {
+        (&self.labels.namespace, &self.labels.pod)
+    }
+
+    /// Returns the start and the end in Unix nanoseconds.
+    pub(super) fn times(&self) -> (u64, u64) {
+        (self.from_ns, self.to_ns)
     }
 
     /// Returns the processes that a query selects, whatever its time range is.
@@ -259,7 +276,7 @@ fn processes(
     struct Sum {
         samples: u64,
         ns: u64,
-        processes: BTreeMap<(u32, Arc<str>), (u64, Arc<str>)>,
+        processes: BTreeMap<(u32, Arc<str>), ProcessSamples>,
     }
     let mut sums: BTreeMap<&ProfileLabels, Sum> = BTreeMap::new();
     for window in windows {
@@ -267,20 +284,20 @@ fn processes(
         sum.samples = sum.samples.saturating_add(window.samples);
         sum.ns = sum.ns.saturating_add(window.samples.saturating_mul(window.period_ns));
         for process in &window.processes {
-            let (count, script) = sum.processes.entry((process.pid, process.comm.clone())).or_default();
-            *count = count.saturating_add(process.samples);
-            if script.is_empty() {
-                *script = process.script.clone();
+            let row = sum.processes.entry((process.pid, process.comm.clone()));
+            let row = row.or_insert_with(|| ProcessSamples { samples: 0, ..process.clone() });
+            row.samples = row.samples.saturating_add(process.samples);
+            if row.script.is_empty() {
+                row.script = process.script.clone();
             }
         }
     }
     let group = |(labels, sum): (&ProfileLabels, Sum)| {
-        let pod = Instance::Pod { namespace: labels.namespace.to_string(), pod: labels.pod.to_string() };
-        let service =
-            |pid| services.get(&pod).or(services.get(&Instance::Process { pid })).cloned().unwrap_or_default();
-        let row =
-            |((pid, comm), (samples, script))| ProcessSamples { pid, comm, script, service: service(pid), samples };
-        let mut processes: Vec<ProcessSamples> = sum.processes.into_iter().map(row).collect();
+        let named = |row: ProcessSamples| ProcessSamples {
+            service: labels.service_of(row.pid, services).unwrap_or(row.service),
+            ..row
+        };
+        let mut processes: Vec<ProcessSamples> = sum.processes.into_values().map(named).collect();
         processes.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
         let cut = processes.len().saturating_sub(PROCESSES_MAX);
         processes.truncate(PROCESSES_MAX);
@@ -364,7 +381,9 @@ impl MergedProfile {
         if header.period_ns == 0 {
             (header.time_ns, header.period_ns, header.off_cpu) = (window.from_ns, window.period_ns, window.off_cpu);
         }
-        header.duration_ns = header.duration_ns.max(window.to_ns.saturating_sub(header.time_ns));
+        let end_ns = window.to_ns.max(header.time_ns.saturating_add(header.duration_ns));
+        header.time_ns = header.time_ns.min(window.from_ns);
+        header.duration_ns = end_ns - header.time_ns;
         let steps = self.tree.steps(&profile, query.with_lines);
         self.is_condensed = query.is_condensed;
         let condenser = query.is_condensed.then(|| Condenser::new(&profile, window.off_cpu));

@@ -19,7 +19,7 @@ impl View {
 
     /// Returns each pod or process with its service. A process that has both sent its PID and been matched by its
     /// connection occurs twice.
-    fn instances(&self) -> Vec<(Instance, String)> {
+    pub(crate) fn instances(&self) -> Vec<(Instance, String)> {
         let buffers = self.buffers();
         let matched = buffers.profiles.senders.processes().into_iter();
         let named = buffers.services.instances().map(|(instance, name)| (instance.clone(), name));

@@ -197,3 +197,30 @@ fn processes_do_not_multiply_the_long_name_of_their_script() {
     assert_eq!(window.processes.len(), 1_000);
     assert!(window.bytes < 3 * profile.len(), "{} bytes for {}", window.bytes, profile.len());
 }
+
+#[tokio::test]
+async fn a_search_sums_the_windows_of_all_nodes_once() {
+    use crate::disk::{Order, ProfileSum, Records};
+    use crate::tests::disk_nodes::{Frame, Node, all_pages, first_page};
+    let nodes = [Node::retaining(), Node::retaining()];
+    for (at_s, holders) in [(T0_S, &nodes[..]), (T0_S + 15, &nodes[1..]), (T0_S + 600, &nodes[..1])] {
+        let raw = record(at_s, &[(7, 10, UnwindEnd::Complete, &[1, 0]), (8, 3, UnwindEnd::Complete, &[0])]);
+        let frame =
+            Frame { kind: model::envelope::FrameKind::Pprof, intake_meta: intake_meta(at_s, "shop"), raw, items: 1 };
+        holders.iter().for_each(|node| node.store(&frame));
+    }
+    let range = (Some((T0_S + 10) * 1000), Some((T0_S + 60) * 1000));
+    let query = ProfileQuery { service: "app".into(), from_ms: range.0, to_ms: range.1, ..ProfileQuery::default() };
+    let search = Records::Windows { query: query.clone(), with_stacks: true };
+    let (windows, _) = all_pages(&nodes, first_page(search, Order::Newest, 1)).await;
+    let sum = || {
+        let mut sum = ProfileSum::new(&query);
+        windows.iter().for_each(|window| sum.add(window, true));
+        sum
+    };
+    assert_eq!(sum().profile().folded().unwrap(), b"main;work 20\n");
+    let header = sum().profile().header;
+    assert_eq!((header.time_ns, header.duration_ns), (T0_S * SECOND_NS, 30 * SECOND_NS));
+    let processes = sum().processes();
+    assert_eq!((processes.total_samples, &*processes.groups[0].comm, processes.timeline.cores.len()), (20, "app", 2));
+}

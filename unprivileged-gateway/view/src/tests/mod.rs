@@ -1,3 +1,6 @@
+mod disk;
+pub(crate) mod disk_nodes;
+mod disk_property;
 mod incident;
 mod limits;
 mod restart;

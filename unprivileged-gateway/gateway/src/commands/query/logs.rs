@@ -1,7 +1,8 @@
 //! `gateway logs`: prints stored log lines, or counts them by pattern.
 
 use super::context::Context;
-use super::{Failure, TIMEOUT, detail, each_page, nanoseconds, parameter, parameters, time};
+use super::pages::each_page;
+use super::{Failure, TIMEOUT, detail, nanoseconds, parameter, parameters, time};
 use crate::cli::Format;
 use crate::cli::query::{LEVELS, LogsQuery};
 use crate::commands::client::{Client, WithJson};

@@ -5,19 +5,19 @@
 
 mod context;
 mod logs;
+mod pages;
 mod profile;
 mod services;
 mod services_page;
 mod traces;
 
 use crate::cli::Exit;
-use crate::cli::query::{Listing, Query, Selection};
-use crate::commands::client::{Client, ClientError, WithJson, encode};
-use crate::commands::text::{counted, printable};
-use api::{StoredPage, UsageResponse};
+use crate::cli::query::{Query, Selection};
+use crate::commands::client::{Client, ClientError, encode};
+use crate::commands::text::printable;
+use api::UsageResponse;
 use config::Config;
 use model::visible::Escaping;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::io::{self, Write};
 use std::time::Duration;
@@ -25,8 +25,6 @@ use std::time::Duration;
 /// The timeout is long because a profile that covers days is computed in one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 const DEFAULT_SINCE_MS: u64 = 15 * 60_000;
-/// `--follow` polls with a cursor, because the event stream skips lines for a slow reader.
-const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
@@ -75,50 +73,13 @@ fn parameter(value: &Option<impl ToString>) -> String {
 fn parameters(selection: &Selection, trace: &Option<String>) -> String {
     let since = selection.since.or(trace.is_none().then(|| telemetry::unix_ms() - DEFAULT_SINCE_MS));
     format!(
-        "service={}&from_ms={}&to_ms={}&trace_id={}",
+        "service={}&from_ms={}&to_ms={}&trace_id={}&scope={}",
         parameter(&selection.service),
         parameter(&since),
         parameter(&selection.until),
-        parameter(trace)
+        parameter(trace),
+        if selection.local { "node" } else { "cluster" }
     )
-}
-
-/// Calls `on_page` with the records of each page. It returns whether any of them match.
-fn each_page<T: DeserializeOwned + Default>(
-    client: &Client,
-    path: &str,
-    listing: &Listing,
-    err: &mut dyn Write,
-    mut on_page: impl FnMut(&[WithJson<T>]) -> Result<bool, Failure>,
-) -> Result<(), Failure> {
-    let (mut cursor, mut has_any) = (String::new(), false);
-    loop {
-        let path = format!("stored/{path}&q={}&cursor={cursor}", parameter(&listing.grep));
-        let page: StoredPage<WithJson<T>> = client.get(&path, TIMEOUT)?;
-        if let Some(ms) = page.held_since_ms {
-            writeln!(
-                err,
-                "note: no records before {} are stored; raise storage.retain to keep delivered records longer",
-                time(ms)
-            )?;
-        }
-        if page.unreadable > 0 {
-            let records = counted(page.unreadable, "record");
-            writeln!(err, "warning: skipped {records} that became unreadable through deletion or damage")?;
-        }
-        has_any |= on_page(&page.records)?;
-        cursor = encode(&page.next);
-        match (page.has_more, listing.follow) {
-            (true, _) => {}
-            (false, true) => std::thread::sleep(FOLLOW_INTERVAL),
-            (false, false) if has_any => return Ok(()),
-            (false, false) => {
-                let unknown = listing.selection.service.as_ref().and_then(|name| unknown_service(client, name));
-                let help = unknown.unwrap_or_else(|| "use `--since all` to search all stored records".into());
-                return Err(Failure::Other(format!("no records match; {help}")));
-            }
-        }
-    }
 }
 
 /// Returns an explanation if the gateway has not received any record of a service.

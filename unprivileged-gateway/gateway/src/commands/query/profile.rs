@@ -1,15 +1,21 @@
 //! `gateway profile`: prints or saves a profile from the stored samples.
 
-use super::{Failure, TIMEOUT, duration, parameter, parameters, unknown_service};
+use super::pages::{Warnings, has_no_search};
+use super::{Failure, TIMEOUT, duration, parameter, parameters, time, unknown_service};
 use crate::cli::query::{ProfileFormat, ProfileOrder, ProfileQuery};
 use crate::commands::client::{Client, ClientError};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, printable, table};
-use api::{ProfileResponse, ServicesResponse};
+use api::{ProfileResponse, Searched, ServicesResponse};
+use bytes::Bytes;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
 
+/// The gateway returns what it has shortly before the request would time out.
+const WAIT: Duration = TIMEOUT.saturating_sub(Duration::from_secs(30));
 const ROWS: usize = 30;
 const TEXT_CHARACTERS: usize = 80;
 const NO_PROCESS: &str = "no process of this service is known. The probe must run on the sender's machine, and the \
@@ -33,14 +39,18 @@ pub(super) fn show(
         ProfileFormat::Pprof => "pprof",
     };
     let (kind, lines) = (if query.off_cpu { "off_cpu" } else { "cpu" }, u8::from(query.lines));
-    let path = format!(
-        "/api/v1/stored/profile?{}&pid={}&kind={kind}&lines={lines}&format={encoding}&condensed={}",
+    let selection = format!(
+        "{}&pod={}&pid={}&kind={kind}",
         parameters(&query.selection, &None),
-        parameter(&query.pid),
-        u8::from(format == ProfileFormat::Text && !query.all_frames)
+        parameter(&query.pod),
+        parameter(&query.pid)
     );
-    let mut bytes = match client.fetch(http::Method::GET, &path, String::new(), TIMEOUT) {
-        Err(ClientError::Refused { message, .. }) if message == view::ExportError::Empty.to_string() => {
+    let condensed = u8::from(format == ProfileFormat::Text && !query.all_frames);
+    let form = format!("lines={lines}&format={encoding}&condensed={condensed}");
+    let mut bytes = match fetch(client, (&selection, &form), encoding == "json", err) {
+        Err(Failure::Client(ClientError::Refused { message, .. }))
+            if message == view::ExportError::Empty.to_string() =>
+        {
             return Err(no_samples(client, query));
         }
         fetched => fetched?,
@@ -59,6 +69,38 @@ pub(super) fn show(
         }
         None => Ok(out.write_all(&bytes)?),
     }
+}
+
+/// A response of a search, with its profile as the gateway has written it.
+#[derive(serde::Deserialize)]
+struct Found {
+    profile: Option<Box<RawValue>>,
+    searched: Searched,
+}
+
+/// Returns the profile in the requested form, and warns of what it lacks.
+fn fetch(
+    client: &Client,
+    (selection, form): (&str, &str),
+    is_json: bool,
+    err: &mut dyn Write,
+) -> Result<Bytes, Failure> {
+    let get = |route: &str, wait: Duration| {
+        let path = format!("/api/v1/{route}?{selection}&{form}&wait_ms={}", wait.as_millis());
+        client.fetch(http::Method::GET, &path, String::new(), TIMEOUT)
+    };
+    // Only JSON can name the nodes that did not answer, so the other formats need a request for them.
+    let first = if is_json { get("search/profile", WAIT) } else { get("search/processes", Duration::ZERO) };
+    let Found { profile, searched } = match first {
+        Err(error) if has_no_search(&error) => return Ok(get("stored/profile", WAIT)?),
+        first => client.parse(&first?)?,
+    };
+    Warnings::default().print(&searched, err)?;
+    let Some(profile) = profile else { return Ok(get("search/profile", WAIT)?) };
+    if searched.has_more {
+        writeln!(err, "warning: the profile begins at {}, because the range is too long", time(searched.reached_ms))?;
+    }
+    Ok(profile.get().to_owned().into())
 }
 
 /// Returns the probe's state, or null. It only explains a result, so a failure is ignored.

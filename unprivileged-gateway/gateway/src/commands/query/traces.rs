@@ -1,6 +1,7 @@
 //! `gateway traces`: a list of spans, or one trace as a tree.
 
-use super::{Failure, detail, duration, each_page, nanoseconds, parameter, parameters, time};
+use super::pages::each_page;
+use super::{Failure, detail, duration, nanoseconds, parameter, parameters, time};
 use crate::cli::Format;
 use crate::cli::query::TracesQuery;
 use crate::commands::client::{Client, WithJson};

@@ -1,0 +1,261 @@
+//! Keeps the index of every segment: its table in memory, and its filters in a file.
+//!
+//! Only segments that stay on the disk get filters, so a gateway that deletes what it has delivered spends nothing on
+//! them. A search makes the tables that are missing, and reads every block of a segment without filters.
+
+use super::file::{self, Filters};
+use super::filter::{Blocks, FilterWriter, Wanted};
+use super::table::{self, Table};
+use super::walk::Walker;
+use super::worker::{Stopped, Turn};
+use config::Config;
+use model::chunk::FileLabels;
+use model::signal::Signal;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+use store::Store;
+use wal::{Log, SegmentInfo};
+
+/// The directory of the files, next to those of the WALs.
+const DIRECTORY: &str = "search";
+/// Increase this number when a change of the code gives a record another time, key or word.
+const VERSION: u32 = 1;
+/// A smaller segment is read in less time than its filters would be.
+const FILTERED_BYTES_MIN: u64 = 64 << 10;
+/// A WAL that retains nothing is indexed only where it has been waiting for delivery for this long.
+const BACKLOG_NS: u64 = 60_000_000_000;
+/// A WAL keeps this many segments although they have been delivered.
+const ALWAYS_KEPT: usize = 2;
+
+/// The WALs that can be searched.
+#[derive(Clone)]
+pub struct Storage {
+    pub(crate) directory: PathBuf,
+    pub(crate) logs: Vec<(Signal, Log)>,
+    pub(crate) labels: Arc<FileLabels>,
+}
+
+impl Storage {
+    pub fn of(store: &Store, config: &Config) -> Storage {
+        let shards = store.logs().filter(|shard| shard.signal != Signal::Metrics);
+        Storage {
+            directory: store.directory().path().join(DIRECTORY),
+            logs: shards.map(|shard| (shard.signal, shard.log.clone())).collect(),
+            labels: store::reader::file_lines::labels(config),
+        }
+    }
+
+    /// Hashes what the indexes depend on, other than their segments. The labels of a file source name its service.
+    fn stamp(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(format!("{VERSION} {} {:?}", env!("CARGO_PKG_VERSION"), self.labels).as_bytes())
+    }
+}
+
+/// The index of one segment.
+pub(super) struct Entry {
+    pub(super) table: Table,
+    /// The filters, with the stamp of the storage for which they were made.
+    filters: Option<(Filters, u64)>,
+    /// Whether the filters could not be written. That is not tried again, since it would fail on a full disk each time.
+    is_unwritable: bool,
+}
+
+/// A segment with its index.
+pub(super) struct Indexed {
+    pub(super) log: Log,
+    pub(super) segment: SegmentInfo,
+    /// This is `None` if the segment cannot be opened.
+    pub(super) entry: Option<Arc<Entry>>,
+    stamp: u64,
+}
+
+/// The entries by the name of their file.
+#[derive(Default)]
+pub(super) struct Catalog(Mutex<BTreeMap<String, Arc<Entry>>>);
+
+fn file_name(log: &Log, segment: &SegmentInfo) -> String {
+    format!("{}-{:016x}.index", log.name(), segment.number)
+}
+
+impl Entry {
+    fn has_filters(&self, stamp: u64) -> bool {
+        self.filters.as_ref().is_some_and(|(_, made_for)| *made_for == stamp)
+    }
+}
+
+impl Catalog {
+    /// Returns the segments of a signal with their indexes, or `None` if tables are still missing at `deadline`.
+    pub(super) fn segments(
+        &self,
+        storage: &Storage,
+        signal: Signal,
+        deadline: Instant,
+        turn: &mut Turn<'_>,
+    ) -> Result<Option<Vec<Indexed>>, Stopped> {
+        let (mut all, mut maker) = (Vec::new(), Maker::new(storage));
+        for (_, log) in storage.logs.iter().filter(|(of, _)| *of == signal) {
+            let mut before = None;
+            for segment in log.segments() {
+                let name = file_name(log, &segment);
+                let known = self.0.lock().get(&name).cloned();
+                let entry = match known {
+                    Some(entry) if entry.table.end() >= segment.offsets.end => Some(entry),
+                    // The newest segment always has more to read, so it must not be a reason to return nothing.
+                    _ if segment.sealed_at.is_some() && maker.has_worked && Instant::now() > deadline => {
+                        return Ok(None);
+                    }
+                    known => match maker.table((log, &segment), known, before.as_deref(), turn)? {
+                        Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                        made => made.ok().map(|entry| self.insert(name, entry, maker.stamp)),
+                    },
+                };
+                before.clone_from(&entry);
+                all.push(Indexed { log: log.clone(), segment, entry, stamp: maker.stamp });
+            }
+        }
+        Ok(Some(all))
+    }
+
+    /// Keeps the entry, unless another thread has made one with filters meanwhile.
+    fn insert(&self, name: String, entry: Entry, stamp: u64) -> Arc<Entry> {
+        let mut entries = self.0.lock();
+        match entries.get(&name) {
+            Some(known) if known.has_filters(stamp) && !entry.has_filters(stamp) => known.clone(),
+            _ => entries.entry(name).insert_entry(Arc::new(entry)).get().clone(),
+        }
+    }
+
+    /// Returns the blocks of a segment that may have a match. Damaged filters are removed, to be made again.
+    pub(super) fn blocks(&self, indexed: &Indexed, wanted: &Wanted) -> Option<Blocks> {
+        let entry =
+            indexed.entry.as_ref().filter(|entry| entry.has_filters(indexed.stamp) && !wanted.is_everything())?;
+        let (filters, _) = entry.filters.as_ref()?;
+        filters.blocks(wanted).or_else(|| {
+            let entry = Entry { table: entry.table.clone(), filters: None, is_unwritable: false };
+            self.0.lock().insert(file_name(&indexed.log, &indexed.segment), Arc::new(entry));
+            if std::fs::remove_file(&filters.path).is_ok() {
+                tracing::warn!(path = %filters.path.display(), "a search index is damaged and will be rebuilt");
+            }
+            None
+        })
+    }
+
+    /// Makes the filters that are missing, and removes the indexes of deleted segments. `now` is in Unix nanoseconds.
+    pub(super) fn update(&self, storage: &Storage, now: u64, turn: &mut Turn<'_>) -> Result<(), Stopped> {
+        let logs: Vec<_> = storage.logs.iter().map(|(_, log)| (log, log.segments())).collect();
+        let names = logs.iter().flat_map(|(log, segments)| segments.iter().map(|segment| file_name(log, segment)));
+        self.keep_only(storage, &names.collect());
+        let mut maker = Maker::new(storage);
+        for (log, segments) in &logs {
+            let old = |segment: &&SegmentInfo| segment.sealed_at.is_some_and(|at| at.saturating_add(BACKLOG_NS) < now);
+            let staying = match log.retains() {
+                true => segments.iter().take_while(|segment| segment.sealed_at.is_some()).count(),
+                false => segments.iter().rev().skip(ALWAYS_KEPT).rev().take_while(old).count(),
+            };
+            let mut before = None;
+            for segment in &segments[..staying] {
+                let name = file_name(log, segment);
+                let known = self.0.lock().get(&name).cloned().filter(|entry| entry.table.end() == segment.offsets.end);
+                let is_small = segment.offsets.end.saturating_sub(segment.offsets.start) < FILTERED_BYTES_MIN;
+                let made = match known {
+                    Some(entry) if is_small || entry.is_unwritable || entry.has_filters(maker.stamp) => {
+                        before = Some(entry);
+                        continue;
+                    }
+                    _ if is_small => maker.table((log, segment), None, before.as_deref(), turn)?,
+                    _ => maker.filters((log, segment), before.as_deref(), turn)?,
+                };
+                before = made.ok().map(|entry| self.insert(name, entry, maker.stamp));
+            }
+        }
+        Ok(())
+    }
+
+    fn keep_only(&self, storage: &Storage, names: &BTreeSet<String>) {
+        self.0.lock().retain(|name, _| names.contains(name));
+        for file in std::fs::read_dir(&storage.directory).into_iter().flatten().flatten() {
+            if file.file_name().to_str().is_some_and(|name| name.ends_with(".index") && !names.contains(name)) {
+                // A file that cannot be removed is tried again with the next update.
+                let _ = std::fs::remove_file(file.path());
+            }
+        }
+    }
+}
+
+/// Reads or makes the entries of segments. It is given the segments of a WAL in their order.
+struct Maker<'a> {
+    storage: &'a Storage,
+    stamp: u64,
+    /// The walker, and the name of the WAL that it has last read.
+    walker: (Walker, String),
+    has_worked: bool,
+}
+
+type Made = Result<io::Result<Entry>, Stopped>;
+
+impl Maker<'_> {
+    fn new(storage: &Storage) -> Maker<'_> {
+        let walker = (Walker::new(storage.labels.clone()), String::new());
+        Maker { storage, stamp: storage.stamp(), walker, has_worked: false }
+    }
+
+    fn walker(&mut self, log: &Log) -> &mut Walker {
+        if self.walker.1 != log.name() {
+            self.walker = (Walker::new(self.storage.labels.clone()), log.name().to_owned());
+        }
+        &mut self.walker.0
+    }
+
+    /// Returns the path of a segment's file, and the stamp that ties the file to the segment.
+    fn file(&self, (log, segment): (&Log, &SegmentInfo)) -> (PathBuf, u64) {
+        let identity = format!("{:?}", (segment.nonce, &segment.offsets, &segment.seqs));
+        let stamp = xxhash_rust::xxh3::xxh3_64_with_seed(identity.as_bytes(), self.stamp);
+        (self.storage.directory.join(file_name(log, segment)), stamp)
+    }
+
+    fn read(&mut self, at: (&Log, &SegmentInfo)) -> Option<Entry> {
+        self.has_worked = true;
+        let (path, stamp) = self.file(at);
+        let (table, filters) = file::read(&path, stamp)?;
+        Some(Entry { table, filters: Some((filters, self.stamp)), is_unwritable: false })
+    }
+
+    /// Returns an entry that has at least a complete table.
+    fn table(
+        &mut self,
+        at: (&Log, &SegmentInfo),
+        known: Option<Arc<Entry>>,
+        before: Option<&Entry>,
+        turn: &mut Turn<'_>,
+    ) -> Made {
+        if let Some(entry) = self.read(at) {
+            return Ok(Ok(entry));
+        }
+        let begun =
+            known.map_or_else(|| Table::begin(at.1, before.map(|entry| &entry.table)), |known| known.table.clone());
+        let table = table::extend(begun, at, self.walker(at.0), None, turn)?;
+        Ok(table.map(|table| Entry { table, filters: None, is_unwritable: false }))
+    }
+
+    fn filters(&mut self, at: (&Log, &SegmentInfo), before: Option<&Entry>, turn: &mut Turn<'_>) -> Made {
+        if let Some(entry) = self.read(at) {
+            return Ok(Ok(entry));
+        }
+        let (begun, (path, stamp)) = (Table::begin(at.1, before.map(|entry| &entry.table)), self.file(at));
+        let mut writer = FilterWriter::new(table::block_bytes(at.1));
+        Ok(table::extend(begun, at, self.walker(at.0), Some(&mut writer), turn)?.map(|table| {
+            // If the directory is still missing, writing the file fails and reports it.
+            let _ = std::fs::DirBuilder::new().mode(0o700).create(&self.storage.directory);
+            let filters = file::write(&path, stamp, &table, &writer).inspect_err(|error| {
+                tracing::warn!(path = %path.display(), %error, "failed to write a search index; searches are slower");
+                let _ = std::fs::remove_file(&path);
+            });
+            Entry { table, is_unwritable: filters.is_err(), filters: filters.ok().map(|filters| (filters, self.stamp)) }
+        }))
+    }
+}

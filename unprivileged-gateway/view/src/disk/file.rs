@@ -1,0 +1,104 @@
+//! The file that holds the index of one sealed segment: a header with its table, then the pages of its filters.
+//!
+//! The header and each page have a checksum, and that of a page also covers the header. So a file needs no sync: one
+//! that is torn, damaged or stale is recognised and built again. The layout may change with any release.
+
+use super::filter::{Blocks, FilterWriter, Layout, PAGE_ROWS, Wanted};
+use super::table::Table;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+const HEADER_BYTES_MAX: usize = 64 << 10;
+/// The length of the header and its checksum.
+const PREFIX_BYTES: usize = 16;
+const CHECKSUM_BYTES: usize = 8;
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    layout: Layout,
+    table: Table,
+}
+
+/// The filters of a segment, which stay in their file.
+#[derive(Clone, Debug)]
+pub(super) struct Filters {
+    pub(super) path: PathBuf,
+    layout: Layout,
+    /// The number of bytes in a row.
+    width: usize,
+    pages_at: u64,
+    header_checksum: u64,
+}
+
+impl Filters {
+    fn new(path: &Path, header: &Header, encoded: &[u8], stamp: u64) -> Filters {
+        Filters {
+            path: path.to_owned(),
+            layout: header.layout,
+            width: header.table.blocks.len().div_ceil(8).clamp(1, size_of::<Blocks>()),
+            pages_at: (PREFIX_BYTES + encoded.len()) as u64,
+            header_checksum: xxh3_64_with_seed(encoded, stamp),
+        }
+    }
+
+    fn page_checksum(&self, number: usize, rows: &[u8]) -> [u8; CHECKSUM_BYTES] {
+        xxh3_64_with_seed(rows, self.header_checksum ^ number as u64).to_le_bytes()
+    }
+
+    /// Returns the blocks that may have a match, or `None` if the file is missing or damaged.
+    pub(super) fn blocks(&self, wanted: &Wanted) -> Option<Blocks> {
+        let file = File::open(&self.path).ok()?;
+        let (mut page, mut held) = (vec![0; PAGE_ROWS * self.width + CHECKSUM_BYTES], None);
+        wanted.blocks(self.layout, |row| {
+            let number = row / PAGE_ROWS;
+            if held.replace(number) != Some(number) {
+                let at = self.pages_at + (number * page.len()) as u64;
+                file.read_exact_at(&mut page, at).ok()?;
+                let (rows, checksum) = page.split_last_chunk()?;
+                (self.page_checksum(number, rows) == *checksum).then_some(())?;
+            }
+            let mut blocks = [0; size_of::<Blocks>()];
+            blocks[..self.width].copy_from_slice(&page[row % PAGE_ROWS * self.width..][..self.width]);
+            Some(Blocks::from_le_bytes(blocks))
+        })
+    }
+}
+
+/// Writes an index. `stamp` is a hash of everything that the index depends on.
+pub(super) fn write(path: &Path, stamp: u64, table: &Table, writer: &FilterWriter) -> io::Result<Filters> {
+    let header = Header { layout: writer.layout, table: table.clone() };
+    let encoded = rmp_serde::to_vec(&header).map_err(io::Error::other)?;
+    let filters = Filters::new(path, &header, &encoded, stamp);
+    let mut file = BufWriter::with_capacity(64 << 10, File::create(path)?);
+    file.write_all(&[(encoded.len() as u64).to_le_bytes(), filters.header_checksum.to_le_bytes()].concat())?;
+    file.write_all(&encoded)?;
+    let mut page = Vec::new();
+    for (number, rows) in writer.rows.chunks(PAGE_ROWS).enumerate() {
+        page.clear();
+        for row in rows {
+            // Appending all bytes and removing the unused ones is faster than a copy of variable length.
+            page.extend(row.to_le_bytes());
+            page.truncate(page.len() + filters.width - size_of::<Blocks>());
+        }
+        file.write_all(&page)?;
+        file.write_all(&filters.page_checksum(number, &page))?;
+    }
+    file.flush().map(|()| filters)
+}
+
+/// Reads the header of an index. Returns `None` if it is missing or damaged, or was written with another `stamp`.
+pub(super) fn read(path: &Path, stamp: u64) -> Option<(Table, Filters)> {
+    let (file, mut prefix) = (File::open(path).ok()?, [[0; 8]; 2]);
+    file.read_exact_at(prefix.as_flattened_mut(), 0).ok()?;
+    let [length, checksum] = prefix.map(u64::from_le_bytes);
+    let mut encoded = vec![0; usize::try_from(length).ok().filter(|length| *length <= HEADER_BYTES_MAX)?];
+    file.read_exact_at(&mut encoded, PREFIX_BYTES as u64).ok()?;
+    (xxh3_64_with_seed(&encoded, stamp) == checksum).then_some(())?;
+    let header: Header = rmp_serde::from_slice(&encoded).ok()?;
+    let filters = Filters::new(path, &header, &encoded, stamp);
+    Some((header.table, filters))
+}

@@ -1,0 +1,221 @@
+//! One page of a search as a node has found it, and how the parts of several nodes become one.
+//!
+//! Every record has a key that begins with its time, and that does not depend on the node that holds it. A part has all
+//! matches from the cursor up to its `next` key. Merging keeps that true, so it can be done in any order and at every
+//! level of a tree of nodes, and a cursor is only a key: no node remembers a search.
+//!
+//! Records with the same time and content are shown as often as the node with the most copies has them. Limitation: if
+//! one timestamp has more records than fit into a page, a request that was retried to another node may be shown twice.
+
+use api::{NodeAnswer, SearchPage, Searched};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::collections::{BTreeMap, HashMap};
+
+/// The maximum number of records in a page.
+pub const PAGE_RECORDS_MAX: usize = 5_000;
+/// A page ends before the record that would make it larger, unless that is its first.
+const PAGE_BYTES_MAX: usize = 2 << 20;
+/// However many nodes have matches, each may return this many records and bytes.
+const SHARE_MIN: (usize, usize) = (100, 128 << 10);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Order {
+    #[default]
+    Newest,
+    Oldest,
+}
+
+impl Order {
+    /// Converts a time or a position to a number that ascends in this order, or back.
+    pub(super) fn rank(self, value: u64) -> u64 {
+        if self == Order::Newest { !value } else { value }
+    }
+}
+
+/// The ranks of a record's time, receive time, position in its request, and hash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Key(pub(super) [u64; 4]);
+
+impl Key {
+    /// Returns the key that precedes all records of a time.
+    pub(super) fn first_of(time: u64) -> Key {
+        Key([time, 0, 0, 0])
+    }
+
+    pub(super) fn time(self) -> u64 {
+        self.0[0]
+    }
+
+    /// Returns what the copies of a record have in common.
+    fn content(self) -> (u64, u64) {
+        (self.0[0], self.0[3])
+    }
+}
+
+/// Where a search continues.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cursor {
+    pub(super) from: Key,
+    /// The number of nodes that had matches for the previous page. They share the next one.
+    holders: u64,
+}
+
+impl std::fmt::Display for Cursor {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.from.0.iter().try_for_each(|number| write!(out, "{number:x}."))?;
+        write!(out, "{:x}", self.holders)
+    }
+}
+
+impl std::str::FromStr for Cursor {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Cursor, ()> {
+        match text.splitn(5, '.').map(|number| u64::from_str_radix(number, 16)).collect::<Vec<_>>()[..] {
+            [Ok(time), Ok(received), Ok(index), Ok(hash), Ok(holders)] => {
+                Ok(Cursor { from: Key([time, received, index, hash]), holders })
+            }
+            _ => Err(()),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Paging {
+    pub order: Order,
+    pub cursor: Cursor,
+    /// The maximum number of records, from 1 to [`PAGE_RECORDS_MAX`].
+    pub limit: usize,
+}
+
+impl Paging {
+    fn page_size(&self) -> (usize, usize) {
+        (self.limit.clamp(1, PAGE_RECORDS_MAX), PAGE_BYTES_MAX)
+    }
+
+    /// Returns the records and bytes that one node collects. If each collected a page, most would be sent in vain.
+    pub(super) fn node_size(&self) -> (usize, usize) {
+        let share = |whole: usize, min| (2 * whole as u64 / self.cursor.holders.max(2)).max(min as u64) as usize;
+        let (records, bytes) = self.page_size();
+        (share(records, SHARE_MIN.0).min(records), share(bytes, SHARE_MIN.1))
+    }
+}
+
+/// The matches of one or more nodes from the cursor on.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Part {
+    #[serde(with = "as_list")]
+    records: BTreeMap<Key, Box<RawValue>>,
+    /// The first key that has not been searched, or `None` if the search is complete.
+    next: Option<Key>,
+    /// The numbers of unreadable records, each with the rank of a time near them.
+    pub(super) unreadable: Vec<(u64, u64)>,
+    /// The number of nodes that have found records.
+    holders: u64,
+    /// The time before which a node has deleted records, in Unix milliseconds.
+    pub(super) deleted_before_ms: Option<u64>,
+    pub nodes: Vec<NodeAnswer>,
+    #[serde(skip)]
+    bytes: usize,
+}
+
+/// JSON has no maps with lists as keys.
+mod as_list {
+    use super::{BTreeMap, Deserialize, Key, RawValue};
+
+    type Records = BTreeMap<Key, Box<RawValue>>;
+
+    pub(super) fn serialize<S: serde::Serializer>(records: &Records, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(records)
+    }
+
+    pub(super) fn deserialize<'a, D: serde::Deserializer<'a>>(deserializer: D) -> Result<Records, D::Error> {
+        Ok(Vec::deserialize(deserializer)?.into_iter().collect())
+    }
+}
+
+impl Part {
+    /// Returns the part of a node that has not answered.
+    pub fn missing(name: String, error: String) -> Part {
+        Part { nodes: vec![NodeAnswer { name, held_since_ms: None, error: Some(error) }], ..Part::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Whether a record with this key would be in the part.
+    pub(super) fn admits(&self, key: Key) -> bool {
+        self.next.is_none_or(|next| key < next)
+    }
+
+    /// Adds a record, and removes the last ones if the part is then larger than `size`.
+    pub(super) fn add(&mut self, key: Key, record: Box<RawValue>, (records, bytes): (usize, usize)) {
+        if !self.admits(key) {
+            return;
+        }
+        self.holders = self.holders.max(1);
+        self.bytes += record.get().len();
+        self.bytes -= self.records.insert(key, record).map_or(0, |copy| copy.get().len());
+        while self.records.len() > records || self.bytes > bytes && self.records.len() > 1 {
+            let Some((last, record)) = self.records.pop_last() else { break };
+            (self.next, self.bytes) = (Some(last), self.bytes - record.get().len());
+        }
+    }
+
+    /// Ends the part before a key.
+    pub(super) fn end_before(&mut self, next: Key) {
+        if self.admits(next) {
+            self.next = Some(next);
+            self.bytes -= self.records.split_off(&next).values().map(|record| record.get().len()).sum::<usize>();
+        }
+    }
+
+    /// Ends the part between two times if it can, so that all copies of a record are compared within one page.
+    pub(super) fn align(&mut self) {
+        if let Some((next, (first, _))) = self.next.zip(self.records.first_key_value())
+            && first.time() < next.time()
+        {
+            self.end_before(Key::first_of(next.time()));
+        }
+    }
+
+    pub fn merge(&mut self, mut other: Part, paging: &Paging) {
+        other.next.into_iter().for_each(|next| self.end_before(next));
+        let mut copies = HashMap::<_, usize>::new();
+        for key in self.records.keys().filter(|key| other.records.remove(key).is_none()) {
+            *copies.entry(key.content()).or_default() += 1;
+        }
+        let holders = self.holders.saturating_add(other.holders);
+        for (key, record) in other.records {
+            match copies.get_mut(&key.content()) {
+                Some(unmatched @ 1..) => *unmatched -= 1,
+                _ => self.add(key, record, paging.page_size()),
+            }
+        }
+        self.align();
+        self.holders = holders;
+        self.unreadable.extend(other.unreadable);
+        self.deleted_before_ms = self.deleted_before_ms.max(other.deleted_before_ms);
+        self.nodes.extend(other.nodes);
+    }
+
+    /// Returns the page, with each record as JSON.
+    pub fn into_page(self, order: Order) -> SearchPage<Box<RawValue>> {
+        let unreadable = self.unreadable.iter().filter(|(time, _)| self.admits(Key::first_of(*time)));
+        let unreadable = unreadable.fold(0, |sum: u64, (_, records)| sum.saturating_add(*records));
+        SearchPage {
+            records: self.records.into_values().collect(),
+            next: self.next.map(|from| Cursor { from, holders: self.holders }.to_string()).unwrap_or_default(),
+            searched: Searched {
+                has_more: self.next.is_some(),
+                reached_ms: self.next.map_or(0, |next| order.rank(next.time()).min(telemetry::now_ns()) / 1_000_000),
+                unreadable,
+                deleted_before_ms: self.deleted_before_ms,
+                nodes: self.nodes,
+            },
+        }
+    }
+}

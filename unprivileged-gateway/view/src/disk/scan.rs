@@ -1,0 +1,203 @@
+//! Finds this node's part of one page.
+//!
+//! Blocks are read in the order of their first time at or after the cursor, until the page is full and no other block
+//! can have an earlier record, or until the time for a page is up. Matches are decoded in order too, so a block with
+//! thousands of them costs little more than those that the page has room for.
+//!
+//! Limitation: a page reads every block that has the cursor's time, so records whose times are spread at random over
+//! the whole WAL make every page a full scan.
+
+use super::catalog::{Catalog, Indexed, Storage};
+use super::filter::Blocks;
+use super::part::{Key, Part};
+use super::queries::{Candidate, Matcher, Request};
+use super::table::Block;
+use super::walk::{Head, Sender, Visitor, Walker};
+use super::worker::{Stopped, Turn};
+use api::NodeAnswer;
+use model::otlp::RequestKind;
+use std::collections::HashMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::frame_codec::DecodedFrame;
+
+/// A page is returned after this time even if it is empty, so that the client can show progress.
+const EMPTY_PAGE_TIME: Duration = Duration::from_secs(1);
+/// A page that has records is returned after this time.
+const PAGE_TIME: Duration = Duration::from_millis(250);
+/// The maximum size of the matches that wait to be sorted and decoded.
+const CANDIDATES_BYTES_MAX: usize = 4 << 20;
+
+/// A block that may have matches.
+struct Visit<'a> {
+    /// The rank of its first time at or after the cursor.
+    from: u64,
+    /// The rank of its first time in the query's range, at which its unreadable records are reported.
+    first: u64,
+    /// The indices of its segment among all segments, and of the block in its segment.
+    place: (usize, usize),
+    block: &'a Block,
+}
+
+pub(super) fn page(
+    catalog: &Catalog,
+    storage: &Storage,
+    request: &Request,
+    turn: &mut Turn<'_>,
+) -> Result<Part, Stopped> {
+    let (begun, signal, cursor) = (Instant::now(), request.records.signal(), request.paging.cursor.from);
+    let mut scan = Scan {
+        request,
+        matcher: Matcher::new(request),
+        part: held(storage, request),
+        candidates: Vec::new(),
+        bytes: 0,
+    };
+    let Some(segments) = catalog.segments(storage, signal, begun + EMPTY_PAGE_TIME, turn)? else {
+        scan.part.end_before(cursor);
+        return Ok(scan.part);
+    };
+    let (mut walkers, mut filtered) = (HashMap::new(), vec![None; segments.len()]);
+    for visit in scan.visits(&segments) {
+        let time = if scan.part.is_empty() { EMPTY_PAGE_TIME } else { PAGE_TIME };
+        if visit.from > cursor.time() && begun.elapsed() > time {
+            scan.part.end_before(Key::first_of(visit.from));
+        }
+        if !scan.part.admits(Key::first_of(visit.from)) {
+            break;
+        }
+        let (segment, number) = (&segments[visit.place.0], visit.place.1);
+        let blocks: Option<Blocks> =
+            *filtered[visit.place.0].get_or_insert_with(|| catalog.blocks(segment, &scan.matcher.wanted));
+        if visit.block.is_damaged || blocks.is_none_or(|blocks| blocks >> number & 1 == 1) {
+            turn.pass()?;
+            let walker = walkers.entry(segment.log.name()).or_insert_with(|| Walker::new(storage.labels.clone()));
+            let unreadable = scan.read(segment, visit.block, walker);
+            scan.report(visit.first, unreadable);
+        }
+    }
+    for Indexed { segment, .. } in segments.iter().filter(|segment| segment.entry.is_none()) {
+        scan.report(0, segment.items.end.saturating_sub(segment.items.start));
+    }
+    scan.part.align();
+    Ok(scan.part)
+}
+
+/// Returns an empty part that says since when this node has records.
+fn held(storage: &Storage, request: &Request) -> Part {
+    let logs = storage.logs.iter().filter(|(signal, _)| *signal == request.records.signal());
+    let oldest: Vec<_> = logs.filter_map(|(_, log)| log.segments().into_iter().next()).collect();
+    let ms = |segment: &wal::SegmentInfo| segment.begun_at / 1_000_000;
+    let mut part = Part::default();
+    part.deleted_before_ms = oldest.iter().filter(|segment| segment.items.start > 0).map(ms).max();
+    part.deleted_before_ms.take_if(|before| Some(*before) <= request.records.start_ms());
+    part.nodes =
+        vec![NodeAnswer { name: request.node.clone(), held_since_ms: oldest.iter().map(ms).min(), error: None }];
+    part
+}
+
+struct Scan<'a> {
+    request: &'a Request,
+    matcher: Matcher<'a>,
+    part: Part,
+    /// The records that have passed the coarse filters, and their size.
+    candidates: Vec<(Key, Candidate)>,
+    bytes: usize,
+}
+
+impl Scan<'_> {
+    /// Returns the blocks that have times in the query's range from the cursor on, in the order in which to read them.
+    fn visits<'a>(&self, segments: &'a [Indexed]) -> Vec<Visit<'a>> {
+        let (paging, mut visits) = (&self.request.paging, Vec::new());
+        for (at, entry) in segments.iter().enumerate().filter_map(|(at, segment)| Some((at, segment.entry.as_ref()?))) {
+            for (number, block) in entry.table.blocks.iter().enumerate() {
+                let ranks =
+                    block.times.iter().filter_map(|times| self.matcher.clip(block, *times)).map(|(from, to)| {
+                        let (from, to) = (paging.order.rank(from), paging.order.rank(to));
+                        (from.min(to), from.max(to))
+                    });
+                let cursor = paging.cursor.from.time();
+                let from = ranks.clone().filter(|(_, to)| *to >= cursor).map(|(from, _)| from.max(cursor)).min();
+                let first = ranks.map(|(from, _)| from).min();
+                visits.extend(from.zip(first).map(|(from, first)| Visit { from, first, place: (at, number), block }));
+            }
+        }
+        visits.sort_by_key(|visit| visit.from);
+        visits
+    }
+
+    /// Adds the matches of a block, and returns its number of unreadable records.
+    fn read(&mut self, Indexed { log, segment, .. }: &Indexed, block: &Block, walker: &mut Walker) -> u64 {
+        let mut unread = block.items.end.saturating_sub(block.items.start);
+        let mut reader = match log.read_segment(segment, block.offsets.clone()) {
+            Ok(reader) => reader,
+            Err(error) => return if error.kind() == ErrorKind::NotFound { 0 } else { unread },
+        };
+        walker.seek(log, block.read_from, block.first_seq);
+        let mut has_damage = false;
+        for (_, frame) in &mut reader {
+            let waiting = self.candidates.len();
+            match walker.walk(&frame, self) {
+                true => unread = unread.saturating_sub(frame.items.into()),
+                false => has_damage = true,
+            }
+            // A candidate keeps its whole frame in memory.
+            self.hold(if self.candidates.len() > waiting { frame.raw_len as usize } else { 0 });
+        }
+        self.decode();
+        if has_damage || reader.take_damage() { unread } else { 0 }
+    }
+
+    fn report(&mut self, time: u64, unreadable: u64) {
+        if unreadable > 0 && Key::first_of(time) >= self.request.paging.cursor.from {
+            self.part.unreadable.push((time, unreadable));
+        }
+    }
+
+    fn hold(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.bytes > CANDIDATES_BYTES_MAX {
+            self.decode();
+        }
+    }
+
+    fn decode(&mut self) {
+        self.candidates.sort_unstable_by_key(|(key, _)| *key);
+        self.bytes = 0;
+        for (key, candidate) in self.candidates.drain(..) {
+            if !self.part.admits(key) {
+                break;
+            }
+            if let Some(record) = self.matcher.shown(key, &candidate) {
+                self.part.add(key, record, self.request.paging.node_size());
+            }
+        }
+    }
+}
+
+impl Visitor for Scan<'_> {
+    fn request(&mut self, kind: RequestKind, raw: &[u8]) -> bool {
+        self.matcher.may_be_in_request(kind, raw)
+    }
+
+    fn sender(&mut self, sender: &Sender) -> bool {
+        self.matcher.has_sender(sender)
+    }
+
+    #[inline]
+    fn record(&mut self, frame: &DecodedFrame, sender: &Arc<Sender>, index: u64, head: Head<'_>) {
+        let (order, cursor) = (self.request.paging.order, self.request.paging.cursor.from);
+        let time = order.rank(head.at);
+        if time < cursor.time() || !self.part.admits(Key::first_of(time)) || !self.matcher.may_match(sender, &head) {
+            return;
+        }
+        let (candidate, key) = Candidate::new(frame, sender, index, &head);
+        let key = Key(key.map(|value| order.rank(value)));
+        if key >= cursor && self.part.admits(key) {
+            let bytes = candidate.bytes();
+            self.candidates.push((key, candidate));
+            self.hold(bytes);
+        }
+    }
+}

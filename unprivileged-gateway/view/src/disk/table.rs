@@ -1,0 +1,213 @@
+//! Divides a segment into blocks, and records where each one lies and which times it holds.
+//!
+//! A sealed segment has at most 64 blocks, usually of 1 MiB, which also get filters. The table of a segment that still
+//! grows has no filters, and is extended when a search needs it.
+
+use super::filter::{BLOCKS_MAX, FilterWriter, Key};
+use super::walk::{self, Content, Head, Sender, Visitor, Walker};
+use super::worker::{Stopped, Turn};
+use model::ansi;
+use model::otlp::RequestKind;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+use store::frame_codec::DecodedFrame;
+use wal::{Log, SegmentInfo, SegmentReader};
+
+const BLOCK_BYTES: u64 = 1 << 20;
+/// A row of the filters is a whole number of bytes, so the number of blocks is a multiple of this.
+const BLOCKS_STEP: u64 = 8;
+/// A block keeps a few separate intervals, so that a sender with a wrong clock does not make it match every range.
+const INTERVALS_MAX: usize = 4;
+/// A time that is this near to an interval extends it.
+const NEAR_NS: u64 = 10_000_000_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Table {
+    pub(super) blocks: Vec<Block>,
+    /// The frame in which the oldest line begins that is unfinished after the last block.
+    pub(super) read_from: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Block {
+    pub(super) offsets: Range<u64>,
+    pub(super) first_seq: u64,
+    /// The block's records, as in [`SegmentInfo::items`].
+    pub(super) items: Range<u64>,
+    /// The frame in which the oldest line begins that is unfinished before the block.
+    pub(super) read_from: Option<u64>,
+    /// Inclusive intervals that cover the times of all records, in Unix nanoseconds.
+    pub(super) times: Vec<(u64, u64)>,
+    /// The duration of the longest span or profile.
+    pub(super) longest_ns: u64,
+    /// Whether some records were unreadable. Such a block is always read, so that a search can report them.
+    pub(super) is_damaged: bool,
+}
+
+impl Table {
+    /// The offset up to which the segment has been read.
+    pub(super) fn end(&self) -> u64 {
+        self.blocks.last().map_or(0, |block| block.offsets.end)
+    }
+
+    /// Returns the table of a segment of which nothing has been read. `before` is that of the previous segment.
+    pub(super) fn begin(segment: &SegmentInfo, before: Option<&Table>) -> Table {
+        let read_from = before.and_then(|table| table.read_from);
+        let (offsets, first_seq) = (segment.offsets.start..segment.offsets.start, segment.seqs.start);
+        Table {
+            blocks: vec![Block { offsets, first_seq, items: segment.items.clone(), read_from, ..Block::default() }],
+            read_from,
+        }
+    }
+}
+
+impl Block {
+    #[inline]
+    fn add_time(&mut self, at: u64) {
+        let is_near =
+            |(from, to): &&mut (u64, u64)| from.saturating_sub(NEAR_NS) <= at && at <= to.saturating_add(NEAR_NS);
+        match self.times.iter_mut().find(is_near) {
+            Some((from, to)) => (*from, *to) = (at.min(*from), at.max(*to)),
+            None => self.add_interval(at),
+        }
+    }
+
+    #[cold]
+    fn add_interval(&mut self, at: u64) {
+        self.times.push((at, at));
+        self.times.sort_unstable();
+        let gap = |second: &usize| self.times[*second].0.saturating_sub(self.times[second - 1].1);
+        if let Some(second) = (1..self.times.len()).min_by_key(gap).filter(|_| self.times.len() > INTERVALS_MAX) {
+            let (_, to) = self.times.remove(second);
+            self.times[second - 1].1 = self.times[second - 1].1.max(to);
+        }
+    }
+
+    /// Unreadable records have no times of their own, so the time of a frame near them is used.
+    fn add_damage(&mut self, near: u64) {
+        self.is_damaged = true;
+        self.add_time(near);
+    }
+}
+
+/// Returns the size of the blocks of a sealed segment.
+pub(super) fn block_bytes(segment: &SegmentInfo) -> u64 {
+    let bytes = segment.offsets.end.saturating_sub(segment.offsets.start);
+    bytes / bytes.div_ceil(BLOCK_BYTES).next_multiple_of(BLOCKS_STEP).clamp(BLOCKS_STEP, BLOCKS_MAX) + 1
+}
+
+/// Reads the rest of a segment into its table. `filters` is filled too, for which the table must be new.
+pub(super) fn extend(
+    mut table: Table,
+    (log, segment): (&Log, &SegmentInfo),
+    walker: &mut Walker,
+    filters: Option<&mut FilterWriter>,
+    turn: &mut Turn<'_>,
+) -> Result<std::io::Result<Table>, Stopped> {
+    // The last block is read again, because it may have grown.
+    let block = table.blocks.pop().unwrap_or_default();
+    let mut reader: SegmentReader = match log.read_segment(segment, block.offsets.start..segment.offsets.end) {
+        Ok(reader) => reader,
+        Err(error) => return Ok(Err(error)),
+    };
+    walker.seek(log, block.read_from, block.first_seq);
+    let size = if filters.is_some() { block_bytes(segment) } else { BLOCK_BYTES };
+    let (mut builder, mut last_at) = (Builder { block, filters, service: None, levels: Vec::new() }, segment.begun_at);
+    while let Some((offset, frame)) = reader.next() {
+        if reader.take_damage() {
+            builder.block.add_damage(last_at);
+        }
+        // A block ends at a multiple of the size, so that large frames cannot make the blocks too many.
+        let number = |offset: u64| (offset - segment.offsets.start) / size;
+        if number(offset) > number(builder.block.offsets.start) {
+            let (offsets, items) = (offset..offset, frame.items_before..frame.items_before);
+            let next =
+                Block { offsets, first_seq: frame.seq, items, read_from: walker.read_from(), ..Block::default() };
+            builder.end_block(next, &mut table);
+            turn.pass()?;
+        }
+        last_at = frame.appended_at;
+        if !walker.walk(&frame, &mut builder) {
+            builder.block.add_damage(last_at);
+        }
+    }
+    if reader.take_damage() {
+        builder.block.add_damage(last_at);
+    }
+    let (offset, items) = (segment.offsets.end, segment.items.end);
+    builder.end_block(Block { offsets: offset..offset, items: items..items, ..Block::default() }, &mut table);
+    Ok(Ok(Table { read_from: walker.read_from(), ..table }))
+}
+
+struct Builder<'a> {
+    block: Block,
+    filters: Option<&'a mut FilterWriter>,
+    /// The service of the current sender, and the levels that have been entered for it.
+    service: Option<Arc<str>>,
+    levels: Vec<&'static str>,
+}
+
+impl Builder<'_> {
+    fn end_block(&mut self, next: Block, table: &mut Table) {
+        (self.block.offsets.end, self.block.items.end) = (next.offsets.start, next.items.start);
+        if let Some(filters) = &mut self.filters {
+            filters.end_block(table.blocks.len());
+        }
+        self.block.times.shrink_to_fit();
+        table.blocks.push(std::mem::replace(&mut self.block, next));
+        self.service = None;
+    }
+}
+
+impl Visitor for Builder<'_> {
+    fn request(&mut self, _: RequestKind, raw: &[u8]) -> bool {
+        self.filters.iter_mut().for_each(|filters| filters.add_words(raw));
+        true
+    }
+
+    fn sender(&mut self, sender: &Sender) -> bool {
+        let Some(filters) = &mut self.filters else { return true };
+        filters.add_key(Key::Namespace(&sender.namespace));
+        filters.add_key(Key::Pod(&sender.pod));
+        if self.service.as_ref() != Some(&sender.service) {
+            filters.add_key(Key::Records(Some(&sender.service), None));
+            // A span matches the name of its service, which may come from enrichment instead of the request.
+            filters.add_words(sender.service.as_bytes());
+            self.service = Some(sender.service.clone());
+            self.levels.clear();
+        }
+        true
+    }
+
+    #[inline]
+    fn record(&mut self, _: &DecodedFrame, sender: &Arc<Sender>, _: u64, head: Head<'_>) {
+        self.block.add_time(head.at);
+        self.block.longest_ns = self.block.longest_ns.max(head.end - head.at);
+        let Some(filters) = &mut self.filters else { return };
+        if head.trace_id != [0; 16] {
+            filters.add_key(Key::Trace(&head.trace_id));
+        }
+        let level = head.level();
+        if !self.levels.contains(&level) {
+            self.levels.push(level);
+            filters.add_key(Key::Records(Some(&sender.service), Some(level)));
+            filters.add_key(Key::Records(None, Some(level)));
+        }
+        let text = match head.content {
+            Content::Otlp(_, body) if memchr::memchr(0x1b, body).is_some() => walk::string_of(body),
+            Content::Otlp(..) | Content::Profile(_) => return,
+            Content::Line(line) => {
+                [&*line.text, line.labels.as_bytes(), line.metadata.as_bytes()]
+                    .iter()
+                    .for_each(|text| filters.add_words(text));
+                &line.text
+            }
+        };
+        // A colour code may split a word.
+        if let Cow::Owned(plain) = ansi::strip(text) {
+            filters.add_words(&plain);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Tests of searches of the WAL: what the index saves, damage, copies and limits.
+
+use super::disk_nodes::{Frame, Node, all_pages, first_page, parsed};
+use super::*;
+use crate::disk::{Order, Records, Request, SpanDetail, Stopped, TraceSummaries};
+use model::envelope::FrameKind;
+
+pub(super) fn spans_request(resource: &[(&str, &str)], spans: Vec<Span>) -> Vec<u8> {
+    let resource = Some(Resource { attributes: attributes(resource), ..Resource::default() });
+    let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
+    let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
+    ExportTraceServiceRequest { resource_spans }.encode_to_vec()
+}
+
+fn frame(received_at: u64, service: &str, records: Vec<LogRecord>) -> Frame {
+    let (items, raw) = (records.len(), request(&[("service.name", service), ("k8s.pod.name", service)], records));
+    Frame { kind: FrameKind::OtlpLogs, intake_meta: intake_meta(received_at), raw, items }
+}
+
+/// Stores 300 requests of 10 lines, one every 100 ms. Only the 100th has a failure, and it has a service of its own.
+fn fill(node: &Node) {
+    for number in 0..300 {
+        let at = T0 + number * SECOND / 10;
+        let line = |index| match number {
+            100 => LogRecord { trace_id: vec![7; 16], ..record(at + index, 17, "Deadlocked") },
+            _ => record(at + index, 9, &format!("served {number:0100}")),
+        };
+        node.store(&frame(at, if number == 100 { "bank" } else { "shop" }, (0..10).map(line).collect()));
+    }
+}
+
+fn lines(filter: LogFilter) -> Request {
+    first_page(Records::Lines { filter, with_context: false }, Order::Newest, 500)
+}
+
+/// Damages the first frame of the first segment.
+fn damage_first_frame(node: &Node) {
+    let segment = &node.storage.logs[0].1.segments()[0];
+    let name = format!("{:016x}.seg", segment.number);
+    let at = memchr::memmem::find(&node.disks[0].content(&name).unwrap(), b"served").unwrap();
+    assert!(node.disks[0].flip(&name, at, 0));
+}
+
+#[tokio::test]
+async fn a_block_that_the_index_excludes_is_not_read() {
+    let node = [Node::retaining()];
+    fill(&node[0]);
+    node[0].index().await;
+    // The index does not know of this damage, so only a search that reads the block reports it.
+    damage_first_frame(&node[0]);
+    let none = LogFilter::default;
+    for request in [
+        lines(LogFilter { q: "deadlock".into(), ..none() }),
+        lines(LogFilter { levels: vec!["error".into()], ..none() }),
+        lines(LogFilter { services: vec!["bank".into()], ..none() }),
+        lines(LogFilter { trace_id: "07".repeat(16), ..none() }),
+        lines(LogFilter { from_ms: Some(T0 / 1_000_000 + 10_000), to_ms: Some(T0 / 1_000_000 + 10_000), ..none() }),
+        Request { pod: "bank".into(), ..lines(none()) },
+    ] {
+        let (records, unreadable) = all_pages(&node, request.clone()).await;
+        assert_eq!((records.len(), unreadable), (10, 0), "{:?}", request.records);
+    }
+    let (records, unreadable) = all_pages(&node, lines(none())).await;
+    assert_eq!((records.len(), unreadable), (2_990, 10));
+}
+
+#[tokio::test]
+async fn damage_that_the_index_has_seen_is_reported_once_by_every_search() {
+    let node = [Node::retaining()];
+    fill(&node[0]);
+    damage_first_frame(&node[0]);
+    node[0].index().await;
+    for (q, order, found) in [("deadlock", Order::Newest, 10), ("", Order::Oldest, 2_990)] {
+        let records = Records::Lines { filter: LogFilter { q: q.into(), ..LogFilter::default() }, with_context: false };
+        let (records, unreadable) =
+            all_pages(&node, first_page(records, order, if q.is_empty() { 45 } else { 5 })).await;
+        assert_eq!((records.len(), unreadable), (found, 10));
+    }
+}
+
+#[tokio::test]
+async fn the_index_is_small_and_follows_the_segments() {
+    let node = Node::new(100 * SECOND);
+    fill(&node);
+    node.index().await;
+    let (log, files) = (&node.storage.logs[0].1, node.index_files());
+    assert_eq!(files.len(), log.segments().len() - 1);
+    let bytes: u64 = files.iter().map(|file| file.metadata().unwrap().len()).sum();
+    assert!(bytes * 100 < log.stats().bytes * 3, "{bytes} of {}", log.stats().bytes);
+
+    std::fs::write(&files[0], "damaged").unwrap();
+    let node = [node];
+    assert_eq!(all_pages(&node, lines(LogFilter { q: "deadlock".into(), ..LogFilter::default() })).await.0.len(), 10);
+    node[0].index().await;
+    assert!(files[0].metadata().unwrap().len() > 1_000, "a damaged file should be rebuilt");
+
+    for seconds in [1_000, 1_100, 1_200] {
+        node[0].store(&frame(T0 + seconds * SECOND, "shop", vec![record(0, 9, "later")]));
+    }
+    node[0].index().await;
+    assert_eq!(node[0].index_files(), Vec::<std::path::PathBuf>::new());
+    let part = node[0].searcher.search(node[0].storage.clone(), lines(LogFilter::default())).await.unwrap();
+    let searched = part.into_page(Order::Newest).searched;
+    assert!(
+        searched.deleted_before_ms > Some(T0 / 1_000_000)
+            && searched.nodes[0].held_since_ms == searched.deleted_before_ms
+    );
+}
+
+#[tokio::test]
+async fn a_wal_that_retains_nothing_is_not_indexed() {
+    let node = Node::new(0);
+    fill(&node);
+    node.index().await;
+    assert_eq!(node.index_files(), Vec::<std::path::PathBuf>::new());
+}
+
+#[tokio::test]
+async fn a_request_that_was_retried_to_another_node_is_shown_once_and_in_its_order() {
+    let nodes = [Node::retaining(), Node::retaining()];
+    let texts = ["first", "again", "again", "last"];
+    for (retry, node) in (0..).zip(&nodes) {
+        node.store(&frame(T0 + retry, "shop", vec![record(T0 - 1, 9, "earlier")]));
+        node.store(&frame(T0 + retry, "shop", texts.map(|text| record(T0, 9, text)).into()));
+    }
+    nodes[1].store(&frame(T0 + 5, "other pod", vec![record(T0 - 1, 9, "earlier")]));
+    let records = Records::Lines { filter: LogFilter::default(), with_context: false };
+    let found: Vec<LogLine> = parsed(&all_pages(&nodes, first_page(records, Order::Oldest, 4)).await.0);
+    let found: Vec<&str> = found.iter().map(|line| &*line.line).collect();
+    assert_eq!(found, ["earlier", "earlier", "first", "again", "again", "last"]);
+}
+
+#[tokio::test]
+async fn a_page_of_long_lines_is_limited_by_its_size() {
+    let node = Node::retaining();
+    node.store(&frame(T0, "shop", (0..200).map(|index| record(T0 + index, 9, &"x".repeat(30_000))).collect()));
+    let part = node.searcher.search(node.storage.clone(), lines(LogFilter::default())).await.unwrap();
+    let page = part.into_page(Order::Newest);
+    assert!((60..70).contains(&page.records.len()) && page.searched.has_more, "{}", page.records.len());
+}
+
+#[tokio::test]
+async fn a_summary_counts_the_spans_of_all_nodes() {
+    let nodes = [Node::retaining(), Node::retaining()];
+    let failed = Span { status: Some(Status { code: 2, ..Status::default() }), ..span(1, 2, 1, 3, 7) };
+    let root = Span { name: "GET /".into(), ..span(1, 1, 0, 0, 10) };
+    for (node, service, spans) in [(0, "front", vec![root, span(2, 1, 0, 0, 5)]), (1, "bank", vec![failed])] {
+        let (items, raw) = (spans.len(), spans_request(&[("service.name", service)], spans));
+        nodes[node].store(&Frame { kind: FrameKind::OtlpTraces, intake_meta: intake_meta(T0), raw, items });
+    }
+    let search =
+        |query, trace_ids| first_page(Records::Spans { query, trace_ids, detail: SpanDetail::Brief }, Order::Newest, 9);
+    let (matches, _) =
+        all_pages(&nodes, search(TraceQuery { failed: true, ..TraceQuery::default() }, Vec::new())).await;
+    let mut summaries = TraceSummaries::new(&matches, "bank");
+    let ids = summaries.trace_ids().into_iter().map(str::to_owned).collect();
+    summaries.add(&all_pages(&nodes, search(TraceQuery::default(), ids)).await.0);
+    let [trace] = &summaries.finish()[..] else { panic!("one trace has failed") };
+    assert_eq!((&*trace.service, &*trace.name, trace.spans, trace.errors), ("front", "GET /", 2, 1));
+    assert_eq!((trace.duration_ms, trace.service_ms, trace.services.len()), (10.0, Some(4.0), 2));
+}
+
+#[tokio::test]
+async fn work_stops_when_nobody_waits_for_it_and_has_a_low_priority() {
+    let (searcher, (report, mut reports)) = (crate::disk::Searcher::default(), tokio::sync::mpsc::unbounded_channel());
+    let work = searcher.run(move |turn| -> Result<(), Stopped> {
+        report.send(rustix::process::getpriority_process(None).unwrap()).unwrap();
+        loop {
+            turn.pass()?;
+        }
+    });
+    tokio::select! {
+        _ = work => panic!("the work should not end by itself"),
+        nice = reports.recv() => assert!(nice >= Some(10)),
+    }
+    let end = tokio::time::timeout(Duration::from_secs(30), reports.recv()).await;
+    assert_eq!(end, Ok(None), "the thread should end");
+}

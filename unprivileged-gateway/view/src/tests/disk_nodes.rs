@@ -1,0 +1,108 @@
+//! Nodes with simulated WALs, and a client that pages through a search of them.
+
+use super::*;
+use crate::disk::{Order, Paging, Part, Records, Request, Searcher, Storage};
+use model::envelope::{self, FrameKind};
+use model::signal::Signal;
+use serde_json::value::RawValue;
+use wal::simulated_disk::SimulatedDisk;
+use wal::{Codec, Epoch, Log, LogOptions, NewFrame, NodeId, Space};
+
+const SIGNALS: [Signal; 3] = [Signal::Logs, Signal::Traces, Signal::Profiles];
+/// The segments are small, but large enough to get filters.
+const SEGMENT_BYTES: u64 = 100 << 10;
+
+#[derive(Clone)]
+pub(crate) struct Frame {
+    pub(crate) kind: FrameKind,
+    pub(crate) intake_meta: IntakeMetadata,
+    pub(crate) raw: Vec<u8>,
+    pub(crate) items: usize,
+}
+
+pub(crate) struct Node {
+    pub(crate) storage: Storage,
+    pub(crate) searcher: Searcher,
+    /// The disks of logs, traces and profiles.
+    pub(crate) disks: [Arc<SimulatedDisk>; 3],
+    _directory: tempfile::TempDir,
+}
+
+impl Node {
+    pub(crate) fn new(retain_ns: u64) -> Node {
+        let (directory, disks) =
+            (tempfile::tempdir().unwrap(), [0, 1, 2].map(|seed| Arc::new(SimulatedDisk::new(seed))));
+        let space = Space::new(1 << 30, &SIGNALS.map(Signal::name));
+        let open = |(signal, disk): (Signal, &Arc<SimulatedDisk>)| {
+            let (epoch, nonce) = (Epoch { counter: 1, random: 1 }, Box::new(|| fastrand::u64(..)));
+            let options = LogOptions::new(signal.name(), NodeId([1; 16]), epoch, space.clone(), nonce);
+            let options = LogOptions { segment_bytes: SEGMENT_BYTES, retain_ns, tail_bytes: 0, ..options };
+            let (log, _) = Log::open(disk.clone(), options, T0).unwrap();
+            log.register(&[], T0).unwrap();
+            (signal, log)
+        };
+        let logs = SIGNALS.into_iter().zip(&disks).map(open).collect();
+        let storage = Storage { directory: directory.path().join("search"), logs, labels: Arc::default() };
+        Node { storage, searcher: Searcher::default(), disks, _directory: directory }
+    }
+
+    pub(crate) fn retaining() -> Node {
+        Node::new(1_000_000 * SECOND)
+    }
+
+    pub(crate) fn store(&self, frame: &Frame) {
+        let signal = match frame.kind {
+            FrameKind::OtlpTraces => 1,
+            FrameKind::Pprof => 2,
+            _ => 0,
+        };
+        let (log, header) = (&self.storage.logs[signal].1, envelope::header(frame.kind, &frame.intake_meta));
+        let (raw_len, appended_at) = ((header.len() + frame.raw.len()) as u32, frame.intake_meta.received_at);
+        let (parts, items) = (&[&header[..], &frame.raw], frame.items as u32);
+        log.append(NewFrame { parts, items, codec: Codec::Raw, raw_len, appended_at, ..NewFrame::default() }).unwrap();
+        assert!(log.commit(appended_at).unwrap().wrote());
+    }
+
+    pub(crate) async fn index(&self) {
+        self.searcher.update_index(self.storage.clone()).await.unwrap();
+    }
+
+    /// Forgets what is only in memory.
+    pub(crate) fn restart(&mut self) {
+        self.searcher = Searcher::default();
+    }
+
+    pub(crate) fn index_files(&self) -> Vec<std::path::PathBuf> {
+        let files = std::fs::read_dir(&self.storage.directory).into_iter().flatten();
+        files.map(|file| file.unwrap().path()).collect()
+    }
+}
+
+pub(crate) fn first_page(records: Records, order: Order, limit: usize) -> Request {
+    let paging = Paging { order, cursor: Default::default(), limit };
+    Request { records, namespace: String::new(), pod: String::new(), paging, node: "node".into(), view: None }
+}
+
+/// Returns the records of all pages, and the number of unreadable ones.
+pub(crate) async fn all_pages(nodes: &[Node], mut request: Request) -> (Vec<Box<RawValue>>, u64) {
+    let (mut records, mut unreadable) = (Vec::new(), 0);
+    loop {
+        let mut merged = Part::default();
+        for node in nodes {
+            let part = node.searcher.search(node.storage.clone(), request.clone()).await.unwrap();
+            merged.merge(serde_json::from_str(&serde_json::to_string(&part).unwrap()).unwrap(), &request.paging);
+        }
+        let page = merged.into_page(request.paging.order);
+        assert!(page.records.len() <= request.paging.limit);
+        records.extend(page.records);
+        unreadable += page.searched.unreadable;
+        if !page.searched.has_more {
+            return (records, unreadable);
+        }
+        request.paging.cursor = page.next.parse().unwrap();
+    }
+}
+
+pub(crate) fn parsed<T: serde::de::DeserializeOwned>(records: &[Box<RawValue>]) -> Vec<T> {
+    records.iter().map(|record| serde_json::from_str(record.get()).unwrap()).collect()
+}

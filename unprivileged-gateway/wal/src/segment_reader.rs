@@ -1,0 +1,94 @@
+//! Reads a part of one segment by its offsets, for a caller that keeps an index of its own.
+//!
+//! Invariant: every frame passes its checksum, and is returned for only one segment, although recovery may have copied
+//! it to a later one. Reading neither counts damage nor holds back deletion.
+
+use crate::log::Log;
+use crate::reader::Frame;
+use crate::record::{self, kind};
+use crate::scan::{ScanStep, Scanner};
+use crate::segment;
+use std::io;
+use std::ops::Range;
+
+/// The synced part of a segment that holds frames.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentInfo {
+    pub number: u64,
+    /// The random number that distinguishes segments of the same number, or `None` if the segment is unreadable.
+    pub nonce: Option<u64>,
+    pub offsets: Range<u64>,
+    pub seqs: Range<u64>,
+    /// The segment's records, counted from the first record that the WAL ever had.
+    pub items: Range<u64>,
+    /// The time at which the segment was begun, in Unix nanoseconds.
+    pub begun_at: u64,
+    /// The time at which the next segment was begun, or `None` while this one still grows.
+    pub sealed_at: Option<u64>,
+}
+
+/// Yields the intact frames of a range of offsets, each with its offset.
+pub struct SegmentReader {
+    scanner: Option<Scanner>,
+    seq_end: u64,
+    has_damage: bool,
+}
+
+impl Log {
+    /// Returns the segments that hold frames, oldest first.
+    pub fn segments(&self) -> Vec<SegmentInfo> {
+        let visible = self.0.visible.lock();
+        let (mut seq_end, mut items_end, mut sealed_at) = (visible.totals.next_seq, visible.totals.items, None);
+        let mut segments = Vec::with_capacity(visible.segments.len());
+        for segment in visible.segments.iter().rev() {
+            let seqs = segment.first_seq..segment.upper.min(seq_end);
+            if !seqs.is_empty() {
+                let items = segment.items_before..items_end;
+                (seq_end, items_end) = (seqs.start, items.start);
+                let (offsets, begun_at) = (segment.data_at..segment.end, segment.first_time);
+                let (number, nonce) = (segment.n, segment.nonce);
+                segments.push(SegmentInfo { number, nonce, offsets, seqs, items, begun_at, sealed_at });
+            }
+            sealed_at = Some(segment.first_time);
+        }
+        segments.reverse();
+        segments
+    }
+
+    /// Opens a range that begins and ends between records. Fails with `NotFound` if the segment has been deleted.
+    pub fn read_segment(&self, segment: &SegmentInfo, offsets: Range<u64>) -> io::Result<SegmentReader> {
+        let file = self.0.disk.open(&segment::name(segment.number))?;
+        let scanner = segment.nonce.map(|nonce| Scanner::new(file, segment.number, nonce, offsets.start, offsets.end));
+        Ok(SegmentReader { has_damage: scanner.is_none(), scanner, seq_end: segment.seqs.end })
+    }
+
+    /// Whether delivered segments are kept for a time.
+    pub fn retains(&self) -> bool {
+        self.0.retain_ns > 0
+    }
+}
+
+impl SegmentReader {
+    /// Returns whether unreadable bytes were skipped since the last call.
+    pub fn take_damage(&mut self) -> bool {
+        std::mem::take(&mut self.has_damage)
+    }
+}
+
+impl Iterator for SegmentReader {
+    type Item = (u64, Frame);
+
+    fn next(&mut self) -> Option<(u64, Frame)> {
+        loop {
+            match self.scanner.as_mut()?.next() {
+                ScanStep::End => return None,
+                ScanStep::Record(found) if found.header.kind == kind::FRAME && found.header.seq < self.seq_end => {
+                    let ext = record::read_ext(&found.ext).unwrap_or_default();
+                    return Some((found.at, Frame::of(&found.header, ext, found.payload)));
+                }
+                ScanStep::Record(_) | ScanStep::Marker(_) => {}
+                ScanStep::Bad { .. } => self.has_damage = true,
+            }
+        }
+    }
+}
