@@ -11,10 +11,10 @@ CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
 tools=$ROOT/target/tools
 
-# It is optimised and compresses with the C library of zstd, like the releases of vlagent.
-vlagent() {
-    CGO=1 go_program vlagent github.com/VictoriaMetrics/VictoriaLogs/app/vlagent@v1.52.2 -gcflags=all=-dwarf=false \
-        -ldflags='-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=vlagent-v1.52.2'
+# victoria NAME APP: builds a program of VictoriaLogs. Like the releases, it is optimised and uses zstd's C library.
+victoria() {
+    CGO=1 go_program "$1" "github.com/VictoriaMetrics/VictoriaLogs/app/$2@v1.52.2" -gcflags=all=-dwarf=false \
+        -ldflags="-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=$2-v1.52.2"
 }
 
 rotel() {
@@ -34,15 +34,17 @@ used_by BENCH_OTELCOL_FILELOG records
 used_by BENCH_OTELCOL_SYSLOG syslog
 used_by BENCH_OTELCOL_SPANMETRICS spans
 used_by BENCH_VLAGENT 'records|syslog|push'
+used_by BENCH_VICTORIALOGS search
 
 # A program that is missing gets the row "not measured".
 : "${BENCH_OTELCOL=$(otelcol otelcol)}" "${BENCH_ROTEL=$(rotel)}"
 : "${BENCH_OTELCOL_FILELOG=$(otelcol otelcol-filelog)}" "${BENCH_OTELCOL_SYSLOG=$(otelcol otelcol-syslog)}"
 : "${BENCH_OTELCOL_SPANMETRICS=$(otelcol otelcol-spanmetrics)}"
-: "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && vlagent)}"
+: "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && victoria vlagent vlagent)}"
+: "${BENCH_VICTORIALOGS=$(victoria victoria-logs-optimised victoria-logs)}"
 : "${BENCH_PROMETHEUS=$(unpacked prometheus usr/bin/prometheus)}"
 : "${BENCH_VMAGENT=$(unpacked victoria-metrics usr/bin/vmagent)}"
-export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS} BENCH_VLAGENT BENCH_ROTEL BENCH_PROMETHEUS BENCH_VMAGENT
+export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS} BENCH_{VLAGENT,VICTORIALOGS,ROTEL,PROMETHEUS,VMAGENT}
 need_rsyslog BENCH_RSYSLOG || true
 need_snappy || true
 [ -n "${BENCH_BIN_DIR:-}" ] || cargo build --locked --release -p gateway -p privileged-probe -p loadgen -p floor-twin

@@ -4,8 +4,9 @@
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
 faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_OTELCOL_SYSLOG,
-BENCH_OTELCOL_SPANMETRICS, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT and BENCH_RSYSLOG name the other
-programs. On loopback, some of the receiver's work runs on the sender's core, which is the same for all systems.
+BENCH_OTELCOL_SPANMETRICS, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and
+BENCH_RSYSLOG name the other programs. On loopback, some of the receiver's work runs on the sender's core, which is the
+same for all systems.
 """
 
 import json
@@ -25,6 +26,7 @@ import pod_files
 import prepared
 import records
 import routing
+import searching
 import spans
 from arrival import on_load_core
 from far import far
@@ -39,7 +41,7 @@ from testkit.process import output
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
 LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans"]
-LANES += ["stall", "small-disk", "parse", "scrape", "hop", "far"]
+LANES += ["stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
 
 
 class Bench:
@@ -53,6 +55,7 @@ class Bench:
             listeners.receivers(settings.bin_dir),
         )
         self.span_collector = spans.otelcol(settings.bin_dir)
+        self.victoria_logs = searching.victoria_logs(settings.bin_dir)
         self.calibrations = [calibrate(SUT_CORE) for _ in range(5)]
         self.rows: list[Row] = []
         self.invalid: list[Row] = []
@@ -60,7 +63,7 @@ class Bench:
     def once(self, lane: str, system: System, measure: Callable[..., Row], *arguments: object, round: int = 1) -> None:
         """Runs one round, and repeats it if the machine was busy with other work."""
         key = {"lane": lane, "system": system.name, "durability": system.durability, "round": round}
-        retries = 0 if self.settings.short or lane in ("hop", "far") else self.settings.retries
+        retries = 0 if self.settings.short or lane in ("hop", "far", "search") else self.settings.retries
         for attempt in range(retries + 1):
             # The previous round's writes, and the kernel's work after them, would disturb this round.
             os.sync()
@@ -130,6 +133,12 @@ class Bench:
                 for round, (system, work) in product(range(1, settings.rounds + 1), pairs):
                     if system.binary:
                         self.once(work.name, system, spans.measure, work, round=round)
+            case "search":
+                lines = searching.Lines(settings.search_gib)
+                with on_load_core():
+                    self.once(lane, gateway, searching.measure_gateway, lines)
+                    if self.victoria_logs.binary:
+                        self.once(lane, self.victoria_logs, searching.measure_victoria_logs, lines)
             case "hop":
                 for batch in (1000, 100):
                     self.once(lane, gateway, lanes.hop, batch)
@@ -168,6 +177,7 @@ def parse_arguments() -> Namespace:
     add("--line-rate", type=int, default=700_000, help="lines per second in `pod-logs`")
     add("--events", type=int, default=1_500_000, help="log events that each system reads in `records`")
     add("--records", type=int, default=800_000, help="records of each round in `syslog`, `push` and `where`")
+    add("--search-gib", type=float, default=8, help="size of the WAL in `search`")
     add("--stall", type=float, default=float(seconds or 60), help="seconds for which the sink stalls in `stall`")
     add("--small", type=float, default=float(seconds or 20), help="seconds of load in `small-disk`")
     add("--small-max", default="16MiB", help="storage.max in `small-disk`")
@@ -190,6 +200,7 @@ def parse_arguments() -> Namespace:
         settings.rounds, settings.window, settings.warmup, settings.stall, settings.small = 1, 3, 1, 5, 6
         settings.target_sets, settings.interval, settings.intervals = [(100, 50)], 2, 2
         settings.far_rounds, settings.outage, settings.events, settings.records = 1, 10, 50_000, 50_000
+        settings.search_gib = 0.25
     return settings
 
 
@@ -204,6 +215,7 @@ def main() -> int:
         *bench.file_readers,
         *bench.receivers["syslog"],
         bench.span_collector,
+        bench.victoria_logs,
     ]
     versions = {name: identity(system) for name, system in {system.name: system for system in systems}.items()}
     for lane in settings.lanes:

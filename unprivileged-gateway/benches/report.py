@@ -59,6 +59,18 @@ SPANS = {
     "CPU relative to bulkhead forwarding only": "{ratio}",
     "peak MiB": "{VmHWM:.0f}",
 }
+SEARCH_TABLES = {
+    "timings": (
+        "Searching {search_gib:g} GiB of logs with a cold cache",
+        {"query": "{query}", "system": "{system}", "seconds": "{seconds:.3f}", "lines": "{found:,}"},
+    ),
+    "costs": ("Cost of the search index", {"load": "{load}", "CPU": "{cpu:.1%}", "disk": "{disk:.1%}"}),
+    "latencies": (
+        "Acknowledgements at 50,000 records/s during searches",
+        {"searches": "{searches}", "ack p50 / p99 / max ms": "{ack_p50_ms:.1f} / {ack_p99_ms:.1f} / {ack_max_ms:.1f}"}
+        | {"peak MiB": "{VmHWM:.0f}"},
+    ),
+}
 SCRAPING = {
     "system": "{system}",
     "targets x series": "{targets:,} x {series}",
@@ -93,6 +105,10 @@ PLAIN_TABLES = {
         "`storage.max` {small_max}, sink stalled, 20,000 records/s, 100 per request",
         {"refused requests": "{refused_calls} {codes}", "with RetryInfo": "{refused_with_retry}"}
         | {"slowest refusal ms": "{refused_max_ms:.1f}", **ACKED, "peak MiB": "{VmHWM}"},
+    ),
+    "search": (
+        "Resources of the searched systems",
+        {"system": "{system}", "bytes on disk": "{bytes:,}", "peak MiB while searching": "{peak_mib:.0f}"},
     ),
     "kill": ("`kill -9` at saturation", {"system": "{system}", **ACKED, "ready again after s": "{ready_s}"}),
     "backlog": (
@@ -220,6 +236,9 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
     lines += table("`where` and tenants", WHERE, work_rows(routed, [route.name for route in ROUTES if not route.keys]))
     counted = [row for work in spans.WORKS for row in rows_of(work.name)]
     lines += table(f"Span metrics, {spans.INPUT}", SPANS, work_rows(counted, [spans.PLAIN.name]))
+    for key, (title, columns) in SEARCH_TABLES.items():
+        searched = [part for row in rows_of("search") for part in row.get(key, [])]
+        lines += table(title.format(**vars(settings)), columns, searched)
     lines += table(f"Scraping every {settings.interval} s", SCRAPING, scraping_rows(rows_of("scrape")))
     link = f"{settings.rtt:g} ms round trip, {settings.loss:.1%} packet loss and {settings.rate:g} Mbit/s"
     lines += table(f"Edge to core with {link}", FAR, far_rows(rows_of("far")))
