@@ -52,7 +52,7 @@ export interface AroundResponse {
 }
 /** A log line with the labels and structured metadata that it would have in Loki. */
 export interface LogLine {
-  /** An opaque ID that sorts in order of arrival. */
+  /** An opaque ID that sorts in order of arrival, or by time in the result of a search of all nodes. */
   id: string;
   /** Whether the line is returned only as the context of others. */
   is_context?: boolean;
@@ -758,6 +758,8 @@ export interface LogLineSearchPage {
 }
 /** How far a search has come, and which nodes took part. */
 export interface Searched {
+  /** The time before which some node has deleted records. It is set if the requested range begins earlier. */
+  deleted_before_ms: number | null;
   /** Whether a part of the time range has not been searched yet. */
   has_more: boolean;
   /** The nodes that were asked, beginning with the one that responds. */
