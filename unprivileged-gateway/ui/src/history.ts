@@ -67,50 +67,52 @@ export class History {
   step_s = 1;
   /** The start of the first column. Column i covers [t0 + i·step, t0 + (i + 1)·step). */
   t0_ms = 0;
-  private series = new Map<string, number[]>();
-  private window_s = 900;
-  private recent: { at: number; flow: Flow }[] = [];
-  private requestId = 0;
+  #series = new Map<string, number[]>();
+  #window_s = 900;
+  #recent: { at: number; flow: Flow }[] = [];
+  #requestId = 0;
 
   async load(window_s: number): Promise<void> {
-    this.window_s = window_s;
-    const requestId = ++this.requestId;
+    this.#window_s = window_s;
+    const requestId = ++this.#requestId;
     const response = await getJson<HistoryResponse>('history', { window_s });
-    if (requestId !== this.requestId) return;
-    if (!response.t0_ms) return this.begin(window_s, this.recent.at(-1)?.at ?? Date.now());
+    if (requestId !== this.#requestId) return;
+    if (!response.t0_ms) return this.begin(window_s, this.#recent.at(-1)?.at ?? Date.now());
     this.step_s = Math.max(1, response.step_s);
     this.t0_ms = response.t0_ms;
-    this.series = new Map(Object.entries(response.series).map(([name, values]) => [name, values.map((v) => v ?? NaN)]));
+    this.#series = new Map(
+      Object.entries(response.series).map(([name, values]) => [name, values.map((v) => v ?? NaN)]),
+    );
     this.changed.emit();
   }
 
   /** Starts an empty history, for when the gateway has none. */
   begin(window_s: number, now_ms: number): void {
-    this.window_s = window_s;
+    this.#window_s = window_s;
     this.step_s = Math.max(1, Math.round(window_s / 900));
     this.t0_ms = now_ms - (now_ms % 1000);
-    this.series = new Map();
+    this.#series = new Map();
     this.changed.emit();
   }
 
   push(status: StatusResponse): void {
     const flow = flowOf(status);
-    const last = this.recent.at(-1);
-    if (last && (status.now_ms <= last.at || restarted(last.flow, flow))) this.recent = [];
-    const before = this.recent.at(-1);
-    this.recent.push({ at: status.now_ms, flow });
-    if (this.recent.length > KEPT_STATUSES) this.recent.shift();
-    if (this.t0_ms) this.append(status, before ? rates(before, { at: status.now_ms, flow }, status) : new Map());
+    const last = this.#recent.at(-1);
+    if (last && (status.now_ms <= last.at || restarted(last.flow, flow))) this.#recent = [];
+    const before = this.#recent.at(-1);
+    this.#recent.push({ at: status.now_ms, flow });
+    if (this.#recent.length > KEPT_STATUSES) this.#recent.shift();
+    if (this.t0_ms) this.#append(status, before ? rates(before, { at: status.now_ms, flow }, status) : new Map());
   }
 
   names(): string[] {
-    return [...this.series.keys()];
+    return [...this.#series.keys()];
   }
 
   /** Returns the value of the column that contains `ms`, or NaN if it is unknown. */
   at(name: string, ms: number): number {
     const column = Math.floor((ms - this.t0_ms) / (this.step_s * 1000));
-    return this.series.get(name)?.[column] ?? NaN;
+    return this.#series.get(name)?.[column] ?? NaN;
   }
 
   /**
@@ -118,7 +120,7 @@ export class History {
    * series `whole`, it counts as zero wherever only that one is known.
    */
   mean(name: string, ms: number, span_ms: number, whole = name): number {
-    const [part, list] = [this.series.get(name), this.series.get(whole)];
+    const [part, list] = [this.#series.get(name), this.#series.get(whole)];
     if (!list) return NaN;
     const step = this.step_s * 1000;
     const first = Math.floor((ms - this.t0_ms) / step);
@@ -134,17 +136,17 @@ export class History {
   }
 
   last(name: string): number {
-    return this.series.get(name)?.at(-1) ?? NaN;
+    return this.#series.get(name)?.at(-1) ?? NaN;
   }
 
   /** Returns a source's recent records or bytes per second, or NaN until two status events have arrived. */
   sourceRate(source: SourceStatus, what: 'accepted' | 'refused' | 'bytes'): number {
-    return this.rate(what, sourceKey(source), spanOf(source.signal));
+    return this.#rate(what, sourceKey(source), spanOf(source.signal));
   }
 
   /** Returns the records per second that the WAL of a signal refuses. */
   walRefusalRate(signal: SignalName): number {
-    return this.rate('refused', `wal ${signal}`, spanOf(signal));
+    return this.#rate('refused', `wal ${signal}`, spanOf(signal));
   }
 
   sentRate(destination: DestinationStatus, now_ms: number): number {
@@ -158,20 +160,20 @@ export class History {
     return this.mean(source ? `from.${signal}.${source}` : whole, now_ms - spanOf(signal), spanOf(signal), whole);
   }
 
-  private rate(what: keyof Flow, key: string, span_ms: number): number {
-    const last = this.recent.at(-1);
+  #rate(what: keyof Flow, key: string, span_ms: number): number {
+    const last = this.#recent.at(-1);
     if (!last) return NaN;
-    const first = this.recent.find((r) => last.at - r.at <= span_ms && r !== last);
+    const first = this.#recent.find((r) => last.at - r.at <= span_ms && r !== last);
     if (!first) return NaN;
     const now = last.flow[what].get(key);
     if (now === undefined) return NaN;
     return Math.max(0, now - (first.flow[what].get(key) ?? 0)) / ((last.at - first.at) / 1000);
   }
 
-  private append(status: StatusResponse, values: Map<string, number>): void {
+  #append(status: StatusResponse, values: Map<string, number>): void {
     const step = this.step_s * 1000;
     const column = Math.floor((status.now_ms - this.t0_ms) / step);
-    const kept = Math.ceil(this.window_s / this.step_s) + 2;
+    const kept = Math.ceil(this.#window_s / this.step_s) + 2;
     values.set('wal_bytes', status.storage.bytes);
     let waiting = 0;
     for (const [signal, bytes] of waitingBySignal(status)) {
@@ -181,8 +183,8 @@ export class History {
     values.set('waiting_bytes', waiting);
     if (status.storage.commit.p99_ms !== null) values.set('commit_p99_ms', status.storage.commit.p99_ms);
     for (const [name, value] of values) {
-      const list = this.series.get(name) ?? [];
-      this.series.set(name, list);
+      const list = this.#series.get(name) ?? [];
+      this.#series.set(name, list);
       if (column < list.length - 1) continue;
       while (list.length < column) list.push(NaN);
       const previous = list[column];
@@ -194,7 +196,7 @@ export class History {
     }
     const surplus = column + 1 - kept;
     if (surplus > 0) {
-      for (const list of this.series.values()) list.splice(0, surplus);
+      for (const list of this.#series.values()) list.splice(0, surplus);
       this.t0_ms += surplus * step;
     }
     this.changed.emit();

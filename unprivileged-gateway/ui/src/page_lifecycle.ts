@@ -1,17 +1,17 @@
 // Owns the timers, listeners and requests of a page, and cancels them when the user navigates away.
 
 export class PageLifecycle {
-  private readonly cleanups: (() => void)[] = [];
-  private readonly abort = new AbortController();
-  readonly signal = this.abort.signal;
+  readonly #cleanups: (() => void)[] = [];
+  readonly #abort = new AbortController();
+  readonly signal = this.#abort.signal;
 
   add(end: () => void): void {
-    this.cleanups.push(end);
+    this.#cleanups.push(end);
   }
 
   end(): void {
-    this.abort.abort();
-    for (const end of this.cleanups.splice(0)) end();
+    this.#abort.abort();
+    for (const end of this.#cleanups.splice(0)) end();
   }
 
   /** Runs `run` now, and then every `ms` while the tab is visible. */

@@ -19,33 +19,33 @@ export class TimeWindow {
   live = true;
   /** The time under the pointer in ms, or null. All charts draw a crosshair there. */
   cross: number | null = null;
-  private end_ms = 0;
+  #end_ms = 0;
   /** How far the gateway's clock is ahead of the browser's. */
-  private ahead_ms = 0;
-  private queued = false;
+  #ahead_ms = 0;
+  #queued = false;
 
   /** Returns the current time according to the gateway's clock. */
   now(): number {
-    return saved?.now_ms ?? Date.now() + this.ahead_ms;
+    return saved?.now_ms ?? Date.now() + this.#ahead_ms;
   }
 
   syncClock(now_ms: number): void {
-    this.ahead_ms = now_ms - Date.now();
+    this.#ahead_ms = now_ms - Date.now();
   }
 
   bounds(): [number, number] {
-    const end = this.live ? this.now() : this.end_ms;
+    const end = this.live ? this.now() : this.#end_ms;
     return [end - this.range_s * 1000, end];
   }
 
   toArgs(): Record<string, string> {
-    return { range: this.isChosen ? String(this.range_s) : '', end: this.live ? '' : String(Math.round(this.end_ms)) };
+    return { range: this.isChosen ? String(this.range_s) : '', end: this.live ? '' : String(Math.round(this.#end_ms)) };
   }
 
   /** Applies the values in a URL. Those that it omits are carried over from the previous page. */
   fromArgs(args: URLSearchParams): void {
     const [range, end] = [RANGES.find(([s]) => String(s) === args.get('range')), Number(args.get('end'))];
-    if (end > 0) [this.live, this.end_ms] = [false, end];
+    if (end > 0) [this.live, this.#end_ms] = [false, end];
     if (range) this.setRange(range[0]);
   }
 
@@ -57,17 +57,17 @@ export class TimeWindow {
 
   setLive(live: boolean): void {
     if (live === this.live) return;
-    if (!live) this.end_ms = this.now();
+    if (!live) this.#end_ms = this.now();
     this.live = live;
     this.changed.emit();
   }
 
   setCross(ms: number | null): void {
     this.cross = ms;
-    if (this.queued) return;
-    this.queued = true;
+    if (this.#queued) return;
+    this.#queued = true;
     requestAnimationFrame(() => {
-      this.queued = false;
+      this.#queued = false;
       this.crossed.emit();
     });
   }

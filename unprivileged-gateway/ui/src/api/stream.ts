@@ -21,76 +21,76 @@ export class Stream {
   link: Link = 'starting';
   /** The error of the last failed status request, or empty while connected. */
   why = '';
-  private source: EventSource | null = null;
-  private opened_ms = 0;
-  private tail: Query | null = null;
-  private silence: ReturnType<typeof setTimeout> | undefined;
-  private retry: ReturnType<typeof setTimeout> | undefined;
+  #source: EventSource | null = null;
+  #opened_ms = 0;
+  #tail: Query | null = null;
+  #silence: ReturnType<typeof setTimeout> | undefined;
+  #retry: ReturnType<typeof setTimeout> | undefined;
 
   start(): void {
-    void this.probe();
+    void this.#probe();
   }
 
   /** Subscribes to the log lines that match the query. Null unsubscribes. */
   follow(tail: Query | null): void {
-    if (JSON.stringify(tail) === JSON.stringify(this.tail)) return;
-    this.tail = tail;
-    if (this.source) this.open();
+    if (JSON.stringify(tail) === JSON.stringify(this.#tail)) return;
+    this.#tail = tail;
+    if (this.#source) this.#open();
   }
 
-  private async probe(): Promise<void> {
+  async #probe(): Promise<void> {
     try {
       const status = await getJson<StatusResponse>('status');
-      this.setLink('live', '');
+      this.#setLink('live', '');
       this.status.emit(status);
-      if (!saved) this.open();
+      if (!saved) this.#open();
     } catch (cause) {
       const refused = cause instanceof ApiError && cause.kind === 'unauthorised';
-      this.setLink(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));
-      this.scheduleRetry();
+      this.#setLink(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));
+      this.#scheduleRetry();
     }
   }
 
-  private open(): void {
-    this.close();
-    const source = new EventSource(address('events', this.tail ? { ...this.tail, logs: 1 } : {}));
-    this.source = source;
-    this.opened_ms = Date.now();
-    this.resetSilenceTimer();
+  #open(): void {
+    this.#close();
+    const source = new EventSource(address('events', this.#tail ? { ...this.#tail, logs: 1 } : {}));
+    this.#source = source;
+    this.#opened_ms = Date.now();
+    this.#resetSilenceTimer();
     source.addEventListener('status', (event) => {
-      this.resetSilenceTimer();
-      this.setLink('live', '');
+      this.#resetSilenceTimer();
+      this.#setLink('live', '');
       this.status.emit(parse<StatusResponse>(event));
     });
     source.addEventListener('logs', (event) => this.logs.emit(parse<LogsEvent>(event)));
     source.addEventListener('traces', (event) => this.traces.emit(parse<{ new: number }>(event)));
-    source.onerror = () => this.fail();
+    source.onerror = () => this.#fail();
   }
 
-  private resetSilenceTimer(): void {
-    clearTimeout(this.silence);
-    this.silence = setTimeout(() => this.fail(), SILENCE_MS);
+  #resetSilenceTimer(): void {
+    clearTimeout(this.#silence);
+    this.#silence = setTimeout(() => this.#fail(), SILENCE_MS);
   }
 
   /** Polls the status every RETRY_MS if the stream fails at once, instead of reopening it in a tight loop. */
-  private fail(): void {
-    this.close();
-    if (Date.now() - this.opened_ms < RETRY_MS) return this.scheduleRetry();
-    void this.probe();
+  #fail(): void {
+    this.#close();
+    if (Date.now() - this.#opened_ms < RETRY_MS) return this.#scheduleRetry();
+    void this.#probe();
   }
 
-  private scheduleRetry(): void {
-    clearTimeout(this.retry);
-    this.retry = setTimeout(() => void this.probe(), RETRY_MS);
+  #scheduleRetry(): void {
+    clearTimeout(this.#retry);
+    this.#retry = setTimeout(() => void this.#probe(), RETRY_MS);
   }
 
-  private close(): void {
-    clearTimeout(this.silence);
-    this.source?.close();
-    this.source = null;
+  #close(): void {
+    clearTimeout(this.#silence);
+    this.#source?.close();
+    this.#source = null;
   }
 
-  private setLink(link: Link, why: string): void {
+  #setLink(link: Link, why: string): void {
     this.why = why;
     if (link === this.link) return;
     this.link = link;

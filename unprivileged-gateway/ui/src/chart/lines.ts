@@ -52,23 +52,23 @@ const KIB = 1024;
 
 export class Lines {
   readonly canvas: Canvas;
-  private lines: readonly Line[] = [];
-  private step_ms = 1000;
-  private stacked = false;
-  private bounds: [number, number] = [0, 1];
-  private readonly left: number;
-  private readonly axis: number;
+  #lines: readonly Line[] = [];
+  #step_ms = 1000;
+  #stacked = false;
+  #bounds: [number, number] = [0, 1];
+  readonly #left: number;
+  readonly #axis: number;
 
   constructor(
     host: HTMLElement,
     private readonly o: LinesOptions,
   ) {
-    this.left = o.bare ? 0 : (o.left ?? LEFT_PX);
-    this.axis = o.bare ? 0 : AXIS_PX;
+    this.#left = o.bare ? 0 : (o.left ?? LEFT_PX);
+    this.#axis = o.bare ? 0 : AXIS_PX;
     const el = host.appendChild(h('canvas'));
-    this.canvas = canvas(el, o.scope, (g, w, hgt) => this.draw(g, w, hgt), o.label);
+    this.canvas = canvas(el, o.scope, (g, w, hgt) => this.#draw(g, w, hgt), o.label);
     o.scope.add(o.time.crossed.on(() => this.canvas.redraw()));
-    el.addEventListener('pointermove', (e) => this.point(e));
+    el.addEventListener('pointermove', (e) => this.#point(e));
     el.addEventListener('pointerleave', () => {
       o.time.setCross(null);
       hideTip();
@@ -76,11 +76,11 @@ export class Lines {
   }
 
   show(lines: readonly Line[], step_ms: number, stacked = false): void {
-    this.lines = stacked ? aligned(lines) : lines;
-    this.step_ms = step_ms || 1000;
-    this.stacked = stacked;
+    this.#lines = stacked ? aligned(lines) : lines;
+    this.#step_ms = step_ms || 1000;
+    this.#stacked = stacked;
     this.canvas.redraw();
-    const now = lines.map((line) => `${line.name} ${this.format(last(line))}`).slice(0, TIP_ROWS);
+    const now = lines.map((line) => `${line.name} ${this.#format(last(line))}`).slice(0, TIP_ROWS);
     this.canvas.el.setAttribute(
       'aria-label',
       `${this.o.label}. ${now.length ? `Now ${now.join(', ')}` : 'No value yet'}`,
@@ -92,18 +92,18 @@ export class Lines {
     this.canvas.redraw();
   }
 
-  private format(n: number): string {
+  #format(n: number): string {
     return (this.o.format ?? num)(n);
   }
 
-  private top(): number {
+  #top(): number {
     if (this.o.max !== undefined) return this.o.max;
     let highest = 0;
     const sums = new Map<number, number>();
-    for (const line of this.lines) {
+    for (const line of this.#lines) {
       for (const [t, v] of line.points) {
-        if (v === null || t < this.bounds[0]) continue;
-        const sum = this.stacked ? (sums.get(t) ?? 0) + v : v;
+        if (v === null || t < this.#bounds[0]) continue;
+        const sum = this.#stacked ? (sums.get(t) ?? 0) + v : v;
         sums.set(t, sum);
         if (sum > highest) highest = sum;
       }
@@ -112,41 +112,41 @@ export class Lines {
   }
 
   /** Returns the bottom of the value axis, which is zero unless a value is negative. */
-  private bottom(): number {
+  #bottom(): number {
     let lowest = 0;
-    for (const line of this.lines) for (const [, v] of line.points) if (v !== null && v < lowest) lowest = v;
+    for (const line of this.#lines) for (const [, v] of line.points) if (v !== null && v < lowest) lowest = v;
     return lowest < 0 ? -roundUp(-lowest) : 0;
   }
 
-  private draw(g: CanvasRenderingContext2D, w: number, hgt: number): void {
-    const [from, to] = (this.bounds = this.o.bounds?.() ?? this.o.time.bounds());
-    const floor = hgt - this.axis;
-    const top = this.top();
-    const bottom = this.bottom();
-    const X = (t: number) => this.left + ((t - from) / (to - from)) * (w - this.left);
+  #draw(g: CanvasRenderingContext2D, w: number, hgt: number): void {
+    const [from, to] = (this.#bounds = this.o.bounds?.() ?? this.o.time.bounds());
+    const floor = hgt - this.#axis;
+    const top = this.#top();
+    const bottom = this.#bottom();
+    const X = (t: number) => this.#left + ((t - from) / (to - from)) * (w - this.#left);
     const Y = (v: number) => floor - ((v - bottom) / (top - bottom)) * (floor - TOP_PX);
-    if (!this.o.bare) this.drawGrid(g, w, hgt, bottom, top, Y);
+    if (!this.o.bare) this.#drawGrid(g, w, hgt, bottom, top, Y);
     g.save();
     g.beginPath();
-    g.rect(this.left, 0, w - this.left, floor);
+    g.rect(this.#left, 0, w - this.#left, floor);
     g.clip();
-    shadeUnheld(g, this.left, X(this.o.held_ms?.() ?? 0), floor);
+    shadeUnheld(g, this.#left, X(this.o.held_ms?.() ?? 0), floor);
     if (this.o.limit !== undefined) {
       g.strokeStyle = token('--line-3');
       g.setLineDash([2, 4]);
       stroke(g, [
-        [this.left, Y(this.o.limit)],
+        [this.#left, Y(this.o.limit)],
         [w, Y(this.o.limit)],
       ]);
       g.setLineDash([]);
     }
-    if (this.stacked) this.drawStack(g, X, Y);
-    else this.drawLines(g, X, Y, floor);
-    this.drawCross(g, floor, X, Y);
+    if (this.#stacked) this.#drawStack(g, X, Y);
+    else this.#drawLines(g, X, Y, floor);
+    this.#drawCross(g, floor, X, Y);
     g.restore();
   }
 
-  private drawGrid(
+  #drawGrid(
     g: CanvasRenderingContext2D,
     w: number,
     hgt: number,
@@ -163,33 +163,28 @@ export class Lines {
       const y = Math.round(Y(v)) + 0.5;
       g.strokeStyle = token(share ? '--line' : '--line-2');
       stroke(g, [
-        [this.left, y],
+        [this.#left, y],
         [w, y],
       ]);
       g.fillStyle = token('--t3');
-      if (share || bottom < 0) g.fillText((this.o.tick ?? tick)(v), this.left - 7, share === 1 ? y + 4 : y);
+      if (share || bottom < 0) g.fillText((this.o.tick ?? tick)(v), this.#left - 7, share === 1 ? y + 4 : y);
     }
-    drawTimeAxis(g, w, hgt, this.left, this.bounds[0], this.bounds[1]);
+    drawTimeAxis(g, w, hgt, this.#left, this.#bounds[0], this.#bounds[1]);
   }
 
-  private drawLines(
-    g: CanvasRenderingContext2D,
-    X: (t: number) => number,
-    Y: (v: number) => number,
-    floor: number,
-  ): void {
+  #drawLines(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number, floor: number): void {
     g.lineWidth = 1.35;
     g.lineJoin = 'round';
-    for (let i = this.lines.length - 1; i >= 0; i--) {
-      const line = this.lines[i];
+    for (let i = this.#lines.length - 1; i >= 0; i--) {
+      const line = this.#lines[i];
       if (!line) continue;
       g.strokeStyle = g.fillStyle = token(line.color);
-      for (const run of this.runs(line.points)) {
+      for (const run of this.#runs(line.points)) {
         const path = run.map(([t, v]) => [X(t), Y(v)] as const);
         const [first] = path;
         if (path.length === 1 && first) g.fillRect(first[0] - 1, first[1] - 1, 2.5, 2.5);
         stroke(g, path);
-        if (this.lines.length > 1 || !first) continue;
+        if (this.#lines.length > 1 || !first) continue;
         g.lineTo(path.at(-1)?.[0] ?? 0, floor);
         g.lineTo(first[0], floor);
         g.closePath();
@@ -200,12 +195,12 @@ export class Lines {
     }
   }
 
-  private drawStack(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number): void {
-    const count = this.lines[0]?.points.length ?? 0;
+  #drawStack(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number): void {
+    const count = this.#lines[0]?.points.length ?? 0;
     let base = new Float64Array(count);
-    for (const line of this.lines) {
+    for (const line of this.#lines) {
       const next = base.map((v, i) => v + (line.points[i]?.[1] ?? 0));
-      for (const [a, b] of this.stretches(line.points)) {
+      for (const [a, b] of this.#stretches(line.points)) {
         g.fillStyle = alpha(token(line.color), 0.62);
         if (a === b) {
           g.fillRect(X(line.points[a]?.[0] ?? 0) - 1.5, Y(next[a] ?? 0), 3, Y(base[a] ?? 0) - Y(next[a] ?? 0));
@@ -221,14 +216,9 @@ export class Lines {
     }
   }
 
-  private drawCross(
-    g: CanvasRenderingContext2D,
-    floor: number,
-    X: (t: number) => number,
-    Y: (v: number) => number,
-  ): void {
+  #drawCross(g: CanvasRenderingContext2D, floor: number, X: (t: number) => number, Y: (v: number) => number): void {
     const t = this.o.time.cross;
-    if (t === null || t < this.bounds[0] || t > this.bounds[1]) return;
+    if (t === null || t < this.#bounds[0] || t > this.#bounds[1]) return;
     const x = Math.round(X(t)) + 0.5;
     g.strokeStyle = token('--line-3');
     g.lineWidth = 1;
@@ -236,8 +226,8 @@ export class Lines {
       [x, 0],
       [x, floor],
     ]);
-    if (this.stacked) return;
-    for (const line of this.lines) {
+    if (this.#stacked) return;
+    for (const line of this.#lines) {
       const v = this.valueAt(line, t);
       if (!Number.isFinite(v)) continue;
       g.fillStyle = token(line.color);
@@ -253,18 +243,18 @@ export class Lines {
     let high = line.points.length;
     while (low < high) {
       const mid = (low + high) >> 1;
-      if ((line.points[mid]?.[0] ?? 0) <= t + this.step_ms / 2) low = mid + 1;
+      if ((line.points[mid]?.[0] ?? 0) <= t + this.#step_ms / 2) low = mid + 1;
       else high = mid;
     }
     const point = line.points[low - 1];
-    return point && t - point[0] <= this.step_ms * GAP_STEPS ? (point[1] ?? NaN) : NaN;
+    return point && t - point[0] <= this.#step_ms * GAP_STEPS ? (point[1] ?? NaN) : NaN;
   }
 
-  private stretches(points: readonly Point[]): [number, number][] {
+  #stretches(points: readonly Point[]): [number, number][] {
     const out: [number, number][] = [];
     let begin = -1;
     points.forEach(([t, v], i) => {
-      const isGap = i > 0 && t - (points[i - 1]?.[0] ?? t) > this.step_ms * GAP_STEPS;
+      const isGap = i > 0 && t - (points[i - 1]?.[0] ?? t) > this.#step_ms * GAP_STEPS;
       if (begin >= 0 && (v === null || isGap)) {
         out.push([begin, i - 1]);
         begin = -1;
@@ -275,23 +265,23 @@ export class Lines {
     return out;
   }
 
-  private runs(points: readonly Point[]): (readonly [number, number])[][] {
-    return this.stretches(points).map(([a, b]) => points.slice(a, b + 1).map(([t, v]) => [t, v ?? 0] as const));
+  #runs(points: readonly Point[]): (readonly [number, number])[][] {
+    return this.#stretches(points).map(([a, b]) => points.slice(a, b + 1).map(([t, v]) => [t, v ?? 0] as const));
   }
 
-  private point(event: PointerEvent): void {
+  #point(event: PointerEvent): void {
     const box = this.canvas.el.getBoundingClientRect();
-    const share = (event.clientX - box.left - this.left) / (box.width - this.left);
-    const t = this.bounds[0] + Math.max(0, Math.min(1, share)) * (this.bounds[1] - this.bounds[0]);
+    const share = (event.clientX - box.left - this.#left) / (box.width - this.#left);
+    const t = this.#bounds[0] + Math.max(0, Math.min(1, share)) * (this.#bounds[1] - this.#bounds[0]);
     this.o.time.setCross(t);
-    const rows = this.lines.map((line) => [line.name, this.valueAt(line, t)] as const).slice(0, TIP_ROWS);
-    const more = this.lines.length - rows.length;
+    const rows = this.#lines.map((line) => [line.name, this.valueAt(line, t)] as const).slice(0, TIP_ROWS);
+    const more = this.#lines.length - rows.length;
     showTip(
       event.clientX,
       event.clientY,
       keyValues([
         [time(t), ''],
-        ...rows.map(([name, v]) => [name, this.format(v)] as const),
+        ...rows.map(([name, v]) => [name, this.#format(v)] as const),
         ...(more > 0 ? [[`and ${more} more`, ''] as const] : []),
       ]),
     );

@@ -46,20 +46,20 @@ const LEFT_PX = 44;
 
 export class Strip {
   readonly canvas: Canvas;
-  private points: number[][] = [];
-  private bounds: [number, number] = [0, 1];
-  private span_ms = 1000;
-  private readonly left: number;
+  #points: number[][] = [];
+  #bounds: [number, number] = [0, 1];
+  #span_ms = 1000;
+  readonly #left: number;
 
   constructor(
     host: HTMLElement,
     private readonly o: StripOptions,
   ) {
-    this.left = o.left ?? LEFT_PX;
+    this.#left = o.left ?? LEFT_PX;
     const el = host.appendChild(h('canvas'));
-    this.canvas = canvas(el, o.scope, (g, w, hgt) => this.draw(g, w, hgt), o.label);
+    this.canvas = canvas(el, o.scope, (g, w, hgt) => this.#draw(g, w, hgt), o.label);
     o.scope.add(o.time.crossed.on(() => this.canvas.redraw()));
-    el.addEventListener('pointermove', (e) => this.point(e));
+    el.addEventListener('pointermove', (e) => this.#point(e));
     el.addEventListener('pointerleave', () => {
       o.time.setCross(null);
       hideTip();
@@ -68,7 +68,7 @@ export class Strip {
   }
 
   update(): void {
-    this.sample();
+    this.#sample();
     this.canvas.redraw();
   }
 
@@ -78,55 +78,55 @@ export class Strip {
   }
 
   window(): [number, number] {
-    return this.bounds;
+    return this.#bounds;
   }
 
   timeAt(event: PointerEvent): number {
     const box = this.canvas.el.getBoundingClientRect();
-    const share = (event.clientX - box.left - this.left) / (box.width - this.left);
-    return this.bounds[0] + Math.max(0, Math.min(1, share)) * (this.bounds[1] - this.bounds[0]);
+    const share = (event.clientX - box.left - this.#left) / (box.width - this.#left);
+    return this.#bounds[0] + Math.max(0, Math.min(1, share)) * (this.#bounds[1] - this.#bounds[0]);
   }
 
-  private sample(): void {
-    const [from, to] = (this.bounds = this.o.time.bounds());
+  #sample(): void {
+    const [from, to] = (this.#bounds = this.o.time.bounds());
     const columns = Math.max(60, Math.min(240, Math.round((this.canvas.width || 600) / 4)));
-    const step = (this.span_ms = this.o.column_ms?.() ?? Math.max(1000, (to - from) / columns));
+    const step = (this.#span_ms = this.o.column_ms?.() ?? Math.max(1000, (to - from) / columns));
     const series = this.o.series();
-    this.points = [];
+    this.#points = [];
     const phase = (this.o.phase_ms?.() ?? 0) % step;
     for (let t = Math.floor((from - phase) / step) * step + phase; t <= to; t += step)
-      this.points.push([t, ...series.map((s) => s.at(t, step))]);
+      this.#points.push([t, ...series.map((s) => s.at(t, step))]);
   }
 
-  private top(): number {
+  #top(): number {
     let max = 0;
-    for (const [, ...values] of this.points) {
+    for (const [, ...values] of this.#points) {
       const known = values.filter(Number.isFinite);
       max = Math.max(max, this.o.mode === 'bars' ? known.reduce((a, b) => a + b, 0) : Math.max(0, ...known));
     }
     return roundUp(max * 1.04);
   }
 
-  private draw(g: CanvasRenderingContext2D, w: number, hgt: number): void {
-    if (!this.points.length) this.sample();
-    const [from, to] = this.bounds;
+  #draw(g: CanvasRenderingContext2D, w: number, hgt: number): void {
+    if (!this.#points.length) this.#sample();
+    const [from, to] = this.#bounds;
     const floor = hgt - AXIS_PX;
-    const top = this.top();
-    const X = (t: number) => this.left + ((t - from) / (to - from)) * (w - this.left);
+    const top = this.#top();
+    const X = (t: number) => this.#left + ((t - from) / (to - from)) * (w - this.#left);
     const Y = (v: number) => floor - (v / top) * (floor - TOP_PX);
-    this.drawGrid(g, w, hgt, top, Y);
+    this.#drawGrid(g, w, hgt, top, Y);
     g.save();
     g.beginPath();
-    g.rect(this.left, 0, w - this.left, floor);
+    g.rect(this.#left, 0, w - this.#left, floor);
     g.clip();
-    shadeUnheld(g, this.left, X(this.o.held_ms?.() ?? 0), floor);
-    if (this.o.mode === 'bars') this.drawBars(g, X, Y);
-    else this.drawLines(g, X, Y);
-    this.drawMarks(g, w, floor, X);
+    shadeUnheld(g, this.#left, X(this.o.held_ms?.() ?? 0), floor);
+    if (this.o.mode === 'bars') this.#drawBars(g, X, Y);
+    else this.#drawLines(g, X, Y);
+    this.#drawMarks(g, w, floor, X);
     g.restore();
   }
 
-  private drawGrid(g: CanvasRenderingContext2D, w: number, hgt: number, top: number, Y: (v: number) => number): void {
+  #drawGrid(g: CanvasRenderingContext2D, w: number, hgt: number, top: number, Y: (v: number) => number): void {
     g.font = font();
     g.textAlign = 'right';
     g.textBaseline = 'middle';
@@ -135,20 +135,20 @@ export class Strip {
       const y = Math.round(Y(top * share)) + 0.5;
       g.strokeStyle = token(share ? '--line' : '--line-2');
       g.beginPath();
-      g.moveTo(this.left, y);
+      g.moveTo(this.#left, y);
       g.lineTo(w, y);
       g.stroke();
       g.fillStyle = token('--t3');
-      if (share) g.fillText(tick(top * share), this.left - 7, share === 1 ? y + 4 : y);
+      if (share) g.fillText(tick(top * share), this.#left - 7, share === 1 ? y + 4 : y);
     }
-    drawTimeAxis(g, w, hgt, this.left, this.bounds[0], this.bounds[1]);
+    drawTimeAxis(g, w, hgt, this.#left, this.#bounds[0], this.#bounds[1]);
   }
 
-  private drawBars(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number): void {
+  #drawBars(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number): void {
     const series = this.o.series();
-    const [first, second] = this.points;
+    const [first, second] = this.#points;
     const width = first && second ? X(second[0] ?? 0) - X(first[0] ?? 0) : 2;
-    for (const [t, ...values] of this.points) {
+    for (const [t, ...values] of this.#points) {
       let base = 0;
       series.forEach((s, i) => {
         const v = values[i] ?? 0;
@@ -160,7 +160,7 @@ export class Strip {
     }
   }
 
-  private drawLines(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number): void {
+  #drawLines(g: CanvasRenderingContext2D, X: (t: number) => number, Y: (v: number) => number): void {
     const series = this.o.series();
     for (let i = series.length - 1; i >= 0; i--) {
       const s = series[i];
@@ -168,7 +168,7 @@ export class Strip {
       g.strokeStyle = token(s.color);
       g.lineWidth = 1.35;
       g.lineJoin = 'round';
-      for (const run of runs(this.points, i + 1)) {
+      for (const run of runs(this.#points, i + 1)) {
         g.beginPath();
         for (const [t, v] of run) g.lineTo(X(t), Y(v));
         g.stroke();
@@ -187,18 +187,18 @@ export class Strip {
     }
   }
 
-  private drawMarks(g: CanvasRenderingContext2D, w: number, floor: number, X: (t: number) => number): void {
+  #drawMarks(g: CanvasRenderingContext2D, w: number, floor: number, X: (t: number) => number): void {
     const picked = this.o.brush?.get();
     if (picked) {
       g.fillStyle = alpha(token('--bg'), 0.62);
-      g.fillRect(this.left, 0, X(picked[0]) - this.left, floor);
+      g.fillRect(this.#left, 0, X(picked[0]) - this.#left, floor);
       g.fillRect(X(picked[1]), 0, w, floor);
       g.fillStyle = token('--focus');
       g.fillRect(X(picked[0]) - 1, 0, 2, floor);
       g.fillRect(X(picked[1]) - 1, 0, 2, floor);
     }
     const t = this.o.time.cross;
-    if (t === null || t < this.bounds[0] || t > this.bounds[1]) return;
+    if (t === null || t < this.#bounds[0] || t > this.#bounds[1]) return;
     const x = Math.round(X(t)) + 0.5;
     g.strokeStyle = token('--line-3');
     g.lineWidth = 1;
@@ -208,7 +208,7 @@ export class Strip {
     g.stroke();
   }
 
-  private point(event: PointerEvent): void {
+  #point(event: PointerEvent): void {
     const t = this.timeAt(event);
     this.o.time.setCross(t);
     if (event.buttons) return;
@@ -216,7 +216,7 @@ export class Strip {
     showTip(
       event.clientX,
       event.clientY,
-      keyValues([[time(t), ''], ...this.o.series().map((s) => [s.name, format(s.at(t, this.span_ms))] as const)]),
+      keyValues([[time(t), ''], ...this.o.series().map((s) => [s.name, format(s.at(t, this.#span_ms))] as const)]),
     );
   }
 }

@@ -34,31 +34,31 @@ export const cluster: Page = {
 };
 
 class ClusterView {
-  private requestId = 0;
+  #requestId = 0;
   /** The members at the time of the last comparison. A change triggers a new comparison. */
-  private compared = '';
-  private isRequesting = false;
-  private readonly notice = h('div', { role: 'status' });
-  private readonly shares = h('div.ringbar', { role: 'img' });
-  private readonly peers = h('tbody');
-  private readonly marks = h('span.note');
-  private readonly opinions = h('div', { 'data-testid': 'opinions', 'aria-live': 'polite' });
-  private readonly events = h('tbody');
-  private readonly built: HTMLElement[];
+  #compared = '';
+  #isRequesting = false;
+  readonly #notice = h('div', { role: 'status' });
+  readonly #shares = h('div.ringbar', { role: 'img' });
+  readonly #peers = h('tbody');
+  readonly #marks = h('span.note');
+  readonly #opinions = h('div', { 'data-testid': 'opinions', 'aria-live': 'polite' });
+  readonly #events = h('tbody');
+  readonly #built: HTMLElement[];
 
   constructor(
     private readonly context: PageContext,
     private readonly body: HTMLElement,
   ) {
-    const compareButton = button('Query all members', () => void this.compare());
-    this.built = [
+    const compareButton = button('Query all members', () => void this.#compare());
+    this.#built = [
       h(
         'section.sec',
         null,
-        this.notice,
-        h('div.head', null, h('h2', null, 'Members'), this.marks),
-        this.shares,
-        table(['Member', 'State', 'Address', 'Round trip', 'Ring share', 'Targets'], this.peers, 'Cluster members'),
+        this.#notice,
+        h('div.head', null, h('h2', null, 'Members'), this.#marks),
+        this.#shares,
+        table(['Member', 'State', 'Address', 'Round trip', 'Ring share', 'Targets'], this.#peers, 'Cluster members'),
       ),
       h(
         'div.cols.sec',
@@ -70,7 +70,7 @@ class ClusterView {
             'section.sec',
             null,
             head('Membership consistency', 'compares all member lists', compareButton),
-            this.opinions,
+            this.#opinions,
           ),
         ),
         h(
@@ -80,7 +80,7 @@ class ClusterView {
             'section.sec',
             null,
             head('Recent events', 'as observed by this member'),
-            table(['Time', 'Member', 'Event'], this.events, 'Recent cluster events'),
+            table(['Time', 'Member', 'Event'], this.#events, 'Recent cluster events'),
           ),
         ),
       ),
@@ -88,12 +88,12 @@ class ClusterView {
   }
 
   async load(): Promise<void> {
-    const requestId = ++this.requestId;
+    const requestId = ++this.#requestId;
     try {
       const response = await dimmed(this.body, getJson<ClusterResponse>('cluster', {}, this.context.scope.signal));
-      if (requestId === this.requestId) this.show(response);
+      if (requestId === this.#requestId) this.#show(response);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
+      if (this.context.scope.signal.aborted || requestId !== this.#requestId) return;
       fill(
         this.body,
         errorNotice(cause, () => void this.load()),
@@ -101,7 +101,7 @@ class ClusterView {
     }
   }
 
-  private show(response: ClusterResponse): void {
+  #show(response: ClusterResponse): void {
     if (!response.enabled) {
       this.context.summary('this gateway is standalone');
       return fill(this.body, standaloneNotice(response));
@@ -111,25 +111,25 @@ class ClusterView {
       `${format.counted(peers.length, 'member')}${name ? ` in ${name}` : ''}, ` +
         `sharing ${format.counted(targets, 'target')}`,
     );
-    if (this.built[0]?.parentElement !== this.body) fill(this.body, this.built);
+    if (this.#built[0]?.parentElement !== this.body) fill(this.body, this.#built);
     const others = peers.filter((peer) => !peer.same_work && !peer.isSelf).map((peer) => peer.name);
     const mismatch = others.length
       ? `The scrape configuration of ${others.join(', ')} differs from this member's. Some targets may not be scraped.`
       : '';
     fill(
-      this.notice,
+      this.#notice,
       [response.notice, mismatch]
         .filter(Boolean)
         .map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', null, format.shown(text ?? '')))),
     );
-    fill(this.marks, `${format.int(ring.tokens)} tokens, version ${ring.version_hash}`);
+    fill(this.#marks, `${format.int(ring.tokens)} tokens, version ${ring.version_hash}`);
     const colour = new Map(peers.map((peer, i) => [peer.name, `var(--c${(i % COLOURS) + 1})`]));
-    this.shares.setAttribute(
+    this.#shares.setAttribute(
       'aria-label',
       `Ring share: ${peers.map((peer) => `${peer.name} ${format.percent(peer.share)}`).join(', ')}`,
     );
     fill(
-      this.shares,
+      this.#shares,
       peers
         .filter((peer) => peer.share > 0)
         .map((peer) =>
@@ -140,34 +140,34 @@ class ClusterView {
         ),
     );
     fill(
-      this.peers,
+      this.#peers,
       peers.map((peer) => row(peer, colour.get(peer.name) ?? '')),
       departures(response, this.context.app.time.now()).map(departedRow),
     );
-    fill(this.events, response.events.slice(0, EVENTS_SHOWN).map(eventRow));
+    fill(this.#events, response.events.slice(0, EVENTS_SHOWN).map(eventRow));
     const members = peers.map((peer) => `${peer.name} ${peer.state}`).join();
-    if (members !== this.compared && !this.isRequesting) {
-      this.compared = members;
-      void this.compare();
+    if (members !== this.#compared && !this.#isRequesting) {
+      this.#compared = members;
+      void this.#compare();
     }
   }
 
-  private async compare(): Promise<void> {
-    this.isRequesting = true;
+  async #compare(): Promise<void> {
+    this.#isRequesting = true;
     try {
       const opinions = await dimmed(
-        this.opinions,
+        this.#opinions,
         getJson<PeerViewDiff[]>('cluster/compare', {}, this.context.scope.signal),
       );
-      fill(this.opinions, comparisonResult(opinions));
+      fill(this.#opinions, comparisonResult(opinions));
     } catch (cause) {
       if (!this.context.scope.signal.aborted)
         fill(
-          this.opinions,
-          errorNotice(cause, () => void this.compare()),
+          this.#opinions,
+          errorNotice(cause, () => void this.#compare()),
         );
     } finally {
-      this.isRequesting = false;
+      this.#isRequesting = false;
     }
   }
 }

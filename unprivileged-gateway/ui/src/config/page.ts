@@ -50,11 +50,11 @@ export const config: Page = {
 
 class ConfigView {
   readonly el: HTMLElement;
-  private q = '';
-  private layer: Layer;
-  private view: View = 'effective';
-  private readonly box = h('div');
-  private readonly lines: { text: string; path: string; explained: ConfigValue | undefined }[];
+  #q = '';
+  #layer: Layer;
+  #view: View = 'effective';
+  readonly #box = h('div');
+  readonly #lines: { text: string; path: string; explained: ConfigValue | undefined }[];
 
   constructor(
     context: PageContext,
@@ -63,12 +63,12 @@ class ConfigView {
     const byPath = new Map(response.explain.map((e) => [e.path, e]));
     const text = response.yaml.replace(/\n$/, '').split('\n');
     const paths = pathsOf(text);
-    this.lines = text.map((line, i) => ({ text: line, path: paths[i] ?? '', explained: byPath.get(paths[i] ?? '') }));
-    const filter = field('Key or value', '', (v) => this.set(() => (this.q = v.toLowerCase())), 'config-filter');
+    this.#lines = text.map((line, i) => ({ text: line, path: paths[i] ?? '', explained: byPath.get(paths[i] ?? '') }));
+    const filter = field('Key or value', '', (v) => this.#set(() => (this.#q = v.toLowerCase())), 'config-filter');
     context.filter(filter.input);
     const count = (layer: ConfigValue['layer']) => response.explain.filter((e) => e.layer === layer).length;
     const set = response.explain.length - count('default');
-    this.layer = set ? 'set' : 'all';
+    this.#layer = set ? 'set' : 'all';
     const layers = segments<Layer>(
       'Layer',
       [
@@ -79,8 +79,8 @@ class ConfigView {
         ['flag', `Flag ${count('flag')}`],
         ['default', `Default ${count('default')}`],
       ],
-      this.layer,
-      (v) => this.set(() => (this.layer = v)),
+      this.#layer,
+      (v) => this.#set(() => (this.#layer = v)),
     );
     const views = segments<View>(
       'View',
@@ -89,7 +89,7 @@ class ConfigView {
         ['explain', 'Explain'],
       ],
       'effective',
-      (v) => this.set(() => (this.view = v)),
+      (v) => this.#set(() => (this.#view = v)),
     );
     this.el = h(
       'div',
@@ -103,29 +103,29 @@ class ConfigView {
         filter.el,
         button('Copy as YAML', () => copy(response.yaml), 'push'),
       ),
-      this.box,
+      this.#box,
     );
-    this.draw();
+    this.#draw();
   }
 
-  private set(change: () => void): void {
+  #set(change: () => void): void {
     change();
-    this.draw();
+    this.#draw();
   }
 
-  private draw(): void {
-    fill(this.box, this.view === 'effective' ? this.effective() : this.explain());
+  #draw(): void {
+    fill(this.#box, this.#view === 'effective' ? this.#effective() : this.#explain());
   }
 
-  private keep(text: string, layer: ConfigValue['layer'] | undefined): boolean {
+  #keep(text: string, layer: ConfigValue['layer'] | undefined): boolean {
     const isSet = layer !== undefined && layer !== 'default';
     return (
-      (this.layer === 'all' || this.layer === layer || (this.layer === 'set' && isSet)) &&
-      (!this.q || text.toLowerCase().includes(this.q))
+      (this.#layer === 'all' || this.#layer === layer || (this.#layer === 'set' && isSet)) &&
+      (!this.#q || text.toLowerCase().includes(this.#q))
     );
   }
 
-  private effective(): Child {
+  #effective(): Child {
     // A value is shown below the keys that contain it, and the items of a list have the layer of the list.
     const layers = new Map(this.response.explain.map((e) => [e.path, e.layer]));
     const enclosing = (path: string) => path.split('.').map((_, i, keys) => keys.slice(0, i + 1).join('.'));
@@ -134,9 +134,9 @@ class ConfigView {
         .map((key) => layers.get(key))
         .findLast(Boolean);
     const kept = new Set(
-      this.lines.filter(({ text, path }) => this.keep(text, layerOf(path))).flatMap(({ path }) => enclosing(path)),
+      this.#lines.filter(({ text, path }) => this.#keep(text, layerOf(path))).flatMap(({ path }) => enclosing(path)),
     );
-    const rows = this.lines.flatMap(({ text, path, explained }, i) => {
+    const rows = this.#lines.flatMap(({ text, path, explained }, i) => {
       if (!kept.has(path)) return [];
       const from: Child = explained
         ? [h('b', null, explained.layer), explained.where ? ` ${explained.where}` : '']
@@ -154,8 +154,8 @@ class ConfigView {
     return rows.length ? h('div.cfg', { 'data-testid': 'config' }, rows) : none();
   }
 
-  private explain(): Child {
-    const rows = this.response.explain.filter((e) => this.keep(`${e.path} ${e.value}`, e.layer));
+  #explain(): Child {
+    const rows = this.response.explain.filter((e) => this.#keep(`${e.path} ${e.value}`, e.layer));
     if (!rows.length) return none();
     const table = h(
       'table',

@@ -39,7 +39,7 @@ export function levelClass(level: string): string {
 
 export class Facets {
   readonly el = h('div.facet');
-  private counts: LogsResponse['facets'] = { level: {}, service: {} };
+  #counts: LogsResponse['facets'] = { level: {}, service: {} };
 
   constructor(
     private readonly choice: () => Choice,
@@ -47,7 +47,7 @@ export class Facets {
   ) {}
 
   setData(facets: LogsResponse['facets']): void {
-    this.counts = facets;
+    this.#counts = facets;
     this.draw();
   }
 
@@ -57,19 +57,19 @@ export class Facets {
         ? document.activeElement.dataset['key']
         : undefined;
     const { level, service } = this.choice();
-    const levels = Object.keys(this.counts.level).concat(LEVELS, [...level]);
+    const levels = Object.keys(this.#counts.level).concat(LEVELS, [...level]);
     const order = [...new Set(levels)].sort(
       (a, b) => LEVELS.indexOf(levelClass(a)) - LEVELS.indexOf(levelClass(b)) || LEVELS.indexOf(b) - LEVELS.indexOf(a),
     );
-    const services = [...new Set([...Object.keys(this.counts.service), ...service])].sort(
-      (a, b) => (this.counts.service[b] ?? 0) - (this.counts.service[a] ?? 0),
+    const services = [...new Set([...Object.keys(this.#counts.service), ...service])].sort(
+      (a, b) => (this.#counts.service[b] ?? 0) - (this.#counts.service[a] ?? 0),
     );
     fill(
       this.el,
       h('h2.fh', null, 'Level'),
-      order.map((v) => this.row('level', v, level, `--lv-${levelClass(v)}`)),
+      order.map((v) => this.#row('level', v, level, `--lv-${levelClass(v)}`)),
       h('h2.fh', null, 'Service'),
-      services.slice(0, SERVICES_SHOWN).map((v) => this.row('service', v, service)),
+      services.slice(0, SERVICES_SHOWN).map((v) => this.#row('service', v, service)),
       services.length ? null : h('p.dim.none', null, 'none yet'),
       services.length > SERVICES_SHOWN
         ? h('p.dim.none', null, `and ${format.int(services.length - SERVICES_SHOWN)} more; filter by name`)
@@ -78,7 +78,7 @@ export class Facets {
     if (focused) this.el.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
 
-  private row(kind: 'level' | 'service', value: string, on: Set<string>, color?: string): HTMLElement {
+  #row(kind: 'level' | 'service', value: string, on: Set<string>, color?: string): HTMLElement {
     const toggle = () => {
       const next = new Set(on);
       if (!next.delete(value)) next.add(value);
@@ -93,7 +93,7 @@ export class Facets {
         color ? h('span.sw', { style: { background: `var(${color})` } }) : null,
         h('span', null, value || 'none'),
       ),
-      h('span.b', null, format.num(this.counts[kind][value] ?? 0)),
+      h('span.b', null, format.num(this.#counts[kind][value] ?? 0)),
     );
   }
 }

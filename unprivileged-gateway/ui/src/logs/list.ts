@@ -28,36 +28,32 @@ interface Actions {
 
 export class LogList {
   readonly el = h('div.loglist', { tabindex: '0', role: 'group', 'aria-label': 'Log lines, newest last' });
-  private readonly lines = new WeakMap<Element, LogLine>();
-  private readonly more = h(
-    'button.linklike.older',
-    { type: 'button', onclick: () => this.loadOlder() },
-    'Older lines',
-  );
+  readonly #lines = new WeakMap<Element, LogLine>();
+  readonly #more = h('button.linklike.older', { type: 'button', onclick: () => this.#loadOlder() }, 'Older lines');
   /** The last scroll position set by code, which distinguishes the resulting scroll event from the user's. */
-  private placed = -1;
+  #placed = -1;
 
   constructor(private readonly actions: Actions) {
-    actions.scope.listen(this.el, 'scroll', () => this.scrolled());
-    this.el.addEventListener('keydown', (e) => this.key(e));
-    this.el.addEventListener('click', (e) => this.click(e));
+    actions.scope.listen(this.el, 'scroll', () => this.#scrolled());
+    this.el.addEventListener('keydown', (e) => this.#key(e));
+    this.el.addEventListener('click', (e) => this.#click(e));
   }
 
   show(lines: LogLine[], q: string, open: string): void {
     fill(
       this.el,
-      this.more,
-      ordered(lines).map((line) => this.row(line, q)),
+      this.#more,
+      ordered(lines).map((line) => this.#row(line, q)),
     );
     const expanded = open && this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(open)}"]`);
-    if (expanded) this.toggle(expanded);
-    this.toEnd();
+    if (expanded) this.#toggle(expanded);
+    this.#toEnd();
   }
 
   /** Shows a line among its neighbours, in the order in which they were written. */
   showAround({ lines, has_earlier, has_later }: AroundResponse, q: string, widen: (() => void) | null): void {
     const more = (label: string) => widen && h('button.linklike.older', { type: 'button', onclick: widen }, label);
-    const rows = lines.map((line) => this.row(line, q));
+    const rows = lines.map((line) => this.#row(line, q));
     fill(this.el, has_earlier && more('Earlier lines'), rows, has_later && more('Later lines'));
     const chosen = rows[lines.findIndex((line) => !line.is_context)];
     chosen?.setAttribute('aria-current', 'true');
@@ -70,9 +66,9 @@ export class LogList {
   }
 
   append(lines: LogLine[], q: string, skipped: number): void {
-    if (!this.el.querySelector('.lg')) fill(this.el, this.more);
+    if (!this.el.querySelector('.lg')) fill(this.el, this.#more);
     // Skip the lines that a reload has already added.
-    const newest = this.ids().reduce((a, b) => (a > b ? a : b), '');
+    const newest = this.#ids().reduce((a, b) => (a > b ? a : b), '');
     const fresh = ordered(lines).filter((line) => line.id > newest);
     if (!fresh.length) return;
     if (skipped > 0)
@@ -88,67 +84,67 @@ export class LogList {
     for (const line of fresh.reverse()) {
       for (
         let row: Element | null = next ? next.previousElementSibling : this.el.lastElementChild;
-        row && byTime(this.lines.get(row) ?? line, line) > 0;
+        row && byTime(this.#lines.get(row) ?? line, line) > 0;
         row = row.previousElementSibling
       )
         next = row;
-      next = this.el.insertBefore(this.row(line, q), next);
+      next = this.el.insertBefore(this.#row(line, q), next);
     }
-    this.trim('first');
-    this.toEnd();
+    this.#trim('first');
+    this.#toEnd();
   }
 
   prepend(lines: LogLine[], q: string): void {
     if (!lines.length) {
-      this.more.remove();
+      this.#more.remove();
       return;
     }
     const height = this.el.scrollHeight;
-    this.more.after(...ordered(lines).map((line) => this.row(line, q)));
-    this.place(this.el.scrollTop + this.el.scrollHeight - height);
-    this.trim('last');
+    this.#more.after(...ordered(lines).map((line) => this.#row(line, q)));
+    this.#place(this.el.scrollTop + this.el.scrollHeight - height);
+    this.#trim('last');
   }
 
-  private loadOlder(): void {
-    const [first = '', ...rest] = this.ids();
+  #loadOlder(): void {
+    const [first = '', ...rest] = this.#ids();
     this.actions.pause();
     if (first) this.actions.older(rest.reduce((a, b) => (a < b ? a : b), first));
   }
 
   /** Returns the IDs of the displayed lines. IDs sort as text in order of arrival, as the `before` parameter does. */
-  private ids(): string[] {
+  #ids(): string[] {
     return [...this.el.querySelectorAll<HTMLElement>('.lg')].map((row) => row.dataset['id'] ?? '');
   }
 
-  private trim(end: 'first' | 'last'): void {
+  #trim(end: 'first' | 'last'): void {
     while (this.el.childElementCount > ROWS_MAX) {
       const victim =
         end === 'last'
           ? this.el.lastElementChild
-          : this.more.isConnected
-            ? this.more.nextElementSibling
+          : this.#more.isConnected
+            ? this.#more.nextElementSibling
             : this.el.firstElementChild;
       victim?.remove();
     }
   }
 
-  private toEnd(): void {
-    this.place(this.el.scrollHeight);
+  #toEnd(): void {
+    this.#place(this.el.scrollHeight);
   }
 
-  private place(top: number): void {
+  #place(top: number): void {
     this.el.scrollTop = top;
-    this.placed = this.el.scrollTop;
+    this.#placed = this.el.scrollTop;
   }
 
-  private scrolled(): void {
-    if (Math.abs(this.el.scrollTop - this.placed) <= 1) return;
-    this.placed = -1;
+  #scrolled(): void {
+    if (Math.abs(this.el.scrollTop - this.#placed) <= 1) return;
+    this.#placed = -1;
     const end = this.el.scrollHeight - this.el.scrollTop - this.el.clientHeight < NEAR_END_PX;
     if (!end) this.actions.pause();
   }
 
-  private row(line: LogLine, q: string): HTMLElement {
+  #row(line: LogLine, q: string): HTMLElement {
     const ms = format.nanosToMs(line.ts_ns);
     const el = h(
       'div.lg',
@@ -166,32 +162,32 @@ export class LogList {
       h('span.ap', null, line.service),
       h('span.ms', null, marked(line.line, q)),
     );
-    this.lines.set(el, line);
+    this.#lines.set(el, line);
     return el;
   }
 
-  private click(event: MouseEvent): void {
+  #click(event: MouseEvent): void {
     const row = event.target instanceof Element ? event.target.closest<HTMLElement>('.lg') : null;
-    if (row && !getSelection()?.toString()) this.toggle(row);
+    if (row && !getSelection()?.toString()) this.#toggle(row);
   }
 
-  private toggle(row: HTMLElement): void {
+  #toggle(row: HTMLElement): void {
     const next = row.nextElementSibling;
     if (next?.classList.contains('lgx')) {
       next.remove();
       row.setAttribute('aria-expanded', 'false');
       return this.actions.opened('');
     }
-    const line = this.lines.get(row);
+    const line = this.#lines.get(row);
     if (!line) return;
     this.actions.pause();
     row.setAttribute('aria-expanded', 'true');
-    row.after(this.details(line));
+    row.after(this.#details(line));
     row.nextElementSibling?.firstElementChild?.scrollIntoView({ block: 'nearest' });
     this.actions.opened(line.id);
   }
 
-  private details(line: LogLine): HTMLElement {
+  #details(line: LogLine): HTMLElement {
     const ms = format.nanosToMs(line.ts_ns);
     const block = (title: string, values: Record<string, string>) =>
       h(
@@ -243,7 +239,7 @@ export class LogList {
     );
   }
 
-  private key(event: KeyboardEvent): void {
+  #key(event: KeyboardEvent): void {
     const rows = [...this.el.querySelectorAll<HTMLElement>('.lg')];
     const at = rows.findIndex((row) => row === document.activeElement);
     const by =
@@ -255,7 +251,7 @@ export class LogList {
     } else if ((event.key === 'Enter' || event.key === ' ') && at >= 0 && event.target === rows[at]) {
       event.preventDefault();
       const row = rows[at];
-      if (row) this.toggle(row);
+      if (row) this.#toggle(row);
     }
   }
 }

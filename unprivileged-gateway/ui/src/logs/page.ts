@@ -38,77 +38,77 @@ export const logs: Page = {
 };
 
 class LogsPage {
-  private view: 'lines' | 'patterns';
+  #view: 'lines' | 'patterns';
   /** The ID of the expanded line. */
-  private line: string;
+  #line: string;
   /** The ID of the line whose neighbours are shown in place of the matches, and their number on each side. */
-  private around: string;
-  private aroundLines = AROUND_LINES;
-  private choice: Choice;
-  private range: [number, number] | null = null;
-  private following = true;
-  private missed = 0;
-  private requestId = 0;
-  private buffered: LogLine[] = [];
-  private bufferedSkipped = 0;
-  private cancelFlush: (() => void) | undefined;
-  private readonly list: LogList;
-  private readonly facets: Facets;
-  private readonly chart: Histogram;
-  private readonly input: ReturnType<typeof field>;
-  private readonly chips = h('span.chips');
-  private readonly mark = stateMark('ok');
-  private readonly state = h('span', { 'data-testid': 'tail-state' });
-  private readonly count = h('span.hide-s');
-  private readonly resume = h('button.btn', { type: 'button', 'data-testid': 'resume', onclick: () => this.follow() });
+  #around: string;
+  #aroundLines = AROUND_LINES;
+  #choice: Choice;
+  #range: [number, number] | null = null;
+  #following = true;
+  #missed = 0;
+  #requestId = 0;
+  #buffered: LogLine[] = [];
+  #bufferedSkipped = 0;
+  #cancelFlush: (() => void) | undefined;
+  readonly #list: LogList;
+  readonly #facets: Facets;
+  readonly #chart: Histogram;
+  readonly #input: ReturnType<typeof field>;
+  readonly #chips = h('span.chips');
+  readonly #mark = stateMark('ok');
+  readonly #state = h('span', { 'data-testid': 'tail-state' });
+  readonly #count = h('span.hide-s');
+  readonly #resume = h('button.btn', { type: 'button', 'data-testid': 'resume', onclick: () => this.#follow() });
 
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
-    this.choice = emptyChoice(args);
-    this.range = rangeFromArg(args.get('time'));
+    this.#choice = emptyChoice(args);
+    this.#range = rangeFromArg(args.get('time'));
     const idOf = (name: string) => /^[0-9a-f]{24}$/.exec(args.get(name) ?? '')?.[0] ?? '';
-    [this.line, this.around] = [idOf('line'), idOf('around')];
-    this.view = args.get('view') === 'patterns' ? 'patterns' : 'lines';
-    this.list = new LogList({
+    [this.#line, this.#around] = [idOf('line'), idOf('around')];
+    this.#view = args.get('view') === 'patterns' ? 'patterns' : 'lines';
+    this.#list = new LogList({
       scope,
-      pause: () => this.pause(),
-      follow: () => this.follow(),
-      older: (before) => void this.older(before),
-      only: (service) => this.choose({ service: new Set([service]) }),
-      around: (id) => routeOf('logs', { ...this.args(), around: id }),
+      pause: () => this.#pause(),
+      follow: () => this.#follow(),
+      older: (before) => void this.#older(before),
+      only: (service) => this.#choose({ service: new Set([service]) }),
+      around: (id) => routeOf('logs', { ...this.#args(), around: id }),
       opened: (id) => {
-        this.line = id;
-        this.keep();
+        this.#line = id;
+        this.#keep();
       },
     });
-    this.facets = new Facets(
-      () => this.choice,
-      (change) => this.choose(change),
+    this.#facets = new Facets(
+      () => this.#choice,
+      (change) => this.#choose(change),
     );
-    this.input = field('Words, "a phrase", -exclude, key=value, /regex/', this.choice.q, () => typed(), 'log-filter');
-    const typed = debounce(TYPING_MS, () => this.choose({ q: this.input.input.value }));
+    this.#input = field('Words, "a phrase", -exclude, key=value, /regex/', this.#choice.q, () => typed(), 'log-filter');
+    const typed = debounce(TYPING_MS, () => this.#choose({ q: this.#input.input.value }));
     const chartHost = h('div.chart', { 'data-testid': 'chart' });
-    main.append(this.layout(chartHost));
-    this.chart = histogram(
+    main.append(this.#layout(chartHost));
+    this.#chart = histogram(
       chartHost,
       context,
-      () => this.range,
-      (range, done) => this.brush(range, done),
+      () => this.#range,
+      (range, done) => this.#brush(range, done),
     );
-    context.filter(this.input.input);
-    scope.add(app.stream.logs.on((event) => this.onLines(event)));
-    scope.add(app.time.changed.on(() => this.timeChanged()));
+    context.filter(this.#input.input);
+    scope.add(app.stream.logs.on((event) => this.#onLines(event)));
+    scope.add(app.time.changed.on(() => this.#timeChanged()));
     scope.add(() => app.stream.follow(null));
-    scope.every(FACETS_MS, () => void this.reloadFacets());
-    scope.add(app.stream.changed.on((link) => link === 'live' && this.following && void this.reload()));
-    this.refresh();
+    scope.every(FACETS_MS, () => void this.#reloadFacets());
+    scope.add(app.stream.changed.on((link) => link === 'live' && this.#following && void this.#reload()));
+    this.#refresh();
   }
 
-  private layout(chartHost: HTMLElement): HTMLElement {
+  #layout(chartHost: HTMLElement): HTMLElement {
     const side = h(
       'aside.side',
       { id: 'facets', class: narrow() ? 'shut' : '', 'aria-label': 'Facets' },
-      this.facets.el,
+      this.#facets.el,
     );
     const open = h(
       'button.btn.sideb',
@@ -126,39 +126,39 @@ class LogsPage {
         ['lines', 'Lines'],
         ['patterns', 'Patterns'],
       ],
-      this.view,
+      this.#view,
       (view) => {
-        this.view = view;
-        this.choose({});
+        this.#view = view;
+        this.#choose({});
       },
     );
     const text = (line: LogLine) =>
       `${new Date(format.nanosToMs(line.ts_ns)).toISOString()} ${line.level} ${line.service}: ${line.line}`;
     const saves = [
-      button('Save text', () => save('lines.log', this.allLines(text)), 'hide-s'),
-      button('Save JSON', () => save('lines.jsonl', this.allLines(JSON.stringify)), 'hide-s'),
+      button('Save text', () => save('lines.log', this.#allLines(text)), 'hide-s'),
+      button('Save JSON', () => save('lines.jsonl', this.#allLines(JSON.stringify)), 'hide-s'),
     ];
-    const bar = h('div.toolbar', null, h('div.grow', null, this.input.el), this.chips, views.el, saves);
+    const bar = h('div.toolbar', null, h('div.grow', null, this.#input.el), this.#chips, views.el, saves);
     const tail = h(
       'div.tailbar',
       null,
-      h('span.state', null, this.mark, this.state),
-      this.count,
+      h('span.state', null, this.#mark, this.#state),
+      this.#count,
       h('span.push'),
-      this.resume,
+      this.#resume,
     );
     return h(
       'div.split',
       null,
       open,
       side,
-      h('div.pane', null, bar, h('div.hist', null, chartHost), this.list.el, tail),
+      h('div.pane', null, bar, h('div.hist', null, chartHost), this.#list.el, tail),
     );
   }
 
   /** Returns the newest SAVED_MAX matching lines as the content of a file. */
-  private async allLines(write: (line: LogLine) => string): Promise<string> {
-    const [query, all] = [{ ...this.query(), ...this.bounds(), limit: SAVED_MAX }, [] as LogLine[]];
+  async #allLines(write: (line: LogLine) => string): Promise<string> {
+    const [query, all] = [{ ...this.#query(), ...this.#bounds(), limit: SAVED_MAX }, [] as LogLine[]];
     while (all.length < SAVED_MAX) {
       const { lines } = await getJson<LogsResponse>('logs', { ...query, before: all.at(-1)?.id });
       if (!lines.length) break;
@@ -171,128 +171,129 @@ class LogsPage {
       .join('');
   }
 
-  private keep(): void {
+  #keep(): void {
     this.context.keep({
-      ...this.args(),
-      line: this.line,
-      around: this.around,
-      view: this.view === 'lines' ? '' : this.view,
+      ...this.#args(),
+      line: this.#line,
+      around: this.#around,
+      view: this.#view === 'lines' ? '' : this.#view,
     });
   }
 
   /** Returns the filters as they appear in the URL. */
-  private args(): Record<string, string> {
-    return { ...this.query(), pattern_text: this.choice.pattern_text, time: rangeToArg(this.range) };
+  #args(): Record<string, string> {
+    return { ...this.#query(), pattern_text: this.#choice.pattern_text, time: rangeToArg(this.#range) };
   }
 
-  private query(): Record<string, string> {
-    const { q, level, service, trace_id, pattern } = this.choice;
+  #query(): Record<string, string> {
+    const { q, level, service, trace_id, pattern } = this.#choice;
     return { q, level: [...level].join(','), service: [...service].join(','), trace_id, pattern };
   }
 
-  private bounds(): Query {
-    if (this.range) return { from_ms: Math.round(this.range[0]), to_ms: Math.round(this.range[1]) };
+  #bounds(): Query {
+    if (this.#range) return { from_ms: Math.round(this.#range[0]), to_ms: Math.round(this.#range[1]) };
     const [from, to] = this.context.app.time.bounds();
     return this.context.app.time.live
       ? { from_ms: Math.round(from) }
       : { from_ms: Math.round(from), to_ms: Math.round(to) };
   }
 
-  private choose(change: Partial<Choice>): void {
-    this.choice = { ...this.choice, ...change };
-    this.line = this.around = '';
-    this.refresh();
+  #choose(change: Partial<Choice>): void {
+    this.#choice = { ...this.#choice, ...change };
+    this.#line = this.#around = '';
+    this.#refresh();
   }
 
-  private clear(): void {
-    this.input.input.value = '';
-    this.range = null;
-    this.choice = emptyChoice(new URLSearchParams());
-    this.refresh();
+  #clear(): void {
+    this.#input.input.value = '';
+    this.#range = null;
+    this.#choice = emptyChoice(new URLSearchParams());
+    this.#refresh();
   }
 
   /** Reloads everything and updates the URL after the query has changed. */
-  private refresh(): void {
-    this.keep();
-    this.drawChips();
-    this.facets.draw();
-    this.following = !this.range && !this.line && !this.around && this.view === 'lines' && this.context.app.time.live;
-    this.missed = 0;
-    this.buffered = [];
-    this.bufferedSkipped = 0;
-    this.context.app.stream.follow(this.query());
-    void this.reload();
-    void this.reloadFacets();
+  #refresh(): void {
+    this.#keep();
+    this.#drawChips();
+    this.#facets.draw();
+    this.#following =
+      !this.#range && !this.#line && !this.#around && this.#view === 'lines' && this.context.app.time.live;
+    this.#missed = 0;
+    this.#buffered = [];
+    this.#bufferedSkipped = 0;
+    this.context.app.stream.follow(this.#query());
+    void this.#reload();
+    void this.#reloadFacets();
   }
 
-  private async reload(): Promise<void> {
-    const requestId = ++this.requestId;
+  async #reload(): Promise<void> {
+    const requestId = ++this.#requestId;
     // If the URL names a line, load that line and the ones before it.
-    const before = this.line && (BigInt(`0x${this.line}`) + 1n).toString(16).padStart(24, '0');
-    this.keep();
+    const before = this.#line && (BigInt(`0x${this.#line}`) + 1n).toString(16).padStart(24, '0');
+    this.#keep();
     try {
-      if (this.around) return await this.loadAround(requestId);
-      if (this.view === 'patterns') {
+      if (this.#around) return await this.#loadAround(requestId);
+      if (this.#view === 'patterns') {
         const patterns = await dimmed(
-          this.list.el,
-          getJson<PatternsResponse>('patterns', { ...this.query(), ...this.bounds() }, this.context.scope.signal),
+          this.#list.el,
+          getJson<PatternsResponse>('patterns', { ...this.#query(), ...this.#bounds() }, this.context.scope.signal),
         );
-        if (requestId === this.requestId) this.list.showMessage(patternTable(patterns, this.args()));
-        return this.drawState();
+        if (requestId === this.#requestId) this.#list.showMessage(patternTable(patterns, this.#args()));
+        return this.#drawState();
       }
       const response = await dimmed(
-        this.list.el,
+        this.#list.el,
         getJson<LogsResponse>(
           'logs',
-          { ...this.query(), ...this.bounds(), before, limit: LINES_MAX },
+          { ...this.#query(), ...this.#bounds(), before, limit: LINES_MAX },
           this.context.scope.signal,
         ),
       );
-      if (requestId !== this.requestId) return;
+      if (requestId !== this.#requestId) return;
       const { lines, covers } = response;
-      const isPartlyHeld = covers.from_ms > (this.range ?? this.context.app.time.bounds())[0];
-      if (lines.length) this.list.show(lines, this.choice.q, this.line);
-      else if (!covers.to_ms) this.list.showMessage(noLines());
-      else this.list.showMessage(noMatch(this.choice.q, isPartlyHeld ? covers.from_ms : 0, () => this.clear()));
-      this.showResponse(response);
+      const isPartlyHeld = covers.from_ms > (this.#range ?? this.context.app.time.bounds())[0];
+      if (lines.length) this.#list.show(lines, this.#choice.q, this.#line);
+      else if (!covers.to_ms) this.#list.showMessage(noLines());
+      else this.#list.showMessage(noMatch(this.#choice.q, isPartlyHeld ? covers.from_ms : 0, () => this.#clear()));
+      this.#showResponse(response);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && requestId === this.requestId)
-        this.list.showMessage(errorNotice(cause, () => void this.reload()));
+      if (!this.context.scope.signal.aborted && requestId === this.#requestId)
+        this.#list.showMessage(errorNotice(cause, () => void this.#reload()));
     }
-    this.drawState();
+    this.#drawState();
   }
 
-  private async loadAround(requestId: number): Promise<void> {
-    const query = { id: this.around, lines: this.aroundLines };
+  async #loadAround(requestId: number): Promise<void> {
+    const query = { id: this.#around, lines: this.#aroundLines };
     const response = await dimmed(
-      this.list.el,
+      this.#list.el,
       getJson<AroundResponse>('logs/around', query, this.context.scope.signal),
     );
-    if (requestId !== this.requestId) return;
+    if (requestId !== this.#requestId) return;
     const widen = () => {
-      this.aroundLines = Math.min(5 * this.aroundLines, AROUND_LINES_MAX);
-      void this.reload();
+      this.#aroundLines = Math.min(5 * this.#aroundLines, AROUND_LINES_MAX);
+      void this.#reload();
     };
-    this.list.showAround(response, this.choice.q, this.aroundLines < AROUND_LINES_MAX ? widen : null);
-    this.drawState();
+    this.#list.showAround(response, this.#choice.q, this.#aroundLines < AROUND_LINES_MAX ? widen : null);
+    this.#drawState();
   }
 
   /** Reloads only the facets and the histogram. Errors are ignored here, because the list reports them. */
-  private async reloadFacets(): Promise<void> {
+  async #reloadFacets(): Promise<void> {
     const [from, to] = this.context.app.time.bounds();
     try {
       const wide = { from_ms: Math.round(from), ...(this.context.app.time.live ? {} : { to_ms: Math.round(to) }) };
-      this.showResponse(
-        await getJson<LogsResponse>('logs', { ...this.query(), ...wide, limit: 1 }, this.context.scope.signal),
+      this.#showResponse(
+        await getJson<LogsResponse>('logs', { ...this.#query(), ...wide, limit: 1 }, this.context.scope.signal),
       );
     } catch {
       return;
     }
   }
 
-  private showResponse(response: LogsResponse): void {
-    this.facets.setData(response.facets);
-    this.chart.setData(response, this.choice.level);
+  #showResponse(response: LogsResponse): void {
+    this.#facets.setData(response.facets);
+    this.#chart.setData(response, this.#choice.level);
     const { covers } = response;
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
     this.context.summary(
@@ -301,105 +302,108 @@ class LogsPage {
             `${this.context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}`
         : 'no data yet',
     );
-    text(this.count, `${format.int(response.matched)} of ${format.counted(response.total, 'line')} matched`);
+    text(this.#count, `${format.int(response.matched)} of ${format.counted(response.total, 'line')} matched`);
   }
 
-  private async older(before: string): Promise<void> {
+  async #older(before: string): Promise<void> {
     try {
       const response = await dimmed(
-        this.list.el,
+        this.#list.el,
         getJson<LogsResponse>(
           'logs',
-          { ...this.query(), ...this.bounds(), before, limit: LINES_MAX },
+          { ...this.#query(), ...this.#bounds(), before, limit: LINES_MAX },
           this.context.scope.signal,
         ),
       );
-      this.list.prepend(response.lines, this.choice.q);
+      this.#list.prepend(response.lines, this.#choice.q);
     } catch (cause) {
       if (!this.context.scope.signal.aborted) announce(cause instanceof Error ? cause.message : String(cause));
     }
   }
 
-  private onLines(event: LogsEvent): void {
-    if (this.range) return;
-    if (!this.following) {
-      this.missed += event.lines.length + event.skipped;
-      return this.drawState();
+  #onLines(event: LogsEvent): void {
+    if (this.#range) return;
+    if (!this.#following) {
+      this.#missed += event.lines.length + event.skipped;
+      return this.#drawState();
     }
-    this.buffered.push(...event.lines);
-    this.bufferedSkipped += event.skipped;
-    this.cancelFlush ??= this.context.scope.after(FLUSH_MS, () => this.flush());
+    this.#buffered.push(...event.lines);
+    this.#bufferedSkipped += event.skipped;
+    this.#cancelFlush ??= this.context.scope.after(FLUSH_MS, () => this.#flush());
   }
 
   /** Adds the buffered lines. Events arrive up to ten times per second, but the DOM is updated only four times. */
-  private flush(): void {
-    this.cancelFlush = undefined;
-    const lines = this.buffered.splice(0);
+  #flush(): void {
+    this.#cancelFlush = undefined;
+    const lines = this.#buffered.splice(0);
     const surplus = Math.max(0, lines.length - LINES_MAX);
-    const skipped = this.bufferedSkipped + surplus;
-    this.bufferedSkipped = 0;
-    if (this.following) return this.list.append(lines.slice(surplus), this.choice.q, skipped);
-    this.missed += lines.length + skipped - surplus;
-    this.drawState();
+    const skipped = this.#bufferedSkipped + surplus;
+    this.#bufferedSkipped = 0;
+    if (this.#following) return this.#list.append(lines.slice(surplus), this.#choice.q, skipped);
+    this.#missed += lines.length + skipped - surplus;
+    this.#drawState();
   }
 
-  private pause(): void {
-    if (!this.following) return;
-    this.following = false;
-    this.missed = 0;
-    this.drawState();
+  #pause(): void {
+    if (!this.#following) return;
+    this.#following = false;
+    this.#missed = 0;
+    this.#drawState();
   }
 
-  private follow(): void {
-    this.range = null;
-    this.missed = 0;
-    this.line = this.around = '';
-    this.following = this.view === 'lines';
-    this.drawState();
-    this.drawChips();
+  #follow(): void {
+    this.#range = null;
+    this.#missed = 0;
+    this.#line = this.#around = '';
+    this.#following = this.#view === 'lines';
+    this.#drawState();
+    this.#drawChips();
     if (!this.context.app.time.live) return this.context.app.time.setLive(true);
-    void this.reload();
-    this.chart.draw();
+    void this.#reload();
+    this.#chart.draw();
   }
 
-  private timeChanged(): void {
+  #timeChanged(): void {
     if (this.context.app.time.live) {
-      if (!this.range) return this.refresh();
-    } else this.pause();
-    void this.reloadFacets();
+      if (!this.#range) return this.#refresh();
+    } else this.#pause();
+    void this.#reloadFacets();
   }
 
-  private brush(range: [number, number] | null, done: boolean): void {
-    this.range = range;
-    if (range) this.pause();
+  #brush(range: [number, number] | null, done: boolean): void {
+    this.#range = range;
+    if (range) this.#pause();
     if (!done) return;
-    this.around = '';
-    this.drawChips();
-    this.following = false;
-    void this.reload();
+    this.#around = '';
+    this.#drawChips();
+    this.#following = false;
+    void this.#reload();
   }
 
-  private drawChips(): void {
+  #drawChips(): void {
     const without = (set: Set<string>, value: string) => new Set([...set].filter((v) => v !== value));
-    const { level, service, trace_id, pattern, pattern_text } = this.choice;
+    const { level, service, trace_id, pattern, pattern_text } = this.#choice;
     fill(
-      this.chips,
-      [...level].map((v) => chip('level', v, () => this.choose({ level: without(level, v) }))),
-      [...service].map((v) => chip('service', v, () => this.choose({ service: without(service, v) }))),
-      trace_id ? chip('trace', trace_id.slice(0, 8) + '…', () => this.choose({ trace_id: '' })) : null,
-      pattern && chip('pattern', pattern_text, () => this.choose({ pattern: '', pattern_text: '' })),
-      this.around && chip('', 'lines around one line, unfiltered', () => this.choose({})),
-      this.range
-        ? chip('', `${format.time(this.range[0])} to ${format.time(this.range[1])}`, () => this.follow())
+      this.#chips,
+      [...level].map((v) => chip('level', v, () => this.#choose({ level: without(level, v) }))),
+      [...service].map((v) => chip('service', v, () => this.#choose({ service: without(service, v) }))),
+      trace_id ? chip('trace', trace_id.slice(0, 8) + '…', () => this.#choose({ trace_id: '' })) : null,
+      pattern && chip('pattern', pattern_text, () => this.#choose({ pattern: '', pattern_text: '' })),
+      this.#around && chip('', 'lines around one line, unfiltered', () => this.#choose({})),
+      this.#range
+        ? chip('', `${format.time(this.#range[0])} to ${format.time(this.#range[1])}`, () => this.#follow())
         : null,
     );
   }
 
-  private drawState(): void {
-    setMark(this.mark, this.following ? 'ok' : 'off');
-    text(this.state, this.following ? 'Live' : this.range ? 'Paused on the selected range' : 'Paused, still receiving');
-    setClass(this.resume, this.following ? 'btn away' : 'btn');
-    this.resume.disabled = this.following;
-    fill(this.resume, icon('down'), this.missed ? `${format.int(this.missed)} new, resume` : 'Resume');
+  #drawState(): void {
+    setMark(this.#mark, this.#following ? 'ok' : 'off');
+    text(
+      this.#state,
+      this.#following ? 'Live' : this.#range ? 'Paused on the selected range' : 'Paused, still receiving',
+    );
+    setClass(this.#resume, this.#following ? 'btn away' : 'btn');
+    this.#resume.disabled = this.#following;
+    fill(this.#resume, icon('down'), this.#missed ? `${format.int(this.#missed)} new, resume` : 'Resume');
   }
 }

@@ -26,18 +26,18 @@ export interface View {
 
 export class MetricChart {
   readonly el: HTMLElement;
-  private readonly value = h('span.v');
-  private readonly valueName = h('span.of');
-  private readonly legend = h('div.legend');
-  private readonly note: HTMLElement;
-  private readonly lines: Lines;
-  private readonly unit: ReturnType<typeof unitOf>;
-  private shown: Line[] = [];
+  readonly #value = h('span.v');
+  readonly #valueName = h('span.of');
+  readonly #legend = h('div.legend');
+  readonly #note: HTMLElement;
+  readonly #lines: Lines;
+  readonly #unit: ReturnType<typeof unitOf>;
+  #shown: Line[] = [];
   /** The lines whose sum is the headline. If there are none, it is the value of the first line. */
-  private parts: Omit<Line, 'color'>[] = [];
-  private held_ms = 0;
-  private requestId = 0;
-  private requested_ms = 0;
+  #parts: Omit<Line, 'color'>[] = [];
+  #held_ms = 0;
+  #requestId = 0;
+  #requested_ms = 0;
   isVisible = false;
 
   constructor(
@@ -51,9 +51,9 @@ export class MetricChart {
     const [first] = plan.of;
     const name = first?.name ?? '';
     const bucket = BUCKET.test(name);
-    this.unit = unitOf(name, !bucket && this.rate(name));
+    this.#unit = unitOf(name, !bucket && this.#rate(name));
     const host = h('div.chart', { 'data-testid': 'chart', 'data-name': name });
-    this.note = h('div.k', { title: plan.note }, plan.note);
+    this.#note = h('div.k', { title: plan.note }, plan.note);
     const heading: Child = open
       ? h('button.open', { type: 'button', title: name, onclick: open }, plan.title)
       : h('span', { title: name }, plan.title);
@@ -64,26 +64,26 @@ export class MetricChart {
         'div.t',
         null,
         h(open || plan.title !== name ? (plan.title === name ? 'h3.mono' : 'h3') : 'h2.mono', null, heading),
-        this.valueName,
-        this.value,
+        this.#valueName,
+        this.#value,
       ),
-      this.note,
+      this.#note,
       host,
-      this.legend,
+      this.#legend,
     );
-    this.lines = new Lines(host, {
+    this.#lines = new Lines(host, {
       scope: context.scope,
       time: context.app.time,
       label: `${plan.title}, ${plan.note}`,
-      format: this.unit.text,
-      tick: this.unit.tick,
-      binary: this.unit.binary,
-      held_ms: () => this.held_ms,
+      format: this.#unit.text,
+      tick: this.#unit.tick,
+      binary: this.#unit.binary,
+      held_ms: () => this.#held_ms,
     });
-    context.scope.add(context.app.time.crossed.on(() => this.drawValue()));
+    context.scope.add(context.app.time.crossed.on(() => this.#drawValue()));
   }
 
-  private rate(name: string): boolean {
+  #rate(name: string): boolean {
     return isCounter(this.rows.get(name)?.type ?? '', name);
   }
 
@@ -94,16 +94,16 @@ export class MetricChart {
 
   /** Whether the chart is visible and its last request is old enough for new samples to exist. */
   due(now: number, every_ms: number): boolean {
-    return this.isVisible && now - this.requested_ms >= every_ms;
+    return this.isVisible && now - this.#requested_ms >= every_ms;
   }
 
   redraw(): void {
-    this.lines.redraw();
+    this.#lines.redraw();
   }
 
   async load(): Promise<void> {
-    const requestId = ++this.requestId;
-    this.requested_ms = Date.now();
+    const requestId = ++this.#requestId;
+    this.#requested_ms = Date.now();
     const { app, scope } = this.context;
     const [from, to] = app.time.bounds();
     const one = (part: Plan['of'][number]) =>
@@ -114,40 +114,40 @@ export class MetricChart {
           from_ms: Math.round(from - BEFORE_MS),
           to_ms: Math.round(to),
           max_points: POINTS_MAX,
-          rate: this.rate(part.name) ? 1 : 0,
-          ...this.grouping(part.name),
+          rate: this.#rate(part.name) ? 1 : 0,
+          ...this.#grouping(part.name),
         },
         scope.signal,
       );
     try {
       const responses = await Promise.all(this.plan.of.map(one));
-      if (requestId === this.requestId) this.show(responses);
+      if (requestId === this.#requestId) this.#show(responses);
     } catch (cause) {
-      if (!scope.signal.aborted && requestId === this.requestId)
-        fill(this.legend, h('span.wait', { role: 'alert' }, cause instanceof Error ? cause.message : String(cause)));
+      if (!scope.signal.aborted && requestId === this.#requestId)
+        fill(this.#legend, h('span.wait', { role: 'alert' }, cause instanceof Error ? cause.message : String(cause)));
     }
   }
 
-  private get by(): string {
+  get #by(): string {
     return this.view.by || this.plan.by || '';
   }
 
   /** Returns the parameters that say how the series of a metric are combined. */
-  private grouping(name: string): Query {
-    const [by, row] = [this.by, this.rows.get(name)];
+  #grouping(name: string): Query {
+    const [by, row] = [this.#by, this.rows.get(name)];
     if (this.plan.of.length > 1) return { sum: 1 };
     if (by === '*') return {};
     // Jobs differ in their buckets, so they are never added up.
     if (BUCKET.test(name)) return { by: ['job', by].filter(Boolean).join(), quantiles: '0.5,0.99' };
     if (by) return { by };
-    return row && this.rate(name) ? { sum: 1, by: automaticSplit(row, this.view.where, LINES_MAX).join() } : {};
+    return row && this.#rate(name) ? { sum: 1, by: automaticSplit(row, this.view.where, LINES_MAX).join() } : {};
   }
 
-  private show(responses: RangeResponse[]): void {
+  #show(responses: RangeResponse[]): void {
     const [first] = responses;
     if (!first) return;
     const step = Math.max(1000, ...responses.map((a) => a.step_ms));
-    const all = this.plan.of.length > 1 ? this.joined(responses) : this.split(first);
+    const all = this.plan.of.length > 1 ? this.#joined(responses) : this.#split(first);
     const kept = all
       .filter(
         (line) =>
@@ -155,43 +155,43 @@ export class MetricChart {
       )
       .sort((a, b) => (BUCKET.test(first.name) || this.plan.of.length > 1 ? 0 : size(b) - size(a)));
     const lines = kept.slice(0, LINES_MAX).map((line, i): Line => ({ ...line, color: COLORS[i] ?? '--t3' }));
-    const isTotal = first.rate && !first.cut && !this.plan.by && this.by !== '*' && !BUCKET.test(first.name);
-    this.parts = this.plan.stacked || (isTotal && responses.length === 1) ? kept : [];
-    this.shown = lines;
-    this.held_ms = Math.min(first.covers.from_ms, ...lines.map((line) => line.points[0]?.[0] ?? Infinity));
-    this.lines.show(lines, step, this.plan.stacked === true && lines.length > 1);
-    this.drawLegend(lines, kept.length - lines.length + first.cut);
-    this.drawValue();
+    const isTotal = first.rate && !first.cut && !this.plan.by && this.#by !== '*' && !BUCKET.test(first.name);
+    this.#parts = this.plan.stacked || (isTotal && responses.length === 1) ? kept : [];
+    this.#shown = lines;
+    this.#held_ms = Math.min(first.covers.from_ms, ...lines.map((line) => line.points[0]?.[0] ?? Infinity));
+    this.#lines.show(lines, step, this.plan.stacked === true && lines.length > 1);
+    this.#drawLegend(lines, kept.length - lines.length + first.cut);
+    this.#drawValue();
     this.drawn?.(
       kept.map((line, i) => ({ ...line, color: COLORS[i] ?? '--t3' })),
       first,
-      this.unit.text,
+      this.#unit.text,
     );
   }
 
-  private joined(responses: RangeResponse[]): Omit<Line, 'color'>[] {
+  #joined(responses: RangeResponse[]): Omit<Line, 'color'>[] {
     return responses.flatMap((response, i) =>
       response.series.map(({ points }) => ({ name: this.plan.of[i]?.as ?? response.name, points })),
     );
   }
 
-  private split(response: RangeResponse): Omit<Line, 'color'>[] {
-    const hasQuantiles = BUCKET.test(response.name) && this.by !== '*';
-    const isSplit = this.by !== '' && this.by !== '*' && !hasQuantiles;
+  #split(response: RangeResponse): Omit<Line, 'color'>[] {
+    const hasQuantiles = BUCKET.test(response.name) && this.#by !== '*';
+    const isSplit = this.#by !== '' && this.#by !== '*' && !hasQuantiles;
     const series = response.series.map((one) => ({
       ...one,
       labels: hasQuantiles ? { ...one.labels, quantile: '' } : one.labels,
       prefix: hasQuantiles ? `p${100 * Number(one.labels['quantile'])}` : '',
     }));
     return series.map(({ labels, points, prefix }) => {
-      const name = isSplit ? (labels[this.by] ?? `no ${this.by}`) : nameOf(labels, series);
+      const name = isSplit ? (labels[this.#by] ?? `no ${this.#by}`) : nameOf(labels, series);
       return { name: prefix && name === 'all' ? prefix : `${prefix} ${name}`.trim(), points };
     });
   }
 
-  private drawLegend(lines: readonly Line[], more: number): void {
+  #drawLegend(lines: readonly Line[], more: number): void {
     if (!lines.length)
-      return fill(this.legend, h('span.dim', null, this.requestId ? 'no data in this time range' : ''));
+      return fill(this.#legend, h('span.dim', null, this.#requestId ? 'no data in this time range' : ''));
     const entries =
       lines.length > 1 || lines[0]?.name !== 'all'
         ? lines.map((line) =>
@@ -203,20 +203,20 @@ export class MetricChart {
             ),
           )
         : [];
-    fill(this.legend, entries, more > 0 ? h('span.dim', null, `and ${format.int(more)} more`) : null);
+    fill(this.#legend, entries, more > 0 ? h('span.dim', null, `and ${format.int(more)} more`) : null);
   }
 
-  private drawValue(): void {
+  #drawValue(): void {
     const t = this.context.app.time.cross;
-    const [first] = this.shown;
+    const [first] = this.#shown;
     // The points of sums have the same times. A line that has ended has no value at the last of them.
-    const now = (line: Omit<Line, 'color'>) => (this.parts.length ? (line.points.at(-1)?.[1] ?? NaN) : last(line));
-    const values = (this.parts.length ? this.parts : this.shown.slice(0, 1))
-      .map((line) => (t === null ? now(line) : this.lines.valueAt(line, t)))
+    const now = (line: Omit<Line, 'color'>) => (this.#parts.length ? (line.points.at(-1)?.[1] ?? NaN) : last(line));
+    const values = (this.#parts.length ? this.#parts : this.#shown.slice(0, 1))
+      .map((line) => (t === null ? now(line) : this.#lines.valueAt(line, t)))
       .filter(Number.isFinite);
-    text(this.value, this.unit.text(values.length ? values.reduce((a, b) => a + b) : NaN));
-    const name = this.shown.length < 2 ? '' : this.parts.length ? 'total' : (first?.name ?? '');
-    text(this.valueName, (this.valueName.title = name));
+    text(this.#value, this.#unit.text(values.length ? values.reduce((a, b) => a + b) : NaN));
+    const name = this.#shown.length < 2 ? '' : this.#parts.length ? 'total' : (first?.name ?? '');
+    text(this.#valueName, (this.#valueName.title = name));
   }
 }
 

@@ -37,34 +37,34 @@ export const metrics: Page = {
 };
 
 class MetricsPage {
-  private q: string;
-  private name: string;
-  private rows = new Map<string, SeriesName>();
-  private charts: MetricChart[] = [];
-  private inner = new PageLifecycle();
-  private limit = NAMES_MAX;
-  private view: View;
+  #q: string;
+  #name: string;
+  #rows = new Map<string, SeriesName>();
+  #charts: MetricChart[] = [];
+  #inner = new PageLifecycle();
+  #limit = NAMES_MAX;
+  #view: View;
   /** If set, only the metrics of this service's jobs are shown. */
-  private readonly service: string;
-  private count = CHARTS_STEP;
-  private requestId = 0;
-  private drawnKey = '';
-  private readonly list = h('div.pins', { role: 'group', 'aria-label': 'Metric names' });
-  private readonly pane = h('div.pane.scroll.pad', { tabindex: '0', role: 'region', 'aria-label': 'Charts' });
-  private readonly found = h('p.dim.none', { role: 'status' });
-  private readonly visibilityObserver: IntersectionObserver;
+  readonly #service: string;
+  #count = CHARTS_STEP;
+  #requestId = 0;
+  #drawnKey = '';
+  readonly #list = h('div.pins', { role: 'group', 'aria-label': 'Metric names' });
+  readonly #pane = h('div.pane.scroll.pad', { tabindex: '0', role: 'region', 'aria-label': 'Charts' });
+  readonly #found = h('p.dim.none', { role: 'status' });
+  readonly #visibilityObserver: IntersectionObserver;
 
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
-    this.q = args.get('q') ?? '';
-    this.name = args.get('name') ?? '';
-    this.service = args.get('service') ?? '';
+    this.#q = args.get('q') ?? '';
+    this.#name = args.get('name') ?? '';
+    this.#service = args.get('service') ?? '';
     const where = Object.fromEntries(new URLSearchParams(args.get('where') ?? ''));
-    this.view = { by: args.get('by') ?? '', where, service: this.service };
-    const input = field('Metric name or help text', this.q, () => typed(), 'metric-filter');
-    const typed = debounce(TYPING_MS, () => this.search(input.input.value));
+    this.#view = { by: args.get('by') ?? '', where, service: this.#service };
+    const input = field('Metric name or help text', this.#q, () => typed(), 'metric-filter');
+    const typed = debounce(TYPING_MS, () => this.#search(input.input.value));
     context.filter(input.input);
-    const side = h('aside.side', { id: 'names', class: narrow() ? 'shut' : '', 'aria-label': 'Names' }, this.list);
+    const side = h('aside.side', { id: 'names', class: narrow() ? 'shut' : '', 'aria-label': 'Names' }, this.#list);
     const open = h(
       'button.btn.sideb',
       {
@@ -76,83 +76,83 @@ class MetricsPage {
       'Names',
     );
     const service =
-      this.service &&
-      chip('service', this.service, () => (location.hash = routeOf('metrics', { q: this.q, name: this.name })));
-    main.append(h('div.split.wideside', null, h('div.finder', null, input.el, open, service), side, this.pane));
-    this.visibilityObserver = new IntersectionObserver((entries) => this.onVisibilityChange(entries));
-    scope.add(() => this.visibilityObserver.disconnect());
-    scope.add(() => this.inner.end());
-    scope.add(app.time.changed.on(() => this.reload()));
-    scope.add(app.stream.changed.on((state) => state === 'live' && void this.load()));
-    void this.load();
-    scope.every(NAMES_REFRESH_MS, () => this.drawnKey && app.time.live && void this.load());
-    scope.every(TICK_MS, () => this.tick());
+      this.#service &&
+      chip('service', this.#service, () => (location.hash = routeOf('metrics', { q: this.#q, name: this.#name })));
+    main.append(h('div.split.wideside', null, h('div.finder', null, input.el, open, service), side, this.#pane));
+    this.#visibilityObserver = new IntersectionObserver((entries) => this.#onVisibilityChange(entries));
+    scope.add(() => this.#visibilityObserver.disconnect());
+    scope.add(() => this.#inner.end());
+    scope.add(app.time.changed.on(() => this.#reload()));
+    scope.add(app.stream.changed.on((state) => state === 'live' && void this.#load()));
+    void this.#load();
+    scope.every(NAMES_REFRESH_MS, () => this.#drawnKey && app.time.live && void this.#load());
+    scope.every(TICK_MS, () => this.#tick());
   }
 
-  private search(q: string): void {
-    this.q = q.trim();
-    this.name = '';
-    this.count = CHARTS_STEP;
-    this.keep();
-    void this.load();
+  #search(q: string): void {
+    this.#q = q.trim();
+    this.#name = '';
+    this.#count = CHARTS_STEP;
+    this.#keep();
+    void this.#load();
   }
 
-  private keep(): void {
+  #keep(): void {
     this.context.keep({
-      q: this.q,
-      name: this.name,
-      service: this.service,
-      by: this.view.by,
-      where: String(new URLSearchParams(this.view.where)),
+      q: this.#q,
+      name: this.#name,
+      service: this.#service,
+      by: this.#view.by,
+      where: String(new URLSearchParams(this.#view.where)),
     });
   }
 
-  private async load(): Promise<void> {
-    const requestId = ++this.requestId;
+  async #load(): Promise<void> {
+    const requestId = ++this.#requestId;
     try {
       const response = await dimmed(
-        this.list,
+        this.#list,
         getJson<SeriesResponse>(
           'series',
-          { q: this.q, service: this.service, limit: NAMES_LOADED_MAX },
+          { q: this.#q, service: this.#service, limit: NAMES_LOADED_MAX },
           this.context.scope.signal,
         ),
       );
-      if (requestId !== this.requestId) return;
+      if (requestId !== this.#requestId) return;
       const rank = (row: SeriesName) => (row.labels['job']?.every((job) => job === OWN_JOB) ? 2 : +isBuiltIn(row.name));
       const names = response.names.sort((a, b) => rank(a) - rank(b));
-      this.rows = new Map(names.map((row) => [row.name, row]));
+      this.#rows = new Map(names.map((row) => [row.name, row]));
       const evicted = response.covers.evicted ? `, ${format.int(response.covers.evicted)} older evicted` : '';
       this.context.summary(
         response.names.length
           ? `${format.counted(response.total, 'metric')}, ${format.int(response.series)} series, ` +
               `covers ${format.hourMinute(response.covers.from_ms)} to now${evicted}`
-          : this.q
+          : this.#q
             ? 'no metrics match'
             : 'no data yet',
       );
       text(
-        this.found,
+        this.#found,
         response.total > response.names.length
           ? `${format.int(response.total - response.names.length)} more; filter by name`
           : '',
       );
-      this.drawList();
-      const key = JSON.stringify([this.q, this.name, this.count, response.names.map((row) => row.name)]);
-      if (key !== this.drawnKey) this.drawCharts(key);
+      this.#drawList();
+      const key = JSON.stringify([this.#q, this.#name, this.#count, response.names.map((row) => row.name)]);
+      if (key !== this.#drawnKey) this.#drawCharts(key);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
-      this.drawnKey = '';
+      if (this.context.scope.signal.aborted || requestId !== this.#requestId) return;
+      this.#drawnKey = '';
       fill(
-        this.pane,
-        errorNotice(cause, () => void this.load()),
+        this.#pane,
+        errorNotice(cause, () => void this.#load()),
       );
     }
   }
 
-  private drawList(): void {
+  #drawList(): void {
     const focused =
-      document.activeElement instanceof HTMLElement && this.list.contains(document.activeElement)
+      document.activeElement instanceof HTMLElement && this.#list.contains(document.activeElement)
         ? document.activeElement.dataset['key']
         : undefined;
     const row = (key: string, title: string, note: string, mono: boolean) =>
@@ -160,146 +160,146 @@ class MetricsPage {
         'button.pick',
         {
           type: 'button',
-          'aria-pressed': String(this.entryOf(this.name) === key),
+          'aria-pressed': String(this.#entryOf(this.#name) === key),
           'data-key': key,
           title,
-          onclick: () => this.choose(key),
+          onclick: () => this.#choose(key),
         },
         h('span.a', { class: mono ? 'mono' : '' }, h('span', null, title)),
         h('span.c', null, note),
       );
-    const entries = [...this.rows.values()].filter((r) => this.entryOf(r.name) === r.name);
+    const entries = [...this.#rows.values()].filter((r) => this.#entryOf(r.name) === r.name);
     const more =
-      entries.length > this.limit &&
-      button(`${format.int(entries.length - this.limit)} more`, () => {
-        this.limit += NAMES_MAX;
-        this.drawList();
+      entries.length > this.#limit &&
+      button(`${format.int(entries.length - this.#limit)} more`, () => {
+        this.#limit += NAMES_MAX;
+        this.#drawList();
       });
-    const rows = entries.slice(0, this.limit).map(({ name, type, series }) => {
+    const rows = entries.slice(0, this.#limit).map(({ name, type, series }) => {
       const isHistogram = name.endsWith('_bucket');
       const kind = isHistogram ? 'histogram' : (type || 'untyped') + (isCounter(type, name) ? ', shown as a rate' : '');
       return row(name, isHistogram ? histogramOf(name) : name, `${kind}, ${format.int(series)} series`, true);
     });
     fill(
-      this.list,
+      this.#list,
       row(
         '',
-        this.q ? 'All matches' : 'At a glance',
-        this.q ? format.counted(this.rows.size, 'metric') : 'host, gateway and all metrics',
+        this.#q ? 'All matches' : 'At a glance',
+        this.#q ? format.counted(this.#rows.size, 'metric') : 'host, gateway and all metrics',
         false,
       ),
       rows,
       more,
-      this.found,
+      this.#found,
     );
-    if (focused !== undefined) this.list.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
+    if (focused !== undefined) this.#list.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
 
   /** Returns the name under which a metric is listed. The count and the sum of a histogram are part of its entry. */
-  private entryOf(name: string): string {
+  #entryOf(name: string): string {
     const buckets = `${histogramOf(name)}_bucket`;
-    return histogramOf(name) !== name && this.rows.has(buckets) ? buckets : name;
+    return histogramOf(name) !== name && this.#rows.has(buckets) ? buckets : name;
   }
 
-  private choose(name: string, view: View = { by: '', where: {}, service: this.service }): void {
-    this.view = view;
-    this.name = name;
-    this.keep();
-    this.drawList();
-    this.drawCharts('');
-    this.pane.scrollTop = 0;
+  #choose(name: string, view: View = { by: '', where: {}, service: this.#service }): void {
+    this.#view = view;
+    this.#name = name;
+    this.#keep();
+    this.#drawList();
+    this.#drawCharts('');
+    this.#pane.scrollTop = 0;
   }
 
-  private drawCharts(key: string): void {
-    this.drawnKey = key || JSON.stringify([this.q, this.name, this.count, [...this.rows.keys()]]);
-    this.inner.end();
-    this.inner = new PageLifecycle();
-    this.charts = [];
-    this.visibilityObserver.disconnect();
-    const row = this.rows.get(this.name);
+  #drawCharts(key: string): void {
+    this.#drawnKey = key || JSON.stringify([this.#q, this.#name, this.#count, [...this.#rows.keys()]]);
+    this.#inner.end();
+    this.#inner = new PageLifecycle();
+    this.#charts = [];
+    this.#visibilityObserver.disconnect();
+    const row = this.#rows.get(this.#name);
     if (row) {
-      const context = { ...this.context, scope: this.inner };
+      const context = { ...this.context, scope: this.#inner };
       const shown = detail(
         context,
         row,
-        this.rows,
-        this.view,
-        () => this.keep(),
-        (name, view) => this.choose(name, view),
+        this.#rows,
+        this.#view,
+        () => this.#keep(),
+        (name, view) => this.#choose(name, view),
       );
-      this.charts.push(shown.chart);
-      fill(this.pane, shown.el);
-      this.visibilityObserver.observe(shown.chart.el);
+      this.#charts.push(shown.chart);
+      fill(this.#pane, shown.el);
+      this.#visibilityObserver.observe(shown.chart.el);
       return;
     }
-    if (this.name)
+    if (this.#name)
       return fill(
-        this.pane,
-        unknownMetric(this.name, () => this.choose('')),
+        this.#pane,
+        unknownMetric(this.#name, () => this.#choose('')),
       );
-    if (this.service && !this.q && !this.rows.size)
+    if (this.#service && !this.#q && !this.#rows.size)
       return fill(
-        this.pane,
+        this.#pane,
         h(
           'div.empty',
           null,
-          h('p', null, `No series have the job ${this.service}. `, link('All metrics', '#/metrics')),
+          h('p', null, `No series have the job ${this.#service}. `, link('All metrics', '#/metrics')),
         ),
       );
-    if (!this.rows.size) return fill(this.pane, this.q ? noMatch(() => this.clear()) : noMetrics());
+    if (!this.#rows.size) return fill(this.#pane, this.#q ? noMatch(() => this.#clear()) : noMetrics());
     const sections =
-      this.q || this.service ? [] : curated([...this.rows.values()], this.context.app.status()?.node.name ?? '');
-    const all = [...this.rows.values()].filter(({ name }) => this.entryOf(name) === name || name.endsWith('_count'));
-    const rest = all.length - this.count;
+      this.#q || this.#service ? [] : curated([...this.#rows.values()], this.context.app.status()?.node.name ?? '');
+    const all = [...this.#rows.values()].filter(({ name }) => this.#entryOf(name) === name || name.endsWith('_count'));
+    const rest = all.length - this.#count;
     fill(
-      this.pane,
-      sections.map((s) => h('section.sec', null, head(s.title, s.note), this.grid(s.plans))),
+      this.#pane,
+      sections.map((s) => h('section.sec', null, head(s.title, s.note), this.#grid(s.plans))),
       h(
         'section.sec',
         null,
         head(
-          this.q ? 'Matches' : this.service || 'All metrics',
+          this.#q ? 'Matches' : this.#service || 'All metrics',
           'counters are shown as rates; click a name for details',
         ),
-        this.grid(all.slice(0, this.count).map(planOf)),
+        this.#grid(all.slice(0, this.#count).map(planOf)),
       ),
       rest > 0
         ? h(
             'p.gap',
             null,
-            button(`Show ${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.more()),
+            button(`Show ${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.#more()),
           )
         : null,
     );
   }
 
-  private more(): void {
-    this.count += CHARTS_STEP;
-    const top = this.pane.scrollTop;
-    this.drawCharts('');
-    this.pane.scrollTop = top;
+  #more(): void {
+    this.#count += CHARTS_STEP;
+    const top = this.#pane.scrollTop;
+    this.#drawCharts('');
+    this.#pane.scrollTop = top;
   }
 
-  private clear(): void {
+  #clear(): void {
     const input = document.querySelector<HTMLInputElement>('#metric-filter');
     if (input) input.value = '';
-    this.search('');
+    this.#search('');
   }
 
-  private grid(plans: readonly Plan[]): HTMLElement {
-    const context = { ...this.context, scope: this.inner };
+  #grid(plans: readonly Plan[]): HTMLElement {
+    const context = { ...this.context, scope: this.#inner };
     const charts = plans.map((plan) => {
       const name = plan.of.length === 1 ? plan.of[0]?.name : undefined;
       return new MetricChart(
         context,
         plan,
-        this.rows,
-        { by: '', where: {}, service: this.service },
-        name === undefined ? undefined : () => this.choose(name),
+        this.#rows,
+        { by: '', where: {}, service: this.#service },
+        name === undefined ? undefined : () => this.#choose(name),
       );
     });
-    this.charts.push(...charts);
-    for (const chart of charts) this.visibilityObserver.observe(chart.el);
+    this.#charts.push(...charts);
+    for (const chart of charts) this.#visibilityObserver.observe(chart.el);
     return h(
       'div.grid',
       null,
@@ -307,27 +307,27 @@ class MetricsPage {
     );
   }
 
-  private onVisibilityChange(entries: IntersectionObserverEntry[]): void {
+  #onVisibilityChange(entries: IntersectionObserverEntry[]): void {
     for (const entry of entries) {
-      const chart = this.charts.find((c) => c.el === entry.target);
+      const chart = this.#charts.find((c) => c.el === entry.target);
       if (!chart) continue;
       chart.isVisible = entry.isIntersecting;
       if (chart.due(Date.now(), CHART_REFRESH_MS)) void chart.load();
     }
   }
 
-  private tick(): void {
+  #tick(): void {
     if (!this.context.app.time.live) return;
     const every = isUserActive() ? CHART_REFRESH_MS : CHART_IDLE_REFRESH_MS;
-    for (const chart of this.charts) {
+    for (const chart of this.#charts) {
       if (chart.due(Date.now(), every)) void chart.load();
       else if (chart.isVisible && isUserActive()) chart.redraw();
     }
   }
 
   /** Reloads the visible charts after the time window has changed. The others reload when they become visible. */
-  private reload(): void {
-    for (const chart of this.charts) if (chart.isVisible) void chart.load();
+  #reload(): void {
+    for (const chart of this.#charts) if (chart.isVisible) void chart.load();
   }
 }
 

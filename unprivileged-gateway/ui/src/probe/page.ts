@@ -37,26 +37,26 @@ interface Parts {
 }
 
 class ProbeView {
-  private shape = '';
-  private inner = new PageLifecycle();
-  private parts: Parts | null = null;
-  private requestId = 0;
+  #shape = '';
+  #inner = new PageLifecycle();
+  #parts: Parts | null = null;
+  #requestId = 0;
 
   constructor(
     private readonly context: PageContext,
     private readonly body: HTMLElement,
   ) {
-    context.scope.add(() => this.inner.end());
+    context.scope.add(() => this.#inner.end());
   }
 
   async load(): Promise<void> {
-    const requestId = ++this.requestId;
+    const requestId = ++this.#requestId;
     try {
       const response = await dimmed(this.body, getJson<ProbeResponse>('probe', {}, this.context.scope.signal));
-      if (requestId === this.requestId) this.show(response);
+      if (requestId === this.#requestId) this.#show(response);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || requestId !== this.requestId) return;
-      this.shape = '';
+      if (this.context.scope.signal.aborted || requestId !== this.#requestId) return;
+      this.#shape = '';
       fill(
         this.body,
         errorNotice(cause, () => void this.load()),
@@ -64,18 +64,18 @@ class ProbeView {
     }
   }
 
-  private show(response: ProbeResponse): void {
+  #show(response: ProbeResponse): void {
     const { status, hello } = response;
     this.context.summary(summary(response));
     const shape =
       response.connected && status
         ? JSON.stringify([hello?.start, status.cpus.length])
         : JSON.stringify([response.configured, response.connected, response.last_error]);
-    if (shape !== this.shape) {
-      this.shape = shape;
-      this.inner.end();
-      this.inner = new PageLifecycle();
-      this.parts = null;
+    if (shape !== this.#shape) {
+      this.#shape = shape;
+      this.#inner.end();
+      this.#inner = new PageLifecycle();
+      this.#parts = null;
       if (!response.connected) fill(this.body, disconnected(response));
       else if (!status)
         fill(
@@ -86,17 +86,17 @@ class ProbeView {
             h('p', null, 'The probe is connected but has not sent its status yet. It reports once per second.'),
           ),
         );
-      else this.build(status);
+      else this.#build(status);
     }
-    if (status && this.parts) {
+    if (status && this.#parts) {
       recordRates(response, this.context.app.time.now());
-      this.parts.update(response, hello ?? null, status);
+      this.#parts.update(response, hello ?? null, status);
     }
   }
 
-  private build(status: ProbeStatus): void {
+  #build(status: ProbeStatus): void {
     const strips = cpuStrips(
-      { ...this.context, scope: this.inner },
+      { ...this.context, scope: this.#inner },
       status.cpus.map((c) => c.cpu),
     );
     const boxes = {
@@ -188,7 +188,7 @@ class ProbeView {
       ),
     );
     let closed = '';
-    this.parts = {
+    this.#parts = {
       update(response, hello, now) {
         // Redrawing would clear the selection of a user who is copying the command.
         const paths = now.closed_paths ?? [];

@@ -57,93 +57,93 @@ export const profiles: Page = {
 };
 
 class ProfilesPage {
-  private picked: Picked;
-  private q: string;
-  private pod: string;
-  private kind: '' | 'off_cpu';
+  #picked: Picked;
+  #q: string;
+  #pod: string;
+  #kind: '' | 'off_cpu';
   /** The time range with which the selected range is compared. */
-  private baseline: Range | null;
-  private baselineTree: Tree | null = null;
-  private readonly legend = h('div');
-  private readonly kinds: HTMLElement;
-  private readonly traces = h('a.btn', null, 'Traces');
-  private readonly compare = button('Compare', () => this.toggleBaseline());
+  #baseline: Range | null;
+  #baselineTree: Tree | null = null;
+  readonly #legend = h('div');
+  readonly #kinds: HTMLElement;
+  readonly #traces = h('a.btn', null, 'Traces');
+  readonly #compare = button('Compare', () => this.#toggleBaseline());
   /** Whether the frames of interpreters and the trunk are shown. */
-  private hasAllFrames: boolean;
-  private readonly allFrames = button('All frames', () => {
-    this.hasAllFrames = !this.hasAllFrames;
-    this.pick(this.picked);
+  #hasAllFrames: boolean;
+  readonly #allFrames = button('All frames', () => {
+    this.#hasAllFrames = !this.#hasAllFrames;
+    this.#pick(this.#picked);
   });
   /** The first names of the collapsed runs that the user has opened. */
-  private readonly opened = new Set<string>();
-  private readonly unit = h('span.dim.unit', { 'data-testid': 'unit' });
-  private order: Order = 'self';
-  private view: View = 'all';
-  private range: [number, number] | null = null;
-  private response: ProfileResponse | null = null;
-  private tree: Tree | null = null;
-  private shown: Tree | null = null;
-  private fns: Fn[] = [];
-  private key = -1;
-  private path: string[] = [];
-  private requestId = 0;
-  private requested_ms = 0;
-  private processes: ProcessesResponse | null = null;
-  private probe: ProbeResponse | null = null;
-  private readonly flame: Flame;
-  private readonly strip: Strip;
-  private readonly list: ProcessList;
-  private readonly views: ReturnType<typeof segments<View>>;
-  private readonly share = h('span.dim.share', { role: 'status', 'data-testid': 'match-share' });
-  private readonly cover = h('span.dim.cover', { 'data-testid': 'covers' });
-  private readonly cut = h('span.dim', { 'data-testid': 'truncated' });
-  private readonly crumbs = h('nav.crumbs', { 'aria-label': 'Zoomed to', hidden: true });
-  private readonly table = h('div.ftable.scroll', { tabindex: '0', role: 'region', 'aria-label': 'Functions' });
-  private readonly notice = h('div.fnotice');
-  private readonly empty = h('div.pane.pad', { hidden: true });
-  private readonly pane: HTMLElement;
+  readonly #opened = new Set<string>();
+  readonly #unit = h('span.dim.unit', { 'data-testid': 'unit' });
+  #order: Order = 'self';
+  #view: View = 'all';
+  #range: [number, number] | null = null;
+  #response: ProfileResponse | null = null;
+  #tree: Tree | null = null;
+  #shown: Tree | null = null;
+  #fns: Fn[] = [];
+  #key = -1;
+  #path: string[] = [];
+  #requestId = 0;
+  #requested_ms = 0;
+  #processes: ProcessesResponse | null = null;
+  #probe: ProbeResponse | null = null;
+  readonly #flame: Flame;
+  readonly #strip: Strip;
+  readonly #list: ProcessList;
+  readonly #views: ReturnType<typeof segments<View>>;
+  readonly #share = h('span.dim.share', { role: 'status', 'data-testid': 'match-share' });
+  readonly #cover = h('span.dim.cover', { 'data-testid': 'covers' });
+  readonly #cut = h('span.dim', { 'data-testid': 'truncated' });
+  readonly #crumbs = h('nav.crumbs', { 'aria-label': 'Zoomed to', hidden: true });
+  readonly #table = h('div.ftable.scroll', { tabindex: '0', role: 'region', 'aria-label': 'Functions' });
+  readonly #notice = h('div.fnotice');
+  readonly #empty = h('div.pane.pad', { hidden: true });
+  readonly #pane: HTMLElement;
 
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
-    this.picked = { service: args.get('service') ?? '', pid: args.get('pid') ?? '' };
-    this.q = args.get('q') ?? '';
-    this.pod = args.get('pod') ?? '';
-    this.kind = args.get('kind') === 'off_cpu' ? 'off_cpu' : '';
-    [this.range, this.baseline] = [rangeFromArg(args.get('time')), rangeFromArg(args.get('baseline'))];
-    this.hasAllFrames = args.get('frames') === 'all';
-    this.path = args.get('zoom')?.split('\n') ?? [];
-    this.kinds = segments(
+    this.#picked = { service: args.get('service') ?? '', pid: args.get('pid') ?? '' };
+    this.#q = args.get('q') ?? '';
+    this.#pod = args.get('pod') ?? '';
+    this.#kind = args.get('kind') === 'off_cpu' ? 'off_cpu' : '';
+    [this.#range, this.#baseline] = [rangeFromArg(args.get('time')), rangeFromArg(args.get('baseline'))];
+    this.#hasAllFrames = args.get('frames') === 'all';
+    this.#path = args.get('zoom')?.split('\n') ?? [];
+    this.#kinds = segments(
       'Kind',
       [
         ['', 'CPU'],
         ['off_cpu', 'Asleep'],
       ],
-      this.kind,
+      this.#kind,
       (kind) => {
-        this.kind = kind;
-        this.pick(this.picked);
+        this.#kind = kind;
+        this.#pick(this.#picked);
       },
     ).el;
     const saving = (format: string, name: string) =>
       button(
         `Save ${format}`,
-        () => save(name, bodyOf('profile', { ...this.bounds(), ...this.selection(), format })),
+        () => save(name, bodyOf('profile', { ...this.#bounds(), ...this.#selection(), format })),
         'hide-s',
       );
-    this.list = new ProcessList(
-      () => this.picked,
-      (next) => this.pick(next),
+    this.#list = new ProcessList(
+      () => this.#picked,
+      (next) => this.#pick(next),
     );
-    this.flame = new Flame({
+    this.#flame = new Flame({
       scope,
-      zoomed: (node) => this.zoomed(node),
+      zoomed: (node) => this.#zoomed(node),
       opened: (node) => {
-        if (this.shown) this.opened.add(nameAt(this.shown, node));
-        this.drawGraph(true);
+        if (this.#shown) this.#opened.add(nameAt(this.#shown, node));
+        this.#drawGraph(true);
       },
-      period_ns: () => this.response?.period_ns ?? 0,
+      period_ns: () => this.#response?.period_ns ?? 0,
     });
-    this.views = segments<View>(
+    this.#views = segments<View>(
       'View',
       [
         ['all', 'All'],
@@ -151,62 +151,62 @@ class ProfilesPage {
         ['callees', 'Callees'],
       ],
       'all',
-      (v) => this.setView(v),
+      (v) => this.#setView(v),
     );
-    const search = field('Search functions', this.q, () => typed(), 'frame-search');
-    const typed = debounce(TYPING_MS, () => this.search(search.input.value));
+    const search = field('Search functions', this.#q, () => typed(), 'frame-search');
+    const typed = debounce(TYPING_MS, () => this.#search(search.input.value));
     context.filter(search.input);
     const chart = h('div.chart', { 'data-testid': 'chart' });
-    this.pane = h(
+    this.#pane = h(
       'div.pane',
       null,
-      this.notice,
-      h('div.hist', null, this.unit, chart),
+      this.#notice,
+      h('div.hist', null, this.#unit, chart),
       h(
         'div.toolbar.bare',
         null,
         h('div.grow', null, search.el),
-        this.share,
-        this.views.el,
-        this.kinds,
-        this.allFrames,
-        this.compare,
-        this.traces,
+        this.#share,
+        this.#views.el,
+        this.#kinds,
+        this.#allFrames,
+        this.#compare,
+        this.#traces,
         saving('pprof', 'profile.pb.gz'),
         saving('folded', 'profile.folded'),
       ),
-      h('div.under', null, this.legend, this.cover, this.cut),
-      this.crumbs,
-      this.flame.el,
-      this.table,
+      h('div.under', null, this.#legend, this.#cover, this.#cut),
+      this.#crumbs,
+      this.#flame.el,
+      this.#table,
     );
-    main.append(this.layout());
-    const line = { name: 'in use', color: '--profiles', at: (ms: number) => this.coresAt(ms) };
-    this.strip = new Strip(chart, {
+    main.append(this.#layout());
+    const line = { name: 'in use', color: '--profiles', at: (ms: number) => this.#coresAt(ms) };
+    this.#strip = new Strip(chart, {
       scope,
       time: app.time,
       mode: 'area',
       left: LEFT_PX,
       series: () => [line],
       label: 'Usage of the selected processes. Drag to select a range',
-      format: (n) => `${format.num(n)} ${this.kind ? 'threads' : 'cores'}`,
-      brush: { get: () => this.range, set: (range, done) => this.brush(range, done) },
-      column_ms: () => Math.max(1000, this.response?.timeline?.step_ms ?? 0),
-      phase_ms: () => this.response?.timeline?.t0_ms ?? 0,
+      format: (n) => `${format.num(n)} ${this.#kind ? 'threads' : 'cores'}`,
+      brush: { get: () => this.#range, set: (range, done) => this.#brush(range, done) },
+      column_ms: () => Math.max(1000, this.#response?.timeline?.step_ms ?? 0),
+      phase_ms: () => this.#response?.timeline?.t0_ms ?? 0,
     });
-    scope.add(app.time.changed.on(() => this.timeChanged()));
-    scope.add(app.stream.changed.on((state) => state === 'live' && void this.load()));
-    void this.load();
-    scope.every(1_000, () => this.tick());
+    scope.add(app.time.changed.on(() => this.#timeChanged()));
+    scope.add(app.stream.changed.on((state) => state === 'live' && void this.#load()));
+    void this.#load();
+    scope.every(1_000, () => this.#tick());
   }
 
-  private layout(): HTMLElement {
-    const filter = field('Process, pod, namespace', '', (v) => this.list.narrow(v), 'process-filter');
+  #layout(): HTMLElement {
+    const filter = field('Process, pod, namespace', '', (v) => this.#list.narrow(v), 'process-filter');
     const side = h(
       'aside.side',
       { id: 'processes', class: narrow() ? 'shut' : '', 'aria-label': 'Processes' },
       h('div.within', null, filter.el),
-      this.list.el,
+      this.#list.el,
     );
     const open = h(
       'button.btn.sideb',
@@ -218,17 +218,17 @@ class ProfilesPage {
       },
       'Processes',
     );
-    return h('div.split.tallpage', null, open, side, this.pane, this.empty);
+    return h('div.split.tallpage', null, open, side, this.#pane, this.#empty);
   }
 
-  private coresAt(ms: number): number {
-    const t = this.response?.timeline;
+  #coresAt(ms: number): number {
+    const t = this.#response?.timeline;
     // A column that starts at the end of the newest profile has no data yet, which is not the same as zero.
-    if (ms > (this.processes?.covers.to_ms ?? 0) - EDGE_MS) return NaN;
+    if (ms > (this.#processes?.covers.to_ms ?? 0) - EDGE_MS) return NaN;
     return t?.step_ms ? (t.cores[Math.floor((ms - t.t0_ms) / t.step_ms)] ?? NaN) : NaN;
   }
 
-  private bounds(range = this.range): Query {
+  #bounds(range = this.#range): Query {
     const [from, to] = range ?? this.context.app.time.bounds();
     return range || !this.context.app.time.live
       ? { from_ms: Math.round(from), to_ms: Math.round(to) }
@@ -236,97 +236,97 @@ class ProfilesPage {
   }
 
   /** Returns the query parameters that select the process, pod and kind. */
-  private selection(): Record<string, string> {
-    return { ...this.picked, pod: this.pod, kind: this.kind };
+  #selection(): Record<string, string> {
+    return { ...this.#picked, pod: this.#pod, kind: this.#kind };
   }
 
   /** Makes the displayed range the baseline, or clears the baseline. */
-  private toggleBaseline(): void {
-    this.baseline = this.baseline ? null : (this.range ?? this.context.app.time.bounds());
-    if (this.baseline) toast('This range is now the baseline. Drag in the chart to select a range to compare.');
-    void this.load();
+  #toggleBaseline(): void {
+    this.#baseline = this.#baseline ? null : (this.#range ?? this.context.app.time.bounds());
+    if (this.#baseline) toast('This range is now the baseline. Drag in the chart to select a range to compare.');
+    void this.#load();
   }
 
-  private drawTools(): void {
+  #drawTools(): void {
     const processes =
-      this.processes?.groups.filter((g) => g.service === this.picked.service).flatMap((g) => g.processes) ?? [];
+      this.#processes?.groups.filter((g) => g.service === this.#picked.service).flatMap((g) => g.processes) ?? [];
     const names = new Set(
-      processes.filter((p) => !this.picked.pid || String(p.pid) === this.picked.pid).map((p) => p.service ?? ''),
+      processes.filter((p) => !this.#picked.pid || String(p.pid) === this.#picked.pid).map((p) => p.service ?? ''),
     );
-    const [service = this.picked.service] = names.size > 1 ? [''] : names;
-    this.traces.href = routeOf('traces', { service, time: rangeToArg(this.range), order: 'slow' });
-    this.kinds.hidden = !this.kind && !this.probe?.hello?.features.some((f) => f.name === 'off_cpu' && f.on);
-    const { service: chosen, pid } = this.picked;
-    const who = [chosen.replace(/^ebpf\//, ''), this.pod, pid && `pid ${pid}`].filter(Boolean).join(', ');
-    text(this.unit, `${this.kind ? 'Sleeping threads' : 'CPU cores'} of ${format.shown(who) || 'all processes'}`);
-    this.allFrames.setAttribute('aria-pressed', String(this.hasAllFrames));
-    this.compare.setAttribute('aria-pressed', String(this.baseline !== null));
+    const [service = this.#picked.service] = names.size > 1 ? [''] : names;
+    this.#traces.href = routeOf('traces', { service, time: rangeToArg(this.#range), order: 'slow' });
+    this.#kinds.hidden = !this.#kind && !this.#probe?.hello?.features.some((f) => f.name === 'off_cpu' && f.on);
+    const { service: chosen, pid } = this.#picked;
+    const who = [chosen.replace(/^ebpf\//, ''), this.#pod, pid && `pid ${pid}`].filter(Boolean).join(', ');
+    text(this.#unit, `${this.#kind ? 'Sleeping threads' : 'CPU cores'} of ${format.shown(who) || 'all processes'}`);
+    this.#allFrames.setAttribute('aria-pressed', String(this.#hasAllFrames));
+    this.#compare.setAttribute('aria-pressed', String(this.#baseline !== null));
     text(
-      this.compare,
-      this.baseline ? `Baseline ${this.baseline.map((ms) => format.time(ms)).join(' to ')}` : 'Compare',
+      this.#compare,
+      this.#baseline ? `Baseline ${this.#baseline.map((ms) => format.time(ms)).join(' to ')}` : 'Compare',
     );
   }
 
-  private async load(): Promise<void> {
-    const requestId = ++this.requestId;
-    this.requested_ms = Date.now();
-    this.keep();
-    const [from_ms, to_ms] = this.baseline?.map(Math.round) ?? [];
+  async #load(): Promise<void> {
+    const requestId = ++this.#requestId;
+    this.#requested_ms = Date.now();
+    this.#keep();
+    const [from_ms, to_ms] = this.#baseline?.map(Math.round) ?? [];
     const { signal } = this.context.scope;
-    const selection = { ...this.selection(), condensed: this.hasAllFrames ? '' : 1 };
+    const selection = { ...this.#selection(), condensed: this.#hasAllFrames ? '' : 1 };
     try {
       const [processes, profile, probe, baseline] = await dimmed(
-        this.flame.el,
+        this.#flame.el,
         Promise.all([
           getJson<ProcessesResponse>(
             'processes',
-            { ...this.bounds(this.baseline ? null : this.range), kind: this.kind },
+            { ...this.#bounds(this.#baseline ? null : this.#range), kind: this.#kind },
             signal,
           ),
-          getJson<ProfileResponse>('profile', { ...this.bounds(), ...selection, timeline: 1 }, signal),
+          getJson<ProfileResponse>('profile', { ...this.#bounds(), ...selection, timeline: 1 }, signal),
           // The probe's status only explains missing data, so its failure must not hide the profiles.
           getJson<ProbeResponse>('probe', {}, signal).catch(() => null),
-          this.baseline && getJson<ProfileResponse>('profile', { from_ms, to_ms, ...selection, baseline: 1 }, signal),
+          this.#baseline && getJson<ProfileResponse>('profile', { from_ms, to_ms, ...selection, baseline: 1 }, signal),
         ]),
       );
-      if (requestId !== this.requestId) return;
-      this.baselineTree = baseline && buildTree(baseline);
-      this.showResponse(processes, profile, probe);
+      if (requestId !== this.#requestId) return;
+      this.#baselineTree = baseline && buildTree(baseline);
+      this.#showResponse(processes, profile, probe);
     } catch (cause) {
-      if (signal.aborted || requestId !== this.requestId) return;
-      this.response = null;
-      this.swap(errorNotice(cause, () => void this.load()));
+      if (signal.aborted || requestId !== this.#requestId) return;
+      this.#response = null;
+      this.#swap(errorNotice(cause, () => void this.#load()));
     }
   }
 
-  private showResponse(processes: ProcessesResponse, profile: ProfileResponse, probe: ProbeResponse | null): void {
-    [this.processes, this.probe, this.response] = [processes, probe, profile];
-    this.list.setData(processes);
+  #showResponse(processes: ProcessesResponse, profile: ProfileResponse, probe: ProbeResponse | null): void {
+    [this.#processes, this.#probe, this.#response] = [processes, probe, profile];
+    this.#list.setData(processes);
     const hasProfiles = processes.covers.to_ms > 0;
-    if (!hasProfiles) return this.swap(this.noProfiles());
-    this.swap(null);
+    if (!hasProfiles) return this.#swap(this.#noProfiles());
+    this.#swap(null);
     const { covers } = processes;
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
     this.context.summary(
       `${format.counted(processes.groups.length, 'service')}, ` +
         `covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`,
     );
-    this.tree = buildTree(profile);
-    fill(this.legend, legend(this.tree));
-    this.drawTools();
-    this.fns = ranked(this.tree);
-    if (this.key >= 0 && !this.fns.some((fn) => fn.key === this.key)) this.key = -1;
-    this.strip.update();
-    const latest = this.coresAt(covers.to_ms - (profile.timeline?.step_ms ?? 0));
-    this.strip.relabel(`${this.unit.textContent}: ${format.num(latest)} in the latest profile`);
-    fill(this.notice, notices(probe, profile, this.picked.service));
-    this.drawCovers(profile);
-    this.drawGraph(true);
+    this.#tree = buildTree(profile);
+    fill(this.#legend, legend(this.#tree));
+    this.#drawTools();
+    this.#fns = ranked(this.#tree);
+    if (this.#key >= 0 && !this.#fns.some((fn) => fn.key === this.#key)) this.#key = -1;
+    this.#strip.update();
+    const latest = this.#coresAt(covers.to_ms - (profile.timeline?.step_ms ?? 0));
+    this.#strip.relabel(`${this.#unit.textContent}: ${format.num(latest)} in the latest profile`);
+    fill(this.#notice, notices(probe, profile, this.#picked.service));
+    this.#drawCovers(profile);
+    this.#drawGraph(true);
   }
 
-  private noProfiles(): Child {
+  #noProfiles(): Child {
     this.context.summary('no data yet');
-    const { probe } = this;
+    const probe = this.#probe;
     if (probe && !probe.connected) return disconnected(probe);
     const off = probe?.hello?.features.find((f) => f.name === 'cpu' && !f.on);
     if (off)
@@ -346,24 +346,24 @@ class ProfilesPage {
   }
 
   /** Shows `instead` in place of the graph, or shows the graph if it is null. */
-  private swap(instead: Child): void {
-    this.pane.hidden = instead !== null;
-    this.empty.hidden = instead === null;
-    fill(this.empty, instead);
+  #swap(instead: Child): void {
+    this.#pane.hidden = instead !== null;
+    this.#empty.hidden = instead === null;
+    fill(this.#empty, instead);
   }
 
-  private drawCovers(profile: ProfileResponse): void {
-    const [from, to] = this.range ?? [
+  #drawCovers(profile: ProfileResponse): void {
+    const [from, to] = this.#range ?? [
       Math.max(profile.covers.from_ms, this.context.app.time.bounds()[0]),
       profile.covers.to_ms,
     ];
     const small = profile.cut ? `, ${format.counted(profile.cut, 'small frame')} omitted` : '';
     fill(
-      this.cover,
-      this.range && 'profiles that overlap ',
+      this.#cover,
+      this.#range && 'profiles that overlap ',
       `${format.time(from)} to ${format.time(to)}, ${format.counted(profile.samples, 'sample')}, ` +
-        `${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.kind ? 'asleep' : 'of CPU'}${small}`,
-      this.range ? [' ', button('Clear selection', () => this.brush(null, true), 'ghost')] : null,
+        `${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.#kind ? 'asleep' : 'of CPU'}${small}`,
+      this.#range ? [' ', button('Clear selection', () => this.#brush(null, true), 'ghost')] : null,
     );
     const reasons = Object.entries(profile.ends)
       .filter(([name, n]) => !isComplete(name) && n > 0)
@@ -373,7 +373,7 @@ class ProfilesPage {
       .slice(0, REASONS_SHOWN)
       .map(([name, n]) => `${endTitle(name)} ${format.percent(n / (profile.samples || 1))}`);
     text(
-      this.cut,
+      this.#cut,
       profile.samples
         ? sum
           ? `${format.percent(sum / profile.samples)} of samples are truncated: ${named.join(', ')}`
@@ -382,55 +382,55 @@ class ProfilesPage {
     );
   }
 
-  private fn(): Fn | undefined {
-    return this.fns.find((fn) => fn.key === this.key);
+  #fn(): Fn | undefined {
+    return this.#fns.find((fn) => fn.key === this.#key);
   }
 
-  private drawGraph(keepZoom: boolean): void {
-    if (!this.tree) return;
-    const fn = this.fn() ?? this.fns[0];
-    if (this.view !== 'all' && fn) {
-      this.key = fn.key;
-      this.shown = around(this.tree, fn.key, this.view);
-    } else this.shown = collapse(this.tree, this.response?.trunk ?? [], matching(this.tree, this.q), this.opened);
-    const zoom = keepZoom && this.path.length ? same(this.shown, this.path) : 0;
-    this.flame.show(this.shown, zoom);
-    this.flame.search(this.q);
-    this.drawCrumbs(zoom);
-    this.drawTable();
-    this.drawShare();
+  #drawGraph(keepZoom: boolean): void {
+    if (!this.#tree) return;
+    const fn = this.#fn() ?? this.#fns[0];
+    if (this.#view !== 'all' && fn) {
+      this.#key = fn.key;
+      this.#shown = around(this.#tree, fn.key, this.#view);
+    } else this.#shown = collapse(this.#tree, this.#response?.trunk ?? [], matching(this.#tree, this.#q), this.#opened);
+    const zoom = keepZoom && this.#path.length ? same(this.#shown, this.#path) : 0;
+    this.#flame.show(this.#shown, zoom);
+    this.#flame.search(this.#q);
+    this.#drawCrumbs(zoom);
+    this.#drawTable();
+    this.#drawShare();
   }
 
-  private drawTable(): void {
-    const { tree } = this;
-    const fn = this.fn();
-    if (!tree || !this.response) return;
-    const choose = (key: number) => this.choose(key);
+  #drawTable(): void {
+    const tree = this.#tree;
+    const fn = this.#fn();
+    if (!tree || !this.#response) return;
+    const choose = (key: number) => this.#choose(key);
     const sort = (order: Order) => {
-      this.order = order;
-      this.drawTable();
-      this.table.querySelector<HTMLElement>('[aria-sort] button')?.focus();
+      this.#order = order;
+      this.#drawTable();
+      this.#table.querySelector<HTMLElement>('[aria-sort] button')?.focus();
     };
     fill(
-      this.table,
-      this.view !== 'all' && fn
+      this.#table,
+      this.#view !== 'all' && fn
         ? callersAndCallees(tree, fn, choose)
-        : this.baselineTree
-          ? comparison(this.baselineTree, tree, this.q)
-          : topTable(tree, this.fns, this.q, this.response.period_ns, choose, [this.order, sort]),
+        : this.#baselineTree
+          ? comparison(this.#baselineTree, tree, this.#q)
+          : topTable(tree, this.#fns, this.#q, this.#response.period_ns, choose, [this.#order, sort]),
     );
   }
 
-  private drawShare(): void {
-    const flags = this.shown && matching(this.shown, this.q);
-    const share = this.shown && flags ? matched(this.shown, flags) / (this.shown.total[0] || 1) : null;
-    text(this.share, share === null ? '' : `${format.percent(share)} of samples match`);
+  #drawShare(): void {
+    const flags = this.#shown && matching(this.#shown, this.#q);
+    const share = this.#shown && flags ? matched(this.#shown, flags) / (this.#shown.total[0] || 1) : null;
+    text(this.#share, share === null ? '' : `${format.percent(share)} of samples match`);
   }
 
-  private drawCrumbs(zoom: number): void {
-    const tree = this.shown;
-    this.crumbs.hidden = !tree || zoom === 0;
-    if (!tree || zoom === 0) return fill(this.crumbs);
+  #drawCrumbs(zoom: number): void {
+    const tree = this.#shown;
+    this.#crumbs.hidden = !tree || zoom === 0;
+    if (!tree || zoom === 0) return fill(this.#crumbs);
     const path = pathTo(tree, zoom);
     const kept = path.length > CRUMBS_SHOWN + 2 ? [path[0] ?? 0, -1, ...path.slice(-CRUMBS_SHOWN)] : path;
     const last = path.at(-1);
@@ -440,87 +440,87 @@ class ProfilesPage {
       const label = h('bdi', null, name.length > CRUMB_LETTERS ? '…' + name.slice(-CRUMB_LETTERS) : name);
       return node === last
         ? h('span', { 'aria-current': 'true' }, label)
-        : h('button.linklike', { type: 'button', onclick: () => this.flame.zoomTo(node) }, label);
+        : h('button.linklike', { type: 'button', onclick: () => this.#flame.zoomTo(node) }, label);
     };
     fill(
-      this.crumbs,
+      this.#crumbs,
       kept.map((node, i) => [i ? h('span.dim', { 'aria-hidden': 'true' }, '›') : null, crumb(node)]),
     );
   }
 
-  private zoomed(node: number): void {
-    const tree = this.shown;
+  #zoomed(node: number): void {
+    const tree = this.#shown;
     if (!tree) return;
-    this.path = pathTo(tree, node)
+    this.#path = pathTo(tree, node)
       .slice(1)
       .map((n) => nameAt(tree, n));
-    this.keep();
-    if (node > 0) this.key = keyOf(tree, node);
-    this.drawCrumbs(node);
-    if (this.view !== 'all') this.drawTable();
+    this.#keep();
+    if (node > 0) this.#key = keyOf(tree, node);
+    this.#drawCrumbs(node);
+    if (this.#view !== 'all') this.#drawTable();
   }
 
   /** Shows the callers of a function that was selected in a table. */
-  private choose(key: number): void {
-    this.key = key;
-    this.path = [];
-    if (this.view === 'all') this.view = 'callers';
-    this.views.set(this.view);
-    this.drawGraph(false);
-    this.table.scrollTop = 0;
+  #choose(key: number): void {
+    this.#key = key;
+    this.#path = [];
+    if (this.#view === 'all') this.#view = 'callers';
+    this.#views.set(this.#view);
+    this.#drawGraph(false);
+    this.#table.scrollTop = 0;
   }
 
-  private setView(view: View): void {
-    this.view = view;
-    this.path = [];
-    this.drawGraph(false);
+  #setView(view: View): void {
+    this.#view = view;
+    this.#path = [];
+    this.#drawGraph(false);
   }
 
-  private search(q: string): void {
-    this.q = q;
-    this.keep();
-    this.drawGraph(true);
+  #search(q: string): void {
+    this.#q = q;
+    this.#keep();
+    this.#drawGraph(true);
   }
 
-  private pick(picked: Picked): void {
-    if (picked !== this.picked) this.pod = '';
-    this.picked = picked;
-    this.path = [];
-    this.opened.clear();
-    this.list.draw();
-    void this.load();
+  #pick(picked: Picked): void {
+    if (picked !== this.#picked) this.#pod = '';
+    this.#picked = picked;
+    this.#path = [];
+    this.#opened.clear();
+    this.#list.draw();
+    void this.#load();
   }
 
-  private keep(): void {
+  #keep(): void {
     this.context.keep({
-      ...this.selection(),
-      q: this.q,
-      frames: this.hasAllFrames ? 'all' : '',
-      time: rangeToArg(this.range),
-      baseline: rangeToArg(this.baseline),
-      zoom: this.path.join('\n'),
+      ...this.#selection(),
+      q: this.#q,
+      frames: this.#hasAllFrames ? 'all' : '',
+      time: rangeToArg(this.#range),
+      baseline: rangeToArg(this.#baseline),
+      zoom: this.#path.join('\n'),
     });
   }
 
-  private brush(range: [number, number] | null, done: boolean): void {
-    this.range = range;
+  #brush(range: [number, number] | null, done: boolean): void {
+    this.#range = range;
     if (!done) return;
-    this.strip.update();
-    void this.load();
+    this.#strip.update();
+    void this.#load();
   }
 
-  private timeChanged(): void {
-    if (this.context.app.time.live) this.range = null;
-    this.strip.update();
-    void this.load();
+  #timeChanged(): void {
+    if (this.context.app.time.live) this.#range = null;
+    this.#strip.update();
+    void this.#load();
   }
 
-  private tick(): void {
+  #tick(): void {
     const { live } = this.context.app.time;
     if (!live) return;
-    this.strip.update();
-    const age_ms = Date.now() - this.requested_ms;
-    if (age_ms < (this.empty.hidden ? REFRESH_MS : EMPTY_REFRESH_MS)) return;
-    if (!this.flame.busy && (isUserActive() || age_ms > 2 * REFRESH_MS || !this.empty.hidden)) void this.load();
+    this.#strip.update();
+    const age_ms = Date.now() - this.#requested_ms;
+    if (age_ms < (this.#empty.hidden ? REFRESH_MS : EMPTY_REFRESH_MS)) return;
+    if (!this.#flame.busy && (isUserActive() || age_ms > 2 * REFRESH_MS || !this.#empty.hidden)) void this.#load();
   }
 }

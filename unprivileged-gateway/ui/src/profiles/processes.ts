@@ -14,8 +14,8 @@ export interface Picked {
 
 export class ProcessList {
   readonly el = h('div', { role: 'group', 'aria-label': 'Processes' });
-  private response: ProcessesResponse | null = null;
-  private filter = '';
+  #response: ProcessesResponse | null = null;
+  #filter = '';
 
   constructor(
     private readonly picked: () => Picked,
@@ -23,17 +23,17 @@ export class ProcessList {
   ) {}
 
   setData(response: ProcessesResponse): void {
-    this.response = response;
+    this.#response = response;
     this.draw();
   }
 
   narrow(filter: string): void {
-    this.filter = filter.trim().toLowerCase();
+    this.#filter = filter.trim().toLowerCase();
     this.draw();
   }
 
   draw(): void {
-    const { response } = this;
+    const response = this.#response;
     if (!response) return;
     const focused =
       document.activeElement instanceof HTMLElement && this.el.contains(document.activeElement)
@@ -43,19 +43,19 @@ export class ProcessList {
     const maxSamples = Math.max(1, ...response.groups.map((g) => g.samples));
     const found = response.groups.filter(
       (g) =>
-        !this.filter ||
+        !this.#filter ||
         [
           g.service,
           g.comm,
           g.namespace,
           g.pod,
           ...g.processes.flatMap((p) => [p.comm, p.script ?? '', p.service ?? '', String(p.pid)]),
-        ].some((t) => t.toLowerCase().includes(this.filter)),
+        ].some((t) => t.toLowerCase().includes(this.#filter)),
     );
     const share = (n: number) => (response.total_samples ? format.percent(n / response.total_samples) : '–');
     fill(
       this.el,
-      this.row('', 'All processes', response.total_samples ? '100\u2009%' : '–', '', 0, !now.service, {
+      this.#row('', 'All processes', response.total_samples ? '100\u2009%' : '–', '', 0, !now.service, {
         service: '',
         pid: '',
       }),
@@ -73,7 +73,7 @@ export class ProcessList {
             ? g.processes
                 .slice(0, PIDS_SHOWN)
                 .map((p) =>
-                  this.row(
+                  this.#row(
                     `${g.service} ${p.pid}`,
                     `${p.service || p.script || p.comm} ${p.pid}`,
                     share(p.samples),
@@ -86,7 +86,7 @@ export class ProcessList {
                 )
             : null;
         return [
-          this.row(
+          this.#row(
             g.service,
             titleOf(g),
             share(g.samples),
@@ -106,7 +106,7 @@ export class ProcessList {
     if (focused !== undefined) this.el.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
 
-  private row(
+  #row(
     key: string,
     title: string,
     value: string,

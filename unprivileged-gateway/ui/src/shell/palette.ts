@@ -14,11 +14,11 @@ const TYPING_MS = 150;
 
 export class Palette {
   readonly el = h('dialog', { id: 'palette', 'aria-label': 'Search or go to' });
-  private at = 0;
-  private found: Entry[] = [];
-  private all: Entry[] = [];
-  private readonly list = h('ul', { role: 'listbox', id: 'palette-list', 'aria-label': 'Results' });
-  private readonly input = h('input', {
+  #at = 0;
+  #found: Entry[] = [];
+  #all: Entry[] = [];
+  readonly #list = h('ul', { role: 'listbox', id: 'palette-list', 'aria-label': 'Results' });
+  readonly #input = h('input', {
     type: 'text',
     placeholder: 'Page, service, metric, target, process, trace ID',
     role: 'combobox',
@@ -27,11 +27,11 @@ export class Palette {
     'aria-label': 'Search or go to',
     spellcheck: 'false',
     autocomplete: 'off',
-    oninput: () => this.search(),
-    onkeydown: (e: KeyboardEvent) => this.key(e),
+    oninput: () => this.#search(),
+    onkeydown: (e: KeyboardEvent) => this.#key(e),
   });
 
-  private readonly typed = debounce(TYPING_MS, () => void this.searchData());
+  readonly #typed = debounce(TYPING_MS, () => void this.#searchData());
 
   constructor(
     private readonly entries: () => Entry[],
@@ -44,7 +44,7 @@ export class Palette {
       h('span', null, h('kbd', null, 'Enter'), ' open'),
       h('span', null, h('kbd', null, 'Esc'), ' close'),
     );
-    this.el.append(this.input, this.list, foot);
+    this.el.append(this.#input, this.#list, foot);
     this.el.addEventListener('click', (e) => {
       if (e.target === this.el) this.el.close();
     });
@@ -52,59 +52,59 @@ export class Palette {
 
   open(): void {
     if (this.el.open) return;
-    this.all = this.entries();
-    this.input.value = '';
-    this.search();
+    this.#all = this.entries();
+    this.#input.value = '';
+    this.#search();
     this.el.showModal();
-    this.input.focus();
+    this.#input.focus();
   }
 
-  private search(): void {
-    const words = this.input.value.trim().toLowerCase().split(/\s+/).filter(Boolean);
-    this.found = rank(this.all, words).slice(0, SHOWN);
-    this.at = 0;
-    this.draw();
-    this.typed();
+  #search(): void {
+    const words = this.#input.value.trim().toLowerCase().split(/\s+/).filter(Boolean);
+    this.#found = rank(this.#all, words).slice(0, SHOWN);
+    this.#at = 0;
+    this.#draw();
+    this.#typed();
   }
 
-  private async searchData(): Promise<void> {
-    const [text, before] = [this.input.value.trim().toLowerCase(), this.found];
+  async #searchData(): Promise<void> {
+    const [text, before] = [this.#input.value.trim().toLowerCase(), this.#found];
     if (text.length < 2 || !this.el.open) return;
     const more = await this.lookUp(text);
-    if (this.found !== before) return;
-    this.found = [...before, ...more];
-    this.draw();
+    if (this.#found !== before) return;
+    this.#found = [...before, ...more];
+    this.#draw();
   }
 
-  private draw(): void {
-    const rows = this.found.map((e, i) =>
+  #draw(): void {
+    const rows = this.#found.map((e, i) =>
       h(
         'li',
-        { role: 'option', id: `palette-${i}`, 'aria-selected': String(i === this.at), onclick: () => this.run(i) },
+        { role: 'option', id: `palette-${i}`, 'aria-selected': String(i === this.#at), onclick: () => this.#run(i) },
         h('span.g', null, e.group),
         h('span', null, e.name),
         h('span.h', null, e.hint),
       ),
     );
-    fill(this.list, rows.length ? rows : h('li.dim', { role: 'option', 'aria-selected': 'false' }, 'No results.'));
-    this.input.setAttribute('aria-activedescendant', this.found.length ? `palette-${this.at}` : '');
-    this.list.children[this.at]?.scrollIntoView({ block: 'nearest' });
+    fill(this.#list, rows.length ? rows : h('li.dim', { role: 'option', 'aria-selected': 'false' }, 'No results.'));
+    this.#input.setAttribute('aria-activedescendant', this.#found.length ? `palette-${this.#at}` : '');
+    this.#list.children[this.#at]?.scrollIntoView({ block: 'nearest' });
   }
 
-  private key(event: KeyboardEvent): void {
+  #key(event: KeyboardEvent): void {
     const by = event.key === 'ArrowDown' ? 1 : event.key === 'ArrowUp' ? -1 : 0;
     if (by) {
       event.preventDefault();
-      this.at = (this.at + by + this.found.length) % Math.max(1, this.found.length);
-      this.draw();
+      this.#at = (this.#at + by + this.#found.length) % Math.max(1, this.#found.length);
+      this.#draw();
     } else if (event.key === 'Enter') {
       event.preventDefault();
-      this.run(this.at);
+      this.#run(this.#at);
     }
   }
 
-  private run(index: number): void {
-    const entry = this.found[index];
+  #run(index: number): void {
+    const entry = this.#found[index];
     if (!entry) return;
     this.el.close();
     entry.run();

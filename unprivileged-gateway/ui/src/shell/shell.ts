@@ -20,44 +20,44 @@ import { lookUp } from './lookup';
 import { save, viewAsHtml } from './save';
 
 export class Shell {
-  private current: PageName = 'overview';
-  private args: Record<string, string> = {};
-  private scope = new PageLifecycle();
-  private filter: HTMLInputElement | null = null;
-  private readonly main = h('main.main', { id: 'main', tabindex: '-1' });
-  private readonly title = h('h1');
-  private readonly sum = h('span.sum');
-  private readonly mark = stateMark('off');
-  private readonly word = h('span', null, 'Connecting');
-  private readonly pill = h(
+  #current: PageName = 'overview';
+  #args: Record<string, string> = {};
+  #scope = new PageLifecycle();
+  #filter: HTMLInputElement | null = null;
+  readonly #main = h('main.main', { id: 'main', tabindex: '-1' });
+  readonly #title = h('h1');
+  readonly #sum = h('span.sum');
+  readonly #mark = stateMark('off');
+  readonly #word = h('span', null, 'Connecting');
+  readonly #pill = h(
     'a.pill',
     { href: '#/overview', 'aria-live': 'polite', 'data-testid': 'state' },
-    this.mark,
-    this.word,
+    this.#mark,
+    this.#word,
   );
   /** The dot blinks on each status event instead of on a timer, so it shows that the stream works. */
-  private readonly dot = h('span.d');
-  private readonly live = h(
+  readonly #dot = h('span.d');
+  readonly #live = h(
     'button.btn.live',
-    { type: 'button', onclick: () => this.pause() },
-    this.dot,
+    { type: 'button', onclick: () => this.#pause() },
+    this.#dot,
     h('span', null, 'Live'),
   );
-  private readonly range = segments('Time range', RANGES, 900, (s) => this.app.time.setRange(s));
-  private readonly times = h('div.tools.time', null, this.range.el, this.live);
-  private readonly nodeInfo = h('div.me');
-  private readonly notice = h('div.notice', { role: 'alert' });
-  private readonly menu = h(
+  readonly #range = segments('Time range', RANGES, 900, (s) => this.app.time.setRange(s));
+  readonly #times = h('div.tools.time', null, this.#range.el, this.#live);
+  readonly #nodeInfo = h('div.me');
+  readonly #notice = h('div.notice', { role: 'alert' });
+  readonly #menu = h(
     'button.btn.icon.menu',
-    { type: 'button', 'aria-label': 'Pages', 'aria-expanded': 'false', onclick: () => this.drawer() },
+    { type: 'button', 'aria-label': 'Pages', 'aria-expanded': 'false', onclick: () => this.#drawer() },
     icon('menu'),
   );
-  private readonly links = new Map<PageName, { a: HTMLElement; n: HTMLElement }>();
-  private readonly rail: HTMLElement;
-  private readonly frame: HTMLElement;
-  private readonly help = helpDialog();
-  private readonly palette = new Palette(
-    () => this.entries(),
+  readonly #links = new Map<PageName, { a: HTMLElement; n: HTMLElement }>();
+  readonly #rail: HTMLElement;
+  readonly #frame: HTMLElement;
+  readonly #help = helpDialog();
+  readonly #palette = new Palette(
+    () => this.#entries(),
     (text) => lookUp(text, this.app.status()?.view.enabled === true),
   );
 
@@ -65,22 +65,22 @@ export class Shell {
     private readonly app: App,
     private readonly pages: Record<PageName, Page>,
   ) {
-    this.rail = this.buildRail();
-    this.frame = h('div.app', null, this.rail, this.buildBar(), h('div.body', null, this.notice, this.main));
-    const skip = h('a.skip', { href: '#main', onclick: (e: Event) => this.skip(e) }, 'Skip to content');
-    document.body.append(skip, this.frame, this.palette.el, this.help);
-    this.listen();
-    this.enter();
+    this.#rail = this.#buildRail();
+    this.#frame = h('div.app', null, this.#rail, this.#buildBar(), h('div.body', null, this.#notice, this.#main));
+    const skip = h('a.skip', { href: '#main', onclick: (e: Event) => this.#skip(e) }, 'Skip to content');
+    document.body.append(skip, this.#frame, this.#palette.el, this.#help);
+    this.#listen();
+    this.#enter();
   }
 
-  private buildRail(): HTMLElement {
+  #buildRail(): HTMLElement {
     const nav = h('div.nav');
     for (const name of PAGES) {
       if (name === 'targets') nav.append(h('div.sep'));
       const page = this.pages[name];
       const n = h('span.n');
       const a = h('a', { href: routeOf(name), title: page.title }, icon(page.icon), h('span.t', null, page.title), n);
-      this.links.set(name, { a, n });
+      this.#links.set(name, { a, n });
       nav.append(a);
     }
     return h(
@@ -88,11 +88,11 @@ export class Shell {
       { 'aria-label': 'Pages' },
       h('a.brand', { href: '#/overview' }, mark(), h('span.t', null, 'Bulkhead')),
       nav,
-      this.nodeInfo,
+      this.#nodeInfo,
     );
   }
 
-  private buildBar(): HTMLElement {
+  #buildBar(): HTMLElement {
     const tool = (name: 'search' | 'theme' | 'save' | 'help', label: string, run: () => void) =>
       h(
         'button.btn.icon',
@@ -108,90 +108,90 @@ export class Shell {
     const right = h(
       'div.tools',
       null,
-      this.pill,
-      tool('search', 'Search or go to (/ or Ctrl K)', () => this.palette.open()),
-      saved ? null : tool('save', 'Save this view as one HTML file', () => this.save()),
+      this.#pill,
+      tool('search', 'Search or go to (/ or Ctrl K)', () => this.#palette.open()),
+      saved ? null : tool('save', 'Save this view as one HTML file', () => this.#save()),
       tool('theme', 'Switch theme (t)', flipTheme),
-      tool('help', 'Keyboard shortcuts (?)', () => this.help.showModal()),
+      tool('help', 'Keyboard shortcuts (?)', () => this.#help.showModal()),
     );
-    return h('header.bar', null, this.menu, this.title, this.sum, this.times, right);
+    return h('header.bar', null, this.#menu, this.#title, this.#sum, this.#times, right);
   }
 
-  private listen(): void {
+  #listen(): void {
     addEventListener('hashchange', () => {
-      this.enter();
-      this.main.focus({ preventScroll: true });
+      this.#enter();
+      this.#main.focus({ preventScroll: true });
     });
     this.app.time.changed.on(() => {
-      this.drawTools();
-      this.keep(this.args);
+      this.#drawTools();
+      this.#keep(this.#args);
     });
     this.app.stream.status.on(() => {
       if (document.hidden) return;
-      if (!prefersReducedMotion()) this.dot.classList.toggle('beat');
-      this.drawStatus();
+      if (!prefersReducedMotion()) this.#dot.classList.toggle('beat');
+      this.#drawStatus();
     });
-    this.app.stream.changed.on(() => this.drawStatus());
+    this.app.stream.changed.on(() => this.#drawStatus());
     listenKeys({
-      palette: () => this.palette.open(),
-      help: () => this.help.showModal(),
+      palette: () => this.#palette.open(),
+      help: () => this.#help.showModal(),
       theme: flipTheme,
-      filter: () => this.filter?.focus(),
-      pause: () => this.pause(),
-      range: (by) => this.range.step(by),
-      go: (letter) => this.jump(letter),
-      escape: () => this.drawer(false),
+      filter: () => this.#filter?.focus(),
+      pause: () => this.#pause(),
+      range: (by) => this.#range.step(by),
+      go: (letter) => this.#jump(letter),
+      escape: () => this.#drawer(false),
     });
   }
 
   /** Unmounts the current page and mounts the one that the URL names. */
-  private enter(): void {
+  #enter(): void {
     const { page: name, args } = readRoute();
     const page = this.pages[name];
-    this.scope.end();
-    this.scope = new PageLifecycle();
-    this.current = name;
-    this.args = Object.fromEntries(args);
+    this.#scope.end();
+    this.#scope = new PageLifecycle();
+    this.#current = name;
+    this.#args = Object.fromEntries(args);
     this.app.time.fromArgs(args);
-    this.keep(this.args);
+    this.#keep(this.#args);
     requests.clear();
-    this.filter = null;
+    this.#filter = null;
     this.app.time.setCross(null);
     hideTip();
-    this.drawer(false);
-    this.main.replaceChildren();
-    setClass(this.main, page.fill ? 'main fill' : 'main');
-    this.main.scrollTop = 0;
-    text(this.title, page.title);
-    text(this.sum, '');
-    this.times.hidden = page.timeless === true || saved !== null;
-    for (const [key, { a }] of this.links)
+    this.#drawer(false);
+    this.#main.replaceChildren();
+    setClass(this.#main, page.fill ? 'main fill' : 'main');
+    this.#main.scrollTop = 0;
+    text(this.#title, page.title);
+    text(this.#sum, '');
+    this.#times.hidden = page.timeless === true || saved !== null;
+    for (const [key, { a }] of this.#links)
       key === name ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current');
-    this.drawTools();
+    this.#drawTools();
     page.mount({
       app: this.app,
-      main: this.main,
-      scope: this.scope,
+      main: this.#main,
+      scope: this.#scope,
       args,
-      summary: (line) => text(this.sum, line),
-      filter: (input) => (this.filter = input),
-      keep: (state) => this.keep(state),
+      summary: (line) => text(this.#sum, line),
+      filter: (input) => (this.#filter = input),
+      keep: (state) => this.#keep(state),
     });
-    this.drawStatus();
+    this.#drawStatus();
   }
 
-  private drawStatus(): void {
+  #drawStatus(): void {
     const { link } = this.app.stream;
     const status = this.app.status();
-    this.frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
-    this.drawNotice();
+    this.#frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
+    this.#drawNotice();
     const health = status ? assessHealth(status, walRatesOf(status, this.app.history)) : null;
-    this.drawPill(health);
+    this.#drawPill(health);
     // The badge is shown only while data accumulates or is refused, because other problems do not concern the WAL.
     const isFilling = health?.state === 'risk' || status?.destinations.some((d) => isStalled(d) || catchingUp(d));
     const badge = isFilling && status ? `${format.percent(fullest(status), 0).replace('under ', '<')} full` : '';
-    this.drawBadge('overview', badge, health?.state ?? '');
-    this.drawBadge('targets', status?.targets.down ? `${format.int(status.targets.down)} down` : '', 'wait');
+    this.#drawBadge('overview', badge, health?.state ?? '');
+    this.#drawBadge('targets', status?.targets.down ? `${format.int(status.targets.down)} down` : '', 'wait');
     if (status) {
       const local = status.destinations.every((d) => d.kind === 'view');
       const lines = [
@@ -200,34 +200,34 @@ export class Shell {
         local ? 'local view' : `role ${status.node.role}`,
       ];
       lines.forEach((line, i) =>
-        text(this.nodeInfo.children[i] ?? this.nodeInfo.appendChild(h(i ? 'span' : 'b')), line),
+        text(this.#nodeInfo.children[i] ?? this.#nodeInfo.appendChild(h(i ? 'span' : 'b')), line),
       );
     }
-    document.title = `${badge ? `(${badge}) ` : ''}${this.pages[this.current].title} · Bulkhead`;
+    document.title = `${badge ? `(${badge}) ` : ''}${this.pages[this.#current].title} · Bulkhead`;
   }
 
-  private drawBadge(page: PageName, badge: string, state: string): void {
-    const n = this.links.get(page)?.n;
+  #drawBadge(page: PageName, badge: string, state: string): void {
+    const n = this.#links.get(page)?.n;
     if (!n) return;
     text(n, badge);
     setClass(n, `n ${badge ? state : ''}`.trim());
   }
 
   /** Redraws the notice only when it changes, because screen readers announce an alert on every update. */
-  private drawNotice(): void {
+  #drawNotice(): void {
     const { link, why } = this.app.stream;
     const key = `${link} ${why}`;
-    if (this.notice.dataset['key'] === key) return;
-    this.notice.dataset['key'] = key;
+    if (this.#notice.dataset['key'] === key) return;
+    this.#notice.dataset['key'] = key;
     fill(
-      this.notice,
+      this.#notice,
       saved
         ? h('div.banner', null, `Saved at ${new Date(saved.now_ms).toISOString()}. This file contains only one view.`)
         : linkNotice(this.app.stream, this.app.status()),
     );
   }
 
-  private drawPill(health: Health | null): void {
+  #drawPill(health: Health | null): void {
     const { link } = this.app.stream;
     const [state, word] =
       link === 'gone'
@@ -237,48 +237,48 @@ export class Shell {
           : health
             ? ([health.state, health.word] as const)
             : (['off', 'Connecting'] as const);
-    setMark(this.mark, state);
-    text(this.word, word);
-    setClass(this.pill, state === 'wait' || state === 'risk' ? `pill ${state}` : 'pill');
+    setMark(this.#mark, state);
+    text(this.#word, word);
+    setClass(this.#pill, state === 'wait' || state === 'risk' ? `pill ${state}` : 'pill');
   }
 
-  private drawTools(): void {
-    this.range.set(this.app.time.range_s);
-    this.live.setAttribute('aria-pressed', String(this.app.time.live));
-    const label = this.live.lastElementChild;
+  #drawTools(): void {
+    this.#range.set(this.app.time.range_s);
+    this.#live.setAttribute('aria-pressed', String(this.app.time.live));
+    const label = this.#live.lastElementChild;
     if (label) text(label, this.app.time.live ? 'Live' : 'Paused');
   }
 
-  private keep(args: Record<string, string>): void {
-    this.args = args;
-    rewrite(this.current, { ...args, ...this.app.time.toArgs() });
+  #keep(args: Record<string, string>): void {
+    this.#args = args;
+    rewrite(this.#current, { ...args, ...this.app.time.toArgs() });
   }
 
-  private save(): void {
-    save(`bulkhead-${this.current}.html`, viewAsHtml(this.app));
+  #save(): void {
+    save(`bulkhead-${this.#current}.html`, viewAsHtml(this.app));
   }
 
-  private pause(): void {
-    if (!this.times.hidden) this.app.time.setLive(!this.app.time.live);
+  #pause(): void {
+    if (!this.#times.hidden) this.app.time.setLive(!this.app.time.live);
   }
 
-  private drawer(open = !this.rail.classList.contains('open')): void {
-    this.rail.classList.toggle('open', open);
-    this.menu.setAttribute('aria-expanded', String(open));
+  #drawer(open = !this.#rail.classList.contains('open')): void {
+    this.#rail.classList.toggle('open', open);
+    this.#menu.setAttribute('aria-expanded', String(open));
   }
 
-  private skip(event: Event): void {
+  #skip(event: Event): void {
     event.preventDefault();
-    this.main.focus();
+    this.#main.focus();
   }
 
-  private jump(letter: string): boolean {
+  #jump(letter: string): boolean {
     const name = PAGES.find((page) => this.pages[page].key === letter);
     if (name) location.hash = routeOf(name);
     return name !== undefined;
   }
 
-  private entries(): Entry[] {
+  #entries(): Entry[] {
     const go = (hash: string) => () => void (location.hash = hash);
     const status = this.app.status();
     return [
@@ -296,10 +296,10 @@ export class Shell {
       })),
       { group: 'Logs', name: 'Errors', hint: 'level error', run: go(routeOf('logs', { level: 'error' })) },
       { group: 'Traces', name: 'Failed traces', hint: 'status error', run: go(routeOf('traces', { show: 'error' })) },
-      { group: 'Action', name: 'Save this view', hint: 'as one HTML file', run: () => this.save() },
+      { group: 'Action', name: 'Save this view', hint: 'as one HTML file', run: () => this.#save() },
       { group: 'Action', name: 'Switch theme', hint: 't', run: flipTheme },
-      { group: 'Action', name: this.app.time.live ? 'Pause' : 'Resume', hint: 'space', run: () => this.pause() },
-      { group: 'Action', name: 'Keyboard shortcuts', hint: '?', run: () => this.help.showModal() },
+      { group: 'Action', name: this.app.time.live ? 'Pause' : 'Resume', hint: 'space', run: () => this.#pause() },
+      { group: 'Action', name: 'Keyboard shortcuts', hint: '?', run: () => this.#help.showModal() },
     ];
   }
 }

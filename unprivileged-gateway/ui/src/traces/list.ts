@@ -11,12 +11,12 @@ export const durationOf = (t: TraceSummary): number => t.service_ms ?? t.duratio
 
 export class TraceList {
   readonly el = h('div.traces', { role: 'listbox', 'aria-label': 'Traces', tabindex: '0' });
-  private ids: string[] = [];
+  #ids: string[] = [];
   /** The displayed rows, which are reused so that a new trace does not rebuild the whole list. */
-  private rows = new Map<string, HTMLElement>();
+  #rows = new Map<string, HTMLElement>();
 
   constructor(private readonly select: (id: string) => void) {
-    this.el.addEventListener('keydown', (e) => this.key(e));
+    this.el.addEventListener('keydown', (e) => this.#key(e));
     this.el.addEventListener('click', (e) => {
       const row = e.target instanceof Element ? e.target.closest<HTMLElement>('.tl') : null;
       if (row?.dataset['id']) this.select(row.dataset['id']);
@@ -27,19 +27,19 @@ export class TraceList {
     const top = this.el.scrollTop;
     const shown = rows.slice(0, SHOWN);
     const longest = Math.max(0.001, ...shown.map(durationOf));
-    this.ids = shown.map((t) => t.trace_id);
+    this.#ids = shown.map((t) => t.trace_id);
     this.el.setAttribute('role', 'listbox');
     const next = new Map<string, HTMLElement>();
     for (const t of shown) {
       const key = `${t.trace_id} ${t.spans} ${t.errors} ${durationOf(t)} ${t.name}`;
-      const el = this.rows.get(key) ?? row(t);
+      const el = this.#rows.get(key) ?? row(t);
       el.querySelector<HTMLElement>('.d i')?.style.setProperty(
         'width',
         `${Math.max(0.5, Math.sqrt(durationOf(t) / longest) * 100)}%`,
       );
       next.set(key, el);
     }
-    this.rows = next;
+    this.#rows = next;
     this.el.replaceChildren(...next.values());
     if (!shown.length)
       this.showMessage(
@@ -50,8 +50,8 @@ export class TraceList {
   }
 
   showMessage(what: Child): void {
-    this.ids = [];
-    this.rows.clear();
+    this.#ids = [];
+    this.#rows.clear();
     this.el.setAttribute('role', 'group'); // a listbox must contain options
     this.el.removeAttribute('aria-activedescendant');
     fill(this.el, what);
@@ -65,13 +65,13 @@ export class TraceList {
     }
   }
 
-  private key(event: KeyboardEvent): void {
+  #key(event: KeyboardEvent): void {
     const by =
       event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
-    if (!by || !this.ids.length) return;
+    if (!by || !this.#ids.length) return;
     event.preventDefault();
     const now = this.el.querySelector<HTMLElement>('[aria-selected=true]')?.dataset['id'] ?? '';
-    const next = this.ids[Math.max(0, Math.min(this.ids.length - 1, this.ids.indexOf(now) + by))];
+    const next = this.#ids[Math.max(0, Math.min(this.#ids.length - 1, this.#ids.indexOf(now) + by))];
     if (!next) return;
     this.select(next);
     this.el.querySelector('[aria-selected=true]')?.scrollIntoView({ block: 'nearest' });
