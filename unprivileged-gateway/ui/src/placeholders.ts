@@ -38,8 +38,8 @@ export function errorNotice(cause: unknown, retry?: () => void): HTMLElement {
   return h(
     'div.empty',
     { role: 'alert', 'data-testid': 'trouble' },
-    h('p', null, h('b', null, 'Request failed: '), message),
-    h('p.dim', null, next),
+    h('p', h('b', 'Request failed: '), message),
+    h('p.dim', next),
   );
 }
 
@@ -48,16 +48,15 @@ export function localViewOff(file: string | undefined): HTMLElement {
   return h(
     'div.empty',
     { 'data-testid': 'view-off' },
-    h('p.big', null, 'The local view is disabled.'),
+    h('p.big', 'The local view is disabled.'),
     h(
       'p.t2',
-      null,
       'Records are accepted, stored and delivered, but not kept in memory for the web UI. To see them here, ' +
         'add this line to ',
-      h('code', null, file ?? 'the configuration file'),
+      h('code', file ?? 'the configuration file'),
       ' and restart the gateway:',
     ),
     copyableBlock('local_view: { max: 64MiB }', 'Line to add').el,
-    h('p.dim', null, 'This keeps the last 15 minutes, up to 64 MiB. ', link('Active configuration', '#/config')),
+    h('p.dim', 'This keeps the last 15 minutes, up to 64 MiB. ', link('Active configuration', '#/config')),
   );
 }

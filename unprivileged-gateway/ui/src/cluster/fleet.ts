@@ -15,22 +15,16 @@ export function fleet({ scope }: PageContext): HTMLElement {
   const [rows, note] = [h('tbody'), h('span.note')];
   const heads = h(
     'tr',
-    null,
-    ['Node', 'State', 'Version'].map((title) => h('th', null, title)),
-    ['Lag', 'Backlog', 'Lost'].map((title) => h('th.r', null, title)),
-    h('th', null, 'Last error'),
+    ['Node', 'State', 'Version'].map((title) => h('th', title)),
+    ['Lag', 'Backlog', 'Lost'].map((title) => h('th.r', title)),
+    h('th', 'Last error'),
   );
   const table = h(
     'div.tw',
     { tabindex: '0', role: 'region', 'aria-label': 'Nodes that report to this gateway' },
-    h('table', null, h('thead', null, heads), rows),
+    h('table', h('thead', heads), rows),
   );
-  const section = h(
-    'section.sec',
-    { 'data-testid': 'fleet' },
-    h('div.head', null, h('h2', null, 'Nodes'), note),
-    table,
-  );
+  const section = h('section.sec', { 'data-testid': 'fleet' }, h('div.head', h('h2', 'Nodes'), note), table);
   section.hidden = true;
   const load = async () => {
     try {
@@ -61,17 +55,16 @@ function row(node: FleetNode): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'node-row' },
-    h('td', null, h('b', null, format.shown(node.name))),
+    h('td', h('b', format.shown(node.name))),
     h(
       'td',
-      null,
       stateMark(STATES[node.state]),
       node.state === 'silent' ? ` silent for ${duration(node.report_age_ms)}` : ` ${node.state}`,
     ),
-    h('td.mono', null, format.shown(node.version)),
-    h('td.r', null, node.lag_ms ? duration(node.lag_ms) : 'none'),
-    h('td.r', null, format.bytes(node.waiting_bytes)),
-    h(lost ? 'td.r.bad' : 'td.r', null, lost || 'none'),
+    h('td.mono', format.shown(node.version)),
+    h('td.r', node.lag_ms ? duration(node.lag_ms) : 'none'),
+    h('td.r', format.bytes(node.waiting_bytes)),
+    h(lost ? 'td.r.bad' : 'td.r', lost || 'none'),
     h(
       'td',
       { style: { 'white-space': 'normal', 'min-width': '20em' } },

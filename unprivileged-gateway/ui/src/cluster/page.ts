@@ -54,31 +54,21 @@ class ClusterView {
     this.#built = [
       h(
         'section.sec',
-        null,
         this.#notice,
-        h('div.head', null, h('h2', null, 'Members'), this.#marks),
+        h('div.head', h('h2', 'Members'), this.#marks),
         this.#shares,
         table(['Member', 'State', 'Address', 'Round trip', 'Ring share', 'Targets'], this.#peers, 'Cluster members'),
       ),
       h(
         'div.cols.sec',
-        null,
         h(
           'div.c7',
-          null,
-          h(
-            'section.sec',
-            null,
-            head('Membership consistency', 'compares all member lists', compareButton),
-            this.#opinions,
-          ),
+          h('section.sec', head('Membership consistency', 'compares all member lists', compareButton), this.#opinions),
         ),
         h(
           'div.c5',
-          null,
           h(
             'section.sec',
-            null,
             head('Recent events', 'as observed by this member'),
             table(['Time', 'Member', 'Event'], this.#events, 'Recent cluster events'),
           ),
@@ -120,7 +110,7 @@ class ClusterView {
       this.#notice,
       [response.notice, mismatch]
         .filter(Boolean)
-        .map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', null, format.shown(text ?? '')))),
+        .map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', format.shown(text ?? '')))),
     );
     fill(this.#marks, `${format.int(ring.tokens)} tokens, version ${ring.version_hash}`);
     const colour = new Map(peers.map((peer, i) => [peer.name, `var(--c${(i % COLOURS) + 1})`]));
@@ -180,14 +170,11 @@ function table(heads: string[], body: HTMLElement, label: string): HTMLElement {
     { tabindex: '0', role: 'region', 'aria-label': label },
     h(
       'table',
-      null,
       h(
         'thead',
-        null,
         h(
           'tr',
-          null,
-          heads.map((t) => h(RIGHT_ALIGNED.test(t) ? 'th.r' : 'th', null, t)),
+          heads.map((t) => h(RIGHT_ALIGNED.test(t) ? 'th.r' : 'th', t)),
         ),
       ),
       body,
@@ -201,16 +188,15 @@ function row(peer: ClusterMember, colour: string): HTMLElement {
     { 'data-testid': 'peer-row', 'data-name': peer.name, 'data-state': peer.state },
     h(
       'td',
-      null,
       h('span.sw', { style: { background: colour }, 'aria-hidden': 'true' }),
-      h('b', null, format.shown(peer.name)),
-      peer.isSelf ? h('span.dim', null, ' this member') : null,
+      h('b', format.shown(peer.name)),
+      peer.isSelf ? h('span.dim', ' this member') : null,
     ),
-    h('td', null, stateMark(STATES[peer.state]), peer.state),
-    h('td.mono', null, peer.addr),
-    h('td.r', null, peer.rtt_ms === null ? (peer.isSelf ? '' : 'not measured') : format.dur(peer.rtt_ms / 1000)),
-    h('td.r', null, format.percent(peer.share)),
-    h('td.r', null, format.int(peer.owned_targets)),
+    h('td', stateMark(STATES[peer.state]), peer.state),
+    h('td.mono', peer.addr),
+    h('td.r', peer.rtt_ms === null ? (peer.isSelf ? '' : 'not measured') : format.dur(peer.rtt_ms / 1000)),
+    h('td.r', format.percent(peer.share)),
+    h('td.r', format.int(peer.owned_targets)),
   );
 }
 
@@ -228,7 +214,7 @@ function departedRow(event: ClusterEvent): HTMLElement {
   return h(
     'tr.gone',
     { 'data-testid': 'gone-row', 'data-name': event.member },
-    h('td', null, h('span.sw', { 'aria-hidden': 'true' }), h('b', null, format.shown(event.member))),
+    h('td', h('span.sw', { 'aria-hidden': 'true' }), h('b', format.shown(event.member))),
     h(
       'td',
       { colspan: '5' },
@@ -244,14 +230,14 @@ function eventRow(event: ClusterEvent): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'event' },
-    h('td.mono', null, format.time(event.at_ms, true)),
-    h('td', null, format.shown(event.member)),
+    h('td.mono', format.time(event.at_ms, true)),
+    h('td', format.shown(event.member)),
     h('td', { class: event.what === 'lost' ? 'bad' : '' }, event.what),
   );
 }
 
 function comparisonResult(opinions: readonly PeerViewDiff[]): Child {
-  if (!opinions.length) return h('p.dim', null, 'There is no other member to query.');
+  if (!opinions.length) return h('p.dim', 'There is no other member to query.');
   const differ = opinions.filter((o) => !o.answered || o.misses.length || o.adds.length || o.differs.length);
   if (!differ.length)
     return h(
@@ -263,13 +249,12 @@ function comparisonResult(opinions: readonly PeerViewDiff[]): Child {
     );
   return h(
     'ul.opinions',
-    null,
     differ.map((o) =>
       h(
         'li',
         { 'data-testid': 'disagrees', 'data-name': o.of },
         stateMark(o.answered ? 'risk' : 'wait'),
-        h('b', null, format.shown(o.of)),
+        h('b', format.shown(o.of)),
         ' ',
         format.shown(differences(o)),
       ),
@@ -277,7 +262,6 @@ function comparisonResult(opinions: readonly PeerViewDiff[]): Child {
     opinions.length > differ.length
       ? h(
           'li.dim',
-          null,
           `${format.counted(opinions.length - differ.length, 'other member')} reported the same list as this member.`,
         )
       : null,
@@ -298,10 +282,9 @@ function standaloneNotice(response: ClusterResponse): Child {
   return h(
     'div.empty',
     { 'data-testid': 'no-cluster' },
-    h('p.big', null, 'This gateway is standalone.'),
+    h('p.big', 'This gateway is standalone.'),
     h(
       'p.t2',
-      null,
       `It scrapes ${response.targets ? format.counted(response.targets, 'target') : 'all targets'} by itself. ` +
         'To share the targets among several gateways, give each of them these lines and the same key:',
     ),

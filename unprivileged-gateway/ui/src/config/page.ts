@@ -93,11 +93,9 @@ class ConfigView {
     );
     this.el = h(
       'div',
-      null,
       notes(response),
       h(
         'div.row',
-        null,
         views.el,
         layers.el,
         filter.el,
@@ -138,16 +136,13 @@ class ConfigView {
     );
     const rows = this.#lines.flatMap(({ text, path, explained }, i) => {
       if (!kept.has(path)) return [];
-      const from: Child = explained
-        ? [h('b', null, explained.layer), explained.where ? ` ${explained.where}` : '']
-        : null;
+      const from: Child = explained ? [h('b', explained.layer), explained.where ? ` ${explained.where}` : ''] : null;
       return [
         h(
           'div.ln',
-          null,
-          h('span.no', null, i + 1),
+          h('span.no', i + 1),
           h('span.tx', { class: explained?.layer === 'default' ? 'def' : '' }, coloured(text)),
-          h('span.ly', null, from),
+          h('span.ly', from),
         ),
       ];
     });
@@ -159,28 +154,17 @@ class ConfigView {
     if (!rows.length) return none();
     const table = h(
       'table',
-      null,
       h(
         'thead',
-        null,
         h(
           'tr',
-          null,
-          ['Key', 'Value', 'Layer', 'Source'].map((name) => h('th', null, name)),
+          ['Key', 'Value', 'Layer', 'Source'].map((name) => h('th', name)),
         ),
       ),
       h(
         'tbody',
-        null,
         rows.map((e) =>
-          h(
-            'tr',
-            null,
-            h('td.mono', null, e.path),
-            h('td.mono.wrap', null, e.value),
-            h('td', null, e.layer),
-            h('td.dim', null, e.where),
-          ),
+          h('tr', h('td.mono', e.path), h('td.mono.wrap', e.value), h('td', e.layer), h('td.dim', e.where)),
         ),
       ),
     );
@@ -199,27 +183,25 @@ function notes({ refused, needs_restart, waiting }: ConfigResponse): Child {
       ? h(
           'div.banner',
           { 'data-testid': 'config-refused' },
-          h('b', null, 'The configuration on disk was rejected. The previous one, shown below, is still active.'),
-          h('pre.tx', null, refused.text),
+          h('b', 'The configuration on disk was rejected. The previous one, shown below, is still active.'),
+          h('pre.tx', refused.text),
         )
       : null,
     needs_restart?.length
       ? h(
           'div.banner',
           { 'data-testid': 'config-restart' },
-          h('b', null, 'Restart required for: '),
-          h('span', null, needs_restart.join(', ')),
+          h('b', 'Restart required for: '),
+          h('span', needs_restart.join(', ')),
         )
       : null,
-    waiting?.length ? h('div.preview', null, changeTable(waiting)) : null,
+    waiting?.length ? h('div.preview', changeTable(waiting)) : null,
   ];
 }
 
-const none = () => h('p.dim', null, 'No key or value matches. Clear the filter, or select All.');
+const none = () => h('p.dim', 'No key or value matches. Clear the filter, or select All.');
 
 function coloured(line: string): Child {
   const parts = /^(\s*(?:- )?)([\w.-]+)(:)(.*)$/.exec(line);
-  return parts
-    ? [parts[1], h('span.k', null, parts[2]), h('span.s', null, parts[3]), h('span.v', null, parts[4])]
-    : line || ' ';
+  return parts ? [parts[1], h('span.k', parts[2]), h('span.s', parts[3]), h('span.v', parts[4])] : line || ' ';
 }

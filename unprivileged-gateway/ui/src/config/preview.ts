@@ -12,10 +12,10 @@ export function changeTable(changes: readonly KeyChange[]): HTMLElement {
   return table(
     'Changes',
     [
-      ['Key', (c) => h('code', null, c.path), 'lead'],
+      ['Key', (c) => h('code', c.path), 'lead'],
       ['Active', (c) => c.old ?? '–'],
       ['New', (c) => c.new ?? '–'],
-      ['Takes effect', (c) => (c.needs_restart ? h('span.wait', null, 'on restart') : 'on reload')],
+      ['Takes effect', (c) => (c.needs_restart ? h('span.wait', 'on restart') : 'on reload')],
     ],
     changes,
   );
@@ -33,16 +33,16 @@ export function preview(signal: AbortSignal): HTMLElement {
   const run = () =>
     void postJson<DiffResponse>('config/diff', {}, signal, { files: [['new.yaml', input.value]] }).then(
       (response) => fill(result, effects(response)),
-      (cause: Error) => fill(result, h('pre.raw', null, cause.message)),
+      (cause: Error) => fill(result, h('pre.raw', cause.message)),
     );
-  return h('details.preview', null, h('summary', null, 'Preview a change'), input, button('Show changes', run), result);
+  return h('details.preview', h('summary', 'Preview a change'), input, button('Show changes', run), result);
 }
 
 function effects(response: DiffResponse): Child {
   if (response.is_same) return 'No changes.';
   const targets = (title: string, urls: string[]) =>
     urls.length > 0 &&
-    h('p.gap', null, h('b', null, `${title} (${format.int(urls.length)}): `), urls.slice(0, TARGETS_SHOWN).join(', '));
+    h('p.gap', h('b', `${title} (${format.int(urls.length)}): `), urls.slice(0, TARGETS_SHOWN).join(', '));
   return [
     response.changes.length
       ? changeTable(response.changes)
@@ -50,8 +50,8 @@ function effects(response: DiffResponse): Child {
     targets('New targets', response.targets_won),
     targets('Removed targets', response.targets_lost),
     response.drops.map((drop) =>
-      h('p.gap', null, `${drop.by}: would drop ${format.int(drop.dropped)} of ${format.int(drop.of)}`),
+      h('p.gap', `${drop.by}: would drop ${format.int(drop.dropped)} of ${format.int(drop.of)}`),
     ),
-    response.notes.map((note) => h('p.dim.gap', null, note)),
+    response.notes.map((note) => h('p.dim.gap', note)),
   ];
 }

@@ -18,18 +18,18 @@ export function sample(signal: AbortSignal): HTMLElement {
     const body = { text: text.value, source: source.value.trim() || null, parse: parse.value.trim() || null };
     void postJson<SampleResponse>('config/sample', {}, signal, body).then(
       (response) => fill(result, records(response.records)),
-      (cause: Error) => fill(result, h('pre.raw', null, cause.message)),
+      (cause: Error) => fill(result, h('pre.raw', cause.message)),
     );
   };
-  const summary = h('summary', null, 'Try the rules on lines of a log');
-  return h('details.preview', null, summary, text, source, parse, button('Show records', run), result);
+  const summary = h('summary', 'Try the rules on lines of a log');
+  return h('details.preview', summary, text, source, parse, button('Show records', run), result);
 }
 
 function records(all: readonly SampleRecord[]): Child {
   const dropped = all.filter((record) => record.dropped_by).length;
   const more = all.length > RECORDS_SHOWN ? ` The first ${RECORDS_SHOWN} are shown.` : '';
   return [
-    h('p', null, `${format.counted(all.length, 'record')}, ${format.int(dropped)} dropped.${more}`),
+    h('p', `${format.counted(all.length, 'record')}, ${format.int(dropped)} dropped.${more}`),
     all.slice(0, RECORDS_SHOWN).map(record),
   ];
 }
@@ -52,8 +52,8 @@ function record(one: SampleRecord): HTMLElement {
   return h(
     'div.gap',
     { 'data-testid': 'sample-record' },
-    h('b', null, `Line ${format.int(one.line_number)}`),
-    h('pre.raw', null, one.line),
+    h('b', `Line ${format.int(one.line_number)}`),
+    h('pre.raw', one.line),
     keyValues(rows.filter(([, value]) => value)),
   );
 }

@@ -1,4 +1,4 @@
-// Builds elements without markup: h('div.cls', { onclick, 'aria-label': … }, ...children).
+// Builds elements without markup: h('div.cls', { onclick, 'aria-label': … }, ...children), or h('p', ...children).
 // Strings become text nodes, so data from senders is never parsed as HTML. Styles are set through the CSSOM, which a
 // strict CSP allows.
 
@@ -14,14 +14,18 @@ export interface Props {
   [name: string]: unknown;
 }
 
-export function h<S extends string>(spec: S, props?: Props | null, ...kids: Child[]): ElementOf<S> {
+export function h<S extends string>(spec: S, first?: Props | Child, ...kids: Child[]): ElementOf<S> {
   const [name, ...classes] = spec.split('.');
   const el = document.createElement(name || 'div');
   if (classes.length) el.className = classes.join(' ');
-  for (const [key, value] of Object.entries(props ?? {})) set(el, key, value);
+  if (isProps(first)) for (const [key, value] of Object.entries(first)) set(el, key, value);
+  else put(el, first);
   put(el, kids);
   return el as ElementOf<S>;
 }
+
+const isProps = (value: Props | Child): value is Props =>
+  value instanceof Object && !(value instanceof Node) && !Array.isArray(value);
 
 function set(el: HTMLElement, key: string, value: unknown): void {
   if (value === null || value === undefined || value === false) return;

@@ -3,20 +3,14 @@ import { fill, h, type Child } from './element';
 import { icon } from './icon';
 
 export function head(title: string, note?: Child, ...push: Child[]): HTMLElement {
-  return h(
-    'div.head',
-    null,
-    h('h2', null, title),
-    note ? h('span.note', null, note) : null,
-    push.length ? h('span.push', null, push) : null,
-  );
+  return h('div.head', h('h2', title), note ? h('span.note', note) : null, push.length ? h('span.push', push) : null);
 }
 
 export function keyValues(pairs: readonly (readonly [Child, Child, string?])[], cls?: string): HTMLElement {
   return h(
     'dl.kv',
     { class: cls },
-    pairs.map(([key, value, c]) => [h('dt', null, key), h('dd', { class: c }, value)]),
+    pairs.map(([key, value, c]) => [h('dt', key), h('dd', { class: c }, value)]),
   );
 }
 
@@ -85,7 +79,7 @@ export function field(
     oninput: () => change(input.value),
   });
   input.value = value;
-  return { el: h('label.field', null, icon('search'), h('span.vh', null, label), input), input };
+  return { el: h('label.field', icon('search'), h('span.vh', label), input), input };
 }
 
 export function button(label: Child, run: () => void, cls = ''): HTMLButtonElement {
@@ -100,8 +94,7 @@ export function link(label: Child, href: string): HTMLElement {
 export function chip(label: string, value: string, remove: () => void): HTMLElement {
   return h(
     'span.chip',
-    null,
-    h('span', null, label ? h('span.dim', null, `${label} `) : null, value),
+    h('span', label ? h('span.dim', `${label} `) : null, value),
     h('button', { type: 'button', 'aria-label': `Remove ${label} ${value}`.trim(), onclick: remove }, '×'),
   );
 }
@@ -112,7 +105,6 @@ export function copyableBlock(lines: string, label: string): { el: HTMLElement; 
   return {
     el: h(
       'div.copyable',
-      null,
       pre,
       button('Copy', () => copy(pre.textContent ?? '')),
     ),

@@ -11,11 +11,10 @@ export function table<T>(label: string, columns: readonly Column<T>[], rows: rea
   return h(
     'table.list',
     { 'aria-label': label },
-    h('thead', null, h('tr', null, heads)),
+    h('thead', h('tr', heads)),
     h(
       'tbody',
-      null,
-      rows.map((row) => h('tr', null, cells(row))),
+      rows.map((row) => h('tr', cells(row))),
     ),
   );
 }

@@ -66,13 +66,13 @@ export class Facets {
     );
     fill(
       this.el,
-      h('h2.fh', null, 'Level'),
+      h('h2.fh', 'Level'),
       order.map((v) => this.#row('level', v, level, `--lv-${levelClass(v)}`)),
-      h('h2.fh', null, 'Service'),
+      h('h2.fh', 'Service'),
       services.slice(0, SERVICES_SHOWN).map((v) => this.#row('service', v, service)),
-      services.length ? null : h('p.dim.none', null, 'none yet'),
+      services.length ? null : h('p.dim.none', 'none yet'),
       services.length > SERVICES_SHOWN
-        ? h('p.dim.none', null, `and ${format.int(services.length - SERVICES_SHOWN)} more; filter by name`)
+        ? h('p.dim.none', `and ${format.int(services.length - SERVICES_SHOWN)} more; filter by name`)
         : null,
     );
     if (focused) this.el.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
@@ -87,13 +87,8 @@ export class Facets {
     return h(
       'button.pick',
       { type: 'button', 'aria-pressed': String(on.has(value)), 'data-key': `${kind} ${value}`, onclick: toggle },
-      h(
-        'span.a',
-        null,
-        color ? h('span.sw', { style: { background: `var(${color})` } }) : null,
-        h('span', null, value || 'none'),
-      ),
-      h('span.b', null, format.num(this.#counts[kind][value] ?? 0)),
+      h('span.a', color ? h('span.sw', { style: { background: `var(${color})` } }) : null, h('span', value || 'none')),
+      h('span.b', format.num(this.#counts[kind][value] ?? 0)),
     );
   }
 }

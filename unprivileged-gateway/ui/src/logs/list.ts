@@ -75,7 +75,6 @@ export class LogList {
       this.el.append(
         h(
           'div.skipped',
-          null,
           `${format.counted(skipped, 'line')} arrived too fast to display. Add a filter, or use "Older lines".`,
         ),
       );
@@ -157,10 +156,10 @@ export class LogList {
         'data-id': line.id,
       },
       h('i'),
-      h('span.ts', null, Number.isFinite(ms) ? format.time(ms, !narrow()) : '–'),
+      h('span.ts', Number.isFinite(ms) ? format.time(ms, !narrow()) : '–'),
       h('span.lv', { 'data-letter': line.level.charAt(0).toUpperCase() }, line.level),
-      h('span.ap', null, line.service),
-      h('span.ms', null, marked(line.line, q)),
+      h('span.ap', line.service),
+      h('span.ms', marked(line.line, q)),
     );
     this.#lines.set(el, line);
     return el;
@@ -192,9 +191,8 @@ export class LogList {
     const block = (title: string, values: Record<string, string>) =>
       h(
         'div',
-        null,
-        h('div.dim', null, title),
-        Object.keys(values).length ? keyValues(Object.entries(values)) : h('div.dim', null, 'none'),
+        h('div.dim', title),
+        Object.keys(values).length ? keyValues(Object.entries(values)) : h('div.dim', 'none'),
       );
     const trace = line.trace_id
       ? h(
@@ -223,19 +221,18 @@ export class LogList {
       { 'data-testid': 'log-details' },
       h(
         'div.acts',
-        null,
         trace,
         h('a.btn', { href: this.actions.around(line.id) }, 'Lines around this one'),
         line.service ? button(`Only ${line.service}`, () => this.actions.only(line.service)) : null,
         button('Copy line', () => copy(line.line)),
       ),
       type || message || stack
-        ? h('pre.raw', null, [[type, message].filter(Boolean).join(': '), stack].filter(Boolean).join('\n'))
+        ? h('pre.raw', [[type, message].filter(Boolean).join(': '), stack].filter(Boolean).join('\n'))
         : null,
       fields.length ? block('Fields of the line', Object.fromEntries(fields)) : null,
       block('Structured metadata', { timestamp: when, ...ids, ...part(false) }),
       block('Stream labels', line.labels),
-      h('details', null, h('summary.dim', null, 'Resource'), keyValues(Object.entries(part(true)))),
+      h('details', h('summary.dim', 'Resource'), keyValues(Object.entries(part(true)))),
     );
   }
 
@@ -273,6 +270,6 @@ function marked(line: string, q: string): Child {
   return terms.length
     ? line
         .split(new RegExp(`(${terms.join('|')})`, 'i'))
-        .map((part, i) => (i % 2 && i < 2 * MARKS_MAX ? h('mark', null, part) : part))
+        .map((part, i) => (i % 2 && i < 2 * MARKS_MAX ? h('mark', part) : part))
     : line;
 }

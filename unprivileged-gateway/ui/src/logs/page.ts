@@ -138,22 +138,9 @@ class LogsPage {
       button('Save text', () => save('lines.log', this.#allLines(text)), 'hide-s'),
       button('Save JSON', () => save('lines.jsonl', this.#allLines(JSON.stringify)), 'hide-s'),
     ];
-    const bar = h('div.toolbar', null, h('div.grow', null, this.#input.el), this.#chips, views.el, saves);
-    const tail = h(
-      'div.tailbar',
-      null,
-      h('span.state', null, this.#mark, this.#state),
-      this.#count,
-      h('span.push'),
-      this.#resume,
-    );
-    return h(
-      'div.split',
-      null,
-      open,
-      side,
-      h('div.pane', null, bar, h('div.hist', null, chartHost), this.#list.el, tail),
-    );
+    const bar = h('div.toolbar', h('div.grow', this.#input.el), this.#chips, views.el, saves);
+    const tail = h('div.tailbar', h('span.state', this.#mark, this.#state), this.#count, h('span.push'), this.#resume);
+    return h('div.split', open, side, h('div.pane', bar, h('div.hist', chartHost), this.#list.el, tail));
   }
 
   /** Returns the newest SAVED_MAX matching lines as the content of a file. */

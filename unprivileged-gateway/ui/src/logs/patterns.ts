@@ -35,5 +35,5 @@ export function patternTable({ patterns, sampled, other }: PatternsResponse, arg
     sampled && 'Counts for frequent levels are estimated from a sample. ',
     other > 0 && `Other patterns account for ${format.counted(other, 'line')}.`,
   ];
-  return h('div.pad', null, table('Patterns', columns(args), patterns), h('p.dim', null, notes));
+  return h('div.pad', table('Patterns', columns(args), patterns), h('p.dim', notes));
 }

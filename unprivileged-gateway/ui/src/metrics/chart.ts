@@ -59,11 +59,9 @@ export class MetricChart {
       : h('span', { title: name }, plan.title);
     this.el = h(
       'div.mini',
-      null,
       h(
         'div.t',
-        null,
-        h(open || plan.title !== name ? (plan.title === name ? 'h3.mono' : 'h3') : 'h2.mono', null, heading),
+        h(open || plan.title !== name ? (plan.title === name ? 'h3.mono' : 'h3') : 'h2.mono', heading),
         this.#valueName,
         this.#value,
       ),
@@ -190,8 +188,7 @@ export class MetricChart {
   }
 
   #drawLegend(lines: readonly Line[], more: number): void {
-    if (!lines.length)
-      return fill(this.#legend, h('span.dim', null, this.#requestId ? 'no data in this time range' : ''));
+    if (!lines.length) return fill(this.#legend, h('span.dim', this.#requestId ? 'no data in this time range' : ''));
     const entries =
       lines.length > 1 || lines[0]?.name !== 'all'
         ? lines.map((line) =>
@@ -199,11 +196,11 @@ export class MetricChart {
               'span',
               { title: line.name },
               h('span.sw', { style: { background: `var(${line.color})` } }),
-              h('span.dim', null, line.name),
+              h('span.dim', line.name),
             ),
           )
         : [];
-    fill(this.#legend, entries, more > 0 ? h('span.dim', null, `and ${format.int(more)} more`) : null);
+    fill(this.#legend, entries, more > 0 ? h('span.dim', `and ${format.int(more)} more`) : null);
   }
 
   #drawValue(): void {

@@ -54,8 +54,7 @@ export function detail(
   ) =>
     h(
       'label.pickone',
-      null,
-      h('span.dim', null, label),
+      h('span.dim', label),
       h(
         'select',
         { 'aria-label': label, onchange: (e: Event) => pick((e.target as HTMLSelectElement).value) },
@@ -94,35 +93,31 @@ export function detail(
     `${format.int(row.series)} series`;
   const fixed = Object.entries(row.labels)
     .filter(([, v]) => v.length === 1)
-    .map(([label, v]) => h('span.chip', null, h('span.dim', null, label), v[0]));
+    .map(([label, v]) => h('span.chip', h('span.dim', label), v[0]));
   const el = h(
     'div.metric',
     { 'data-testid': 'metric-detail' },
     h(
       'div.row',
-      null,
       button('All metrics', () => open('')),
       button('Copy query', () => copy(selector(row.name, view.where, view.service))),
       siblings.length > 1 && segments('Part of the histogram', siblings, row.name, (name) => open(name, view)).el,
     ),
-    h('p.t2', null, row.help || 'This metric has no help text.', ' ', h('span.dim', null, kind)),
-    fixed.length ? h('div.chips.gap', null, fixed) : null,
-    h('div.row.gap', null, labels.length || bucket ? split : null, filters),
+    h('p.t2', row.help || 'This metric has no help text.', ' ', h('span.dim', kind)),
+    fixed.length ? h('div.chips.gap', fixed) : null,
+    h('div.row.gap', labels.length || bucket ? split : null, filters),
     chart.el,
     h(
       'div.tw',
       { tabindex: '0', role: 'region', 'aria-label': 'Values of the chart' },
       h(
         'table',
-        null,
         h(
           'thead',
-          null,
           h(
             'tr',
-            null,
-            h('th', null, 'Series'),
-            ['Now', 'Min', 'Max'].map((t) => h('th.r', null, t)),
+            h('th', 'Series'),
+            ['Now', 'Min', 'Max'].map((t) => h('th.r', t)),
           ),
         ),
         body,
@@ -142,8 +137,7 @@ function values(line: Line, show: (n: number) => string): HTMLElement {
   }
   return h(
     'tr',
-    null,
     h('td.clip.mono', { title: line.name }, h('span.sw', { style: { '--sig': `var(${line.color})` } }), line.name),
-    [last(line), min, max].map((v) => h('td.r', null, show(v))),
+    [last(line), min, max].map((v) => h('td.r', show(v))),
   );
 }

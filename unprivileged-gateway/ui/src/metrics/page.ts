@@ -78,7 +78,7 @@ class MetricsPage {
     const service =
       this.#service &&
       chip('service', this.#service, () => (location.hash = routeOf('metrics', { q: this.#q, name: this.#name })));
-    main.append(h('div.split.wideside', null, h('div.finder', null, input.el, open, service), side, this.#pane));
+    main.append(h('div.split.wideside', h('div.finder', input.el, open, service), side, this.#pane));
     this.#visibilityObserver = new IntersectionObserver((entries) => this.#onVisibilityChange(entries));
     scope.add(() => this.#visibilityObserver.disconnect());
     scope.add(() => this.#inner.end());
@@ -165,8 +165,8 @@ class MetricsPage {
           title,
           onclick: () => this.#choose(key),
         },
-        h('span.a', { class: mono ? 'mono' : '' }, h('span', null, title)),
-        h('span.c', null, note),
+        h('span.a', { class: mono ? 'mono' : '' }, h('span', title)),
+        h('span.c', note),
       );
     const entries = [...this.#rows.values()].filter((r) => this.#entryOf(r.name) === r.name);
     const more =
@@ -240,11 +240,7 @@ class MetricsPage {
     if (this.#service && !this.#q && !this.#rows.size)
       return fill(
         this.#pane,
-        h(
-          'div.empty',
-          null,
-          h('p', null, `No series have the job ${this.#service}. `, link('All metrics', '#/metrics')),
-        ),
+        h('div.empty', h('p', `No series have the job ${this.#service}. `, link('All metrics', '#/metrics'))),
       );
     if (!this.#rows.size) return fill(this.#pane, this.#q ? noMatch(() => this.#clear()) : noMetrics());
     const sections =
@@ -253,10 +249,9 @@ class MetricsPage {
     const rest = all.length - this.#count;
     fill(
       this.#pane,
-      sections.map((s) => h('section.sec', null, head(s.title, s.note), this.#grid(s.plans))),
+      sections.map((s) => h('section.sec', head(s.title, s.note), this.#grid(s.plans))),
       h(
         'section.sec',
-        null,
         head(
           this.#q ? 'Matches' : this.#service || 'All metrics',
           'counters are shown as rates; click a name for details',
@@ -266,7 +261,6 @@ class MetricsPage {
       rest > 0
         ? h(
             'p.gap',
-            null,
             button(`Show ${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.#more()),
           )
         : null,
@@ -302,7 +296,6 @@ class MetricsPage {
     for (const chart of charts) this.#visibilityObserver.observe(chart.el);
     return h(
       'div.grid',
-      null,
       charts.map((chart) => chart.el),
     );
   }
@@ -334,18 +327,15 @@ class MetricsPage {
 const unknownMetric = (name: string, back: () => void) =>
   h(
     'div.empty',
-    null,
-    h('p', null, h('b', null, 'The local view has no metric with this name: '), h('span.mono', null, name)),
-    h('p', null, h('button.linklike', { type: 'button', onclick: back }, 'All metrics')),
+    h('p', h('b', 'The local view has no metric with this name: '), h('span.mono', name)),
+    h('p', h('button.linklike', { type: 'button', onclick: back }, 'All metrics')),
   );
 
 const noMatch = (clear: () => void) =>
   h(
     'div.empty',
-    null,
     h(
       'p',
-      null,
       'No metric name or help text matches. ',
       h('button.linklike', { type: 'button', onclick: clear }, 'Clear filter'),
     ),
@@ -357,15 +347,13 @@ const noMetrics = () =>
     { 'data-testid': 'no-metrics' },
     h(
       'p',
-      null,
-      h('b', null, 'No metrics have been received yet. '),
+      h('b', 'No metrics have been received yet. '),
       'They will appear here automatically after the first scrape.',
     ),
     h(
       'p.t2',
-      null,
       'To collect metrics of the host and this gateway, configure ',
-      h('code', null, 'scrape: { self: { interval: 15s }, host: { interval: 15s } }'),
+      h('code', 'scrape: { self: { interval: 15s }, host: { interval: 15s } }'),
       '. ',
       link('Active configuration', '#/config'),
     ),

@@ -38,7 +38,7 @@ export function facts(): Part {
       ];
       fill(
         el,
-        rows.map(([key, value]) => [h('dt', null, key), h('dd', null, value)]),
+        rows.map(([key, value]) => [h('dt', key), h('dd', value)]),
       );
     },
   };

@@ -69,9 +69,9 @@ function sending(status: StatusResponse): HTMLElement[] {
     (language) => box.show(lines[language]),
   );
   return [
-    h('div.row', null, choice.el),
+    h('div.row', choice.el),
     box.el,
-    h('p.t2.gap', null, 'Or send sample data until you stop the command:'),
+    h('p.t2.gap', 'Or send sample data until you stop the command:'),
     copyableBlock(demo(status), 'Command for sample data').el,
   ];
 }
@@ -94,7 +94,7 @@ export function sendSomething(status: StatusResponse): Part {
 
 export function firstRun(context: PageContext, status: StatusResponse): Part {
   const { view, addresses } = status;
-  const lead = h('p.big', null, 'Running. No data leaves this machine.');
+  const lead = h('p.big', 'Running. No data leaves this machine.');
   getJson<ConfigResponse>('config', {}, context.scope.signal).then(
     (config) =>
       text(
@@ -122,24 +122,20 @@ export function firstRun(context: PageContext, status: StatusResponse): Part {
     'div.first',
     { 'data-testid': 'first-run' },
     lead,
-    h('p.t2', null, `${kept} Point an application at one of these addresses.`),
+    h('p.t2', `${kept} Point an application at one of these addresses.`),
     h(
       'dl.addr',
-      null,
-      shown.map(([name, at]) => h('div', null, h('dt', null, name), h('dd.mono', null, at ?? 'off'))),
+      shown.map(([name, at]) => h('div', h('dt', name), h('dd.mono', at ?? 'off'))),
     ),
     h(
       'div.cols',
-      null,
-      h('section.c7', null, head('Send data', 'it will appear without a reload'), sending(status)),
+      h('section.c7', head('Send data', 'it will appear without a reload'), sending(status)),
       h(
         'section.c5',
-        null,
         head('Waiting for data'),
-        h('table', null, here),
+        h('table', here),
         h(
           'div.sec',
-          null,
           head('Forward to a backend', 'start from this configuration'),
           copyableBlock(exampleConfig(), 'Example configuration').el,
         ),
@@ -154,9 +150,9 @@ function waitingFor(status: StatusResponse): HTMLElement[] {
     h(
       'tr',
       { class: signal.name },
-      h('td', null, stateMark('off'), signal.title),
-      h('td.t2', null, 'no records yet'),
-      h('td.r', null, link(`Open ${signal.title}`, `#/${signal.name}`)),
+      h('td', stateMark('off'), signal.title),
+      h('td.t2', 'no records yet'),
+      h('td.r', link(`Open ${signal.title}`, `#/${signal.name}`)),
     ),
   );
 }

@@ -39,16 +39,13 @@ export function ledger(): Part {
   const rows = new Map<string, { el: HTMLElement; cells: HTMLElement[] }>();
   const table = h(
     'table.ledger',
-    null,
     h(
       'thead',
-      null,
       h(
         'tr',
-        null,
-        h('th', null, 'Signal'),
-        h('th', null, 'Destination'),
-        COLUMNS.map(({ title }) => h('th.r', null, title)),
+        h('th', 'Signal'),
+        h('th', 'Destination'),
+        COLUMNS.map(({ title }) => h('th.r', title)),
       ),
     ),
     body,
@@ -56,7 +53,6 @@ export function ledger(): Part {
   return {
     el: h(
       'section.sec',
-      null,
       head(
         'Ledger since startup',
         'accepted = sent + waiting + quarantined + dropped + damaged + unwanted, per destination, as in /metrics',
@@ -96,15 +92,9 @@ function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] }
   const titles = d.signals.map((name) =>
     h('span', { class: name }, h('span.sw'), SIGNALS.find((s) => s.name === name)?.title ?? name),
   );
-  const name = [titleOf(d), ' ', h('span.dim.hide-s', null, isView(d) ? 'web UI' : `send.${d.kind}.${d.name}`)];
+  const name = [titleOf(d), ' ', h('span.dim.hide-s', isView(d) ? 'web UI' : `send.${d.kind}.${d.name}`)];
   return {
-    el: h(
-      'tr',
-      { 'data-testid': 'ledger-row', 'data-name': nameOf(d) },
-      h('td.sigs', null, titles),
-      h('td', null, name),
-      cells,
-    ),
+    el: h('tr', { 'data-testid': 'ledger-row', 'data-name': nameOf(d) }, h('td.sigs', titles), h('td', name), cells),
     cells,
   };
 }

@@ -97,7 +97,7 @@ function build(context: PageContext, status: StatusResponse): Part[] {
   const silent = acceptedOf(status) === 0;
   if (silent && keepsLocal(status)) return [firstRun(context, status)];
   const facts_ = facts();
-  const below: Part = { el: h('section.sec.narrowed', null, head('This instance'), facts_.el), update: facts_.update };
+  const below: Part = { el: h('section.sec.narrowed', head('This instance'), facts_.el), update: facts_.update };
   const parts = [pipeline(context, status), strips(context, status), ledger(), quarantine(context), below];
   // Only the machine's own telemetry has arrived, so the instructions for sending are shown.
   return silent
@@ -117,9 +117,9 @@ function drawBanner(el: HTMLElement, status: StatusResponse, context: PageContex
     h(
       'div.banner',
       { class: health.state === 'risk' ? 'risk' : '', 'data-testid': 'banner' },
-      h('b', null, health.lead),
+      h('b', health.lead),
       ' ',
-      h('span', null, health.detail),
+      h('span', health.detail),
     ),
   );
 }

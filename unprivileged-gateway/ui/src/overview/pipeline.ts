@@ -31,13 +31,13 @@ interface Row {
 
 export function pipeline(context: PageContext, status: StatusResponse): Part {
   const served = servedSignals(status);
-  const cap = h('span', null, format.size(status.storage.max_bytes));
+  const cap = h('span', format.size(status.storage.max_bytes));
   const root = h(
     'div.pipe',
     { role: 'group', 'aria-label': 'Pipeline: sources, write-ahead log, destinations' },
-    h('div.colh', null, h('span', null, 'Sources'), h('span', null, 'accepted')),
-    h('div.colh', null, h('span', null, 'Write-ahead log, backlog over time'), cap),
-    h('div.colh', null, h('span', null, 'Destinations'), h('span', null, 'delivered')),
+    h('div.colh', h('span', 'Sources'), h('span', 'accepted')),
+    h('div.colh', h('span', 'Write-ahead log, backlog over time'), cap),
+    h('div.colh', h('span', 'Destinations'), h('span', 'delivered')),
   );
   const updates: ((status: StatusResponse) => void)[] = [];
   const left: Pipe[] = [];
@@ -68,7 +68,6 @@ export function pipeline(context: PageContext, status: StatusResponse): Part {
     outs.append(
       h(
         'p.dim',
-        null,
         'No data is accepted, because there is no destination and the local view is disabled. ',
         h('a.linklike', { href: '#/config' }, 'Configuration'),
       ),
@@ -92,11 +91,7 @@ function sourceLane(
   signal: (typeof SIGNALS)[number],
 ): Row & { pipes: Pipe[] } {
   const rate = h('span.rate');
-  const el = h(
-    'div.lane.in',
-    { class: signal.name },
-    h('div.nm', null, h('span.sw'), h('b', null, signal.title), rate),
-  );
+  const el = h('div.lane.in', { class: signal.name }, h('div.nm', h('span.sw'), h('b', signal.title), rate));
   const sources = status.sources.filter((s) => s.signal === signal.name);
   const updates: ((now: StatusResponse) => void)[] = [];
   const drawn: Pipe[] = [];
@@ -104,8 +99,8 @@ function sourceLane(
   sources.forEach((source, i) => {
     const via = sourceDetail(source.name, signal.name);
     const value = h('span');
-    const note = h('span.dim', null, via);
-    const row = h('div.src', null, h('span', null, source.title), note, value);
+    const note = h('span.dim', via);
+    const row = h('div.src', h('span', source.title), note, value);
     el.append(row);
     updates.push((now) => {
       const refused = history.sourceRate(source, 'refused');
@@ -123,12 +118,12 @@ function sourceLane(
       valve: () => (history.sourceRate(source, 'refused') > 0 ? 'refused' : 'open'),
     });
   });
-  if (!sources.length) el.append(h('div.src', null, h('span.dim', null, 'no source configured')));
+  if (!sources.length) el.append(h('div.src', h('span.dim', 'no source configured')));
   return {
     el,
     pipes: drawn,
     update(now) {
-      fill(rate, format.num(history.acceptedRate(signal.name, context.app.time.now())), h('small', null, signal.unit));
+      fill(rate, format.num(history.acceptedRate(signal.name, context.app.time.now())), h('small', signal.unit));
       for (const update of updates) update(now);
     },
   };
@@ -174,7 +169,7 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
   const el = h(
     'div.dst',
     { 'data-testid': 'destination', 'data-name': nameOf(first) },
-    h('div.top', null, mark, h('b', null, title), h('span.dim', null, key)),
+    h('div.top', mark, h('b', title), h('span.dim', key)),
     rate,
     sub,
     more,

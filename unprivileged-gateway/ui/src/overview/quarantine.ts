@@ -22,15 +22,12 @@ export function quarantine({ scope }: PageContext): Part {
   const replayButton = button('Send again', () => void send());
   const table = h(
     'table.quarantine',
-    null,
     h(
       'thead',
-      null,
       h(
         'tr',
-        null,
-        COLUMNS.map((name) => h('th', null, name)),
-        h('th.r', null, 'Records'),
+        COLUMNS.map((name) => h('th', name)),
+        h('th.r', 'Records'),
       ),
     ),
     rows,
@@ -68,7 +65,7 @@ export function quarantine({ scope }: PageContext): Part {
 
   const send = async () => {
     replayButton.disabled = true;
-    fill(reported, h('p.dim', null, 'Sending, oldest first\u2026'));
+    fill(reported, h('p.dim', 'Sending, oldest first\u2026'));
     try {
       const response = await postJson<QuarantineReplayResponse>('wal/quarantine/replay', {}, scope.signal);
       fill(reported, response.destinations.map(outcome));
@@ -92,11 +89,11 @@ function row(item: QuarantineItem): HTMLElement {
   return h(
     'tr',
     { 'data-testid': 'quarantined' },
-    h('td', null, format.time(item.at_ms)),
-    h('td', null, item.destination),
-    h('td', null, item.reason),
-    h('td.wrap', null, format.shown(item.text)),
-    h('td.mono.wrap', null, format.shown(item.labels)),
+    h('td', format.time(item.at_ms)),
+    h('td', item.destination),
+    h('td', item.reason),
+    h('td.wrap', format.shown(item.text)),
+    h('td.mono.wrap', format.shown(item.labels)),
     h('td.r', { 'data-unit': item.records === 1 ? ' record' : ' records' }, format.int(item.records)),
   );
 }
@@ -107,5 +104,5 @@ function outcome(one: QuarantineReplayResponse['destinations'][number]): HTMLEle
     ? `; ${format.int(one.refused)} rejected again, ${format.int(one.left)} not attempted: ` +
       format.shown(one.why ?? '')
     : '';
-  return h('p', null, h('b', null, one.destination), ` ${format.counted(one.sent, 'item')} sent${rest}`);
+  return h('p', h('b', one.destination), ` ${format.counted(one.sent, 'item')} sent${rest}`);
 }

@@ -23,7 +23,6 @@ export function setAside(
       el,
       h(
         'p',
-        null,
         'The failing records will be quarantined so that the backlog can be delivered. You can send them again later.',
       ),
       confirmButton,

@@ -42,7 +42,7 @@ export function strips(context: PageContext, first: StatusResponse): Part {
     return h(
       'div.strip',
       { class: signal.name, 'data-testid': 'chart' },
-      h('div.lbl', null, h('span', null, h('span.sw'), signal.title), value),
+      h('div.lbl', h('span', h('span.sw'), signal.title), value),
       host,
     );
   });
@@ -53,7 +53,7 @@ export function strips(context: PageContext, first: StatusResponse): Part {
   scope.add(app.history.changed.on(draw));
   draw();
   return {
-    el: h('section.sec', null, head('Throughput', 'colour: accepted, grey: delivered'), h('div.strips', null, boxes)),
+    el: h('section.sec', head('Throughput', 'colour: accepted, grey: delivered'), h('div.strips', boxes)),
     update: () => undefined,
   };
 }

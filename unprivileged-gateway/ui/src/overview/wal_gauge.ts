@@ -26,7 +26,7 @@ export function walGauge(context: PageContext): Part {
   const share = h('span');
   const forecast = h('span');
   const plot = h('canvas');
-  const el = h('div.gauge', { role: 'img', 'data-testid': 'gauge' }, plot, h('div.read', null, big, share, forecast));
+  const el = h('div.gauge', { role: 'img', 'data-testid': 'gauge' }, plot, h('div.read', big, share, forecast));
   const drawing = canvas(plot, scope, (g, w, hgt) => {
     const status = app.status();
     if (status) draw(g, w, hgt, status, context);
@@ -59,7 +59,7 @@ export function walGauge(context: PageContext): Part {
         0,
         ...status.destinations.filter((d) => !isView(d)).map((d) => d.waiting.oldest_age_s ?? 0),
       );
-      fill(big, format.bytes(waiting), h('small', null, 'backlog on disk'));
+      fill(big, format.bytes(waiting), h('small', 'backlog on disk'));
       text(share, shareOf(waiting, status, oldest));
       const full_s = secondsToFull(status, rates);
       const outage_s = secondsToRefusal(status, rates.inflow_bps);

@@ -41,7 +41,7 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
     const el = h(
       'div',
       { 'data-testid': 'cpu', 'data-cpu': cpu },
-      h('div.t', null, h('span.dim', null, `cpu ${cpu}`), value),
+      h('div.t', h('span.dim', `cpu ${cpu}`), value),
       host,
     );
     let lines: Lines | null = null;
@@ -69,7 +69,6 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
   return {
     el: h(
       'div.cpus',
-      null,
       rows.map((row) => row.el),
     ),
     update(response, status, hello) {

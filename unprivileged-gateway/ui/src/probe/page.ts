@@ -80,11 +80,7 @@ class ProbeView {
       else if (!status)
         fill(
           this.body,
-          h(
-            'div.empty',
-            null,
-            h('p', null, 'The probe is connected but has not sent its status yet. It reports once per second.'),
-          ),
+          h('div.empty', h('p', 'The probe is connected but has not sent its status yet. It reports once per second.')),
         );
       else this.#build(status);
     }
@@ -119,14 +115,11 @@ class ProbeView {
         { tabindex: '0', role: 'region', 'aria-label': label },
         h(
           'table',
-          null,
           h(
             'thead',
-            null,
             h(
               'tr',
-              null,
-              heads.map((t, i) => h(i && /since|bytes/i.test(t) ? 'th.r' : 'th', null, t)),
+              heads.map((t, i) => h(i && /since|bytes/i.test(t) ? 'th.r' : 'th', t)),
             ),
           ),
           body,
@@ -137,7 +130,6 @@ class ProbeView {
       boxes.closed,
       h(
         'section.sec',
-        null,
         head(
           'Samples per CPU',
           'last two minutes; idle time is not sampled, so a rate below the configured one does not mean lost samples',
@@ -147,43 +139,32 @@ class ProbeView {
       ),
       h(
         'div.cols.sec',
-        null,
         h(
           'div.c7',
-          null,
-          h('section.sec', null, h('div.head', null, h('h2', null, 'Unwind results'), boxes.endsNote), boxes.ends),
+          h('section.sec', h('div.head', h('h2', 'Unwind results'), boxes.endsNote), boxes.ends),
           h(
             'section.sec',
-            null,
             head('Privileges', 'as reported by the kernel'),
             table(['Set', 'Mask', 'Capabilities'], boxes.caps, 'Capability sets'),
-            h('div.gap', null, boxes.privileges),
+            h('div.gap', boxes.privileges),
           ),
           h(
             'section.sec',
-            null,
             head('Privilege checks', 'attempted at startup, after dropping privileges'),
             table(['Operation', 'Result'], boxes.proofs, 'Privilege checks'),
           ),
         ),
         h(
           'div.c5',
-          null,
           h(
             'section.sec',
-            null,
             head('Lost data', 'by cause'),
             table(['Cause', 'Since startup'], boxes.lost, 'Lost samples and bytes by cause'),
           ),
-          h('section.sec', null, head('Resource usage'), boxes.cost),
-          h('section.sec', null, head('Log bytes'), boxes.log),
-          h('section.sec', null, head('Features'), table(['Feature', 'State'], boxes.features, 'Features')),
-          h(
-            'section.sec',
-            null,
-            head('Parser sandbox', 'the process that runs the parsers for executables'),
-            boxes.sandbox,
-          ),
+          h('section.sec', head('Resource usage'), boxes.cost),
+          h('section.sec', head('Log bytes'), boxes.log),
+          h('section.sec', head('Features'), table(['Feature', 'State'], boxes.features, 'Features')),
+          h('section.sec', head('Parser sandbox', 'the process that runs the parsers for executables'), boxes.sandbox),
         ),
       ),
     );
@@ -259,10 +240,9 @@ function endRows(status: ProbeStatus): HTMLElement[] {
         { class: isComplete(name) ? 'whole' : 'cutoff', 'aria-hidden': 'true' },
         h('i', { style: { width: `${value ? Math.max(0.6, share * 100) : 0}%` } }),
       ),
-      h('span.n', null, format.num(value)),
+      h('span.n', format.num(value)),
       h(
         'span.p',
-        null,
         !total ? '–' : share > 0 && share < 0.0001 ? '<0.01\u2009%' : format.percent(share, share > 0.1 ? 1 : 2),
       ),
     );
@@ -295,8 +275,7 @@ function lostRows(status: ProbeStatus): HTMLElement[] {
     const bad = value > 0 && what !== 'Files not opened';
     return h(
       'tr',
-      null,
-      h('td.wrap', null, h('span.dim', null, `${what}, `), why.replace(/_/g, ' ')),
+      h('td.wrap', h('span.dim', `${what}, `), why.replace(/_/g, ' ')),
       h('td.r', { class: bad ? 'bad' : value ? '' : 'dim' }, show(value)),
     );
   });
@@ -346,14 +325,13 @@ function logFacts(response: ProbeResponse, { log }: ProbeStatus): [string, strin
 
 function featureRows(hello: ProbeHello | null, status: ProbeStatus): HTMLElement[] {
   const rows = hello?.features ?? [];
-  if (!rows.length)
-    return [h('tr', null, h('td.dim', { colspan: '2' }, `none reported; processes: ${status.processes}`))];
+  if (!rows.length) return [h('tr', h('td.dim', { colspan: '2' }, `none reported; processes: ${status.processes}`))];
   return rows.map((f) =>
     h(
       'tr',
       { 'data-testid': 'feature', 'data-name': f.name },
-      h('td', null, stateMark(f.on ? 'ok' : 'off'), f.name.replace(/_/g, ' ')),
-      h('td.wrap', null, f.on ? 'on' : 'off', f.reason ? `: ${f.reason}` : ''),
+      h('td', stateMark(f.on ? 'ok' : 'off'), f.name.replace(/_/g, ' ')),
+      h('td.wrap', f.on ? 'on' : 'off', f.reason ? `: ${f.reason}` : ''),
     ),
   );
 }
@@ -365,8 +343,8 @@ function capRows(status: ProbeStatus): HTMLElement[] {
     return h(
       'tr',
       { 'data-testid': 'caps', 'data-name': set },
-      h('td', null, set.charAt(0).toUpperCase() + set.slice(1)),
-      h('td.mono', null, mask(status.caps[set])),
+      h('td', set.charAt(0).toUpperCase() + set.slice(1)),
+      h('td.mono', mask(status.caps[set])),
       h(
         'td.wrap',
         { class: names.length ? '' : 'dim' },
@@ -381,7 +359,7 @@ function capRows(status: ProbeStatus): HTMLElement[] {
 
 function privileges(status: ProbeStatus): [string, HTMLElement | string][] {
   const word = (good: boolean, yes: string, no: string) =>
-    h('span', null, stateMark(good ? 'ok' : 'risk'), ` ${good ? yes : no}`);
+    h('span', stateMark(good ? 'ok' : 'risk'), ` ${good ? yes : no}`);
   const groups = status.groups.slice(0, GROUPS_SHOWN).join(', ') + (status.groups.length > GROUPS_SHOWN ? ', …' : '');
   return [
     ['User, group', `${status.uid}, ${status.gid}`],
@@ -400,18 +378,13 @@ function privileges(status: ProbeStatus): [string, HTMLElement | string][] {
 }
 
 function proofRows(status: ProbeStatus): HTMLElement[] {
-  if (!status.dropped_proof.length) return [h('tr', null, h('td.dim', { colspan: '2' }, 'no checks were run'))];
+  if (!status.dropped_proof.length) return [h('tr', h('td.dim', { colspan: '2' }, 'no checks were run'))];
   return status.dropped_proof.map(([what, refused]) =>
     h(
       'tr',
       { 'data-testid': 'proof' },
-      h('td.wrap.mono', null, what),
-      h(
-        'td',
-        null,
-        stateMark(refused ? 'ok' : 'risk'),
-        refused ? 'denied, as expected' : 'allowed, but should be denied',
-      ),
+      h('td.wrap.mono', what),
+      h('td', stateMark(refused ? 'ok' : 'risk'), refused ? 'denied, as expected' : 'allowed, but should be denied'),
     ),
   );
 }
@@ -422,7 +395,6 @@ function sandbox({ nursery: n }: ProbeStatus, off: { reason: string } | undefine
       'State',
       h(
         'span',
-        null,
         stateMark(n.alive ? 'ok' : off ? 'off' : 'wait'),
         n.alive
           ? ' running'

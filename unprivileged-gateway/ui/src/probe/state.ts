@@ -19,11 +19,10 @@ export function closedPathNotice({ path, is_directory, container, fix }: ClosedP
     { 'data-testid': 'closed-path' },
     h(
       'span',
-      null,
-      h('b', null, `The probe cannot ${is_directory ? 'enter' : 'read'} `, h('bdi', null, format.shown(path))),
+      h('b', `The probe cannot ${is_directory ? 'enter' : 'read'} `, h('bdi', format.shown(path))),
       container ? ` in the container ${container.slice(0, 12)}` : '',
       ', so the code there has no names or callers. To give it access, run ',
-      h('bdi.mono', null, format.shown(fix)),
+      h('bdi.mono', format.shown(fix)),
     ),
   );
 }
@@ -36,34 +35,31 @@ export function disconnected(response: ProbeResponse): HTMLElement {
     ? [
         h(
           'p.t2',
-          null,
           'Start the probe as root on the same machine. ' +
             'It loads its eBPF programs and drops its privileges, and the gateway connects automatically.',
         ),
         copyableBlock(`probe --socket ${socket}`, 'Command that starts the probe').el,
-        h('p.t2', null, 'If the probe is running but does not connect, check its requirements:'),
+        h('p.t2', 'If the probe is running but does not connect, check its requirements:'),
         copyableBlock('probe doctor', 'Command that checks the machine').el,
       ]
     : [
-        h('p.t2', null, 'Add this line to the configuration and restart the gateway:'),
+        h('p.t2', 'Add this line to the configuration and restart the gateway:'),
         copyableBlock(`probe: { socket: ${SOCKET} }`, 'Line to add').el,
-        h('p.t2', null, 'Then start the probe as root:'),
+        h('p.t2', 'Then start the probe as root:'),
         copyableBlock(`probe --socket ${SOCKET}`, 'Command that starts the probe').el,
       ];
   return h(
     'div.empty',
     { 'data-testid': 'no-probe' },
-    h('p.big', null, 'No probe connected.'),
+    h('p.big', 'No probe connected.'),
     h(
       'p',
-      null,
       probeMissingNotice(response) ?? '',
-      error ? h('span.wait', null, ` Last error at ${format.time(error.at_ms)}: ${error.text}`) : null,
+      error ? h('span.wait', ` Last error at ${format.time(error.at_ms)}: ${error.text}`) : null,
     ),
     steps,
     h(
       'p.dim',
-      null,
       'The probe is a separate, privileged process that samples stacks and reads log files. Without it, ' +
         'the gateway still receives OTLP and collects the journal and host metrics. ',
       link('Active configuration', '#/config'),

@@ -33,7 +33,7 @@ const points = (n: number) =>
   h('span', { class: n > 0.01 ? 'risk' : n < -0.01 ? 'ok' : 'dim' }, `${n > 0 ? '+' : ''}${(100 * n).toFixed(1)}`);
 
 const COLUMNS: Column<Change>[] = [
-  ['Function', (c) => h('bdi.mono', null, c.name), 'lead'],
+  ['Function', (c) => h('bdi.mono', c.name), 'lead'],
   ['Self, baseline', (c) => format.percent(c.self[0]), 'r'],
   ['Self, selected', (c) => format.percent(c.self[1]), 'r'],
   ['Self change, % points', (c) => points(growth(c.self)), 'r'],

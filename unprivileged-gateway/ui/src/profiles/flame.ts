@@ -47,7 +47,7 @@ export class Flame {
   constructor(private readonly o: FlameOptions) {
     const el = h('canvas', { 'data-testid': 'flamegraph', tabindex: '0' });
     this.#paper.append(el);
-    this.el = h('div.flame.scroll', null, this.#paper);
+    this.el = h('div.flame.scroll', this.#paper);
     this.#surface = canvas(
       el,
       o.scope,
@@ -254,9 +254,9 @@ export class Flame {
     const origin =
       node === 0 ? 'all stacks' : kind === TRUNCATED ? 'truncated: the callers are unknown' : (KINDS[kind] ?? '');
     return keyValues([
-      ['frame', h('bdi.mono', null, name.length > TIP_NAME_MAX ? name.slice(0, TIP_NAME_MAX) + '…' : name)],
+      ['frame', h('bdi.mono', name.length > TIP_NAME_MAX ? name.slice(0, TIP_NAME_MAX) + '…' : name)],
       ['origin', tree.merged?.has(node) ? 'common callers; click to show them' : origin],
-      ...(file ? [['file', h('bdi.mono', null, file.slice(-TIP_NAME_MAX))] as const] : []),
+      ...(file ? [['file', h('bdi.mono', file.slice(-TIP_NAME_MAX))] as const] : []),
       ['total', share(tree.total[node] ?? 0)],
       ['self', share(tree.self[node] ?? 0)],
     ]);

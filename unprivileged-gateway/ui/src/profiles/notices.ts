@@ -17,15 +17,10 @@ export function notices(probe: ProbeResponse | null, profile: ProfileResponse, s
       h(
         'div.banner',
         { 'data-testid': 'probe-gone' },
-        h('b', null, 'No probe connected: '),
-        h(
-          'span',
-          null,
-          `${missing} The profiles below were received earlier. `,
-          link('How to start the probe', '#/probe'),
-        ),
+        h('b', 'No probe connected: '),
+        h('span', `${missing} The profiles below were received earlier. `, link('How to start the probe', '#/probe')),
       ),
-    isUnmatched && !missing && h('div.banner', { 'data-testid': 'no-process' }, h('span', null, NO_PROCESS)),
+    isUnmatched && !missing && h('div.banner', { 'data-testid': 'no-process' }, h('span', NO_PROCESS)),
     probe?.status?.closed_paths
       ?.filter(({ path }) => profile.files.some((file) => `${file}/`.startsWith(`${path}/`)))
       .map(closedPathNotice),

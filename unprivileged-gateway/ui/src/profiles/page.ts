@@ -66,7 +66,7 @@ class ProfilesPage {
   #baselineTree: Tree | null = null;
   readonly #legend = h('div');
   readonly #kinds: HTMLElement;
-  readonly #traces = h('a.btn', null, 'Traces');
+  readonly #traces = h('a.btn', 'Traces');
   readonly #compare = button('Compare', () => this.#toggleBaseline());
   /** Whether the frames of interpreters and the trunk are shown. */
   #hasAllFrames: boolean;
@@ -159,13 +159,11 @@ class ProfilesPage {
     const chart = h('div.chart', { 'data-testid': 'chart' });
     this.#pane = h(
       'div.pane',
-      null,
       this.#notice,
-      h('div.hist', null, this.#unit, chart),
+      h('div.hist', this.#unit, chart),
       h(
         'div.toolbar.bare',
-        null,
-        h('div.grow', null, search.el),
+        h('div.grow', search.el),
         this.#share,
         this.#views.el,
         this.#kinds,
@@ -175,7 +173,7 @@ class ProfilesPage {
         saving('pprof', 'profile.pb.gz'),
         saving('folded', 'profile.folded'),
       ),
-      h('div.under', null, this.#legend, this.#cover, this.#cut),
+      h('div.under', this.#legend, this.#cover, this.#cut),
       this.#crumbs,
       this.#flame.el,
       this.#table,
@@ -205,7 +203,7 @@ class ProfilesPage {
     const side = h(
       'aside.side',
       { id: 'processes', class: narrow() ? 'shut' : '', 'aria-label': 'Processes' },
-      h('div.within', null, filter.el),
+      h('div.within', filter.el),
       this.#list.el,
     );
     const open = h(
@@ -218,7 +216,7 @@ class ProfilesPage {
       },
       'Processes',
     );
-    return h('div.split.tallpage', null, open, side, this.#pane, this.#empty);
+    return h('div.split.tallpage', open, side, this.#pane, this.#empty);
   }
 
   #coresAt(ms: number): number {
@@ -333,15 +331,15 @@ class ProfilesPage {
       return h(
         'div.empty',
         { 'data-testid': 'no-cpu' },
-        h('p.big', null, 'The probe is connected but is not sampling.'),
-        h('p', null, `Its feature "cpu" is off: ${off.reason || 'no reason given'}.`),
-        h('p', null, link('Show probe status', '#/probe')),
+        h('p.big', 'The probe is connected but is not sampling.'),
+        h('p', `Its feature "cpu" is off: ${off.reason || 'no reason given'}.`),
+        h('p', link('Show probe status', '#/probe')),
       );
     return h(
       'div.empty',
       { 'data-testid': 'no-profile' },
-      h('p.big', null, 'No profiles have been received yet.'),
-      h('p.t2', null, 'The probe sends a profile every 15 s. The first one will appear here automatically.'),
+      h('p.big', 'No profiles have been received yet.'),
+      h('p.t2', 'The probe sends a profile every 15 s. The first one will appear here automatically.'),
     );
   }
 
@@ -435,9 +433,9 @@ class ProfilesPage {
     const kept = path.length > CRUMBS_SHOWN + 2 ? [path[0] ?? 0, -1, ...path.slice(-CRUMBS_SHOWN)] : path;
     const last = path.at(-1);
     const crumb = (node: number): Child => {
-      if (node < 0) return h('span.dim', null, `${path.length - CRUMBS_SHOWN - 1} more`);
+      if (node < 0) return h('span.dim', `${path.length - CRUMBS_SHOWN - 1} more`);
       const name = nameAt(tree, node);
-      const label = h('bdi', null, name.length > CRUMB_LETTERS ? '…' + name.slice(-CRUMB_LETTERS) : name);
+      const label = h('bdi', name.length > CRUMB_LETTERS ? '…' + name.slice(-CRUMB_LETTERS) : name);
       return node === last
         ? h('span', { 'aria-current': 'true' }, label)
         : h('button.linklike', { type: 'button', onclick: () => this.#flame.zoomTo(node) }, label);

@@ -98,9 +98,9 @@ export class ProcessList {
           pids,
         ];
       }),
-      found.length ? null : h('p.dim.none', null, response.groups.length ? 'No processes match.' : 'none yet'),
+      found.length ? null : h('p.dim.none', response.groups.length ? 'No processes match.' : 'none yet'),
       found.length > GROUPS_SHOWN
-        ? h('p.dim.none', null, `and ${format.int(found.length - GROUPS_SHOWN)} more; filter by name`)
+        ? h('p.dim.none', `and ${format.int(found.length - GROUPS_SHOWN)} more; filter by name`)
         : null,
     );
     if (focused !== undefined) this.el.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
@@ -127,10 +127,10 @@ export class ProcessList {
         title: format.shown(key || title),
         onclick: () => this.pick(next),
       },
-      h('span.a', null, h('bdi', null, format.shown(title))),
-      h('span.b', null, value),
-      note ? h('span.c', null, h('bdi', null, format.shown(note))) : null,
-      width > 0 ? h('span.m', null, h('i', { style: { width: `${Math.max(1, Math.round(width * 100))}%` } })) : null,
+      h('span.a', h('bdi', format.shown(title))),
+      h('span.b', value),
+      note ? h('span.c', h('bdi', format.shown(note))) : null,
+      width > 0 ? h('span.m', h('i', { style: { width: `${Math.max(1, Math.round(width * 100))}%` } })) : null,
     );
   }
 }

@@ -30,7 +30,7 @@ export function topTable(
       by === order ? { 'aria-sort': 'descending' } : null,
       h('button.open', { type: 'button', onclick: () => sort(by) }, title),
     );
-  if (!rows.length) return h('p.dim.pad', null, q ? 'No functions match.' : 'No samples in this time range.');
+  if (!rows.length) return h('p.dim.pad', q ? 'No functions match.' : 'No samples in this time range.');
   const row = (fn: Fn) =>
     h(
       'tr',
@@ -38,10 +38,10 @@ export function topTable(
       h(
         'td.clip.mono',
         { title: fn.file ? `${fn.name}\n${fn.file}` : fn.name },
-        h('button.open', { type: 'button', onclick: () => choose(fn.key) }, h('bdi', null, fn.name)),
+        h('button.open', { type: 'button', onclick: () => choose(fn.key) }, h('bdi', fn.name)),
       ),
-      h('td.dim', null, swatch(fn.kind), h('span.hide-s', { 'aria-hidden': 'true' }, KINDS[fn.kind])),
-      h('td.r', null, format.percent(fn.self / totalSamples, 2)),
+      h('td.dim', swatch(fn.kind), h('span.hide-s', { 'aria-hidden': 'true' }, KINDS[fn.kind])),
+      h('td.r', format.percent(fn.self / totalSamples, 2)),
       h(
         'td.hide-s',
         { 'aria-hidden': 'true' },
@@ -50,8 +50,8 @@ export function topTable(
           style: { width: `${Math.max(1, (fn.self / maxSelf) * BAR_PX)}px` },
         }),
       ),
-      h('td.r', null, format.percent(fn.total / totalSamples, 2)),
-      h('td.r.hide-s', null, format.dur((fn.self * period_ns) / 1e9)),
+      h('td.r', format.percent(fn.total / totalSamples, 2)),
+      h('td.r.hide-s', format.dur((fn.self * period_ns) / 1e9)),
     );
   return [
     h(
@@ -59,22 +59,20 @@ export function topTable(
       { 'aria-label': `Functions by ${order} time` },
       h(
         'thead',
-        null,
         h(
           'tr',
-          null,
-          h('th', null, 'Function'),
-          h('th', null, 'Origin'),
+          h('th', 'Function'),
+          h('th', 'Origin'),
           sortable('self', 'Self'),
-          h('th.hide-s', null, h('span.vh', null, 'Self as a bar')),
+          h('th.hide-s', h('span.vh', 'Self as a bar')),
           sortable('total', 'Total'),
-          h('th.r.hide-s', null, 'Time'),
+          h('th.r.hide-s', 'Time'),
         ),
       ),
-      h('tbody', null, rows.map(row)),
+      h('tbody', rows.map(row)),
     ),
     found.length > ROWS_MAX
-      ? h('p.dim.pad', null, `${format.int(found.length - ROWS_MAX)} more; search to narrow the list.`)
+      ? h('p.dim.pad', `${format.int(found.length - ROWS_MAX)} more; search to narrow the list.`)
       : null,
   ];
 }
@@ -90,47 +88,42 @@ export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => v
     const rows: [Child, number, number][] = kids.map((kid) => {
       const key = (near.name[kid] ?? 0) * KINDS.length + (near.kind[kid] ?? 0);
       return [
-        h('button.open', { type: 'button', onclick: () => choose(key) }, h('bdi', null, nameAt(near, kid))),
+        h('button.open', { type: 'button', onclick: () => choose(key) }, h('bdi', nameAt(near, kid))),
         near.kind[kid] ?? 0,
         near.total[kid] ?? 0,
       ];
     });
-    if (near.self[middle]) rows.push([h('span.dim', null, own), fn.kind, near.self[middle] ?? 0]);
+    if (near.self[middle]) rows.push([h('span.dim', own), fn.kind, near.self[middle] ?? 0]);
     rows.sort((a, b) => b[2] - a[2]);
     return h(
       'div.c6',
-      null,
       h(
         'table',
         { 'aria-label': title },
-        h('thead', null, h('tr', null, h('th', null, title), h('th.r', null, 'Share'), h('th.r', null, 'Samples'))),
+        h('thead', h('tr', h('th', title), h('th.r', 'Share'), h('th.r', 'Samples'))),
         h(
           'tbody',
-          null,
           rows
             .slice(0, SIDE_MAX)
             .map(([name, kind, n]) =>
               h(
                 'tr',
-                null,
-                h('td.clip.mono', null, swatch(kind), name),
-                h('td.r', null, format.percent(n / base)),
-                h('td.r', null, format.int(n)),
+                h('td.clip.mono', swatch(kind), name),
+                h('td.r', format.percent(n / base)),
+                h('td.r', format.int(n)),
               ),
             ),
         ),
       ),
-      rows.length > SIDE_MAX ? h('p.dim', null, `${rows.length - SIDE_MAX} more in the graph`) : null,
+      rows.length > SIDE_MAX ? h('p.dim', `${rows.length - SIDE_MAX} more in the graph`) : null,
     );
   };
   return [
     h(
       'div.head',
-      null,
-      h('h2.mono', null, h('bdi', null, fn.name)),
+      h('h2.mono', h('bdi', fn.name)),
       h(
         'span.note',
-        null,
         `self ${format.percent(fn.self / totalSamples, 2)}, total ${format.percent(fn.total / totalSamples, 2)}, ` +
           `${KINDS[fn.kind] ?? ''}${fn.file ? `, ${fn.file}` : ''}`,
       ),
@@ -150,10 +143,9 @@ export const ranked = functions;
 export function legend(tree: Tree): HTMLElement {
   return h(
     'div.legend',
-    null,
     KINDS.map(
       (word, kind) =>
-        tree.kind.includes(kind) && h('span', null, h('span.fsw', { class: `k${kind}`, 'aria-hidden': 'true' }), word),
+        tree.kind.includes(kind) && h('span', h('span.fsw', { class: `k${kind}`, 'aria-hidden': 'true' }), word),
     ),
   );
 }

@@ -21,12 +21,10 @@ export function helpDialog(): HTMLDialogElement {
   const row = ([keys, what]: readonly [string, string]) =>
     h(
       'div',
-      null,
-      h('span', null, what),
+      h('span', what),
       h(
         'span',
-        null,
-        keys.split(' ').map((key) => h('kbd', null, key)),
+        keys.split(' ').map((key) => h('kbd', key)),
       ),
     );
   const close = h('button.btn', { type: 'button', onclick: () => dialog.close() }, 'Close');
@@ -35,9 +33,8 @@ export function helpDialog(): HTMLDialogElement {
     { id: 'help', 'aria-label': 'Keyboard shortcuts' },
     h(
       'div.pad',
-      null,
-      h('div.head', null, h('h2', null, 'Keyboard shortcuts'), h('span.push', null, close)),
-      h('div.kc', null, KEYS.map(row), JUMPS.map(row)),
+      h('div.head', h('h2', 'Keyboard shortcuts'), h('span.push', close)),
+      h('div.kc', KEYS.map(row), JUMPS.map(row)),
     ),
   );
   dialog.addEventListener('click', (e) => {

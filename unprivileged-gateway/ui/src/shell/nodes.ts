@@ -20,10 +20,9 @@ export function nodesNotice(nodes: NodeAnswer[]): HTMLElement | null {
   return h(
     'div.banner.nodes',
     { 'data-testid': 'missing-nodes' },
-    h('b', null, `${format.int(missing.length)} of ${format.counted(nodes.length, 'node')} did not answer.`),
+    h('b', `${format.int(missing.length)} of ${format.counted(nodes.length, 'node')} did not answer.`),
     h(
       'span',
-      null,
       reasons.map((why) => `${namesOf(missing.filter((node) => node.error === why))}: ${format.shown(why)}. `),
       others.length > 0 && `${namesOf(others)}: other errors. `,
       'The data of the other nodes is shown.',

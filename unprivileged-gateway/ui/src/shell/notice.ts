@@ -11,25 +11,24 @@ export function linkNotice(stream: Stream, status: StatusResponse | null): Child
     return h(
       'div.banner.lost',
       { 'data-testid': 'gone' },
-      h('b', null, 'The gateway is not responding.'),
-      h('span', null, old, retry),
+      h('b', 'The gateway is not responding.'),
+      h('span', old, retry),
     );
   }
   if (stream.link === 'unauthorised') {
     return h(
       'div.banner.lost',
       { 'data-testid': 'unauthorised' },
-      h('b', null, 'Authentication required.'),
+      h('b', 'Authentication required.'),
       h(
         'span',
-        null,
         `Response: ${stream.why}. Open the URL that the gateway printed at startup (it ends in ?token=…), ` +
           'or read the token from the file ',
-        h('code', null, 'token'),
+        h('code', 'token'),
         ' in the storage directory (',
-        h('code', null, status?.storage.path ?? 'storage.path'),
+        h('code', status?.storage.path ?? 'storage.path'),
         ') and open ',
-        h('code', null, `${location.origin}/?token=…`),
+        h('code', `${location.origin}/?token=…`),
         `. If http.auth is set, use the credentials configured there. ${retry}`,
       ),
     );

@@ -39,10 +39,9 @@ export class Palette {
   ) {
     const foot = h(
       'div.foot',
-      null,
-      h('span', null, h('kbd', null, '↑'), ' ', h('kbd', null, '↓'), ' select'),
-      h('span', null, h('kbd', null, 'Enter'), ' open'),
-      h('span', null, h('kbd', null, 'Esc'), ' close'),
+      h('span', h('kbd', '↑'), ' ', h('kbd', '↓'), ' select'),
+      h('span', h('kbd', 'Enter'), ' open'),
+      h('span', h('kbd', 'Esc'), ' close'),
     );
     this.el.append(this.#input, this.#list, foot);
     this.el.addEventListener('click', (e) => {
@@ -81,9 +80,9 @@ export class Palette {
       h(
         'li',
         { role: 'option', id: `palette-${i}`, 'aria-selected': String(i === this.#at), onclick: () => this.#run(i) },
-        h('span.g', null, e.group),
-        h('span', null, e.name),
-        h('span.h', null, e.hint),
+        h('span.g', e.group),
+        h('span', e.name),
+        h('span.h', e.hint),
       ),
     );
     fill(this.#list, rows.length ? rows : h('li.dim', { role: 'option', 'aria-selected': 'false' }, 'No results.'));

@@ -28,7 +28,7 @@ export class Shell {
   readonly #title = h('h1');
   readonly #sum = h('span.sum');
   readonly #mark = stateMark('off');
-  readonly #word = h('span', null, 'Connecting');
+  readonly #word = h('span', 'Connecting');
   readonly #pill = h(
     'a.pill',
     { href: '#/overview', 'aria-live': 'polite', 'data-testid': 'state' },
@@ -37,14 +37,9 @@ export class Shell {
   );
   /** The dot blinks on each status event instead of on a timer, so it shows that the stream works. */
   readonly #dot = h('span.d');
-  readonly #live = h(
-    'button.btn.live',
-    { type: 'button', onclick: () => this.#pause() },
-    this.#dot,
-    h('span', null, 'Live'),
-  );
+  readonly #live = h('button.btn.live', { type: 'button', onclick: () => this.#pause() }, this.#dot, h('span', 'Live'));
   readonly #range = segments('Time range', RANGES, 900, (s) => this.app.time.setRange(s));
-  readonly #times = h('div.tools.time', null, this.#range.el, this.#live);
+  readonly #times = h('div.tools.time', this.#range.el, this.#live);
   readonly #nodeInfo = h('div.me');
   readonly #notice = h('div.notice', { role: 'alert' });
   readonly #menu = h(
@@ -66,7 +61,7 @@ export class Shell {
     private readonly pages: Record<PageName, Page>,
   ) {
     this.#rail = this.#buildRail();
-    this.#frame = h('div.app', null, this.#rail, this.#buildBar(), h('div.body', null, this.#notice, this.#main));
+    this.#frame = h('div.app', this.#rail, this.#buildBar(), h('div.body', this.#notice, this.#main));
     const skip = h('a.skip', { href: '#main', onclick: (e: Event) => this.#skip(e) }, 'Skip to content');
     document.body.append(skip, this.#frame, this.#palette.el, this.#help);
     this.#listen();
@@ -79,14 +74,14 @@ export class Shell {
       if (name === 'targets') nav.append(h('div.sep'));
       const page = this.pages[name];
       const n = h('span.n');
-      const a = h('a', { href: routeOf(name), title: page.title }, icon(page.icon), h('span.t', null, page.title), n);
+      const a = h('a', { href: routeOf(name), title: page.title }, icon(page.icon), h('span.t', page.title), n);
       this.#links.set(name, { a, n });
       nav.append(a);
     }
     return h(
       'nav.rail',
       { 'aria-label': 'Pages' },
-      h('a.brand', { href: '#/overview' }, mark(), h('span.t', null, 'Bulkhead')),
+      h('a.brand', { href: '#/overview' }, mark(), h('span.t', 'Bulkhead')),
       nav,
       this.#nodeInfo,
     );
@@ -107,14 +102,13 @@ export class Shell {
       );
     const right = h(
       'div.tools',
-      null,
       this.#pill,
       tool('search', 'Search or go to (/ or Ctrl K)', () => this.#palette.open()),
       saved ? null : tool('save', 'Save this view as one HTML file', () => this.#save()),
       tool('theme', 'Switch theme (t)', flipTheme),
       tool('help', 'Keyboard shortcuts (?)', () => this.#help.showModal()),
     );
-    return h('header.bar', null, this.#menu, this.#title, this.#sum, this.#times, right);
+    return h('header.bar', this.#menu, this.#title, this.#sum, this.#times, right);
   }
 
   #listen(): void {
@@ -222,7 +216,7 @@ export class Shell {
     fill(
       this.#notice,
       saved
-        ? h('div.banner', null, `Saved at ${new Date(saved.now_ms).toISOString()}. This file contains only one view.`)
+        ? h('div.banner', `Saved at ${new Date(saved.now_ms).toISOString()}. This file contains only one view.`)
         : linkNotice(this.app.stream, this.app.status()),
     );
   }

@@ -42,9 +42,7 @@ export class TraceList {
     this.#rows = next;
     this.el.replaceChildren(...next.values());
     if (!shown.length)
-      this.showMessage(
-        isViewEmpty ? empty() : h('p.dim.pad', null, 'No traces match. Clear the filter, or select All.'),
-      );
+      this.showMessage(isViewEmpty ? empty() : h('p.dim.pad', 'No traces match. Clear the filter, or select All.'));
     this.mark(selected);
     this.el.scrollTop = top;
   }
@@ -90,19 +88,18 @@ function row(t: TraceSummary): HTMLElement {
       'data-id': t.trace_id,
       'data-testid': 'trace-row',
     },
-    h('span.mono.dim.ts', null, format.time(t.start_ms)),
+    h('span.mono.dim.ts', format.time(t.start_ms)),
     stateMark(failed ? 'risk' : 'ok'),
-    h('span', null, failed ? h('span.vh', null, 'failed ') : null, t.name, ' ', h('span.dim', null, t.service)),
-    h('span.d', null, h('i')),
+    h('span', failed ? h('span.vh', 'failed ') : null, t.name, ' ', h('span.dim', t.service)),
+    h('span.d', h('i')),
     h('span.r', { title: `whole trace: ${format.dur(t.duration_ms / 1000)}` }, format.dur(durationOf(t) / 1000)),
-    h('span.dim.sp.r', null, t.spans, h('span.vh', null, t.spans === 1 ? ' span' : ' spans')),
+    h('span.dim.sp.r', t.spans, h('span.vh', t.spans === 1 ? ' span' : ' spans')),
   );
 }
 
 const empty = () =>
   h(
     'div.empty',
-    null,
-    h('p', null, 'No spans have been received yet. Traces will appear here automatically.'),
-    h('p.dim', null, 'See ', h('a.linklike', { href: '#/overview' }, 'Overview'), ' for how to send data.'),
+    h('p', 'No spans have been received yet. Traces will appear here automatically.'),
+    h('p.dim', 'See ', h('a.linklike', { href: '#/overview' }, 'Overview'), ' for how to send data.'),
   );

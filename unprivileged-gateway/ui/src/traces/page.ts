@@ -103,16 +103,15 @@ class TracesPage {
     main.append(
       h(
         'div.toolbar',
-        null,
-        h('div.grow', null, input.el),
-        h('div.choose', null, this.#services),
+        h('div.grow', input.el),
+        h('div.choose', this.#services),
         shows.el,
         orders.el,
         narrowed,
         this.#showNewButton,
       ),
-      h('div.hist.tall', null, host),
-      h('div.two', null, this.#list.el, this.#detail),
+      h('div.hist.tall', host),
+      h('div.two', this.#list.el, this.#detail),
     );
     this.#dots = scatter(
       host,
@@ -134,7 +133,7 @@ class TracesPage {
     });
     this.#drawServices([]);
     if (this.#selected) void this.#open();
-    else fill(this.#detail, h('p.dim.pad', null, 'Select a trace.'));
+    else fill(this.#detail, h('p.dim.pad', 'Select a trace.'));
     void this.#load();
   }
 
@@ -280,14 +279,12 @@ class TracesPage {
 function notFound(id: string): HTMLElement {
   return h(
     'div.empty',
-    null,
     h(
       'p',
-      null,
-      h('b', null, 'This trace is not in the local view. '),
+      h('b', 'This trace is not in the local view. '),
       'Only the newest traces are kept. It may have been evicted, or its spans may not have arrived yet.',
     ),
-    h('p', null, h('code', null, id)),
-    h('p', null, h('a.linklike', { href: `#/logs?trace_id=${encodeURIComponent(id)}` }, 'Logs of this trace')),
+    h('p', h('code', id)),
+    h('p', h('a.linklike', { href: `#/logs?trace_id=${encodeURIComponent(id)}` }, 'Logs of this trace')),
   );
 }

@@ -54,23 +54,19 @@ export function waterfall(response: TraceResponse, wanted: string, chosen: (span
   );
   return h(
     'div.pad.trace',
-    null,
     h(
       'div.head',
-      null,
-      h('h2', null, spans[0]?.span.name ?? 'No spans'),
+      h('h2', spans[0]?.span.name ?? 'No spans'),
       h(
         'span.note',
-        null,
         `${format.dur(axis.length_s)}, ${format.counted(spans.length, 'span')}, ` +
           `${format.counted(services.length, 'service')}`,
       ),
-      failed ? h('span.risk', null, `${failed} failed`) : null,
+      failed ? h('span.risk', `${failed} failed`) : null,
     ),
     h(
       'div.row.id',
-      null,
-      h('code.dim', null, response.trace_id),
+      h('code.dim', response.trace_id),
       button('Copy', () => copy(response.trace_id), 'ghost'),
       logs,
       button('Save OTLP', () => save(`trace-${response.trace_id}.json`, asOtlp(response))),
@@ -79,16 +75,11 @@ export function waterfall(response: TraceResponse, wanted: string, chosen: (span
     h(
       'div.legend',
       { 'data-testid': 'time-by-service' },
-      h('span.dim', null, 'Self time'),
+      h('span.dim', 'Self time'),
       services
         .slice(0, HUES)
         .map(([name, s]) =>
-          h(
-            'span',
-            null,
-            h('span.sw.cat', { style: { '--cat': hue(name) } }),
-            `${format.shown(name)} ${format.dur(s)}`,
-          ),
+          h('span', h('span.sw.cat', { style: { '--cat': hue(name) } }), `${format.shown(name)} ${format.dur(s)}`),
         ),
     ),
     h('div.waterfall', { 'data-testid': 'waterfall' }, header(axis), list.el),
@@ -128,7 +119,6 @@ function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
   });
   return h(
     'div.row',
-    null,
     search.el,
     spans.some(hasFailed) && button('Next error', () => list.next(hasFailed)),
     critical,
@@ -172,8 +162,8 @@ function hues(placed: readonly Placed[]): (service: string) => string {
 }
 
 function header(axis: Axis): HTMLElement {
-  const label = (share: number) => h('span', null, share ? format.dur(axis.length_s * share) : '0');
-  return h('div.wf.wfh', null, h('span.nm', null, 'Span'), h('span.ax', null, [0, 0.25, 0.5, 0.75, 1].map(label)));
+  const label = (share: number) => h('span', share ? format.dur(axis.length_s * share) : '0');
+  return h('div.wf.wfh', h('span.nm', 'Span'), h('span.ax', [0, 0.25, 0.5, 0.75, 1].map(label)));
 }
 
 function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
@@ -197,9 +187,9 @@ function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
       'span.nm',
       { style: { 'padding-left': `${Math.min(p.depth, DEPTH_SHOWN) * INDENT_PX}px` } },
       h('span.sw.cat'),
-      h('span', null, failed ? h('span.vh', null, 'failed ') : null, span.name, ' ', h('span.dim', null, span.service)),
+      h('span', failed ? h('span.vh', 'failed ') : null, span.name, ' ', h('span.dim', span.service)),
     ),
-    h('span.ax', null, h('i', { style: { left: `${left}%`, width: `${wide}%` } }), barLabel(words, left, wide, failed)),
+    h('span.ax', h('i', { style: { left: `${left}%`, width: `${wide}%` } }), barLabel(words, left, wide, failed)),
   );
 }
 
@@ -227,30 +217,25 @@ function spanDetails(p: Timed, axis: Axis): Child {
     ['status', failed ? 'error' : span.status, failed ? 'risk' : ''],
     ['kind', span.kind],
     ['scope', span.scope || 'none'],
-    ['span ID', h('code', null, span.span_id)],
-    [
-      'parent',
-      span.parent_id ? [h('code', null, span.parent_id), p.orphan ? ' (not received)' : ''] : 'none (root span)',
-    ],
+    ['span ID', h('code', span.span_id)],
+    ['parent', span.parent_id ? [h('code', span.parent_id), p.orphan ? ' (not received)' : ''] : 'none (root span)'],
   ];
   return [
     h(
       'div.head',
-      null,
-      h('h2', null, span.name),
-      h('span.note', null, span.service),
-      failed && span.status_message ? h('span.risk', null, span.status_message) : null,
+      h('h2', span.name),
+      h('span.note', span.service),
+      failed && span.status_message ? h('span.risk', span.status_message) : null,
       h('a.btn.push', { href: `#/logs?q=${encodeURIComponent(span.span_id)}` }, 'Logs of this span'),
       stacksLink(span),
     ),
     h(
       'div.cols',
-      null,
-      h('div.c6', null, keyValues(facts)),
-      h('div.c6', null, attributes('Attributes', span.attributes), attributes('Resource', span.resource)),
+      h('div.c6', keyValues(facts)),
+      h('div.c6', attributes('Attributes', span.attributes), attributes('Resource', span.resource)),
     ),
     span.events.length
-      ? [h('h3.fh', null, `Events (${span.events.length})`), span.events.slice(0, 50).map((e) => event(e, axis))]
+      ? [h('h3.fh', `Events (${span.events.length})`), span.events.slice(0, 50).map((e) => event(e, axis))]
       : null,
   ];
 }
@@ -258,20 +243,14 @@ function spanDetails(p: Timed, axis: Axis): Child {
 function event(e: Span['events'][number], axis: Axis): HTMLElement {
   return h(
     'div.ev',
-    null,
-    h('time', null, `+${format.dur(format.nanosBetween(axis.start_ns, e.ts_ns))}`),
-    h(
-      'div',
-      null,
-      h('b', null, e.name),
-      keyValues(Object.entries(e.attributes).map(([k, v]) => [k, show(v)] as const)),
-    ),
+    h('time', `+${format.dur(format.nanosBetween(axis.start_ns, e.ts_ns))}`),
+    h('div', h('b', e.name), keyValues(Object.entries(e.attributes).map(([k, v]) => [k, show(v)] as const))),
   );
 }
 
 function attributes(title: string, values: Record<string, unknown>): Child {
   const entries = Object.entries(values);
-  return entries.length ? [h('h3.fh', null, title), keyValues(entries.map(([k, v]) => [k, show(v)] as const))] : null;
+  return entries.length ? [h('h3.fh', title), keyValues(entries.map(([k, v]) => [k, show(v)] as const))] : null;
 }
 
 const show = (value: unknown) => (typeof value === 'string' ? value : (JSON.stringify(value) ?? ''));
