@@ -1,14 +1,17 @@
 //! `/api/v1/fleet`: receives and lists the reports of other nodes, and builds this node's report.
+//!
+//! A report with an `Upgrade` header turns its connection into one on which this node sends queries.
 
 use crate::api_error::{ApiError, json};
 use crate::query_string::Query;
 use crate::summary::given_up;
 use crate::{AdminContext, App, blocking};
 use api::{FleetResponse, NodeReport};
-use axum::body::{Body, to_bytes};
-use axum::extract::{Path, State};
-use axum::response::Response;
-use http::{StatusCode, Uri};
+use axum::body::to_bytes;
+use axum::extract::{Path, Request, State};
+use axum::response::{IntoResponse, Response};
+use http::{StatusCode, Uri, header};
+use peers::query::http2;
 use std::sync::Arc;
 use std::time::Instant;
 use telemetry::fleet::NOTABLE_MS;
@@ -30,8 +33,8 @@ pub(super) async fn list(State(app): State<Arc<App>>, uri: Uri) -> Result<Respon
 pub(super) async fn record(
     State(app): State<Arc<App>>,
     Path(id): Path<String>,
-    body: Body,
-) -> Result<StatusCode, ApiError> {
+    mut request: Request,
+) -> Result<Response, ApiError> {
     if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(ApiError::bad("the path must end with a node ID of 32 hexadecimal digits"));
     }
@@ -41,11 +44,24 @@ pub(super) async fn record(
             format!("the node report exceeds the maximum of {REPORT_BYTES_MAX} bytes"),
         )
     };
-    let bytes = to_bytes(body, REPORT_BYTES_MAX).await.map_err(too_long)?;
-    let report = serde_json::from_slice(&bytes)
+    let offers_queries = request.headers().get(header::UPGRADE).is_some_and(|to| to == http2::PROTOCOL);
+    let upgrade = hyper::upgrade::on(&mut request);
+    let bytes = to_bytes(request.into_body(), REPORT_BYTES_MAX).await.map_err(too_long)?;
+    let report: NodeReport = serde_json::from_slice(&bytes)
         .map_err(|e| ApiError::bad(format!("the report of node {id} is invalid: {e}")))?;
-    app.parts.telemetry.fleet().record(id, report, Instant::now());
-    Ok(StatusCode::NO_CONTENT)
+    let name = report.name.clone();
+    app.parts.telemetry.fleet().record(id.clone(), report, Instant::now());
+    if !offers_queries {
+        app.parts.queries.links().reported(id, &name);
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    tokio::spawn(async move {
+        let held = async { http2::hold(&app.parts.queries, id, &name, upgrade.await?).await };
+        let end = app.ended.run_until_cancelled(held).await;
+        tracing::debug!(name, ?end, "a collector's connection for queries has ended");
+    });
+    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, http2::PROTOCOL)];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }
 
 pub(super) fn own_report(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> NodeReport {

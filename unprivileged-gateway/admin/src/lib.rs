@@ -51,6 +51,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use net::tls;
 use peers::cluster::{Cluster, EXCHANGE_PATH, PACKET_PATH};
 use peers::leave::LeaveSignal;
+use peers::query::Queries;
 use query_string::Query;
 use receive::probe::ProbeState;
 use scrape::Targets;
@@ -98,6 +99,7 @@ pub struct AdminContext {
     pub probe: Option<ProbeState>,
     pub targets: Targets,
     pub cluster: Cluster,
+    pub queries: Queries,
     pub wal: Arc<dyn WalAdmin>,
     pub node: NodeInfo,
     /// The status of the active configuration, and the handle for requesting a reload.
@@ -159,6 +161,7 @@ impl Admin {
         let mut ticks = JoinSet::new();
         ticks.spawn(tick(self.app.clone()));
         ticks.spawn(search::keep_index(self.app.clone()));
+        nodes::answer_queries(&self.app);
         serve::serve(self, listener, tls, shutdown).await;
     }
 }

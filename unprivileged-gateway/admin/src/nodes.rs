@@ -1,17 +1,22 @@
-//! Passes a request on to the other nodes for which this one answers.
+//! Passes a request on to the other nodes for which this one answers, and runs their requests (ADR 32).
 
 use crate::App;
 use crate::api_error::ApiError;
 use crate::query_string::Query;
-use axum::body::Bytes;
+use axum::Router;
+use axum::body::{Body, Bytes, to_bytes};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use http::Method;
+use http::{Method, Request};
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
+use peers::query::{ApiRequest, RESPONSE_BYTES_MAX, Reach, Reply, Signals};
+use std::sync::Arc;
 
 /// The nodes that a request covers, in addition to the one that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     Node,
-    /// The edges that send to this node.
+    /// The edges that send to this node, and the nodes behind them.
     Edges,
     /// The members, the collectors, and the edges of all of them.
     Cluster,
@@ -36,8 +41,88 @@ pub(super) struct Answer {
     pub(super) body: Result<Bytes, String>,
 }
 
-/// Sends a request to the other nodes of `scope`, and yields each answer as it arrives. Each node answers for itself
-/// and for its edges. `query` must not contain `scope`. Dropping the stream cancels the requests.
-pub(super) fn ask(_: &App, _: Scope, _: Method, _path: &str, _query: &Query) -> BoxStream<'static, Answer> {
-    stream::empty().boxed()
+/// Sends a request to the other nodes of `scope`, and yields each answer as it arrives. Each node answers once and only
+/// for itself, as with `scope=node`. Dropping the stream cancels the requests.
+pub(super) fn ask(app: &App, scope: Scope, method: Method, path: &str, query: &Query) -> BoxStream<'static, Answer> {
+    replies(app, scope, None, (method, path, query)).map(|Reply { name, body, .. }| Answer { name, body }).boxed()
+}
+
+/// Like [`ask`], but omits the edges that forward all of the signals in `counted`.
+fn replies(
+    app: &App,
+    scope: Scope,
+    counted: Option<Signals>,
+    (method, path, query): (Method, &str, &Query),
+) -> BoxStream<'static, Reply> {
+    let cluster = match scope {
+        Scope::Node => return stream::empty().boxed(),
+        Scope::Edges => None,
+        Scope::Cluster => Some(app.parts.cluster.clone()),
+    };
+    // The user's credential must not reach other nodes.
+    let query = query.clone().with("token", "").with("scope", "").encode();
+    let request = ApiRequest { method: method.to_string(), path: path.to_owned(), query };
+    app.parts.queries.ask(Reach { cluster, counted }, request)
+}
+
+/// Returns whether other nodes may send this request.
+fn is_shared(method: &str, path: &str) -> bool {
+    match (method, path.strip_prefix("/api/v1/")) {
+        ("GET", Some("services" | "service" | "service_map" | "targets" | "usage")) => true,
+        ("GET", Some(path)) => path.starts_with("search/"),
+        ("POST", Some("release")) => true,
+        _ => false,
+    }
+}
+
+/// Lets other nodes send the shared requests. Their connection is authenticated, so these need no credential.
+pub(super) fn answer_queries(app: &Arc<App>) {
+    let shared = crate::routes().into_iter().filter(|(path, _)| is_shared("GET", path) || is_shared("POST", path));
+    let router = shared.fold(Router::new(), |router, (path, methods)| router.route(path, methods));
+    // The handler belongs to the app, so it must not keep the app alive.
+    let weak = Arc::downgrade(app);
+    app.parts.queries.set_handler(Box::new(move |request| {
+        let router = weak.upgrade().map(|app| router.clone().with_state(app));
+        Box::pin(async move { answer(router.ok_or("it is shutting down")?, request).await })
+    }));
+}
+
+async fn answer(router: Router, ApiRequest { method, path, query }: ApiRequest) -> Result<Bytes, String> {
+    // A path with `?` would bring its own `scope`.
+    if !is_shared(&method, &path) || path.contains(['?', '#']) {
+        return Err(format!("it does not answer {method} {path} for other nodes"));
+    }
+    let query = Query::parse(Some(&query)).with("scope", "node").encode();
+    let request = Request::builder().method(method.as_str()).uri(format!("{path}?{query}")).body(Body::empty());
+    let request = request.map_err(|e| format!("the request is invalid: {e}"))?;
+    let Ok(response) = TowerToHyperService::new(router).call(request).await;
+    let status = response.status();
+    let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await;
+    let body = body.map_err(|_| format!("its response exceeds {} MiB; ask for less", RESPONSE_BYTES_MAX >> 20))?;
+    if status.is_success() {
+        return Ok(body);
+    }
+    let unknown = |_| format!("it responded to {method} {path} with HTTP {}; it may need an upgrade", status.as_u16());
+    Err(serde_json::from_slice(&body).map_or_else(unknown, |body: api::ErrorResponse| body.error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::routing::any;
+
+    #[tokio::test]
+    async fn only_shared_requests_run_and_only_for_this_node() {
+        let router = Router::new().fallback(any(async |uri: http::Uri| uri.to_string()));
+        let run = |method: &str, path: &str| {
+            let query = "scope=cluster&q=a".to_owned();
+            answer(router.clone(), ApiRequest { method: method.into(), path: format!("/api/v1/{path}"), query })
+        };
+        assert_eq!(run("GET", "search/logs").await.unwrap(), "/api/v1/search/logs?scope=node&q=a");
+        assert!(run("POST", "release").await.is_ok());
+        let others = [("GET", "config"), ("POST", "leave"), ("POST", "targets"), ("GET", "targets/relabeling")];
+        for (method, path) in others.into_iter().chain([("GET", "search/logs?scope=cluster&")]) {
+            assert!(run(method, path).await.unwrap_err().starts_with("it does not answer"), "{method} {path}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The HTTP/1.1 listener of port 12345, with timeouts for clients that stop sending or reading.
 //!
-//! Connections beyond [`CONNECTIONS_MAX`] are refused.
+//! Connections beyond [`CONNECTIONS_MAX`] are refused. One that a collector has upgraded for queries no longer counts.
 
 use crate::Admin;
 use crate::authorization::Connection;
@@ -105,7 +105,8 @@ async fn serve_connection(
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
-    let mut connection = std::pin::pin!(http.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service));
+    let connection = http.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service);
+    let mut connection = std::pin::pin!(connection.with_upgrades());
     let result = tokio::select! {
         result = connection.as_mut() => result,
         () = closed.cancelled() => {

@@ -62,6 +62,7 @@ pub struct EdgeDestination {
     pub signals: Vec<Signal>,
     pub congestion: Congestion,
     pub tls: ClientTls,
+    pub allow_queries: bool,
     /// Only the WAL settings are used. The HTTP fields are never set.
     pub common: Common,
 }
@@ -96,6 +97,11 @@ struct EdgeForm {
     congestion: Congestion,
     /// The trusted CAs and this gateway's client certificate. The files are read for each connection.
     tls: ClientTls,
+    /// Lets the users of the core search and release all records of this gateway and of the nodes that allow it the
+    /// same, and see their services, targets and usage. `signals` and `where` do not restrict this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
+    allow_queries: bool,
     /// Where a new destination starts in the WAL. `now` sends only records that arrive later, and `oldest` starts at
     /// the oldest stored record. It has no effect on a destination that already has a position.
     #[serde(default)]
@@ -134,7 +140,7 @@ fn yes() -> bool {
 impl std::convert::From<EdgeForm> for EdgeDestination {
     fn from(form: EdgeForm) -> EdgeDestination {
         let EdgeForm { endpoint, signals, selector, congestion, tls, from, was, intake, on_remove, .. } = form;
-        let EdgeForm { max_age, on_quarantine_full, .. } = form;
+        let EdgeForm { max_age, on_quarantine_full, allow_queries, .. } = form;
         let common = Common {
             selector,
             tls: Some(DestinationTls::On(tls.clone())),
@@ -146,13 +152,13 @@ impl std::convert::From<EdgeForm> for EdgeDestination {
             on_quarantine_full,
             ..Common::default()
         };
-        EdgeDestination { endpoint, signals, congestion, tls, common }
+        EdgeDestination { endpoint, signals, congestion, tls, allow_queries, common }
     }
 }
 
 impl std::convert::From<EdgeDestination> for EdgeForm {
     fn from(edge: EdgeDestination) -> EdgeForm {
-        let EdgeDestination { endpoint, signals, congestion, tls, common } = edge;
+        let EdgeDestination { endpoint, signals, congestion, tls, allow_queries, common } = edge;
         let Common { selector, from, was, intake, on_remove, max_age, on_quarantine_full, .. } = common;
         EdgeForm {
             endpoint,
@@ -160,6 +166,7 @@ impl std::convert::From<EdgeDestination> for EdgeForm {
             selector,
             congestion,
             tls,
+            allow_queries,
             from,
             was,
             intake,

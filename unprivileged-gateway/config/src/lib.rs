@@ -272,6 +272,11 @@ pub struct Fleet {
     /// TLS settings for an `https://` URL. If not set, the system's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
+    /// Lets the users of those gateways search and release the records of this node and of the nodes that allow it the
+    /// same, and see their services, targets and usage. This node opens the connections for that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(extend("default" = false))]
+    pub allow_queries: bool,
 }
 
 /// The memory limit for records in flight.

@@ -19,6 +19,8 @@ use config::{Config, Loaded, Request};
 use discovery::kubernetes;
 use net::tls;
 use peers::cluster::{Cluster, Engine, OpenError};
+use peers::fleet::Reporter;
+use peers::query::Queries;
 use peers::{edge, leave};
 use receive::listener::{self, LocalAddress};
 use receive::{probe, remote_write};
@@ -112,15 +114,17 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let watched = kubernetes::WatchOutputs::default();
     let http = net::bind::listen("http.listen", config.http.listen).map_err(unavailable)?;
     let http_address = http.local_addr().map_err(unavailable)?;
+    let cluster_auth = edge::ClusterAuth::open(active_config.clone())
+        .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
+    let queries = Queries::new(store.directory().node(), cluster_auth.clone());
     let edge_parts = edge::receive::Parts {
         store: &store,
         telemetry: &telemetry,
         budget: &budget,
+        queries: &queries,
         storage: &config.storage.path,
         name: &config.node.name,
     };
-    let cluster_auth = edge::ClusterAuth::open(active_config.clone())
-        .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
     let hand_over_listener = cluster_auth
         .as_ref()
         .map(|cluster_auth| leave::HandOverListener::open(&config, cluster_auth, &edge_parts))
@@ -156,6 +160,7 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         status,
         telemetry,
         cluster,
+        queries,
         targets,
         watched,
         probe,
@@ -189,7 +194,7 @@ struct Running {
 
 fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::unix::Signal) -> Result<Running, Failure> {
     let Opened { services, active_config, stop, http, listeners, hand_over_listener, cluster_auth, engine } = opened;
-    let SharedServices { store, status, telemetry, cluster, stopped, .. } = services.clone();
+    let SharedServices { store, status, telemetry, cluster, queries, stopped, .. } = services.clone();
     let keep_alive = services.listeners.keep_alive.clone();
     let config = active_config.load_full();
     let http_address = http.local_addr().map_err(unavailable)?;
@@ -233,7 +238,8 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     systemd.ready(&format!("serving; the web UI is at {http_address}"));
     // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
-    tokio::spawn(peers::fleet::report(active_config.clone(), store.directory().node(), telemetry.clone()));
+    let reporter = Reporter { node: store.directory().node(), telemetry: telemetry.clone(), queries };
+    tokio::spawn(reporter.run(active_config.clone()));
     let reloader = Reloader {
         request,
         config: active_config.clone(),
@@ -345,7 +351,7 @@ struct AdminListener {
 impl AdminListener {
     fn open(
         loaded: &Loaded,
-        SharedServices { store, status, telemetry, probe, targets, cluster, .. }: &SharedServices,
+        SharedServices { store, status, telemetry, probe, targets, cluster, queries, .. }: &SharedServices,
         view: Option<View>,
         listener: TcpListener,
         reloads: &ReloadHandle,
@@ -373,6 +379,7 @@ impl AdminListener {
             probe: probe.clone(),
             targets: targets.clone(),
             cluster: cluster.clone(),
+            queries: queries.clone(),
             wal: Arc::new(StoreAdmin::new(store.clone(), active_config.clone(), telemetry.clone())),
             node: NodeInfo { name: loaded.config.node.name.clone(), id: store.directory().node().to_string(), role },
             reloads: reloads.clone(),

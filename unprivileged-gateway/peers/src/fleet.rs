@@ -1,19 +1,29 @@
-//! Posts this node's report to every address of `fleet.url`.
+//! Posts this node's report to every address of `fleet.url`, and answers their queries if `fleet.allow_queries` is set.
 //!
 //! A report is not retried, since the next one replaces it. No proxy is used.
 
-use api::{NODE_REPORT_INTERVAL, NodeReport};
+use crate::query::{Queries, http2};
+use api::NODE_REPORT_INTERVAL;
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use config::{Config, Fleet};
 use futures_util::future::join_all;
-use http::{HeaderMap, header};
-use net::connect::ConnectSettings;
+use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use http_body_util::Full;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use net::client_tls::Alpn;
+use net::connect::{ConnectSettings, Connector, Origin};
 use net::dns::DnsResolver;
 use net::http::{ClientOptions, HttpClient};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::Telemetry;
-use url::Url;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use url::{Position, Url};
 use wal::NodeId;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,14 +31,64 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const FIRST_REPORT_AFTER: Duration = Duration::from_secs(2);
 /// This equals the default maximum number of cluster members.
 const ADDRESSES_MAX: usize = 128;
+/// The interval at which the configuration is compared, so that a reload withdraws the permission for queries.
+const RELOAD_CHECK: Duration = Duration::from_millis(250);
+/// The delay before connecting again. It doubles up to the interval of the reports.
+const RECONNECT_MIN: Duration = Duration::from_millis(100);
 
-/// Runs until it is dropped, and follows reloads of `config`.
-pub async fn report(config: Arc<ArcSwap<Config>>, node: NodeId, telemetry: Telemetry) {
-    let (resolver, mut is_failing) = (DnsResolver::system(), false);
-    tokio::time::sleep(FIRST_REPORT_AFTER).await;
-    loop {
-        if let (Some(fleet), Some(report)) = (&config.load_full().fleet, telemetry.fleet().own()) {
-            let result = post(fleet, &resolver, node, &report).await;
+/// This node's connections to the gateways of its `fleet` section.
+#[derive(Clone)]
+pub struct Reporter {
+    pub node: NodeId,
+    pub telemetry: Telemetry,
+    pub queries: Queries,
+}
+
+/// What a request to any of the gateways needs.
+struct Gateways {
+    url: Url,
+    host: String,
+    settings: ConnectSettings,
+}
+
+impl Reporter {
+    /// Runs until it is dropped, and follows reloads of `config`.
+    pub async fn run(self, config: Arc<ArcSwap<Config>>) {
+        loop {
+            let fleet = config.load().fleet.clone();
+            let changed = async {
+                while config.load().fleet == fleet {
+                    sleep(RELOAD_CHECK).await;
+                }
+            };
+            tokio::select! {
+                () = changed => {}
+                () = self.follow(fleet.as_ref()) => {}
+            }
+        }
+    }
+
+    /// Reports to the current addresses, and keeps a connection for queries to each of them. It never returns.
+    async fn follow(&self, fleet: Option<&Fleet>) {
+        let Some(fleet) = fleet else { return std::future::pending().await };
+        let (resolver, mut is_failing) = (DnsResolver::system(), false);
+        let mut links: BTreeMap<IpAddr, JoinSet<()>> = BTreeMap::new();
+        sleep(FIRST_REPORT_AFTER).await;
+        loop {
+            let round = async {
+                let gateways = Gateways::of(fleet, self.node)?;
+                let mut addresses = resolver.addresses(&gateways.host, None).await?;
+                addresses.truncate(ADDRESSES_MAX);
+                links.retain(|address, _| addresses.contains(address));
+                for address in addresses.iter().filter(|_| fleet.allow_queries) {
+                    let link = links.entry(*address).or_default();
+                    if link.is_empty() {
+                        link.spawn(self.clone().answer(fleet.clone(), *address));
+                    }
+                }
+                self.post(fleet, &gateways, &addresses).await
+            };
+            let result = round.await;
             match &result {
                 Err(error) if !is_failing => {
                     tracing::warn!(error, "cannot send the node report; retrying; check the `fleet` section")
@@ -37,42 +97,103 @@ pub async fn report(config: Arc<ArcSwap<Config>>, node: NodeId, telemetry: Telem
                 _ => {}
             }
             is_failing = result.is_err();
+            sleep(NODE_REPORT_INTERVAL).await;
         }
-        tokio::time::sleep(NODE_REPORT_INTERVAL).await;
+    }
+
+    /// Returns the headers and the body of a report.
+    fn report(&self, fleet: &Fleet) -> Result<(HeaderMap, Bytes), String> {
+        let token = fleet.bearer_file.as_deref().map(config::secret::read_file);
+        let mut headers = HeaderMap::new();
+        if let Some(token) = token.transpose().map_err(|e| e.to_string())? {
+            let invalid = |_| "fleet.bearer_file contains characters that are invalid in an HTTP header".to_owned();
+            headers.insert(header::AUTHORIZATION, format!("Bearer {}", token.expose()).parse().map_err(invalid)?);
+        }
+        let report = self.telemetry.fleet().own().ok_or("this node has no status yet")?;
+        Ok((headers, serde_json::to_vec(&report).map_err(|e| e.to_string())?.into()))
+    }
+
+    /// Tries all addresses, and returns the first error.
+    async fn post(&self, fleet: &Fleet, gateways: &Gateways, addresses: &[IpAddr]) -> Result<(), String> {
+        let client = &HttpClient::new(gateways.settings.clone(), ClientOptions::with_timeout(TIMEOUT));
+        let (headers, body) = &self.report(fleet)?;
+        let post_to = |address: IpAddr| async move {
+            match client.post(gateways.at(address)?.as_str(), headers.clone(), body.clone()).await {
+                Ok(reply) if (200..300).contains(&reply.status) => Ok(()),
+                Ok(reply) => Err(format!("HTTP {} from {address}", reply.status)),
+                Err(failure) => Err(format!("{address}: {failure}")),
+            }
+        };
+        join_all(addresses.iter().copied().map(post_to)).await.into_iter().collect()
+    }
+
+    /// Answers the queries of one gateway, and reconnects until it is dropped.
+    async fn answer(self, fleet: Fleet, address: IpAddr) {
+        let (mut pause, mut has_warned) = (RECONNECT_MIN, false);
+        loop {
+            match timeout(TIMEOUT, self.upgrade(&fleet, address)).await.unwrap_or(Err("timed out".to_owned())) {
+                Ok(connection) => {
+                    tracing::debug!(%address, "answering the queries of a gateway");
+                    let end = http2::serve(self.queries.clone(), connection).await;
+                    tracing::debug!(%address, ?end, "the connection for queries has ended");
+                    (pause, has_warned) = (RECONNECT_MIN, false);
+                }
+                // A gateway that restarts is back before the pause has reached its maximum.
+                Err(error) if pause == NODE_REPORT_INTERVAL && !has_warned => {
+                    tracing::warn!(%address, error, "cannot connect for queries (fleet.allow_queries); retrying");
+                    has_warned = true;
+                }
+                Err(_) => {}
+            }
+            sleep(pause.mul_f64(0.5 + fastrand::f64())).await;
+            pause = (2 * pause).min(NODE_REPORT_INTERVAL);
+        }
+    }
+
+    /// Posts a report that asks the gateway to use its connection for queries.
+    async fn upgrade(&self, fleet: &Fleet, address: IpAddr) -> Result<Upgraded, String> {
+        let failed = |error: hyper::Error| net::http::chain(&error);
+        let gateways = Gateways::of(fleet, self.node)?;
+        let (url, (mut headers, body)) = (gateways.at(address)?, self.report(fleet)?);
+        let (origin, port) = Origin::of(&url).zip(url.port_or_known_default()).ok_or("fleet.url has no host")?;
+        let connector = Connector::new(gateways.settings, DnsResolver::system());
+        let dialer = connector.dialer(&origin, Alpn::Http1).map_err(|e| e.to_string())?;
+        let connection = dialer.connect(&[SocketAddr::new(address, port)], &mut |_| {}).await;
+        let stream = TokioIo::new(connection.map_err(|e| e.to_string())?.stream);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(failed)?;
+        let host = HeaderValue::from_str(&url[Position::BeforeHost..Position::AfterPort]);
+        headers.insert(header::HOST, host.map_err(|e| e.to_string())?);
+        headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+        headers.insert(header::UPGRADE, HeaderValue::from_static(http2::PROTOCOL));
+        let mut request = Request::post(url.path()).body(Full::new(body)).map_err(|e| e.to_string())?;
+        *request.headers_mut() = headers;
+        let mut driver = JoinSet::new();
+        driver.spawn(connection.with_upgrades());
+        let response = sender.send_request(request).await.map_err(failed)?;
+        match response.status() {
+            StatusCode::SWITCHING_PROTOCOLS => hyper::upgrade::on(response).await.map_err(failed),
+            StatusCode::NO_CONTENT => Err("the gateway runs an older release, or a proxy is in between".to_owned()),
+            status => Err(format!("HTTP {}", status.as_u16())),
+        }
     }
 }
 
-/// Tries all addresses, and returns the first error.
-async fn post(fleet: &Fleet, resolver: &DnsResolver, node: NodeId, report: &NodeReport) -> Result<(), String> {
-    let url = Url::parse(&fleet.url)
-        .and_then(|url| url.join(&format!("/api/v1/fleet/{node}")))
-        .map_err(|e| format!("fleet.url: {e}"))?;
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    // Requests use an IP address as Host, which a gateway accepts without `http.hosts`. Its certificate must still
-    // match the name.
-    let mut tls = fleet.tls.clone().unwrap_or_default();
-    tls.server_name.get_or_insert_with(|| host.to_owned());
-    let settings = ConnectSettings { tls: (&tls).into(), ..ConnectSettings::default() };
-    let client = HttpClient::new(settings, ClientOptions::with_timeout(TIMEOUT));
-    let token = fleet.bearer_file.as_deref().map(config::secret::read_file).transpose().map_err(|e| e.to_string())?;
-    let mut headers = HeaderMap::new();
-    if let Some(token) = token {
-        let invalid = |_| "fleet.bearer_file contains characters that are invalid in an HTTP header".to_owned();
-        headers.insert(header::AUTHORIZATION, format!("Bearer {}", token.expose()).parse().map_err(invalid)?);
+impl Gateways {
+    fn of(fleet: &Fleet, node: NodeId) -> Result<Gateways, String> {
+        let url = Url::parse(&fleet.url)
+            .and_then(|url| url.join(&format!("/api/v1/fleet/{node}")))
+            .map_err(|e| format!("fleet.url: {e}"))?;
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        // Requests use an IP address as Host, which a gateway accepts without `http.hosts`. Its certificate must still
+        // match the name.
+        let mut tls = fleet.tls.clone().unwrap_or_default();
+        tls.server_name.get_or_insert_with(|| host.clone());
+        Ok(Gateways { url, host, settings: ConnectSettings { tls: (&tls).into(), ..ConnectSettings::default() } })
     }
-    let body = bytes::Bytes::from(serde_json::to_vec(report).map_err(|e| e.to_string())?);
-    let (url, client, headers, body) = (&url, &client, &headers, &body);
-    let post_to = |address| async move {
-        let mut url = url.clone();
-        url.set_ip_host(address).map_err(|()| "fleet.url has no host".to_owned())?;
-        match client.post(url.as_str(), headers.clone(), body.clone()).await {
-            Ok(reply) if (200..300).contains(&reply.status) => Ok(()),
-            Ok(reply) => Err(format!("HTTP {} from {address}", reply.status)),
-            Err(failure) => Err(format!("{address}: {failure}")),
-        }
-    };
-    join_all(resolver.addresses(host, None).await?.into_iter().take(ADDRESSES_MAX).map(post_to))
-        .await
-        .into_iter()
-        .collect()
+
+    fn at(&self, address: IpAddr) -> Result<Url, String> {
+        let mut url = self.url.clone();
+        url.set_ip_host(address).map_err(|()| "fleet.url has no host")?;
+        Ok(url)
+    }
 }

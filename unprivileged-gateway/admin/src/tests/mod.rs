@@ -114,6 +114,7 @@ fn fixture_of(
         probe: None,
         targets: targets::fake(),
         cluster,
+        queries: Default::default(),
         wal,
         node: NodeInfo { name: "n1".to_owned(), id: "ab".repeat(16), role: "node" },
         reloads: ReloadHandle::new(config_status()).0,

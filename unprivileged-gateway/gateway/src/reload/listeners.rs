@@ -57,8 +57,15 @@ fn bind(slice: &Config, services: &SharedServices) -> Result<Option<Bound>, Stri
 }
 
 fn bind_edge(config: &config::EdgeReceiver, slice: &Config, services: &SharedServices) -> Result<Bound, String> {
-    let SharedServices { store, telemetry, budget, edges, .. } = services;
-    let parts = edge::receive::Parts { store, telemetry, budget, storage: &slice.storage.path, name: &slice.node.name };
+    let SharedServices { store, telemetry, budget, edges, queries, .. } = services;
+    let parts = edge::receive::Parts {
+        store,
+        telemetry,
+        budget,
+        queries,
+        storage: &slice.storage.path,
+        name: &slice.node.name,
+    };
     let listener = edges.bind(config, &parts).map_err(|e| e.to_string())?;
     let address =
         listener.local_addr().map(|address| LocalAddress { source: Source::Edge, address, is_tls: true, is_udp: true });

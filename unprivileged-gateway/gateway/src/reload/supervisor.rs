@@ -48,6 +48,7 @@ pub struct SharedServices {
     pub status: Status,
     pub telemetry: Telemetry,
     pub cluster: Cluster,
+    pub queries: peers::query::Queries,
     pub targets: Targets,
     pub watched: kubernetes::WatchOutputs,
     /// This is `None` if no probe is configured.
@@ -245,7 +246,8 @@ impl Supervisor {
         };
         match component {
             Component::Send(config::DestinationKind::Edge, _) => {
-                threads.extend(edge::send::start(slice, store, telemetry, stopped).map_err(to_message)?)
+                let queries = &self.services.queries;
+                threads.extend(edge::send::start(slice, store, telemetry, queries, stopped).map_err(to_message)?)
             }
             Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(to_message)?),
             // `serve` starts the listeners.

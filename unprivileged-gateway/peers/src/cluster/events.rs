@@ -42,6 +42,13 @@ impl EventLog {
         self.0.push_back(ClusterEvent { at_ms, member: member.clone(), what: what.to_owned() });
     }
 
+    /// Returns the members whose latest event is their loss at or after `since_ms`, each with the time of that event.
+    pub(super) fn lost_since(&self, since_ms: u64) -> Vec<(Name, u64)> {
+        let latest: BTreeMap<&Name, &ClusterEvent> = self.0.iter().map(|event| (&event.member, event)).collect();
+        let lost = latest.into_values().filter(|event| event.what == "lost" && event.at_ms >= since_ms);
+        lost.map(|event| (event.member.clone(), event.at_ms)).collect()
+    }
+
     /// Returns the events, newest first.
     pub(super) fn events(&self) -> Vec<ClusterEvent> {
         self.0.iter().rev().cloned().collect()

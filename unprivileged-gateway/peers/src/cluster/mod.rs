@@ -87,6 +87,15 @@ pub struct HandOverInfo {
     pub backlog: Box<dyn Fn() -> (u64, u64) + Send + Sync>,
 }
 
+/// A member that a query covers.
+pub(crate) struct OtherMember {
+    pub(crate) name: String,
+    pub(crate) incarnation: u64,
+    /// The address of its hand-over listener, or why it cannot be asked.
+    pub(crate) address: Result<SocketAddr, String>,
+    pub(crate) is_leaving: bool,
+}
+
 /// State that exists only with a `cluster` section.
 struct Membership {
     config: config::Cluster,
@@ -285,6 +294,28 @@ impl Cluster {
         let rank = |name: &str| xxhash_rust::xxh3::xxh3_64(format!("{} {name}", self.0.me).as_bytes());
         all.sort_by_cached_key(|info| (info.state != MemberState::Participant, rank(&info.name)));
         all.iter().map(|info| (info.name.to_string(), SocketAddr::new(info.addr.ip(), info.hand_over))).collect()
+    }
+
+    /// Returns the other members, and those that were recently lost without announcing their departure.
+    pub(crate) fn other_members(&self) -> Vec<OtherMember> {
+        let table = self.0.table.load();
+        let present = table.members.iter().filter(|member| !member.is_self).map(|Member { info, .. }| OtherMember {
+            name: info.name.to_string(),
+            incarnation: info.incarnation,
+            address: match info.hand_over {
+                0 => Err("it has no hand-over port".to_owned()),
+                port => Ok(SocketAddr::new(info.addr.ip(), port)),
+            },
+            is_leaving: info.state == MemberState::Terminating,
+        });
+        let since_ms = telemetry::unix_ms().saturating_sub(crate::query::MISSED_FOR.as_millis() as u64);
+        let lost = self.0.event_log.lock().lost_since(since_ms).into_iter().map(|(name, at_ms)| OtherMember {
+            name: name.to_string(),
+            incarnation: at_ms,
+            address: Err("the cluster has lost contact with it".to_owned()),
+            is_leaving: false,
+        });
+        present.chain(lost).collect()
     }
 
     /// Returns true if gossip uses the HTTP port.

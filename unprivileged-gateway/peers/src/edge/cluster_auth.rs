@@ -4,7 +4,7 @@
 //! session, which is valid only for this connection, role and node. A hash of `send` accompanies it, so that a member
 //! with other destinations gets no data.
 
-use super::wire::{HAND_OVER_ALPN, KeyProof, Reason};
+use super::wire::{HAND_OVER_ALPN, KeyProof, QUERY_ALPN, Reason};
 use arc_swap::ArcSwap;
 use config::{Config, Secret, SecretError};
 use net::certificate::provider;
@@ -21,16 +21,20 @@ const EXPORTED: &[u8] = b"EXPORTER-bulkhead-hand-over";
 
 /// The side that sends the proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HandOverRole {
+pub(super) enum Role {
     /// This side opens the connection.
     LeavingNode = 1,
     Successor = 2,
+    /// This side opens a connection for queries.
+    Asking = 3,
+    Answering = 4,
 }
 
 /// The cluster key and configuration that members must share. It is cheap to clone.
 #[derive(Clone)]
 pub struct ClusterAuth {
     key: hmac::Key,
+    has_key: bool,
     /// The current configuration, because a reload may change the destinations.
     config: Arc<ArcSwap<Config>>,
 }
@@ -41,11 +45,26 @@ impl ClusterAuth {
         let now = config.load();
         let Some(cluster) = now.cluster.as_ref().filter(|cluster| cluster.enabled) else { return Ok(None) };
         let key = cluster.key_file.as_deref().map(Secret::read_key).transpose()?;
+        let has_key = key.is_some();
         // A cluster on loopback may have no key. Every peer is then admitted.
         let key = key.as_ref().map(|key| key.expose().as_bytes()).unwrap_or_default();
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         drop(now);
-        Ok(Some(ClusterAuth { key, config }))
+        Ok(Some(ClusterAuth { key, has_key, config }))
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        self.has_key
+    }
+
+    /// Returns `None` if the TLS session exports no keying material.
+    pub(super) fn proof(&self, connection: &Connection, side: Role, node: &[u8]) -> Option<[u8; 32]> {
+        hmac::sign(&self.key, &keying_material(connection, side, node)?).as_ref().try_into().ok()
+    }
+
+    pub(super) fn is_proven(&self, connection: &Connection, side: Role, node: &[u8], proof: &[u8]) -> bool {
+        keying_material(connection, side, node)
+            .is_some_and(|material| hmac::verify(&self.key, &material, proof).is_ok())
     }
 
     fn rules(&self) -> u64 {
@@ -53,9 +72,8 @@ impl ClusterAuth {
     }
 
     /// Returns `None` if the TLS session exports no keying material.
-    pub(super) fn prove_key(&self, connection: &Connection, side: HandOverRole, node: NodeId) -> Option<KeyProof> {
-        let proof = hmac::sign(&self.key, &keying_material(connection, side, node)?);
-        Some(KeyProof { proof: proof.as_ref().try_into().ok()?, rules: self.rules() })
+    pub(super) fn prove_key(&self, connection: &Connection, side: Role, node: NodeId) -> Option<KeyProof> {
+        Some(KeyProof { proof: self.proof(connection, side, &node.0)?, rules: self.rules() })
     }
 
     /// Verifies that the peer, which claims to be `node`, has the same key and destinations. The error includes the
@@ -63,12 +81,10 @@ impl ClusterAuth {
     pub(super) fn verify_peer(
         &self,
         connection: &Connection,
-        (side, node): (HandOverRole, NodeId),
+        (side, node): (Role, NodeId),
         key_proof: &KeyProof,
     ) -> Result<(), (Reason, &'static str)> {
-        let proven = keying_material(connection, side, node)
-            .is_some_and(|n| hmac::verify(&self.key, &n, &key_proof.proof).is_ok());
-        if !proven {
+        if !self.is_proven(connection, side, &node.0, &key_proof.proof) {
             return Err((
                 Reason::Key,
                 "the peer does not have the key of this cluster; give all members the same `cluster.key_file`",
@@ -84,9 +100,9 @@ impl ClusterAuth {
 }
 
 /// Exports keying material from the TLS session for this role and node.
-fn keying_material(connection: &Connection, side: HandOverRole, node: NodeId) -> Option<[u8; 32]> {
+fn keying_material(connection: &Connection, side: Role, node: &[u8]) -> Option<[u8; 32]> {
     let mut material = [0; 32];
-    let context = [&[side as u8], &node.0[..]].concat();
+    let context = [&[side as u8], node].concat();
     connection.export_keying_material(&mut material, EXPORTED, &context).ok().map(|()| material)
 }
 
@@ -98,13 +114,13 @@ pub(super) fn server() -> Result<Arc<rustls::ServerConfig>, String> {
         .with_protocol_versions(&[&rustls::version::TLS13])
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key))
         .map_err(|e| e.to_string())?;
-    config.alpn_protocols = vec![HAND_OVER_ALPN.to_vec()];
+    config.alpn_protocols = vec![HAND_OVER_ALPN.to_vec(), QUERY_ALPN.to_vec()];
     Ok(Arc::new(config))
 }
 
-/// Builds the leaving node's TLS configuration.
-pub(super) fn client() -> Result<rustls::ClientConfig, String> {
-    // The peer is authenticated by [`ClusterAuth::verify_peer`] before any records are sent.
+/// Builds the TLS configuration of the member that connects.
+pub(super) fn client(alpn: &[u8]) -> Result<rustls::ClientConfig, String> {
+    // The peer proves the cluster key before anything else is sent.
     let any_certificate = TlsSettings { insecure: true, ..TlsSettings::default() };
-    quic_config(&any_certificate, HAND_OVER_ALPN).map_err(|e| e.to_string())
+    quic_config(&any_certificate, alpn).map_err(|e| e.to_string())
 }

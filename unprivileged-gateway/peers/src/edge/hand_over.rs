@@ -4,12 +4,12 @@
 //! frames it already has. Its side is in `receive/`, and `leave/` chooses it. One connection carries all signals of a
 //! shard.
 
-use super::cluster_auth::{self, ANY_NAME, ClusterAuth, HandOverRole};
+use super::cluster_auth::{self, ANY_NAME, ClusterAuth, Role};
 use super::message_reader::{MessageReader, ReceivedMessage};
 use super::transport;
 use super::wire::{
-    Ack, Begin, Cause, Frame as FrameMessage, Gap, Hello, Message, PendingDestination, QUARANTINE, Refused,
-    UndeliveredRest, VERSION,
+    Ack, Begin, Cause, Frame as FrameMessage, Gap, HAND_OVER_ALPN, Hello, Message, PendingDestination, QUARANTINE,
+    Refused, UndeliveredRest, VERSION,
 };
 use ::cluster::HandOverOutcome;
 use config::Congestion;
@@ -18,8 +18,7 @@ use model::signal::Signal;
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::time::Duration;
 use store::reader::cursor_tracker::{Counts, CursorStep};
 use store::{INTAKE_OFF, SignalLog, Store, VIEW};
@@ -120,15 +119,9 @@ impl ShardConnection {
         (store, shard): (&Store, usize),
         name: &str,
     ) -> Result<ShardConnection, String> {
-        let local = match at {
-            SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-            SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
-        };
-        let config = transport::client(cluster_auth::client()?, Congestion::default()).map_err(|e| e.to_string())?;
-        let socket = transport::socket(local).map_err(|e| e.to_string())?;
-        let runtime = Arc::new(quinn::TokioRuntime);
-        let endpoint =
-            Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime).map_err(|e| e.to_string())?;
+        let config = transport::client(cluster_auth::client(HAND_OVER_ALPN)?, Congestion::default())
+            .map_err(|e| e.to_string())?;
+        let endpoint = transport::outgoing(at).map_err(|e| e.to_string())?;
         let handshake = async {
             let connection = endpoint.connect_with(config, at, ANY_NAME).map_err(|e| e.to_string())?;
             let connection = connection.await.map_err(|e| e.to_string())?;
@@ -148,9 +141,10 @@ impl ShardConnection {
         let node = hand_over_id(store.directory().node().of_shard(shard));
         let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
         let key_proof = cluster_auth
-            .prove_key(&connection, HandOverRole::LeavingNode, node)
+            .prove_key(&connection, Role::LeavingNode, node)
             .ok_or("the TLS session exports no keying material")?;
-        let hello = Hello { version: VERSION, node, epoch: store.directory().epoch(), name: name.to_owned() };
+        let hello =
+            Hello { version: VERSION, node, epoch: store.directory().epoch(), name: name.to_owned(), queries: None };
         let reported = [Message::Hello(hello).bytes(0), Message::KeyProof(key_proof).bytes(0)].concat();
         control.write_all(&reported).await.map_err(|e| e.to_string())?;
         let mut responses = MessageReader::new(from, None);
@@ -162,9 +156,7 @@ impl ShardConnection {
         let Message::KeyProof(theirs) = next(&mut responses).await? else {
             return Err("the peer did not send a key proof".to_owned());
         };
-        cluster_auth
-            .verify_peer(&connection, (HandOverRole::Successor, node), &theirs)
-            .map_err(|(_, why)| why.to_owned())?;
+        cluster_auth.verify_peer(&connection, (Role::Successor, node), &theirs).map_err(|(_, why)| why.to_owned())?;
         let mut held = [0; Signal::ALL.len() + 1];
         for _ in 0..held.len() {
             let Message::Held(reported) = next(&mut responses).await? else {

@@ -10,11 +10,12 @@
 mod bundle;
 mod cluster_auth;
 pub mod hand_over;
+pub(crate) mod member_queries;
 mod message_reader;
 pub mod receive;
 pub mod send;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod transport;
 pub mod wire;
 

@@ -6,11 +6,14 @@
 use config::Congestion;
 use quinn::congestion::{BbrConfig, CubicConfig};
 use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, ServerConfig, TransportConfig, VarInt};
+use quinn::{
+    ClientConfig, ConnectionId, ConnectionIdGenerator, Endpoint, EndpointConfig, ServerConfig, TokioRuntime,
+    TransportConfig, VarInt,
+};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ pub(super) const STREAMS_MAX: u32 = 8;
 /// The receive windows of one stream and of one connection, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
 pub(super) const CONNECTION_WINDOW: u32 = 16 << 20;
-/// The receive window for the core's responses, which have a few bytes each.
+/// The receive window for the core's responses, which have a few bytes each, and for its queries.
 const RESPONSE_WINDOW: u32 = 64 << 10;
 /// The maximum number of unacknowledged bytes that an edge's connection buffers.
 const SEND_WINDOW: u64 = 8 << 20;
@@ -111,6 +114,12 @@ pub(super) fn listening(secret: &[u8]) -> EndpointConfig {
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref())));
     config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
     config
+}
+
+/// Opens an endpoint with a socket of its own, for a connection to `peer`.
+pub(super) fn outgoing(peer: SocketAddr) -> io::Result<Endpoint> {
+    let any = if peer.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+    Endpoint::new(EndpointConfig::default(), None, socket(SocketAddr::new(any, 0))?, Arc::new(TokioRuntime))
 }
 
 /// Binds a UDP socket with the largest buffers that the kernel allows. At the default size, a burst of one stream is

@@ -1,8 +1,8 @@
 //! The core's QUIC listener.
 //!
 //! A client's address and certificate are validated within a deadline before a [`session`] begins. Renewed certificates
-//! apply to new connections. Leaving members connect to a second listener and authenticate with the cluster key
-//! ([`ClusterAuth`]).
+//! apply to new connections. Members that leave or query connect to a second listener and authenticate with the cluster
+//! key ([`ClusterAuth`]).
 //!
 //! Limitation: a certificate that was revoked is noticed when its connection is renewed, within `max_connection_age`.
 //! A change of `receive.edge` renews all connections.
@@ -17,6 +17,7 @@ use super::cluster_auth::{self, ClusterAuth};
 use super::transport;
 use super::wire::{ALPN, BUNDLE_BYTES_MAX};
 use crate::leave::OrphanedLogs;
+use crate::query::Queries;
 use config::EdgeReceiver;
 use net::tls::{self, ReloadOutcome, TlsError};
 use node_connections::NodeConnections;
@@ -78,6 +79,7 @@ struct SessionContext {
     store: Store,
     telemetry: Telemetry,
     budget: Budget,
+    queries: Queries,
     listener: PeerAuth,
     connections: NodeConnections,
     node: NodeId,
@@ -93,6 +95,7 @@ impl SessionContext {
             store: parts.store.clone(),
             telemetry: parts.telemetry.clone(),
             budget: parts.budget.clone(),
+            queries: parts.queries.clone(),
             listener,
             connections,
             node: parts.store.directory().node(),
@@ -169,6 +172,7 @@ pub struct Parts<'a> {
     pub store: &'a Store,
     pub telemetry: &'a Telemetry,
     pub budget: &'a Budget,
+    pub queries: &'a Queries,
     pub storage: &'a Path,
     pub name: &'a str,
 }

@@ -3,13 +3,18 @@
 //!
 //! At the maximum connection age or at shutdown, no further frame is read, and the synced frames are acknowledged.
 
-use super::super::cluster_auth::{ClusterAuth, HandOverRole};
+use super::super::cluster_auth::{ClusterAuth, Role};
+use super::super::member_queries;
 use super::super::message_reader::{MessageReader, ReceivedMessage};
-use super::super::wire::{GoAway, Hello, Message, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome};
+use super::super::wire::{
+    GoAway, Hello, Message, Permission, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome,
+};
 use super::node_connections::NodeSlot;
 use super::node_owners::names_of;
 use super::signal_receiver::{self, Origin};
 use super::{CLOSED, PeerAuth, SessionContext};
+use crate::query::links::Registration;
+use crate::query::{Channel, Signals};
 use model::signal::Signal;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -51,6 +56,16 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
             return context.telemetry.edges().refused("handshake");
         }
     };
+    if let PeerAuth::Members { cluster_auth, .. } = &context.listener
+        && member_queries::is_for_queries(&connection)
+    {
+        let served = member_queries::serve(cluster_auth, &context.queries, &connection);
+        if stopped.run_until_cancelled(served).await == Some(false) {
+            tracing::warn!(%address, "refused a query: the peer did not prove the cluster key");
+            context.telemetry.edges().refused(Reason::Key.name());
+        }
+        return;
+    }
     let Ok(Some((mut control, hello))) = timeout(HANDSHAKE_MAX, hello(&connection)).await else {
         tracing::warn!(%address, "refused a gateway: it did not send Hello");
         context.telemetry.edges().refused(Reason::Malformed.name());
@@ -76,10 +91,26 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
         since_ms: unix_ms(),
     };
     context.telemetry.edges().arrived(node.clone(), peer);
+    let _listed = list_for_queries(&context, &connection, &hello);
     let why = serve(&context, &connection, &mut control, &hello, stopped).await;
     context.telemetry.edges().left(&node);
     tracing::info!(%address, node, name = hello.name, why, "an edge has disconnected");
     drop(slot);
+}
+
+/// Lists an edge for queries, or with the reason why it answers none.
+fn list_for_queries(context: &SessionContext, connection: &Connection, hello: &Hello) -> Option<Registration> {
+    let channel = match (&context.listener, hello.queries.map(|offer| offer.permission)) {
+        (PeerAuth::Members { .. }, _) | (_, Some(Permission::OtherShard)) => return None,
+        (_, Some(Permission::Allowed)) => Ok(Channel::Quic(connection.clone())),
+        (_, Some(Permission::Refused)) => {
+            Err("it does not allow queries; set `send.edge.NAME.allow_queries: true` on it")
+        }
+        (_, None) => Err("it runs an older release, which does not answer queries; upgrade it"),
+    };
+    let forwards = hello.queries.map_or(Signals::of(&Signal::ALL), |offer| offer.forwards);
+    let links = context.queries.links();
+    Some(links.register(hello.node.to_string(), &hello.name, Some(forwards), channel.map_err(str::to_owned)))
 }
 
 async fn hello(connection: &Connection) -> Option<(Control, Hello)> {
@@ -128,7 +159,7 @@ async fn admit(
             else {
                 return Err(refused(Reason::Malformed, 60_000, "expected a key proof".into()));
             };
-            let checked = cluster_auth.verify_peer(connection, (HandOverRole::LeavingNode, hello.node), &key_proof);
+            let checked = cluster_auth.verify_peer(connection, (Role::LeavingNode, hello.node), &key_proof);
             checked.map_err(|(reason, why)| refused(reason, 60_000, why.to_owned()))?;
         }
     }
@@ -228,7 +259,7 @@ async fn send_progress(
     hello: &Hello,
 ) -> Result<(), String> {
     let key_proof = cluster_auth
-        .prove_key(connection, HandOverRole::Successor, hello.node)
+        .prove_key(connection, Role::Successor, hello.node)
         .ok_or("the TLS session exports no keying material")?;
     let mut reported = Message::KeyProof(key_proof).bytes(0);
     for signal in Signal::ALL {

@@ -11,7 +11,8 @@ mod signal_sender;
 
 use super::message_reader::MessageReader;
 use super::transport;
-use super::wire::{ALPN, GoAway, Hello, Message, Refused, VERSION, Welcome};
+use super::wire::{ALPN, GoAway, Hello, Message, Permission, QueryOffer, Refused, VERSION, Welcome};
+use crate::query::{self, Queries, Signals};
 use config::{Config, DestinationRef, EdgeDestination};
 use core_selection::CoreSelector;
 use futures_util::FutureExt;
@@ -21,7 +22,7 @@ use net::http::SetupError;
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
 use retry::Backoff;
 use signal_sender::SignalSender;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::destination_config::KIND;
@@ -53,6 +54,7 @@ struct EdgeSender {
     node: NodeId,
     /// One shard reports for the whole node.
     sends_reports: bool,
+    queries: Queries,
     epoch: Epoch,
     name: String,
     telemetry: Telemetry,
@@ -68,6 +70,7 @@ pub fn start(
     config: &Config,
     store: &Store,
     telemetry: &Telemetry,
+    queries: &Queries,
     stop: &CancellationToken,
 ) -> Result<Vec<JoinHandle<()>>, SetupError> {
     let mut threads = Vec::new();
@@ -99,6 +102,7 @@ pub fn start(
                 port,
                 node,
                 sends_reports: shard == 0,
+                queries: queries.clone(),
                 epoch: store.directory().epoch(),
                 name: config.node.name.clone(),
                 telemetry: telemetry.clone(),
@@ -208,14 +212,8 @@ impl EdgeSender {
         let at = |e: &dyn std::fmt::Display| ConnectFailure(format!("core {host} ({address}): {e}"), None);
         let config = tls(&self.to).map_err(|e| at(&e))?;
         let config = transport::client(config, self.to.congestion).map_err(|e| at(&e))?;
-        let local = match address {
-            SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-            SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
-        };
         // A new socket for each connection, so that network state of the previous one does not matter.
-        let socket = transport::socket(local).map_err(|e| at(&e))?;
-        let runtime = std::sync::Arc::new(quinn::TokioRuntime);
-        let endpoint = Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime).map_err(|e| at(&e))?;
+        let endpoint = transport::outgoing(address).map_err(|e| at(&e))?;
         let handshake = async {
             let connection = endpoint.connect_with(config, address, host).map_err(|e| at(&e))?.await;
             self.introduce(connection.map_err(|e| at(&explained(&e)))?).await
@@ -239,7 +237,8 @@ impl EdgeSender {
             ConnectFailure(format!("core {} ({}): {why}", self.host, connection.remote_address()), None)
         };
         let (mut out, from) = connection.open_bi().await.map_err(|e| gone(&connection, &e))?;
-        let hello = Hello { version: VERSION, node: self.node, epoch: self.epoch, name: self.name.clone() };
+        let queries = Some(QueryOffer { permission: self.permission(), forwards: Signals::of(&self.to.signals) });
+        let hello = Hello { version: VERSION, node: self.node, epoch: self.epoch, name: self.name.clone(), queries };
         out.write_all(&Message::Hello(hello).bytes(0)).await.map_err(|e| gone(&connection, &e))?;
         let mut inbox = MessageReader::new(from, None);
         match inbox.next().await.map_err(|e| gone(&connection, &e))?.map(|arrived| arrived.message) {
@@ -249,6 +248,14 @@ impl EdgeSender {
                 Some(Duration::from_millis(after_ms.into())),
             )),
             _ => Err(gone(&connection, &"the core did not send Welcome")),
+        }
+    }
+
+    fn permission(&self) -> Permission {
+        match (self.sends_reports, self.to.allow_queries) {
+            (false, _) => Permission::OtherShard,
+            (true, true) => Permission::Allowed,
+            (true, false) => Permission::Refused,
         }
     }
 
@@ -280,7 +287,13 @@ impl EdgeSender {
                 () = send_reports(&self.telemetry, &mut out), if core.takes_reports && self.sends_reports => {}
             }
         };
-        let (ends, (), ()) = tokio::join!(work, go_away, reports);
+        // Without the permission, the limits of the connection do not let the core open a stream.
+        let queries = async {
+            if self.permission() == Permission::Allowed {
+                query::quic::serve(&self.queries, &connection).await;
+            }
+        };
+        let (ends, (), (), ()) = tokio::join!(work, go_away, reports, queries);
         if ends.contains(&signal_sender::End::InvalidAck) {
             self.telemetry.edges().distrusted(self.id.as_str());
         }

@@ -16,7 +16,7 @@ use wire::{
 fn arbitrary_stream() {
     let (node, epoch) = (NodeId([7; 16]), Epoch { counter: 3, random: 0x0102_0304_0506_0708 });
     let reported = [
-        Message::Hello(Hello { version: 1, node, epoch, name: "édge-1".into() }),
+        Message::Hello(Hello { version: 1, node, epoch, name: "édge-1".into(), queries: None }),
         Message::Welcome(Welcome { version: 1, node, name: String::new(), bundles: 9, takes_reports: true }),
         Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 9 }),
         Message::Gap(Gap { from: 6, to: 7, records: 100, cause: Cause::Damaged }),

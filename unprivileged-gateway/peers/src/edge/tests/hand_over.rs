@@ -39,6 +39,7 @@ impl Gateway {
             store: &self.store,
             telemetry: &self.telemetry,
             budget: &budget,
+            queries: &Default::default(),
             storage: &self.config.storage.path,
             name: "successor",
         };

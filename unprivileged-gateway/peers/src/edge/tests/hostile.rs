@@ -66,7 +66,7 @@ impl TestSetup {
     pub(super) async fn connect_raw(&self, pair: &Pair, core: SocketAddr, epoch: Epoch) -> RawEdge {
         let (endpoint, connection) = self.dial(pair, core).await;
         let (mut out, from) = connection.open_bi().await.expect("the stream opens");
-        let hello = Hello { version: wire::VERSION, node: NODE, epoch, name: "stranger".into() };
+        let hello = Hello { version: wire::VERSION, node: NODE, epoch, name: "stranger".into(), queries: None };
         out.write_all(&Message::Hello(hello).bytes(0)).await.expect("the write succeeds");
         let response =
             MessageReader::new(from, None).next().await.expect("the read succeeds").expect("the core responds").message;
@@ -280,7 +280,7 @@ async fn there_is_no_early_data_to_replay() {
         let connecting = connecting.into_0rtt().map(|_| ()).expect_err(&format!("early data in round {round}"));
         let connection = connecting.await.expect("the connection is accepted");
         let (mut out, from) = connection.open_bi().await.expect("the stream opens");
-        let hello = Hello { version: wire::VERSION, node: NODE, epoch: start(1), name: "early".into() };
+        let hello = Hello { version: wire::VERSION, node: NODE, epoch: start(1), name: "early".into(), queries: None };
         out.write_all(&Message::Hello(hello).bytes(0)).await.expect("the write succeeds");
         // The ticket for the next connection arrives no later than Welcome.
         assert!(matches!(MessageReader::new(from, None).next().await, Ok(Some(_))));

@@ -32,6 +32,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Frames are offered by this many addresses in turn.
 const SENDERS: u32 = 8;
 
+/// Returns the accepting and the connecting end of a QUIC connection with the settings of core and edge.
+pub(crate) async fn connected_pair() -> (quinn::Connection, quinn::Connection) {
+    use super::{cluster_auth, transport, wire};
+    let server = transport::server(cluster_auth::server().unwrap()).unwrap();
+    let server = quinn::Endpoint::server(server, SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    let address = server.local_addr().unwrap();
+    let client = transport::client(cluster_auth::client(wire::QUERY_ALPN).unwrap(), Default::default()).unwrap();
+    let connecting = transport::outgoing(address).unwrap().connect_with(client, address, cluster_auth::ANY_NAME);
+    let (accepted, connected) = tokio::join!(async { server.accept().await.unwrap().await }, connecting.unwrap());
+    (accepted.unwrap(), connected.unwrap())
+}
+
 /// The certificates and directories of one test.
 struct TestSetup {
     dir: tempfile::TempDir,
@@ -97,6 +109,7 @@ impl TestSetup {
             store: &core.store,
             telemetry: &core.telemetry,
             budget: &Budget::new(budget),
+            queries: &Default::default(),
             storage: &core.config.storage.path,
             name: "core",
         };
@@ -122,7 +135,7 @@ impl TestSetup {
 impl Gateway {
     /// Starts the sender threads, which run until `stop` is set.
     fn send(&self) -> Vec<std::thread::JoinHandle<()>> {
-        super::send::start(&self.config, &self.store, &self.telemetry, self.stop.token())
+        super::send::start(&self.config, &self.store, &self.telemetry, &Default::default(), self.stop.token())
             .unwrap_or_else(|e| panic!("{e}"))
     }
 

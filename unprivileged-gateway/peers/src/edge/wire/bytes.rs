@@ -5,8 +5,9 @@
 
 use super::message::{
     Ack, BUNDLE_BYTES_MAX, Begin, Bundle, Cause, Frame, Gap, GoAway, Hello, KeyProof, Message, PendingDestination,
-    Reason, Refused, StoredUpTo, UndeliveredRest, Welcome,
+    Permission, QueryOffer, Reason, Refused, StoredUpTo, UndeliveredRest, Welcome,
 };
+use crate::query::Signals;
 use api::NodeReport;
 use model::Malformed;
 use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};
@@ -81,6 +82,7 @@ impl Message {
                 node(&mut out, hello.node);
                 epoch(&mut out, hello.epoch);
                 text(&mut out, &hello.name);
+                out.extend(hello.queries.iter().flat_map(|offer| [offer.permission as u8, offer.forwards.0]));
                 1
             }
             Message::Welcome(welcome) => {
@@ -235,6 +237,14 @@ impl Fields<'_> {
                 node: NodeId(self.take()?),
                 epoch: self.epoch()?,
                 name: self.text()?,
+                queries: self.take().map(|[permission, forwards]| QueryOffer {
+                    permission: match permission {
+                        1 => Permission::Allowed,
+                        2 => Permission::OtherShard,
+                        _ => Permission::Refused,
+                    },
+                    forwards: Signals(forwards),
+                }),
             }),
             2 => Message::Welcome(Welcome {
                 version: self.version()?,
@@ -313,8 +323,9 @@ mod tests {
 
     fn messages() -> Vec<Message> {
         let (node, epoch) = (NodeId([7; 16]), Epoch { counter: 3, random: 0x0102_0304_0506_0708 });
+        let queries = Some(QueryOffer { permission: Permission::Allowed, forwards: Signals(5) });
         vec![
-            Message::Hello(Hello { version: VERSION, node, epoch, name: "édge-1".into() }),
+            Message::Hello(Hello { version: VERSION, node, epoch, name: "édge-1".into(), queries }),
             Message::Welcome(Welcome { version: VERSION, node, name: String::new(), bundles: 9, takes_reports: true }),
             Message::Leaving(GoAway::Aged),
             Message::Leaving(GoAway::Draining),
@@ -357,8 +368,9 @@ mod tests {
             for cut in HEAD_BYTES..bytes.len() {
                 let mut short = bytes[..cut].to_vec();
                 short[2..4].copy_from_slice(&((cut - HEAD_BYTES) as u16).to_le_bytes());
-                // An older core's Welcome ends after its name, or after `bundles`.
-                let is_older = matches!(message, Message::Welcome(_)) && [1, 5].contains(&(bytes.len() - cut));
+                // An older core's Welcome ends after its name, or after `bundles`, and an older Hello after its name.
+                let is_older =
+                    matches!((&message, bytes.len() - cut), (Message::Welcome(_), 1 | 5) | (Message::Hello(_), 1 | 2));
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
             }
             // A later version may append more.

@@ -2,6 +2,7 @@
 //!
 //! Discriminants are written by [`super::bytes`] and never reused.
 
+use crate::query::Signals;
 use api::NodeReport;
 use wal::{Codec, Epoch, NodeId};
 
@@ -51,6 +52,24 @@ pub struct Hello {
     pub epoch: Epoch,
     /// The node name, which is shown to users.
     pub name: String,
+    /// This is `None` in a hand-over, and from an edge of an earlier release.
+    pub queries: Option<QueryOffer>,
+}
+
+/// Tells the core whether it may send queries on this connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueryOffer {
+    pub permission: Permission,
+    /// The signals that the edge sends to this core.
+    pub forwards: Signals,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    Refused = 0,
+    Allowed = 1,
+    /// The connection of the first shard speaks for the node.
+    OtherShard = 2,
 }
 
 /// The core's response to Hello.

@@ -10,3 +10,5 @@ pub use message::*;
 pub const ALPN: &[u8] = b"bulkhead-hop/1";
 /// The protocol's name in the TLS handshake of a hand-over.
 pub const HAND_OVER_ALPN: &[u8] = b"bulkhead-hand-over/1";
+/// The protocol's name in the TLS handshake of a member's queries.
+pub const QUERY_ALPN: &[u8] = b"bulkhead-query/1";

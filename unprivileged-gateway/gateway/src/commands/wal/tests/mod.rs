@@ -404,6 +404,7 @@ async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, T
         probe: None,
         targets: Default::default(),
         cluster,
+        queries: Default::default(),
         wal: Arc::new(StoreAdmin::new(store.clone(), Arc::new(ArcSwap::new(config.clone())), telemetry.clone())),
         node: NodeInfo::default(),
         reloads: ReloadHandle::new(Default::default()).0,

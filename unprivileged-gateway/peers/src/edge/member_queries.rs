@@ -1,0 +1,79 @@
+//! Opens and accepts the connections on which members query each other.
+//!
+//! They use the hand-over port with their own ALPN. Both sides prove the cluster key on the first stream. A cluster
+//! without a key has no queries, because any local process could then read records without the web UI's credentials.
+
+use super::cluster_auth::{self, ANY_NAME, ClusterAuth, Role};
+use super::receive::CLOSED;
+use super::transport;
+use super::wire::QUERY_ALPN;
+use crate::query::{self, Queries};
+use config::Congestion;
+use quinn::crypto::rustls::HandshakeData;
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, TransportErrorCode};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+/// The TLS alert `no_application_protocol`.
+const UNKNOWN_ALPN: u8 = 120;
+const NO_KEY: &str = "members query each other only with a cluster key; set `cluster.key_file` on all of them";
+const OTHER_KEY: &str = "it has another cluster key; give all members the same `cluster.key_file`";
+
+/// Connects to the member at `address`. The connection closes when its last clone is dropped.
+pub(crate) async fn connect(auth: Option<&ClusterAuth>, address: SocketAddr) -> Result<Connection, String> {
+    let auth = auth.filter(|auth| auth.has_key()).ok_or(NO_KEY)?;
+    let failed = |e: &dyn std::fmt::Display| format!("cannot connect to UDP {address}: {e}");
+    let config = transport::client(cluster_auth::client(QUERY_ALPN)?, Congestion::Cubic).map_err(|e| failed(&e))?;
+    let endpoint = transport::outgoing(address).map_err(|e| failed(&e))?;
+    let connection = match endpoint.connect_with(config, address, ANY_NAME).map_err(|e| failed(&e))?.await {
+        Ok(connection) => connection,
+        Err(ConnectionError::ConnectionClosed(end)) if end.error_code == TransportErrorCode::crypto(UNKNOWN_ALPN) => {
+            return Err("it runs an older release, which does not answer queries; upgrade it".to_owned());
+        }
+        Err(e) => return Err(failed(&e)),
+    };
+    let (out, from) = connection.open_bi().await.map_err(|e| failed(&e))?;
+    prove(auth, &connection, Role::Asking, out).await;
+    if !is_proven(auth, &connection, Role::Answering, from).await {
+        return Err(match connection.close_reason() {
+            None | Some(ConnectionError::ApplicationClosed(_)) => OTHER_KEY.to_owned(),
+            Some(e) => failed(&e),
+        });
+    }
+    Ok(connection)
+}
+
+pub(super) fn is_for_queries(connection: &Connection) -> bool {
+    let data = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
+    data.is_some_and(|data| data.protocol.as_deref() == Some(QUERY_ALPN))
+}
+
+/// Responds to a member's queries until the connection ends. Returns false if the peer has not proven the key.
+pub(super) async fn serve(auth: &ClusterAuth, queries: &Queries, connection: &Connection) -> bool {
+    let admit = async {
+        let (out, from) = connection.accept_bi().await.ok()?;
+        (auth.has_key() && is_proven(auth, connection, Role::Asking, from).await).then_some(out)
+    };
+    let Ok(Some(out)) = tokio::time::timeout(PROOF_TIMEOUT, admit).await else {
+        // A member that cancels its query closes the connection, which is no refusal.
+        let is_cancelled = connection.close_reason().is_some();
+        connection.close(CLOSED, b"expected a proof of the cluster key");
+        return is_cancelled;
+    };
+    prove(auth, connection, Role::Answering, out).await;
+    query::quic::serve(queries, connection).await;
+    true
+}
+
+/// Sends this side's proof. If that fails, the peer refuses the connection.
+async fn prove(auth: &ClusterAuth, connection: &Connection, role: Role, mut out: SendStream) {
+    if let Some(proof) = auth.proof(connection, role, &[]) {
+        let _ = out.write_all(&proof).await;
+    }
+}
+
+async fn is_proven(auth: &ClusterAuth, connection: &Connection, role: Role, mut from: RecvStream) -> bool {
+    let mut proof = [0; 32];
+    from.read_exact(&mut proof).await.is_ok() && auth.is_proven(connection, role, &[], &proof)
+}

@@ -1,0 +1,140 @@
+//! Tests queries among nodes in one process, which are linked by QUIC over loopback as a core is to its edge.
+
+use super::links::Registration;
+use super::*;
+use crate::edge::tests::connected_pair;
+use model::signal::Signal;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use testkit::eventually_async;
+use tokio::time::Instant;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Counts a request as running until it is dropped.
+struct Running(Arc<AtomicUsize>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// A node that responds with its number, with `query` bytes for the path `/size`, and never for `/hang`.
+fn node(number: u8, running: &Arc<AtomicUsize>) -> Queries {
+    let (queries, running) = (Queries::new(NodeId([number; 16]), None), running.clone());
+    queries.set_handler(Box::new(move |request| {
+        running.fetch_add(1, Ordering::SeqCst);
+        let running = Running(running.clone());
+        Box::pin(async move {
+            let _running = running;
+            match request.path.as_str() {
+                "/hang" => std::future::pending().await,
+                "/size" => Ok(vec![b'x'; request.query.parse().expect("a size")].into()),
+                _ => Ok(number.to_string().into()),
+            }
+        })
+    }));
+    queries
+}
+
+fn nodes<const N: usize>() -> [Queries; N] {
+    std::array::from_fn(|number| node(number as u8, &Arc::default()))
+}
+
+/// Lists `edge` at `core` as an edge that forwards logs, and returns the edge's end of the connection.
+async fn list(core: &Queries, edge: &Queries) -> (Registration, quinn::Connection) {
+    let (at_core, at_edge) = connected_pair().await;
+    let (id, logs) = (&edge.0.node, Some(Signals::of(&[Signal::Logs])));
+    (core.links().register(id.clone(), &format!("n{}", &id[..2]), logs, Ok(Channel::Quic(at_core))), at_edge)
+}
+
+async fn link(core: &Queries, edge: &Queries) -> Registration {
+    let ((listed, connection), edge) = (list(core, edge).await, edge.clone());
+    tokio::spawn(async move { quic::serve(&edge, &connection).await });
+    listed
+}
+
+fn get(path: &str, query: &str) -> ApiRequest {
+    ApiRequest { method: "GET".into(), path: path.into(), query: query.into() }
+}
+
+async fn ask(from: &Queries, reach: Reach) -> Vec<String> {
+    let text = |body: Bytes| String::from_utf8_lossy(&body).into_owned();
+    let line = |reply: Reply| format!("{}: {}", reply.name, reply.body.map_or_else(|why| why, text));
+    let mut lines: Vec<String> = from.ask(reach, get("/", "")).map(line).collect().await;
+    lines.sort();
+    lines
+}
+
+#[tokio::test]
+async fn a_node_answers_once_despite_two_routes_a_loop_and_a_lost_link() {
+    let [root, left, right, leaf, moved] = nodes();
+    let mut links = Vec::new();
+    for (core, edge) in [(&root, &left), (&root, &right), (&left, &leaf), (&right, &leaf), (&leaf, &root)] {
+        links.push(link(core, edge).await);
+    }
+    drop(link(&root, &moved).await);
+    let elsewhere = link(&right, &moved).await;
+    assert_eq!(ask(&root, Reach::default()).await, ["n01: 1", "n02: 2", "n03: 3", "n04: 4"]);
+    drop(elsewhere);
+    assert_eq!(ask(&root, Reach::default()).await[3..], ["n04: it has disconnected"]);
+    let counted = |signal| Reach { cluster: None, counted: Some(Signals::of(&[signal])) };
+    assert_eq!(ask(&root, counted(Signal::Logs)).await, [""; 0]);
+    assert_eq!(ask(&root, counted(Signal::Traces)).await.len(), 4);
+}
+
+#[tokio::test]
+async fn a_chain_of_edges_ends_at_the_hop_limit() {
+    let (chain, mut links) = (nodes::<8>(), Vec::new());
+    for pair in chain.windows(2) {
+        links.push(link(&pair[0], &pair[1]).await);
+    }
+    let lines = ask(&chain[0], Reach::default()).await;
+    assert!(lines.len() == 5 && lines[3] == "n04: 4" && lines[4].contains("more than 4 gateways away"), "{lines:?}");
+}
+
+#[tokio::test]
+async fn a_silent_node_costs_one_timeout_and_is_asked_again_when_it_reconnects() {
+    let [core, edge] = nodes();
+    let _silent = list(&core, &edge).await;
+    assert_eq!(ask(&core, Reach::default()).await, ["n01: it did not respond within 3 s"]);
+    let begun = Instant::now();
+    assert_eq!(ask(&core, Reach::default()).await, ["n01: it did not respond within 3 s"]);
+    assert!(begun.elapsed() < Duration::from_secs(2));
+    let _link = link(&core, &edge).await;
+    drop(_silent);
+    assert_eq!(ask(&core, Reach::default()).await, ["n01: 1"]);
+}
+
+#[tokio::test]
+async fn responses_are_limited_in_size_and_their_memory_is_released() {
+    let [core, edge] = nodes();
+    let _link = link(&core, &edge).await;
+    for (size, expected) in
+        [(RESPONSE_BYTES_MAX, Ok(RESPONSE_BYTES_MAX)), (RESPONSE_BYTES_MAX + 1, Err(wire::too_large()))]
+    {
+        let reply = core.ask(Reach::default(), get("/size", &size.to_string())).next().await.expect("a reply");
+        assert_eq!(reply.body.map(|body| body.len()), expected);
+    }
+    let inflated = zstd::bulk::compress(&vec![0; RESPONSE_BYTES_MAX + 1], 1).expect("compression succeeds");
+    assert_eq!(wire::open([&[0], &inflated[..]].concat().into()).await, Err(wire::too_large()));
+    let endless = futures_util::stream::repeat(Ok(Bytes::from(vec![0; 1 << 20])));
+    assert_eq!(core.read(endless).await, Err(wire::too_large()));
+    assert_eq!(core.0.memory.available_permits(), MEMORY_BYTES);
+}
+
+#[tokio::test]
+async fn sixteen_requests_run_at_a_time_and_dropping_the_query_cancels_them() {
+    let (running, mut links) = (Arc::new(AtomicUsize::new(0)), Vec::new());
+    let core = node(0, &running);
+    for number in 1..=20 {
+        links.push(link(&core, &node(number, &running)).await);
+    }
+    let replies = core.ask(Reach::default(), get("/hang", ""));
+    eventually_async("16 requests run", TIMEOUT, || running.load(Ordering::SeqCst) == 16).await;
+    // Another query passes through all edges, so further requests of the first would have arrived by now.
+    assert_eq!(ask(&core, Reach::default()).await.len(), 20);
+    assert_eq!(running.load(Ordering::SeqCst), 16);
+    drop(replies);
+    eventually_async("no request runs", Duration::from_secs(5), || running.load(Ordering::SeqCst) == 0).await;
+}
