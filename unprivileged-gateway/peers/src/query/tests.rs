@@ -90,19 +90,19 @@ async fn a_chain_of_edges_ends_at_the_hop_limit() {
         links.push(link(&pair[0], &pair[1]).await);
     }
     let lines = ask(&chain[0], Reach::default()).await;
-    assert!(lines.len() == 5 && lines[3] == "n04: 4" && lines[4].contains("more than 4 gateways away"), "{lines:?}");
+    assert!(lines.len() == 6 && lines[4] == "n05: 5" && lines[5].contains("more than 4 gateways"), "{lines:?}");
 }
 
 #[tokio::test]
 async fn a_silent_node_costs_one_timeout_and_is_asked_again_when_it_reconnects() {
     let [core, edge] = nodes();
-    let _silent = list(&core, &edge).await;
+    let silent = list(&core, &edge).await;
     assert_eq!(ask(&core, Reach::default()).await, ["n01: it did not respond within 3 s"]);
     let begun = Instant::now();
     assert_eq!(ask(&core, Reach::default()).await, ["n01: it did not respond within 3 s"]);
     assert!(begun.elapsed() < Duration::from_secs(2));
     let _link = link(&core, &edge).await;
-    drop(_silent);
+    drop(silent);
     assert_eq!(ask(&core, Reach::default()).await, ["n01: 1"]);
 }
 

@@ -75,7 +75,7 @@ impl Request {
     pub(super) fn decode(bytes: &[u8]) -> Result<Request, String> {
         let request: Request = serde_json::from_slice(bytes).map_err(|e| format!("the request is invalid: {e}"))?;
         if request.via.len() > HOPS_MAX.into() {
-            return Err(format!("it is more than {HOPS_MAX} gateways away; ask a gateway that is nearer to it"));
+            return Err(format!("more than {HOPS_MAX} gateways lie in between; ask a gateway that is nearer to it"));
         }
         Ok(request)
     }

@@ -207,3 +207,25 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_accepts_queries_only_with_its_key() {
+    use super::super::{cluster_auth, member_queries, transport};
+    let setup = TestSetup::new();
+    let (member, auth) = setup.member("asked", "the same key of the members", SENDS);
+    let (address, _, _task) = member.listen(&auth);
+    // Other destinations prevent a hand-over, but not a query.
+    let (_same, same) = setup.member("same", "the same key of the members", "");
+    member_queries::connect(Some(&same), address).await.expect("the key is accepted");
+    let (_other, other) = setup.member("other", "the key of another cluster", SENDS);
+    let refused = member_queries::connect(Some(&other), address).await.expect_err("the key is refused");
+    assert!(refused.contains("another cluster key"), "{refused}");
+
+    // The listener must refuse by itself, also if the peer does not check the listener's proof.
+    let client = transport::client(cluster_auth::client(wire::QUERY_ALPN).unwrap(), Default::default()).unwrap();
+    let connecting = transport::outgoing(address).unwrap().connect_with(client, address, cluster_auth::ANY_NAME);
+    let connection = connecting.unwrap().await.unwrap();
+    let (mut out, mut from) = connection.open_bi().await.unwrap();
+    out.write_all(&[0; 32]).await.unwrap();
+    assert!(from.read_to_end(64).await.is_err() && connection.close_reason().is_some());
+}
