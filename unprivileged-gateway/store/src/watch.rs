@@ -1,4 +1,5 @@
-//! A task that limits the backlogs, logs the destinations' state and counts the quarantine, once per second.
+//! A task that limits the backlogs, logs the destinations' state, counts the quarantine and checks the free space of the
+//! disk, once per second.
 //!
 //! `at_most` applies to all signals and shards of a destination together, and the oldest records of them all are
 //! dropped first. `max_age` counts from the time at which this gateway received a record. This module only sets the
@@ -15,6 +16,10 @@ use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Log};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// `storage.retain` leaves the file system's size divided by this free, because a kubelet evicts pods below 15 %.
+const FREE_DIVISOR: u64 = 5;
+/// This multiple of `storage.max` is always enough free space, since the WAL is then only a small part of the disk.
+const FREE_MULTIPLE: u64 = 5;
 
 /// Runs until `stopped` is cancelled.
 pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, stopped: CancellationToken) {
@@ -23,7 +28,10 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, stopped: Cancella
         report_intake(&store, &mut refusing);
         let (store, config) = (store.clone(), config.load_full());
         // Finding a position in an old segment may read from disk.
-        let round = tokio::task::spawn_blocking(move || check_destinations(&store, &config, Instant::now()));
+        let round = tokio::task::spawn_blocking(move || {
+            check_destinations(&store, &config, Instant::now());
+            check_disk(&store, &config);
+        });
         if let Err(e) = round.await {
             tracing::error!(error = %e, "the periodic check of the destinations failed, will retry");
         }
@@ -50,6 +58,24 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
             *refusing = false;
         }
     }
+}
+
+/// Suspends `storage.retain` while the file system is short of space.
+fn check_disk(store: &Store, config: &Config) {
+    let config::Storage { path, max, retain, .. } = &config.storage;
+    let Some(disk) = (!retain.is_empty()).then(|| nix::sys::statvfs::statvfs(path).ok()).flatten() else { return };
+    let (free, size) = (disk.blocks_available() * disk.fragment_size(), disk.blocks() * disk.fragment_size());
+    let is_low = is_disk_low(free, size, *max);
+    if !store.space().set_disk_low(is_low) && is_low {
+        tracing::info!(
+            free_bytes = free,
+            "the disk is short of space; deleting delivered records despite storage.retain"
+        );
+    }
+}
+
+fn is_disk_low(free: u64, size: u64, storage_max: u64) -> bool {
+    free < (size / FREE_DIVISOR).min(storage_max.saturating_mul(FREE_MULTIPLE))
 }
 
 fn check_destinations(store: &Store, config: &Config, now: Instant) {
@@ -156,6 +182,15 @@ mod tests {
             .log(signal)
             .and_then(|log| log.ledger(&DestinationId::new("otlp", name)))
             .expect("the destination should be registered")
+    }
+
+    #[test]
+    fn a_disk_is_low_below_a_fifth_unless_the_wal_is_small_beside_the_free_space() {
+        let cases = [(19, 100, 4), (20, 100, 4), (19, 1000, 4), (20, 1000, 4), (1, 10, 9), (2, 10, 9)];
+        assert_eq!(
+            cases.map(|(free, size, max)| is_disk_low(free, size, max)),
+            [true, false, true, false, true, false]
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]

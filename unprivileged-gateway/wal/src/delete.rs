@@ -5,6 +5,8 @@
 //! `retain` and evictable destinations are ignored. A full disk's reserve is released for cursors and deletions; the
 //! intake reopens once it is reallocated. If even that is not enough, [`crate::full_disk`] takes over. Limitation: one
 //! destination that never advances retains everything from its cursor on; the status shows which one.
+//!
+//! `retain` gives way before there is pressure; see `Space::may_retain`.
 
 use crate::commit::{Committer, RESERVE};
 use crate::log::Inner;
@@ -71,8 +73,8 @@ impl Inner {
         let is_evictable = |d: &RegisteredDestination| under_pressure && self.evictable.contains(&d.kind);
         let retaining = registry.by_uid.values().filter(|d| !is_evictable(d)).chain(&registry.leaving);
         let passed = retaining.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
-        let retained =
-            !under_pressure && self.retain_ns > 0 && oldest.last_time.max(oldest.first_time) + self.retain_ns > now;
+        let is_recent = self.retain_ns > 0 && oldest.last_time.max(oldest.first_time) + self.retain_ns > now;
+        let retained = is_recent && !under_pressure && self.space.may_retain(&self.name);
         (oldest.upper <= passed && !retained).then_some(oldest.n)
     }
 

@@ -10,7 +10,7 @@ use crate::shard::split_shard_name;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// An active WAL is guaranteed the cap divided by this number.
 pub(crate) const GUARANTEE_DIVISOR: u64 = 8;
@@ -19,6 +19,11 @@ pub(crate) const QUARANTINE_DIVISOR: u64 = 50;
 pub const QUARANTINE: &str = "quarantine";
 /// The maximum reserve for cursors and deletions, for all WALs together. It is also limited to a sixteenth of the cap.
 pub(crate) const RESERVE_BYTES_MAX: u64 = 64 << 20;
+/// A WAL keeps delivered records only below this fraction of its capacity, so that they cause no warning or refusal.
+const RETAINED_BELOW: f64 = 0.60;
+/// From this fraction on, a WAL needs the shared space in which others keep delivered records. Its own delivered records
+/// never take it that far, so those of a busy signal do not displace those of a quiet one.
+const CROWDED_FROM: f64 = 0.65;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
@@ -61,6 +66,7 @@ struct LogShare {
 pub struct Space {
     max: u64,
     parts: Vec<LogShare>,
+    is_disk_low: AtomicBool,
 }
 
 impl Space {
@@ -80,7 +86,7 @@ impl Space {
         };
         let now = logs.iter().filter(|name| split_shard_name(name).1 == 0).map(|name| part(name, 1));
         let parts = now.chain(later.iter().map(|name| part(name, 0))).collect();
-        Arc::new(Space { max, parts })
+        Arc::new(Space { max, parts, is_disk_low: AtomicBool::new(false) })
     }
 
     /// Gives a WAL its share if it was listed in `later`, and sets its number of shards. Call it before opening the
@@ -143,6 +149,19 @@ impl Space {
             self.active_shares().fold((0, 0), |(all, taken), p| (all + p.guarantee, taken + shared_used(p)));
         let shared = self.max.saturating_sub(guaranteed + reserve_of(self.max));
         self.part(log).map_or(0, |p| p.guarantee + shared_used(p) + shared.saturating_sub(taken))
+    }
+
+    /// Records whether the file system is short of space, and returns whether it was before.
+    pub fn set_disk_low(&self, is_low: bool) -> bool {
+        self.is_disk_low.swap(is_low, Relaxed)
+    }
+
+    /// Whether a WAL may keep delivered segments, which is only in space that nothing else needs.
+    pub(crate) fn may_retain(&self, log: &str) -> bool {
+        let uses_shared = self.part(log).is_some_and(|p| p.used.load(Relaxed) > p.guarantee);
+        let is_crowded = |p: &LogShare| self.pressure(&p.name).fraction >= CROWDED_FROM;
+        let is_needed = uses_shared && self.active_shares().any(is_crowded);
+        !self.is_disk_low.load(Relaxed) && !is_needed && self.pressure(log).fraction < RETAINED_BELOW
     }
 
     /// Whether the WAL has space for `more` additional bytes.

@@ -81,7 +81,33 @@ fn delivered_segments_are_retained_only_while_there_is_space() {
     for fid in 42..=500 {
         take(fid, 12 * MINUTE);
     }
-    assert!(space.pressure("logs").fraction < 0.9, "{:?}", log.stats());
+    assert!((0.55..0.65).contains(&space.pressure("logs").fraction), "{:?}", log.stats());
+    space.set_disk_low(true);
+    let _ = log.commit(12 * MINUTE).unwrap();
+    assert!(space.used() < 3 * 16_384, "{:?}", log.stats());
+}
+
+#[test]
+fn retained_segments_give_way_to_the_backlog_of_another_wal_but_not_to_its_retained_ones() {
+    let space = Space::new(4 << 20, &["logs", "traces"]);
+    let [logs, traces] = ["logs", "traces"].map(|name| open(&SimulatedDisk::new(1), name, &space, 10 * MINUTE));
+    let sink = destination("otlp", "a");
+    for (log, frames) in [(&logs, 400), (&traces, 2000)] {
+        log.register(std::slice::from_ref(&sink), 1).unwrap();
+        for fid in 1..=frames {
+            append(log, fid).unwrap();
+            let _ = log.commit(2).unwrap();
+            log.advance(&sink.id(), fid + 1, 1, fid);
+            let _ = logs.commit(2).unwrap();
+        }
+    }
+    assert!(logs.stats().deleted == 0 && traces.stats().deleted > 0, "{:?}", logs.stats());
+    while space.pressure("traces").level < Level::High85 {
+        append(&traces, 1).unwrap();
+        let _ = (traces.commit(2).unwrap(), logs.commit(2).unwrap());
+    }
+    let without_logs = Space::new(4 << 20, &["logs", "traces"]).capacity("traces");
+    assert_eq!(space.capacity("traces"), without_logs);
 }
 
 #[test]
