@@ -3,6 +3,7 @@
 use crate::App;
 use crate::api_error::ApiError;
 use crate::query_string::Query;
+use api::NodeAnswer;
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -65,10 +66,62 @@ fn replies(
     app.parts.queries.ask(Reach { cluster, counted }, request)
 }
 
+/// The replies of the other nodes to a GET request, for a response that adds them up.
+pub(super) struct Gathering {
+    replies: BoxStream<'static, Reply>,
+    /// This node, and then the others in the order of their replies.
+    nodes: Vec<NodeAnswer>,
+}
+
+impl Gathering {
+    /// Returns `None` if `scope` has no other node. Edges that forward all of the signals in `counted` are not asked.
+    pub(super) async fn begin(
+        app: &App,
+        scope: Scope,
+        counted: Option<Signals>,
+        path: &str,
+        query: &Query,
+    ) -> Option<Gathering> {
+        let mut replies = replies(app, scope, counted, (Method::GET, path, query));
+        let replies = stream::iter([replies.next().await?]).chain(replies).boxed();
+        Some(Gathering { replies, nodes: vec![NodeAnswer { name: app.parts.node.name.clone(), ..Default::default() }] })
+    }
+
+    /// Returns the next body that `parse` accepts, and the signals that its node forwards to another of the nodes.
+    pub(super) async fn next<T: Send + 'static>(
+        &mut self,
+        parse: fn(&[u8]) -> Result<T, String>,
+    ) -> Option<(T, Signals)> {
+        loop {
+            let Reply { name, forwards, body } = self.replies.next().await?;
+            let parsed = crate::blocking(move || parse(&body?)).await.unwrap_or_else(|error| Err(error.message));
+            self.nodes.push(NodeAnswer { name, held_since_ms: None, error: parsed.as_ref().err().cloned() });
+            if let Ok(parsed) = parsed {
+                return Some((parsed, forwards));
+            }
+        }
+    }
+
+    /// Returns the name of the node whose body was returned last.
+    pub(super) fn latest(&self) -> &str {
+        self.nodes.last().map_or("", |node| &node.name)
+    }
+
+    /// Returns this node, and then the others by name.
+    pub(super) fn nodes(mut self) -> Vec<NodeAnswer> {
+        self.nodes[1..].sort_by(|a, b| a.name.cmp(&b.name));
+        self.nodes
+    }
+}
+
+pub(super) fn from_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(body).map_err(|e| format!("its response is invalid: {e}"))
+}
+
 /// Returns whether other nodes may send this request.
 fn is_shared(method: &str, path: &str) -> bool {
     match (method, path.strip_prefix("/api/v1/")) {
-        ("GET", Some("services" | "service" | "service_map" | "targets" | "usage")) => true,
+        ("GET", Some("services" | "targets" | "usage")) => true,
         ("GET", Some(path)) => path.starts_with("search/"),
         ("POST", Some("release")) => true,
         _ => false,

@@ -1,5 +1,6 @@
 //! The health of each service, the calls between services, and the volume that each one sends.
 
+use crate::NodeAnswer;
 use std::collections::BTreeSet;
 
 serializable!(
@@ -58,6 +59,9 @@ deserializable!(
         pub causes: Vec<Cause>,
         /// Whether services were omitted because there are too many or a name is too long.
         pub is_cut: bool,
+        /// The nodes that were asked. It is omitted if no other node was.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub nodes: Vec<NodeAnswer>,
     }
 
     /// A service's rates over the current and the previous minute. A request is a root, server or consumer span.
@@ -80,7 +84,7 @@ deserializable!(
         pub slower_route: Option<Route>,
         /// The time of the last span or OTLP log record, if the service has sent no records or metrics for a minute.
         pub silent_since_ms: Option<u64>,
-        /// The CPU cores in use, or null if no instance is profiled on this node.
+        /// The CPU cores in use, or null if no instance is profiled.
         pub cores: Option<f64>,
         #[serde(skip_deserializing)]
         pub instances: BTreeSet<Instance>,
@@ -149,6 +153,9 @@ deserializable!(
         pub causes: Vec<Cause>,
         /// Whether services or calls were omitted because there are too many or a name is too long.
         pub is_cut: bool,
+        /// The nodes that were asked. It is omitted if no other node was.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub asked_nodes: Vec<NodeAnswer>,
     }
 
     /// A service with the figures of its requests, or another node with those of all calls to it.
@@ -195,6 +202,9 @@ deserializable!(
         pub slow: Comparison,
         /// This is twice the usual p95 during a slowdown, and otherwise the p95 of the examined requests.
         pub slow_above_ms: Option<f64>,
+        /// The nodes that were asked. It is omitted if no other node was.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub nodes: Vec<NodeAnswer>,
     }
 
     pub struct ExceptionGroup {
@@ -262,6 +272,9 @@ deserializable!(
         pub since_ms: u64,
         /// The senders, highest rate first.
         pub rows: Vec<SenderUsage>,
+        /// The nodes that were asked. It is omitted if no other node was.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub nodes: Vec<NodeAnswer>,
     }
 
     pub struct SenderUsage {

@@ -2,6 +2,7 @@
 //!
 //! The label sets are a type parameter, so that the server can serialise those of many targets without copying them.
 
+use crate::NodeAnswer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,6 +24,9 @@ deserializable!(
         /// The number of active targets that match, before `offset` and `limit` apply.
         pub total: usize,
         pub jobs: Vec<ScrapeJob>,
+        /// The nodes that were asked. It is omitted if no other node was.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub nodes: Vec<NodeAnswer>,
     }
 
     #[serde(rename_all = "camelCase")]
@@ -72,7 +76,7 @@ deserializable!(
         pub up: usize,
         pub down: usize,
         pub unknown: usize,
-        /// The number of discovered targets that another node scrapes.
+        /// The number of discovered targets that a node outside this response scrapes.
         pub elsewhere: usize,
         pub dropped: usize,
     }

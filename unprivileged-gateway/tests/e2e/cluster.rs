@@ -185,13 +185,16 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let (code, text) = send_request(&["owner", &format!("{{instance=\"{instance}\"}}")]);
     assert!(code == Some(0) && text.contains(&members[1].setup.name) && text.contains(&url), "{text}");
 
-    let listed = members[0].setup.run(&["targets"]);
+    let listed = members[0].setup.run(&["targets", "--local"]);
     let text = String::from_utf8_lossy(&listed.stdout);
     let job: Vec<&str> = text.lines().nth(1).unwrap_or_default().split_whitespace().collect();
     assert_eq!(job.get(4), Some(&(TARGETS - members[0].scraped_urls().len()).to_string().as_str()), "{text}");
     for other in &members[1..] {
         assert!(text.contains(&format!("{} ({})", other.setup.name, other.scraped_urls().len())), "{text}");
     }
+    let all: Value = serde_json::from_slice(&members[0].setup.run(&["targets", "--format", "json"]).stdout).unwrap();
+    let urls = all["activeTargets"].as_array().into_iter().flatten().filter_map(|target| target["scrapeUrl"].as_str());
+    assert_eq!((urls.collect::<BTreeSet<_>>().len(), &all["jobs"][0]["elsewhere"]), (TARGETS, &0.into()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

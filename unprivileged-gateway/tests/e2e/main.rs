@@ -37,6 +37,7 @@ mod process;
 mod profiles;
 mod prometheus;
 mod pulled_profiles;
+mod queries;
 mod real_backends;
 mod reload;
 mod remote_write_input;

@@ -27,6 +27,7 @@ pub use logs::{LINES_MAX, LineId, LogFilter, LogQuery};
 pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, RangeQuery, Selector, Sum};
 pub use patterns::PatternFilter;
 pub use profiles::{ExportError, GROUPS_MAX, MergedProfile, NODES_MAX, PROCESSES_MAX, ProfileQuery};
+pub use services::combined::{COUNTS_VERSION, ServiceCounts};
 pub use tail::Tail;
 pub use traces::{SPANS_MAX, TRACES_MAX, TraceOrder, TraceQuery};
 
@@ -307,18 +308,8 @@ impl View {
     /// where blocking is allowed.
     pub fn service(&self, name: &str, route: &str, now_ms: u64) -> Result<ServiceResponse, UnknownService> {
         let page = self.query_services(now_ms, |services, has_metrics| services.page((name, route), has_metrics));
-        let mut page = page.ok_or_else(|| {
-            let services = &self.buffers().services;
-            match services.names().any(|known| known == name) {
-                true => UnknownService::Route,
-                false => UnknownService::Name { nearest: config::nearest(name, services.names()).map(str::to_owned) },
-            }
-        })?;
-        let (spans, chunks) = {
-            let buffers = self.buffers();
-            (services::details::sample(&buffers.traces, &page), buffers.logs.chunks.clone())
-        };
-        services::details::add(&mut page, &spans, &chunks);
+        let mut page = page.ok_or_else(|| self.buffers().services.unknown(name))?;
+        self.examine(&page).add_to(&mut page);
         self.add_processes(std::slice::from_mut(&mut page.summary), now_ms);
         Ok(page)
     }

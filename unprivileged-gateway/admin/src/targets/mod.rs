@@ -4,6 +4,8 @@
 //! With `limit`, a query over ten thousand targets takes milliseconds, because the list is filtered in place and only
 //! the returned rows are serialised.
 
+mod combined;
+
 use crate::api_error::{ApiError, json};
 use crate::query_string::Query;
 use crate::{App, blocking};
@@ -63,21 +65,32 @@ struct TargetsQuery {
     offset: usize,
 }
 
+impl TargetsQuery {
+    fn parse(query: &Query, node: &str) -> Result<TargetsQuery, ApiError> {
+        let one_of = |key: &str, words: &[&str]| match query.text(key) {
+            text if text.is_empty() || words.contains(&text) => Ok(text.to_owned()),
+            _ => Err(ApiError::bad(format!("{key} must be one of {}, or be omitted", words.join(", ")))),
+        };
+        let mut filter = TargetsQuery {
+            state: one_of("state", &["active", "dropped", "any"])?,
+            pool: query.text("scrapePool").to_owned(),
+            health: one_of("health", &["up", "down", "unknown"])?,
+            words: query.text("search").to_lowercase().split_whitespace().map(str::to_owned).collect(),
+            limit: query.number("limit")?.unwrap_or(ROWS_MAX).min(ROWS_MAX),
+            offset: query.number("offset")?.unwrap_or(0),
+        };
+        combined::narrow(&mut filter, query, node)?;
+        Ok(filter)
+    }
+}
+
 pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query());
-    let one_of = |key: &str, words: &[&str]| match query.text(key) {
-        text if text.is_empty() || words.contains(&text) => Ok(text.to_owned()),
-        _ => Err(ApiError::bad(format!("{key} must be one of {}, or be omitted", words.join(", ")))),
-    };
-    let filter = TargetsQuery {
-        state: one_of("state", &["active", "dropped", "any"])?,
-        pool: query.text("scrapePool").to_owned(),
-        health: one_of("health", &["up", "down", "unknown"])?,
-        words: query.text("search").to_lowercase().split_whitespace().map(str::to_owned).collect(),
-        limit: query.number("limit")?.unwrap_or(ROWS_MAX).min(ROWS_MAX),
-        offset: query.number("offset")?.unwrap_or(0),
-    };
-    let (targets, node) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
+    let (targets, node): (_, Arc<str>) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
+    let filter = TargetsQuery::parse(&query, &node)?;
+    if let Some(data) = combined::list(&app, &query, &filter).await? {
+        return blocking(move || json(StatusCode::OK, &TargetsResponse { status: "success".into(), data })).await;
+    }
     blocking(move || {
         json(
             StatusCode::OK,
@@ -177,6 +190,7 @@ fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> Ta
         dropped_target_counts: counts.collect(),
         total,
         jobs: summaries.into_values().collect(),
+        nodes: Vec::new(),
     }
 }
 

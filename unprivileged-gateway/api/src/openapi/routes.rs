@@ -31,6 +31,8 @@ const PROFILE_FILTER: &[Parameter] = &[
     ("pod", "string", "A pod as `NAMESPACE/POD`."),
     ("kind", "string", "`cpu` (the default) or `off_cpu`."),
 ];
+const WIDER_SCOPE: Parameter =
+    ("scope", "string", "`node` (the default), `edges` for this node and its edges, or `cluster`.");
 const SCOPE: Parameter =
     ("scope", "string", "`cluster` (the default), `edges` for this node and its edges, or `node`.");
 const PLACE: &[Parameter] =
@@ -122,8 +124,10 @@ fn gateway(api: &mut Document) {
     api.route("GET /api/v1/usage", "Returns the volume of each sender.")
         .parameters(&[("grouped", "string", "`1` returns one row for all programs that the probe profiles.")])
         .parameters(&[("by", "string", "`service` (the default), `namespace` or `app`.")])
+        .parameters(&[WIDER_SCOPE])
         .json::<UsageResponse>();
     api.route("GET /api/v1/targets", "Lists the scrape jobs and targets.")
+        .parameters(&[WIDER_SCOPE])
         .parameters(&[
             ("state", "string", "`active`, `dropped` or `any` (the default)."),
             ("scrapePool", "string", "The ID of a job."),
@@ -175,6 +179,7 @@ fn cluster(api: &mut Document) {
         .parameters(&[("id", "string", "The node ID as 32 hexadecimal digits.")])
         .body::<NodeReport>()
         .status(204, "The report was recorded.")
+        .status(101, "The request had `Upgrade: bulkhead-query/1`, and its connection now carries queries.")
         .errors(&[(413, "The report is larger than 16 KiB.")]);
 }
 
@@ -202,6 +207,7 @@ fn queries(api: &mut Document) {
         .json::<PatternsResponse>()
         .errors(&[NO_VIEW]);
     api.route("GET /api/v1/services", "Returns the rates, errors and latency of each service.")
+        .parameters(&[WIDER_SCOPE])
         .json::<ServicesResponse>()
         .errors(&[NO_VIEW]);
     api.route("GET /api/v1/service", "Returns the routes, calls, exceptions and statements of one service.")
@@ -209,9 +215,11 @@ fn queries(api: &mut Document) {
             ("name!", "string", "The name of the service."),
             ("route", "string", "The name of a route, to which the requests and what is found in them are limited."),
         ])
+        .parameters(&[WIDER_SCOPE])
         .json::<ServiceResponse>()
         .errors(&[(404, "The service or the route is not in the local view."), NO_VIEW]);
     api.route("GET /api/v1/service_map", "Returns who calls whom, and where errors and delays begin.")
+        .parameters(&[WIDER_SCOPE])
         .json::<ServiceMapResponse>()
         .errors(&[NO_VIEW]);
     api.route("GET /api/v1/traces", "Searches the traces in the local view.")

@@ -152,7 +152,7 @@ enum CliCommand {
     Wal(WalArgs),
     /// Apply relabelling rules to a label set and show each step.
     Relabel(RelabelArgs),
-    /// List the running gateway's scrape targets and their errors.
+    /// List the scrape targets of all nodes and their errors.
     Targets(TargetsArgs),
     /// Show live ingestion rates, delivery rates and backlogs.
     ///
@@ -346,6 +346,20 @@ struct TargetsArgs {
     shown: ShownTargets,
 }
 
+#[derive(Args, Clone, Debug, PartialEq, Eq)]
+pub struct ScopeArgs {
+    /// Show only this gateway, and not the other members, collectors and edges.
+    #[arg(long, env = "BULKHEAD_LOCAL", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
+    pub local: bool,
+}
+
+impl ScopeArgs {
+    /// Returns the value of the API's parameter `scope`.
+    pub fn scope(&self) -> &'static str {
+        if self.local { "node" } else { "cluster" }
+    }
+}
+
 /// The filters and the output format of `gateway targets`.
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
 pub struct ShownTargets {
@@ -361,6 +375,8 @@ pub struct ShownTargets {
     /// Show only targets whose address, labels or error contain all of these words.
     #[arg(long, value_name = "WORDS", env = "BULKHEAD_SEARCH", hide_env_values = true)]
     pub search: Option<String>,
+    #[command(flatten)]
+    pub nodes: ScopeArgs,
     /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub format: Format,

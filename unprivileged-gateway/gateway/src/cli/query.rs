@@ -183,6 +183,8 @@ pub struct ServicesQuery {
     #[arg(long, env = "BULKHEAD_CALLS", hide_env_values = true, value_parser = FalseyValueParser::new())]
     pub calls: bool,
     #[command(flatten)]
+    pub nodes: super::ScopeArgs,
+    #[command(flatten)]
     pub output: FormatArgs,
 }
 

@@ -10,6 +10,7 @@ pub mod diff;
 pub mod leave;
 pub mod locate;
 pub mod log_level;
+mod missing_nodes;
 pub mod parse;
 pub mod preflight;
 pub mod query;

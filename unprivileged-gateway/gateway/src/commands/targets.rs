@@ -1,7 +1,8 @@
-//! `gateway targets`: lists the scrape jobs and targets of the running gateway.
+//! `gateway targets`: lists the scrape jobs and targets of the running gateway and its cluster.
 
 use crate::cli::{Exit, Format, ShownTargets};
-use crate::commands::client::{Client, WithJson, encode};
+use crate::commands::client::{Client, ClientError, WithJson, encode};
+use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::{Alignment, printable, table};
 use api::{ClusterResponse, ScrapeJob, Target, TargetsData, TargetsResponse};
 use config::Config;
@@ -16,23 +17,22 @@ const ERROR_CHARS: usize = 120;
 /// The maximum length of a note about a job.
 const NOTE_CHARS: usize = 1_000;
 
-/// Prints the jobs, then the targets. Exits with 1 if a target is down or a job has a problem. Targets of other cluster
-/// members are only counted, because their state is not known here.
+/// Prints the jobs, then the targets. Exits with 1 if a target is down or a job has a problem. Targets of members that
+/// are not asked or do not answer are only counted.
 pub fn run(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let health = shown.health.as_deref().unwrap_or_default();
     let search = shown.search.as_deref().map(encode).unwrap_or_default();
-    let path = format!("targets?state=active&health={health}&search={search}");
-    let response: TargetsResponse<WithJson<TargetsData>> =
-        match Client::new(config).and_then(|client| client.get(&path, TIMEOUT)) {
-            Ok(response) => response,
-            Err(error) => return error.report(err),
-        };
-    let WithJson { body: data, json } = &response.data;
+    let path = format!("targets?state=active&health={health}&search={search}&scope={}", shown.nodes.scope());
+    let WithJson { body: data, json } = &match Client::new(config).and_then(|client| all_pages(&client, &path)) {
+        Ok(data) => data,
+        Err(error) => return error.report(err),
+    };
     match shown.format {
         Format::Json => writeln!(out, "{json:#}")?,
         Format::Text => {
             text(data, out)?;
-            if count_elsewhere(data) > 0 {
+            print_missing(&data.nodes, out)?;
+            if count_elsewhere(data) > 0 && data.nodes.is_empty() {
                 let cluster = Client::new(config).and_then(|client| client.get("cluster", TIMEOUT)).unwrap_or_default();
                 writeln!(out, "\n{}", other_members(&cluster))?;
             }
@@ -40,6 +40,26 @@ pub fn run(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mut
     }
     let has_problem = data.jobs.iter().any(|job| job.down > 0 || job.problem.is_some());
     Ok(if has_problem { Exit::Failed } else { Exit::Success })
+}
+
+/// A response for several nodes has a limited number of targets.
+fn all_pages(client: &Client, path: &str) -> Result<WithJson<TargetsData>, ClientError> {
+    let first: TargetsResponse<WithJson<TargetsData>> = client.get(path, TIMEOUT)?;
+    if first.data.body.nodes.is_empty() {
+        return Ok(first.data);
+    }
+    let mut all = first.data.body;
+    while all.active_targets.len() < all.total {
+        let page: TargetsResponse = client.get(&format!("{path}&offset={}", all.active_targets.len()), TIMEOUT)?;
+        if page.data.nodes.iter().any(|node| node.error.is_some()) {
+            all.nodes = page.data.nodes;
+        }
+        if page.data.active_targets.is_empty() {
+            break;
+        }
+        all.active_targets.extend(page.data.active_targets);
+    }
+    Ok(WithJson::new(all))
 }
 
 /// Counts the targets that this gateway has discovered but does not scrape.
@@ -57,7 +77,7 @@ fn other_members(cluster: &ClusterResponse) -> String {
             "ELSEWHERE counts targets that this gateway does not scrape now; see `gateway cluster peers`".to_owned()
         }
         false => format!(
-            "ELSEWHERE counts the targets of other members: {}; run `gateway targets` there to see their state",
+            "ELSEWHERE counts the targets of other members: {}; omit --local to see their state",
             owners.join(", ")
         ),
     }
@@ -87,8 +107,13 @@ fn text(data: &TargetsData, out: &mut dyn Write) -> io::Result<()> {
         }
     }
     writeln!(out)?;
-    let targets: Vec<_> = data.active_targets.iter().map(target_row).collect();
-    table(&[("STATE", left), ("TARGET", left), ("JOB", left), ("LAST SCRAPE", left)], &targets, out)
+    let mut targets: Vec<_> = data.active_targets.iter().map(target_row).collect();
+    let mut headers = vec![("STATE", left), ("TARGET", left), ("JOB", left), ("LAST SCRAPE", left)];
+    if !data.nodes.is_empty() {
+        headers.insert(3, ("NODE", left));
+        targets.iter_mut().zip(&data.active_targets).for_each(|(row, it)| row.insert(3, printable(&it.owner, 128)));
+    }
+    table(&headers, &targets, out)
 }
 
 fn target_row(target: &Target) -> Vec<String> {

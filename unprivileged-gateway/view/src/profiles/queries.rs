@@ -4,6 +4,7 @@ use super::{MergedProfile, ProfileQuery, Window, cores, processes, timeline};
 use crate::View;
 use api::{CoveredRange, Instance, ProcessesResponse, ServiceSummary};
 use model::envelope::{FrameKind, IntakeMetadata};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The time over which the cores of a service are averaged.
@@ -48,6 +49,19 @@ impl View {
             let (service, instances) = (row.name.clone(), row.instances.iter().cloned().collect());
             row.cores = cores(&windows, &ProfileQuery { service, instances, ..ProfileQuery::default() });
         }
+    }
+
+    /// Returns the cores that each pod has recently used, by namespace and name.
+    pub(crate) fn cores_of_pods(&self, now_ms: u64) -> BTreeMap<(String, String), f64> {
+        let recent = ProfileQuery { from_ms: Some(now_ms.saturating_sub(RECENT_MS)), ..ProfileQuery::default() };
+        let (windows, _) = self.windows(&recent);
+        let labels = windows.iter().map(|window| &window.labels).filter(|labels| !labels.pod.is_empty());
+        let pods: BTreeSet<_> = labels.map(|labels| (labels.namespace.to_string(), labels.pod.to_string())).collect();
+        let of_pod = |(namespace, name): (String, String)| {
+            let query = ProfileQuery { pod: format!("{namespace}/{name}"), ..ProfileQuery::default() };
+            Some(((namespace, name), cores(&windows, &query)?))
+        };
+        pods.into_iter().filter_map(of_pod).collect()
     }
 
     /// Returns the CPU time by process.

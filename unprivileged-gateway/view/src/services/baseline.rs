@@ -4,7 +4,9 @@
 //! next one, however long it lasts. Limitation: a lasting change stays marked until the gateway restarts.
 
 use super::RECORDS_MIN;
-use super::counts::Counts;
+use super::counts::{Counts, is_negligible};
+use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 /// The number of normal periods that make the baseline. A period is a minute, or several with few requests.
@@ -28,7 +30,7 @@ const BURST_ABOVE: u64 = 10;
 /// Fewer minutes say little about the usual failures, since the first may be only seconds long.
 const PROVEN_MINUTES: usize = 3;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct LatencyBaseline {
     p95s_ms: VecDeque<f64>,
     means_ms: VecDeque<f64>,
@@ -57,6 +59,32 @@ impl LatencyBaseline {
         }
     }
 
+    /// Adds another node's baseline, given the recent records of both.
+    ///
+    /// The p95 of all records is at most the higher of the two, so that one is usual. A node that has noticed a
+    /// slowdown takes precedence, because one that has started during it holds it to be usual.
+    pub(super) fn merge(&mut self, records: u64, mut other: LatencyBaseline, other_records: u64) {
+        other.p95s_ms.truncate(PERIODS);
+        other.means_ms.truncate(PERIODS);
+        let rank = |it: &LatencyBaseline, records, others| {
+            (!it.p95s_ms.is_empty(), !is_negligible(records, others), it.slower_since.is_some())
+        };
+        match rank(self, records, other_records).cmp(&rank(&other, other_records, records)) {
+            Ordering::Greater => {}
+            Ordering::Less => *self = other,
+            Ordering::Equal => {
+                if let Some((own, theirs)) = self.usual_mean_ms().zip(other.usual_mean_ms()) {
+                    let share = other_records as f64 / (records as f64 + other_records as f64).max(1.0);
+                    self.means_ms = [own + share * (theirs - own)].into();
+                }
+                self.slower_since = self.slower_since.min(other.slower_since);
+                if other.usual_p95_ms() > self.usual_p95_ms() {
+                    self.p95s_ms = other.p95s_ms;
+                }
+            }
+        }
+    }
+
     pub(super) fn usual_p95_ms(&self) -> Option<f64> {
         median(&self.p95s_ms)
     }
@@ -76,7 +104,7 @@ impl LatencyBaseline {
     }
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct FailureBaseline {
     /// The failures and the records of each normal minute.
     minutes: VecDeque<(u64, u64)>,
@@ -98,6 +126,19 @@ impl FailureBaseline {
             push(&mut self.minutes, (counts.failures, counts.records));
         }
         self.more_since_ms = self.more_since_ms.or(counts.first_failure_ms).filter(|_| is_more);
+    }
+
+    /// Adds another node's baseline, from the latest minute backwards.
+    pub(super) fn merge(&mut self, other: &FailureBaseline) {
+        for (ago, (failures, records)) in other.minutes.iter().rev().take(PERIODS).enumerate() {
+            if ago == self.minutes.len() {
+                self.minutes.push_front((0, 0));
+            }
+            let at = self.minutes.len() - 1 - ago;
+            let sum = &mut self.minutes[at];
+            *sum = (sum.0.saturating_add(*failures), sum.1.saturating_add(*records));
+        }
+        self.more_since_ms = self.more_since_ms.into_iter().chain(other.more_since_ms).min();
     }
 
     pub(super) fn fails_more(&self, counts: &Counts) -> bool {

@@ -1,8 +1,10 @@
 //! Counts records, their failures and their durations. Percentiles are accurate to 5 %.
 
+use serde::{Deserialize, Serialize};
+
 const BUCKETS_PER_DOUBLING: f64 = 8.0;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Counts {
     pub(super) records: u64,
     pub(super) failures: u64,
@@ -15,6 +17,11 @@ pub(super) struct Counts {
 
 fn bucket_ms(bucket: u8) -> f64 {
     (f64::from(bucket) / BUCKETS_PER_DOUBLING).exp2() / 1e3
+}
+
+/// Returns whether a node has so few of the records that it cannot change their p95.
+pub(super) fn is_negligible(records: u64, others: u64) -> bool {
+    records.saturating_mul(19) < others
 }
 
 impl Counts {
@@ -44,8 +51,8 @@ impl Counts {
 
     pub(super) fn merge(mut self, other: &Counts) -> Counts {
         other.buckets.iter().for_each(|(bucket, count)| self.add_to_bucket(*bucket, *count));
-        self.records += other.records;
-        self.failures += other.failures;
+        self.records = self.records.saturating_add(other.records);
+        self.failures = self.failures.saturating_add(other.failures);
         self.total_ms += other.total_ms;
         self.first_failure_ms = self.first_failure_ms.into_iter().chain(other.first_failure_ms).min();
         self

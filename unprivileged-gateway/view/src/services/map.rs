@@ -95,6 +95,6 @@ impl Snapshot<'_> {
             p95_ms: calls.iter().fold(Counts::default(), |sum, call| sum.merge(&call.counts)).p95_ms(),
         }));
         let (calls, is_cut) = (self.calls(|_, _| true), self.is_cut || self.are_calls_cut);
-        ServiceMapResponse { nodes, calls, causes: self.causes(), is_cut }
+        ServiceMapResponse { nodes, calls, causes: self.causes(), is_cut, asked_nodes: Vec::new() }
     }
 }

@@ -6,14 +6,17 @@
 
 mod baseline;
 mod causes;
+pub(super) mod combined;
 mod counts;
 pub(super) mod details;
 mod map;
 mod service;
 mod track;
 
+use crate::UnknownService;
 use api::{Cause, Instance, NodeKind, NodeName, ServiceResponse, ServiceSummary, ServicesResponse, Symptom};
 use model::spans::{Call, Connection, Facts};
+use serde::{Deserialize, Serialize};
 use service::{Readings, Service};
 use std::collections::BTreeMap;
 use track::Track;
@@ -73,7 +76,7 @@ enum Direction {
     Consumed,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Services {
     by_name: BTreeMap<String, Service>,
     /// The number of routes and calls. It may be too high until the next [`Services::expire`].
@@ -235,8 +238,13 @@ impl Services {
             .flat_map(|(name, service)| service.instances.keys().map(move |instance| (instance, &**name)))
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> + Clone {
-        self.by_name.keys().map(String::as_str)
+    /// Explains why a service, or one of its routes, has no page.
+    pub(super) fn unknown(&self, name: &str) -> UnknownService {
+        if self.by_name.contains_key(name) {
+            return UnknownService::Route;
+        }
+        let nearest = config::nearest(name, self.by_name.keys().map(String::as_str));
+        UnknownService::Name { nearest: nearest.map(str::to_owned) }
     }
 
     /// Returns the state of all services now.
@@ -249,6 +257,10 @@ impl Services {
             are_calls_cut: self.calls_cut_in.is_some(),
         }
     }
+}
+
+fn curves_from_ms(now_ms: u64) -> u64 {
+    (now_ms / MINUTE_MS + 1).saturating_sub(MINUTES) * MINUTE_MS
 }
 
 fn is_error_level(level: &str) -> bool {
@@ -280,7 +292,7 @@ impl Snapshot<'_> {
             let is_origin = causes.iter().any(|cause| cause.service == row.name);
             (row.change, !is_origin, row.errors_since_ms.is_none(), row.p95_ms.is_none())
         });
-        ServicesResponse { services, causes, is_cut: self.is_cut }
+        ServicesResponse { services, causes, is_cut: self.is_cut, nodes: Vec::new() }
     }
 
     /// Returns the figures of a service, to which [`details`] adds the rest. `route` may be empty.
@@ -298,7 +310,7 @@ impl Snapshot<'_> {
         Some(ServiceResponse {
             summary: service.summary(self.oldest_ms, has_metrics),
             requests: service.route(route)?,
-            curves_from_ms: (service.clock.now_ms / MINUTE_MS + 1).saturating_sub(MINUTES) * MINUTE_MS,
+            curves_from_ms: curves_from_ms(service.clock.now_ms),
             routes,
             calls: self.calls(|from, to| *from == node || *to == node),
             causes,

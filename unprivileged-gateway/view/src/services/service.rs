@@ -6,12 +6,13 @@ use super::track::{Clock, Reading, Track};
 use super::{MINUTE_MS, MINUTES, OTHER_ROUTE, RECORDS_MIN};
 use crate::span::{REQUEST_FIELD, term};
 use api::{Instance, NodeKind, NodeName, Route, ServiceChange, ServiceSummary, Symptom};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A service that was active for a shorter time is a job that has finished.
 const ACTIVE_MS_MIN: u64 = 2 * MINUTE_MS;
 
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Service {
     pub(super) first_ms: u64,
     pub(super) requests: Track,
@@ -25,9 +26,29 @@ pub(super) struct Service {
     /// may be quiet for any time.
     pub(super) sent: (u64, u64),
     /// Each instance with the last minute in which it sent records.
+    #[serde(with = "only_pods")]
     pub(super) instances: BTreeMap<Instance, u64>,
     /// The latest minute of any record.
     pub(super) latest_minute: u64,
+}
+
+/// A process ID means nothing on another machine.
+mod only_pods {
+    use super::{BTreeMap, Deserialize, Instance, Serialize};
+    use serde::{Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(instances: &BTreeMap<Instance, u64>, to: S) -> Result<S::Ok, S::Error> {
+        let pods = instances.iter().filter_map(|(instance, minute)| match instance {
+            Instance::Pod { namespace, pod } => Some((namespace, pod, minute)),
+            Instance::Process { .. } => None,
+        });
+        pods.collect::<Vec<_>>().serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<Instance, u64>, D::Error> {
+        let pods = Vec::<(String, String, u64)>::deserialize(from)?.into_iter();
+        Ok(pods.map(|(namespace, pod, minute)| (Instance::Pod { namespace, pod }, minute)).collect())
+    }
 }
 
 /// The state of a service's requests, routes and calls now.

@@ -4,9 +4,10 @@
 //! remains of its durations. A record that arrives for a settled minute changes only the curves of the rates.
 
 use super::baseline::{FailureBaseline, LatencyBaseline};
-use super::counts::Counts;
+use super::counts::{Counts, is_negligible};
 use super::{MINUTE_MS, MINUTES};
 use api::{Curves, Figures, ServiceChange};
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// SDKs send a batch every 5 s, so rates over shorter times would be inflated.
@@ -39,13 +40,31 @@ fn curve<T: Default>(now_ms: u64, value: impl Fn(u64) -> T) -> Vec<T> {
     (0..MINUTES).rev().map(|ago| (now_ms / MINUTE_MS).checked_sub(ago).map(&value).unwrap_or_default()).collect()
 }
 
+#[derive(Clone, Serialize, Deserialize)]
 struct Minute {
     number: u64,
     counts: Counts,
     settled_p95_ms: Option<f64>,
 }
 
-#[derive(Default)]
+impl Minute {
+    fn p95_ms(&self) -> Option<f64> {
+        self.settled_p95_ms.or_else(|| self.counts.p95_ms())
+    }
+
+    /// Without both histograms, the p95 is the higher one, unless that node has too few records to affect it.
+    fn merge(&mut self, other: &Minute) {
+        if self.settled_p95_ms.or(other.settled_p95_ms).is_some() {
+            let p95_ms = |of: &Minute, beside: &Minute| {
+                of.p95_ms().filter(|_| !is_negligible(of.counts.records, beside.counts.records))
+            };
+            self.settled_p95_ms = p95_ms(self, other).into_iter().chain(p95_ms(other, self)).reduce(f64::max);
+        }
+        self.counts = std::mem::take(&mut self.counts).merge(&other.counts);
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Track {
     minutes: VecDeque<Minute>,
     /// The minutes before this one are settled.
@@ -69,10 +88,7 @@ pub(super) struct Reading {
 impl Track {
     /// Adds a request or call with its duration, or a log line without one, to the minute `number`.
     pub(super) fn add(&mut self, number: u64, at_ms: u64, duration_ns: Option<u64>, has_failed: bool) {
-        let at = self.minutes.binary_search_by_key(&number, |minute| minute.number).unwrap_or_else(|at| {
-            self.minutes.insert(at, Minute { number, counts: Counts::default(), settled_p95_ms: None });
-            at
-        });
+        let at = self.position(number);
         match duration_ns.filter(|_| number >= self.open_from) {
             Some(ns) => self.minutes[at].counts.add_timed(at_ms, ns, has_failed),
             None => self.minutes[at].counts.add(at_ms, has_failed),
@@ -84,6 +100,42 @@ impl Track {
                 _ => (at_ms, at_ms),
             });
         }
+    }
+
+    /// Returns the index of a minute, which is added if it is missing.
+    fn position(&mut self, number: u64) -> usize {
+        self.minutes.binary_search_by_key(&number, |minute| minute.number).unwrap_or_else(|at| {
+            self.minutes.insert(at, Minute { number, counts: Counts::default(), settled_p95_ms: None });
+            at
+        })
+    }
+
+    /// Adds another node's track. A minute that either node has settled is settled.
+    pub(super) fn merge(&mut self, other: Track) {
+        let open_records = |track: &Track| {
+            let open = track.minutes.iter().filter(|minute| minute.number >= track.open_from);
+            open.fold(0, |sum: u64, minute| sum.saturating_add(minute.counts.records))
+        };
+        let (records, other_records) = (open_records(self), open_records(&other));
+        for minute in other.minutes.iter().rev().take(MINUTES as usize + 1) {
+            let at = self.position(minute.number);
+            self.minutes[at].merge(minute);
+        }
+        self.open_from = self.open_from.max(other.open_from);
+        self.latency.merge(records, other.latency, other_records);
+        self.failures.merge(&other.failures);
+        self.failures_ms = match (self.failures_ms, other.failures_ms) {
+            (Some(a), Some(b)) if a.0.max(b.0) <= a.1.min(b.1).saturating_add(MINUTE_MS) => {
+                Some((a.0.min(b.0), a.1.max(b.1)))
+            }
+            (a, b) => a.max(b),
+        };
+    }
+
+    /// Removes the settled minutes, except the last one, which keeps the track from expiring.
+    pub(super) fn forget_curves(&mut self) {
+        let settled = self.minutes.partition_point(|minute| minute.number < self.open_from);
+        self.minutes.drain(..settled.saturating_sub(1));
     }
 
     /// Returns the first minute that has records and is not settled.
@@ -169,8 +221,7 @@ impl Track {
     }
 
     pub(super) fn p95_trend(&self, now_ms: u64) -> Vec<Option<f64>> {
-        let p95_ms = |minute: &Minute| minute.settled_p95_ms.or_else(|| minute.counts.p95_ms());
-        curve(now_ms, |number| self.minute(number).and_then(p95_ms))
+        curve(now_ms, |number| self.minute(number).and_then(Minute::p95_ms))
     }
 
     /// Until the current minute is long enough, its rates are those of `figures`.

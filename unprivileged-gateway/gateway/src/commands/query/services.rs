@@ -4,6 +4,7 @@ use super::{Failure, TIMEOUT, duration, parameter, services_page, time};
 use crate::cli::Format;
 use crate::cli::query::ServicesQuery;
 use crate::commands::client::{Client, WithJson};
+use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, print, printable, size, table};
 use api::{
@@ -21,14 +22,14 @@ pub(super) fn milliseconds(value: impl Into<Option<f64>>) -> String {
 }
 
 pub(super) fn show(client: &Client, query: &ServicesQuery, out: &mut dyn Write) -> Result<(), Failure> {
-    let format = query.output.format;
+    let (format, scope) = (query.output.format, query.nodes.scope());
     if query.name.is_some() {
-        let path = format!("service?name={}&route={}", parameter(&query.name), parameter(&query.route));
+        let path = format!("service?name={}&route={}&scope={scope}", parameter(&query.name), parameter(&query.route));
         print(&client.get(&path, TIMEOUT)?, format, services_page::print, out)?;
     } else if query.calls {
-        print(&client.get("service_map", TIMEOUT)?, format, print_map, out)?;
+        print(&client.get(&format!("service_map?scope={scope}"), TIMEOUT)?, format, print_map, out)?;
     } else {
-        print(&client.get("services", TIMEOUT)?, format, print_list, out)?;
+        print(&client.get(&format!("services?scope={scope}"), TIMEOUT)?, format, print_list, out)?;
     }
     Ok(())
 }
@@ -91,7 +92,7 @@ fn print_map(response: &ServiceMapResponse, out: &mut dyn Write) -> io::Result<(
     if response.is_cut {
         writeln!(out, "\nsome services or calls are omitted, because there are too many")?;
     }
-    Ok(())
+    print_missing(&response.asked_nodes, out)
 }
 
 fn print_list(response: &ServicesResponse, out: &mut dyn Write) -> io::Result<()> {
@@ -126,11 +127,11 @@ fn print_list(response: &ServicesResponse, out: &mut dyn Write) -> io::Result<()
     if response.is_cut {
         writeln!(out, "\nsome services are omitted; `gateway top --by service` lists more")?;
     }
-    Ok(())
+    print_missing(&response.nodes, out)
 }
 
 pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Write) -> Result<(), Failure> {
-    let path = format!("usage?by={by}&grouped={}", u8::from(format == Format::Text));
+    let path = format!("usage?scope=cluster&by={by}&grouped={}", u8::from(format == Format::Text));
     let WithJson::<UsageResponse> { body: response, json } = client.get(&path, TIMEOUT)?;
     if format == Format::Json {
         return Ok(writeln!(out, "{json:#}")?);
@@ -160,5 +161,5 @@ pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Wri
         let (name, programs) = (printable(&group.name, 64), counted(group.parts.len() as u64, "program"));
         writeln!(out, "\n{name} stands for {programs} that the probe profiles; --format json lists them")?;
     }
-    Ok(())
+    Ok(print_missing(&response.nodes, out)?)
 }

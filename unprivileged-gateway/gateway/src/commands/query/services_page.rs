@@ -2,6 +2,7 @@
 
 use super::services::{cells, decimal, milliseconds, notes, print_calls, print_causes};
 use super::time;
+use crate::commands::missing_nodes::print_missing;
 use crate::commands::text::Alignment::{self, Left, Right};
 use crate::commands::text::{counted, printable, table};
 use api::{Comparison, Difference, ExceptionGroup, Route, ServiceChange, ServiceResponse, Statement};
@@ -46,7 +47,8 @@ pub(super) fn print(page: &ServiceResponse, out: &mut dyn Write) -> io::Result<(
     match page.spans_since_ms {
         Some(since) => writeln!(out, "\nexceptions, statements and differences cover the spans since {}", time(since)),
         None => writeln!(out, "\nthe local view has no spans of this service"),
-    }
+    }?;
+    print_missing(&page.nodes, out)
 }
 
 fn print_heading(page: &ServiceResponse, out: &mut dyn Write) -> io::Result<()> {

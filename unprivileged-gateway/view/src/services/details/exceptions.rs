@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
-const SHOWN_MAX: usize = 50;
+pub(super) const SHOWN_MAX: usize = 50;
 const TYPES_MAX: usize = 1000;
 const MESSAGE_BYTES_MAX: usize = 300;
 
@@ -104,7 +104,35 @@ pub(super) fn group<'a>(
         ..group.row
     };
     let mut rows: Vec<ExceptionGroup> = groups.into_iter().map(row).collect();
-    rows.sort_by(|a, b| b.traces.max(b.lines).cmp(&a.traces.max(a.lines)).then_with(|| a.name.cmp(&b.name)));
-    rows.truncate(SHOWN_MAX);
+    sort(&mut rows);
     rows
+}
+
+fn sort(rows: &mut [ExceptionGroup]) {
+    rows.sort_by(|a, b| b.traces.max(b.lines).cmp(&a.traces.max(a.lines)).then_with(|| a.name.cmp(&b.name)));
+}
+
+/// Adds the groups of another node.
+pub(super) fn merge(rows: &mut Vec<ExceptionGroup>, others: Vec<ExceptionGroup>) {
+    for mut other in others.into_iter().take(TYPES_MAX) {
+        let Some(row) = rows.iter_mut().find(|row| row.name == other.name) else {
+            rows.push(other);
+            continue;
+        };
+        if other.last_ms > row.last_ms {
+            std::mem::swap(row, &mut other);
+        }
+        if other.lines > row.lines {
+            row.lines_search = other.lines_search;
+        }
+        // One node may have the spans of the exceptions, and another one their log lines.
+        let are_the_same = (row.traces, other.lines) == (0, 0) || (row.lines, other.traces) == (0, 0);
+        for (count, more) in row.trend.iter_mut().zip(other.trend) {
+            *count = if are_the_same { more.max(*count) } else { count.saturating_add(more) };
+        }
+        (row.traces, row.lines) = (row.traces.saturating_add(other.traces), row.lines.saturating_add(other.lines));
+        row.example = row.example.take().or(other.example);
+    }
+    sort(rows);
+    rows.truncate(TYPES_MAX);
 }

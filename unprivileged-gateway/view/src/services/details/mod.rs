@@ -11,7 +11,8 @@ use crate::log_line::Chunk;
 use crate::span::{HeldSpan, term};
 use crate::traces::Traces;
 use crate::value::hex;
-use api::{ServiceResponse, SpanReference};
+use api::{Comparison, ExceptionGroup, ServiceResponse, SpanReference};
+use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
@@ -64,19 +65,62 @@ pub(crate) fn sample(traces: &Traces, page: &ServiceResponse) -> Vec<Sampled> {
     sampled
 }
 
-/// Adds the exceptions, statements and comparisons to a page. `spans` are the result of [`sample`].
-pub(crate) fn add(page: &mut ServiceResponse, spans: &[Sampled], chunks: &VecDeque<Arc<Chunk>>) {
-    let scope = Scope { service: term("service", &page.summary.name), from_ms: page.curves_from_ms };
-    // A log line belongs to a route only through its trace.
-    let traces: Option<HashSet<[u8; 16]>> =
-        (!page.requests.name.is_empty()).then(|| spans.iter().map(|sampled| sampled.span.trace_id).collect());
-    let chunks = chunks.iter().rev().filter(|chunk| chunk.group.service == page.summary.name);
-    let lines = chunks.flat_map(|chunk| chunk.lines.iter().rev().map(|line| (chunk.received_at / 1_000_000, line)));
-    let lines = lines.filter(|(_, line)| traces.as_ref().is_none_or(|traces| traces.contains(&line.trace_id)));
-    page.exceptions = exceptions::group(&scope, spans, lines);
-    page.statements = statements::slowest(&scope, spans);
-    page.spans_since_ms = spans.last().map(|sampled| sampled.at_ms);
-    (page.failed, page.slow, page.slow_above_ms) = differences::compare(&page.requests, spans);
+/// What the records of one or several nodes show about a service.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Details {
+    spans_since_ms: Option<u64>,
+    exceptions: Vec<ExceptionGroup>,
+    statements: Vec<statements::Measured>,
+    failed: Comparison,
+    slow: Comparison,
+    slow_above_ms: Option<f64>,
+}
+
+impl Details {
+    /// `spans` are the result of [`sample`].
+    pub(crate) fn find(page: &ServiceResponse, spans: &[Sampled], chunks: &VecDeque<Arc<Chunk>>) -> Details {
+        let scope = Scope { service: term("service", &page.summary.name), from_ms: page.curves_from_ms };
+        // A log line belongs to a route only through its trace.
+        let traces: Option<HashSet<[u8; 16]>> =
+            (!page.requests.name.is_empty()).then(|| spans.iter().map(|sampled| sampled.span.trace_id).collect());
+        let chunks = chunks.iter().rev().filter(|chunk| chunk.group.service == page.summary.name);
+        let lines = chunks.flat_map(|chunk| chunk.lines.iter().rev().map(|line| (chunk.received_at / 1_000_000, line)));
+        let lines = lines.filter(|(_, line)| traces.as_ref().is_none_or(|traces| traces.contains(&line.trace_id)));
+        let (failed, slow, slow_above_ms) = differences::compare(&page.requests, spans);
+        Details {
+            spans_since_ms: spans.last().map(|sampled| sampled.at_ms),
+            exceptions: exceptions::group(&scope, spans, lines),
+            statements: statements::measure(&scope, spans),
+            failed,
+            slow,
+            slow_above_ms,
+        }
+    }
+
+    /// Adds another node's details. A comparison needs the requests themselves, so the one that has examined more of
+    /// the failed or the slow ones is kept.
+    pub(crate) fn merge(&mut self, other: Details, with_exceptions: bool) {
+        self.spans_since_ms = self.spans_since_ms.into_iter().chain(other.spans_since_ms).min();
+        if with_exceptions {
+            exceptions::merge(&mut self.exceptions, other.exceptions);
+        }
+        statements::merge(&mut self.statements, other.statements);
+        let size = |comparison: &Comparison| (comparison.requests, comparison.others);
+        if size(&other.failed) > size(&self.failed) {
+            self.failed = other.failed;
+        }
+        if size(&other.slow) > size(&self.slow) {
+            (self.slow, self.slow_above_ms) = (other.slow, other.slow_above_ms);
+        }
+    }
+
+    pub(crate) fn add_to(mut self, page: &mut ServiceResponse) {
+        self.exceptions.truncate(exceptions::SHOWN_MAX);
+        (page.exceptions, page.statements) = (self.exceptions, statements::slowest(self.statements));
+        (page.failed, page.slow, page.slow_above_ms) = (self.failed, self.slow, self.slow_above_ms);
+        page.spans_since_ms = self.spans_since_ms;
+    }
 }
 
 /// What the rows of one page share.

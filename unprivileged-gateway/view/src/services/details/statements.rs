@@ -7,12 +7,15 @@ use crate::span::{HeldSpan, STATEMENT_FIELD};
 use crate::value::head;
 use api::Statement;
 use regex::{Captures, Regex};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;
 
 const SHOWN_MAX: usize = 20;
+/// More statements are kept than are shown, because one that is fast on this node may be among the slowest of all.
+const MEASURED_MAX: usize = 200;
 /// Statements that are equal up to this length are one group.
 const TEXT_BYTES_MAX: usize = 2000;
 
@@ -60,7 +63,28 @@ pub(crate) fn id_of(span: &HeldSpan) -> Option<String> {
     statement(span).map(|text| id(&normalise(&text)))
 }
 
-fn row(scope: &Scope, text: &str, calls: &[&Sampled]) -> Option<Statement> {
+/// A statement with the durations of all its calls, and of those in each minute of the curve.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Measured {
+    row: Statement,
+    all: Counts,
+    minutes: Vec<Counts>,
+}
+
+impl Measured {
+    /// Derives the figures of the row from the counts.
+    fn update(&mut self) {
+        let Measured { row, all, minutes } = self;
+        let recent = minutes.iter().rev().filter(|counts| counts.records > 0).take(2);
+        (row.calls, row.errors, row.total_ms) = (all.records, all.failures, all.total_ms);
+        // The centre of a bucket may lie above the longest duration in it.
+        let p95_ms = recent.fold(Counts::default(), Counts::merge).p95_ms().or(all.p95_ms());
+        row.p95_ms = p95_ms.unwrap_or_default().min(row.max_ms);
+        row.p95_trend = minutes.iter().map(Counts::p95_ms).collect();
+    }
+}
+
+fn row(scope: &Scope, text: &str, calls: &[&Sampled]) -> Option<Measured> {
     let slowest = calls.iter().max_by(|a, b| a.duration_ms().total_cmp(&b.duration_ms()))?;
     let mut minutes = vec![Counts::default(); MINUTES as usize];
     let mut all = Counts::default();
@@ -71,23 +95,17 @@ fn row(scope: &Scope, text: &str, calls: &[&Sampled]) -> Option<Statement> {
         add(&mut all);
         scope.column(call.at_ms).into_iter().for_each(|column| add(&mut minutes[column]));
     }
-    let recent =
-        minutes.iter().rev().filter(|counts| counts.records > 0).take(2).fold(Counts::default(), Counts::merge);
-    Some(Statement {
+    let row = Statement {
         text: text.to_owned(),
         search: format!("{} {STATEMENT_FIELD}={}", scope.service, id(text)),
-        calls: all.records,
-        errors: all.failures,
-        total_ms: all.total_ms,
-        // The centre of a bucket may lie above the longest duration in it.
-        p95_ms: recent.p95_ms().or(all.p95_ms())?.min(slowest.duration_ms()),
-        p95_trend: minutes.iter().map(Counts::p95_ms).collect(),
         max_ms: slowest.duration_ms(),
         slowest: slowest.reference(),
-    })
+        ..Statement::default()
+    };
+    Some(Measured { row, all, minutes })
 }
 
-pub(super) fn slowest(scope: &Scope, spans: &[Sampled]) -> Vec<Statement> {
+pub(super) fn measure(scope: &Scope, spans: &[Sampled]) -> Vec<Measured> {
     let mut by_text: HashMap<String, Vec<&Sampled>> = HashMap::new();
     for sampled in spans {
         statement(&sampled.span).into_iter().for_each(|text| by_text.entry(text).or_default().push(sampled));
@@ -95,10 +113,36 @@ pub(super) fn slowest(scope: &Scope, spans: &[Sampled]) -> Vec<Statement> {
     // Most statements have placeholders already, so each distinct text is normalised only once.
     let mut groups: HashMap<String, Vec<&Sampled>> = HashMap::new();
     by_text.into_iter().for_each(|(text, calls)| groups.entry(normalise(&text)).or_default().extend(calls));
-    let mut rows: Vec<Statement> = groups.iter().filter_map(|(text, calls)| row(scope, text, calls)).collect();
-    rows.sort_by(|a, b| b.p95_ms.total_cmp(&a.p95_ms).then_with(|| a.text.cmp(&b.text)));
-    rows.truncate(SHOWN_MAX);
+    let mut rows: Vec<Measured> = groups.iter().filter_map(|(text, calls)| row(scope, text, calls)).collect();
+    rank(&mut rows);
     rows
+}
+
+fn rank(rows: &mut Vec<Measured>) {
+    rows.iter_mut().for_each(Measured::update);
+    rows.sort_by(|a, b| b.row.p95_ms.total_cmp(&a.row.p95_ms).then_with(|| a.row.text.cmp(&b.row.text)));
+    rows.truncate(MEASURED_MAX);
+}
+
+/// Adds the statements of another node.
+pub(super) fn merge(rows: &mut Vec<Measured>, others: Vec<Measured>) {
+    for other in others.into_iter().take(MEASURED_MAX) {
+        let Some(known) = rows.iter_mut().find(|known| known.row.text == other.row.text) else {
+            rows.push(other);
+            continue;
+        };
+        for (counts, more) in known.minutes.iter_mut().zip(&other.minutes).chain([(&mut known.all, &other.all)]) {
+            *counts = std::mem::take(counts).merge(more);
+        }
+        if other.row.max_ms > known.row.max_ms {
+            known.row = other.row;
+        }
+    }
+    rank(rows);
+}
+
+pub(super) fn slowest(rows: Vec<Measured>) -> Vec<Statement> {
+    rows.into_iter().take(SHOWN_MAX).map(|measured| measured.row).collect()
 }
 
 #[test]

@@ -1,4 +1,5 @@
 mod causes;
+mod combined;
 
 use super::*;
 use api::ServiceChange;

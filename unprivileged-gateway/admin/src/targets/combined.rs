@@ -1,0 +1,152 @@
+//! Lists the targets of several nodes, in the order of the nodes' names.
+//!
+//! All nodes are first asked for their totals, and then each for its part of the page, so that a late page is no larger
+//! than the first. A target that moves between the two requests can be missing or repeated until the next refresh.
+
+use super::{TargetsQuery, list_targets};
+use crate::api_error::ApiError;
+use crate::nodes::{Gathering, Scope, from_json};
+use crate::query_string::Query;
+use crate::{App, blocking};
+use api::{ScrapeJob, TargetsData, TargetsResponse};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const PATH: &str = "/api/v1/targets";
+/// The default and maximum of `limit`. A thousand targets of Kubernetes take a few megabytes.
+const ROWS_MAX: usize = 1000;
+
+/// Applies the parameters of the second request. The page begins at the node `first` with its `offset`, and ends at the
+/// node `last` after `last_limit` of its targets.
+pub(super) fn narrow(filter: &mut TargetsQuery, query: &Query, node: &str) -> Result<(), ApiError> {
+    let (first, last) = (query.text("first"), query.text("last"));
+    if first.is_empty() {
+        return Ok(());
+    }
+    if node != first {
+        filter.offset = 0;
+    }
+    if node == last {
+        filter.limit = filter.limit.min(query.number("last_limit")?.unwrap_or(0));
+    } else if node < first || node > last {
+        filter.limit = 0;
+    }
+    Ok(())
+}
+
+/// Returns the parameters that [`narrow`] reads, for the number of matching targets of each node.
+fn page_query(query: Query, totals: &BTreeMap<String, usize>, offset: usize, limit: usize) -> Query {
+    let (mut query, mut start, end) = (query.with("limit", &limit.to_string()), 0, offset.saturating_add(limit));
+    for (node, total) in totals {
+        let (from, to) = (offset.max(start), end.min(start.saturating_add(*total)));
+        if from < to {
+            if from == offset {
+                query = query.with("first", node).with("offset", &(offset - start).to_string());
+            }
+            query = query.with("last", node).with("last_limit", &(to - from).to_string());
+        }
+        start = start.saturating_add(*total);
+    }
+    query
+}
+
+async fn own(app: &App, query: &Query) -> Result<TargetsData, ApiError> {
+    let (targets, node): (_, Arc<str>) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
+    let filter = TargetsQuery::parse(query, &node)?;
+    // Serialising masks the labels.
+    let masked = blocking(move || serde_json::to_vec(&list_targets(&targets, &filter, &node))).await?;
+    from_json(&masked.unwrap_or_default()).map_err(ApiError::busy)
+}
+
+fn parse(body: &[u8]) -> Result<TargetsData, String> {
+    from_json(body).map(|response: TargetsResponse| response.data)
+}
+
+/// Returns `None` if the request covers no other node.
+pub(super) async fn list(app: &App, query: &Query, filter: &TargetsQuery) -> Result<Option<TargetsData>, ApiError> {
+    let scope = Scope::of(query, Scope::Node)?;
+    let query = query.clone().with("first", "").with("limit", "0");
+    let Some(mut others) = Gathering::begin(app, scope, None, PATH, &query).await else { return Ok(None) };
+    let mut sum = own(app, &query).await?;
+    let mut totals = BTreeMap::from([(app.parts.node.name.clone(), sum.total)]);
+    while let Some((other, _)) = others.next(parse).await {
+        *totals.entry(others.latest().to_owned()).or_default() += other.total;
+        add_totals(&mut sum, other);
+    }
+    sum.nodes = others.nodes();
+
+    let limit = filter.limit.min(ROWS_MAX);
+    let query = page_query(query, &totals, filter.offset, limit);
+    let has_dropped = filter.state != "active" && !sum.dropped_target_counts.is_empty();
+    if query.text("first").is_empty() && !has_dropped {
+        return Ok(Some(sum));
+    }
+    let mut seen = BTreeSet::new();
+    let mut add_rows = |sum: &mut TargetsData, page: TargetsData| {
+        sum.active_targets.extend(page.active_targets);
+        sum.active_targets.sort_by(|a, b| a.owner.cmp(&b.owner));
+        sum.active_targets.truncate(limit);
+        // Members that share a job all drop the same targets.
+        let dropped = page.dropped_targets.into_iter();
+        let new = dropped.filter(|it| seen.insert((it.scrape_pool.clone(), it.discovered_labels.clone())));
+        let space = limit - sum.dropped_targets.len();
+        sum.dropped_targets.extend(new.take(space));
+    };
+    add_rows(&mut sum, own(app, &query).await?);
+    if let Some(mut others) = Gathering::begin(app, scope, None, PATH, &query).await {
+        while let Some((page, _)) = others.next(parse).await {
+            add_rows(&mut sum, page);
+        }
+        for failed in others.nodes().into_iter().filter(|node| node.error.is_some()) {
+            sum.nodes.retain(|node| node.name != failed.name);
+            sum.nodes.push(failed);
+        }
+    }
+    Ok(Some(sum))
+}
+
+/// Members that share a job each discover and drop all of its targets, so those counts are not added.
+fn add_totals(sum: &mut TargetsData, other: TargetsData) {
+    let scraped = |job: &ScrapeJob| job.up + job.down + job.unknown;
+    sum.total += other.total;
+    for (job, count) in other.dropped_target_counts {
+        let known = sum.dropped_target_counts.entry(job).or_default();
+        *known = count.max(*known);
+    }
+    for job in other.jobs {
+        let known = match sum.jobs.binary_search_by(|known| known.id.cmp(&job.id)) {
+            Ok(at) => &mut sum.jobs[at],
+            Err(at) => {
+                sum.jobs.insert(at, job);
+                continue;
+            }
+        };
+        let discovered = (scraped(known) + known.elsewhere).max(scraped(&job) + job.elsewhere);
+        (known.up, known.down, known.unknown) = (known.up + job.up, known.down + job.down, known.unknown + job.unknown);
+        known.elsewhere = discovered.saturating_sub(scraped(known));
+        known.dropped = known.dropped.max(job.dropped);
+        known.problem = known.problem.take().or(job.problem);
+        known.notice = known.notice.take().or(job.notice);
+        known.empty_reason = known.empty_reason.take().filter(|_| job.empty_reason.is_some());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_together_return_exactly_each_page() {
+        let totals = BTreeMap::from([("a", 3), ("b", 0), ("c", 4), ("d", 2)].map(|(node, total)| (node.into(), total)));
+        let rows = |(node, total): (&String, &usize)| (0..*total).map(|row| format!("{node}{row}")).collect::<Vec<_>>();
+        let all: Vec<String> = totals.iter().flat_map(rows).collect();
+        for (offset, limit) in (0..9).flat_map(|offset| (1..11).map(move |limit| (offset, limit))) {
+            let query = page_query(Query::default(), &totals, offset, limit);
+            let page = totals.iter().flat_map(|node| {
+                let filter = TargetsQuery::parse(&query, node.0).unwrap();
+                rows(node).into_iter().skip(filter.offset).take(filter.limit)
+            });
+            assert_eq!(page.collect::<Vec<_>>(), all[offset..all.len().min(offset + limit)], "{offset} {limit}");
+        }
+    }
+}
