@@ -12,6 +12,7 @@ import { REFRESH_MS, banners, callTable, keyOfNode, named, openCause, refresh } 
 import { serviceRoute, stateOf, to } from '../services/figures';
 import { Drawing, edgeOf } from './drawing';
 import { around } from './graph';
+import { nodesNotice } from '../shell/nodes';
 
 /** This many nodes can be read at a glance. */
 const NODES_SHOWN = 24;
@@ -89,7 +90,7 @@ class MapPage {
 
   private async load(): Promise<void> {
     try {
-      this.response = await getJson<ServiceMapResponse>('service_map', {}, this.context.scope.signal);
+      this.response = await getJson<ServiceMapResponse>('service_map', { scope: 'cluster' }, this.context.scope.signal);
       this.draw();
     } catch (cause) {
       if (this.context.scope.signal.aborted) return;
@@ -156,7 +157,7 @@ class MapPage {
     this.content.hidden = nodes.length === 0;
     const help = link('How to send data', '#/overview');
     const empty = h('div.empty', null, h('p', null, 'No service has sent spans in the last 15 minutes. ', help));
-    refresh(this.message, this.content.hidden && empty);
+    refresh(this.message, nodesNotice(this.response.asked_nodes ?? []), this.content.hidden && empty);
     if (this.content.hidden) return;
 
     const selected = nodes.find((node) => keyOf(node) === this.selected);

@@ -15,6 +15,7 @@ import { cores, errorLines, lines } from './cells';
 import { REFRESH_MS, banners, links, named, none, noteOfService, openCause, p95Bars, refresh } from './figures';
 import { serviceRoute, serviceTerm, showCause, stateOfService, title, to } from './figures';
 import { showService } from './service';
+import { nodesNotice } from '../shell/nodes';
 
 export const services: Page = {
   title: 'Services',
@@ -26,7 +27,7 @@ export const services: Page = {
 
 /** Makes this the start page if any service has sent spans. Otherwise Overview explains how to send data. */
 export async function beginWithServices(): Promise<void> {
-  const response = await getJson<ServicesResponse>('services').catch(() => null);
+  const response = await getJson<ServicesResponse>('services', { scope: 'cluster' }).catch(() => null);
   if (response?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview')
     location.replace(routeOf('services'));
 }
@@ -85,6 +86,7 @@ function start(context: PageContext): void {
     );
     refresh(
       causes,
+      nodesNotice(response.nodes ?? []),
       banners(response.causes, (cause) => [openCause(cause), showCause(cause)]),
     );
     refresh(
@@ -96,7 +98,7 @@ function start(context: PageContext): void {
   };
   const load = async () => {
     try {
-      response = await getJson<ServicesResponse>('services', {}, context.scope.signal);
+      response = await getJson<ServicesResponse>('services', { scope: 'cluster' }, context.scope.signal);
       // A banner that appears would move the rows under the pointer.
       if (!body.querySelector('a:hover')) draw();
     } catch (cause) {

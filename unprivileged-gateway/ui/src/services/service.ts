@@ -14,6 +14,7 @@ import { cores, errorLines, lines } from './cells';
 import { REFRESH_MS, banners, links, mapRoute, ms, named, noteOf, noteOfService, openCause } from './figures';
 import { refresh, serviceRoute, showCause, stateOf, stateOfService, title, to } from './figures';
 import { sections } from './sections';
+import { nodesNotice } from '../shell/nodes';
 
 const MINUTE_MS = 60_000;
 const IDLE_REFRESH_FACTOR = 5;
@@ -69,7 +70,7 @@ export function showService(context: PageContext): void {
     bounds = [page.curves_from_ms, now];
     context.summary('rates cover the last one to two minutes, and curves the last 15');
     const actions = banners(page.causes, (cause) => [cause.service !== name && openCause(cause), showCause(cause)]);
-    refresh(top, heading(page), actions);
+    refresh(top, heading(page), nodesNotice(page.nodes ?? []), actions);
     const values = links(figures, name, search);
     strips.hidden = page.routes.length === 0;
     charts.forEach((chart, at) => {
@@ -88,7 +89,7 @@ export function showService(context: PageContext): void {
   };
   const load = async () => {
     try {
-      draw(await getJson<ServiceResponse>('service', { name, route }, scope.signal));
+      draw(await getJson<ServiceResponse>('service', { name, route, scope: 'cluster' }, scope.signal));
     } catch (cause) {
       if (scope.signal.aborted) return;
       // Old figures must not stay as if they were current.

@@ -27,10 +27,10 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
   const matching = (entries: Entry[]) =>
     entries.filter((e) => `${e.name} ${e.hint}`.toLowerCase().includes(text)).slice(0, EACH_MAX);
   const inView = () => [
-    getJson<ServicesResponse>('services').then((a) =>
+    getJson<ServicesResponse>('services', { scope: 'cluster' }).then((a) =>
       matching(a.services.map((s) => entry('Service', s.name, '', 'services', { name: s.name }))),
     ),
-    getJson<ServiceMapResponse>('service_map').then((a) =>
+    getJson<ServiceMapResponse>('service_map', { scope: 'cluster' }).then((a) =>
       matching(a.nodes.map(({ node }) => entry('Map', node.name, '', 'map', { focus: keyOfNode(node) }))),
     ),
     getJson<SeriesResponse>('series', { q: text, limit: EACH_MAX }).then((a) =>
@@ -49,7 +49,12 @@ export async function lookUp(text: string, hasView: boolean): Promise<Entry[]> {
       ),
     ),
   ];
-  const targets = getJson<TargetsResponse>('targets', { state: 'active', search: text, limit: EACH_MAX }).then((a) =>
+  const targets = getJson<TargetsResponse>('targets', {
+    state: 'active',
+    search: text,
+    limit: EACH_MAX,
+    scope: 'cluster',
+  }).then((a) =>
     a.data.activeTargets.map((t) =>
       entry('Target', addressOf(t), t.health, 'targets', { q: t.labels['instance'] ?? text, job: t.scrapePool }),
     ),

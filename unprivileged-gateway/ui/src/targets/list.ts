@@ -14,7 +14,7 @@ const OVERSCAN_ROWS = 10;
 
 const STATES: Record<Target['health'], State> = { up: 'ok', down: 'risk', unknown: 'off' };
 
-export const keyOf = (t: Target) => `${t.scrapePool} ${t.key}`;
+export const keyOf = (t: Target) => `${t.scrapePool} ${t.key} ${t.owner}`;
 
 /** Adds the instance for blackbox targets, whose URLs differ only in a masked query value. */
 export const addressOf = (t: Target): string =>

@@ -10,6 +10,7 @@ import { dimmed, skeleton, errorNotice } from '../placeholders';
 import { addressOf, keyOf, problemOf, TargetList, WINDOW } from './list';
 import { PageLifecycle } from '../page_lifecycle';
 import { inspect } from './inspect';
+import { nodesNotice } from '../shell/nodes';
 
 const TYPING_MS = 150;
 const REFRESH_MS = 5_000;
@@ -42,9 +43,12 @@ class TargetsPage {
   private job: string;
   private selected: string;
   private requestId = 0;
+  /** Whether the list has the targets of several nodes. */
+  private isCombined = false;
   /** The offset of the rows that are being loaded, or -1. */
   private pending = -1;
   private readonly list: TargetList;
+  private readonly missing = h('div');
   private readonly jobs = h('div.jobs', { role: 'group', 'aria-label': 'Jobs' });
   private readonly notes = h('div.job-notes', { 'data-testid': 'job-notes', hidden: true });
   private readonly detail = h('div.detail', { role: 'region', 'aria-label': 'Selected target', tabindex: '0' });
@@ -67,6 +71,7 @@ class TargetsPage {
     this.shows = segments<Show>('Show', SHOWS, this.show, (show) => this.request({ show }));
     main.append(
       h('div.toolbar', null, h('div.grow', null, input.el), this.shows.el),
+      this.missing,
       this.jobs,
       this.notes,
       h('div.two', null, this.list.el, this.detail),
@@ -105,6 +110,7 @@ class TargetsPage {
       search: this.q,
       limit: dropped ? DROPPED_MAX : WINDOW,
       offset,
+      scope: 'cluster',
     };
   }
 
@@ -118,7 +124,7 @@ class TargetsPage {
       );
       if (requestId !== this.requestId) return;
       this.pending = -1;
-      this.sum(data.jobs);
+      this.sum(data);
       this.detail.hidden = !data.total;
       if (this.show === 'dropped') return this.list.showMessage(dropped(data));
       if (!data.total) return this.list.showMessage(data.jobs.length ? this.noMatch() : noTargets());
@@ -145,8 +151,11 @@ class TargetsPage {
     if (this.opened.key !== this.selected) {
       this.opened.scope.end();
       const { scope, facts } = (this.opened = { key: this.selected, scope: new PageLifecycle(), facts: h('div') });
+      const isRemote = this.isCombined && target.owner !== this.context.app.status()?.node.name;
       const sections = [
-        h('section.sec', null, inspect({ ...this.context, scope }, target)),
+        isRemote
+          ? h('p.dim.sec', null, `The web UI of ${format.shown(target.owner)} has the charts and the raw response.`)
+          : h('section.sec', null, inspect({ ...this.context, scope }, target)),
         labels('Target labels', target.labels),
         labels('Discovered labels', target.discoveredLabels),
       ];
@@ -155,13 +164,15 @@ class TargetsPage {
     fill(this.opened.facts, details(target));
   }
 
-  private sum(jobs: readonly ScrapeJob[]): void {
+  private sum({ jobs, nodes }: TargetsResponse['data']): void {
+    this.isCombined = Boolean(nodes);
+    fill(this.missing, nodesNotice(nodes ?? []));
     const of = (key: 'up' | 'down' | 'unknown' | 'dropped') => jobs.reduce((sum, job) => sum + job[key], 0);
     const all = of('up') + of('down') + of('unknown');
     const down = of('down');
     this.context.summary(
       jobs.length
-        ? `${format.int(all)} scraped by this node, ${down ? `${format.int(down)} down` : 'none down'}, ` +
+        ? `${format.int(all)} scraped by ${nodes ? 'all nodes' : 'this node'}, ${down ? `${format.int(down)} down` : 'none down'}, ` +
             `${format.int(of('dropped'))} dropped by rules`
         : 'no targets configured',
     );

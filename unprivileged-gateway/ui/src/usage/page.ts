@@ -7,6 +7,7 @@ import * as format from '../dom/format';
 import { segments } from '../dom/parts';
 import { table, type Column } from '../dom/table';
 import { errorNotice } from '../placeholders';
+import { nodesNotice } from '../shell/nodes';
 
 const REFRESH_MS = 5_000;
 const ROWS_MAX = 200;
@@ -31,11 +32,11 @@ export const usage: Page = {
         isGroupOpen = !isGroupOpen;
         draw(response);
       };
-      fill(body, senders(response, isGroupOpen, toggle));
+      fill(body, nodesNotice(response.nodes ?? []), senders(response, isGroupOpen, toggle));
       if (hadFocus) body.querySelector('button')?.focus({ preventScroll: true });
     };
     const load = (): void =>
-      void getJson<UsageResponse>('usage', { by, grouped: 1 }, context.scope.signal).then(
+      void getJson<UsageResponse>('usage', { by, grouped: 1, scope: 'cluster' }, context.scope.signal).then(
         (response) => draw(response),
         (cause) => fill(body, errorNotice(cause, load)),
       );
