@@ -1,4 +1,4 @@
-//! Passes a request on to the other nodes for which this one answers, and runs their requests (ADR 32).
+//! Passes a request on to the other nodes that it covers, and runs their requests (ADR 32).
 
 use crate::App;
 use crate::api_error::ApiError;
@@ -42,7 +42,7 @@ pub(super) struct Answer {
     pub(super) body: Result<Bytes, String>,
 }
 
-/// Sends a request to the other nodes of `scope`, and yields each answer as it arrives. Each node answers once and only
+/// Sends a request to the other nodes of `scope`, and yields each reply as it arrives. Each node responds once and only
 /// for itself, as with `scope=node`. Dropping the stream cancels the requests.
 pub(super) fn ask(app: &App, scope: Scope, method: Method, path: &str, query: &Query) -> BoxStream<'static, Answer> {
     replies(app, scope, None, (method, path, query)).map(|Reply { name, body, .. }| Answer { name, body }).boxed()
@@ -143,7 +143,7 @@ pub(super) fn answer_queries(app: &Arc<App>) {
 async fn answer(router: Router, ApiRequest { method, path, query }: ApiRequest) -> Result<Bytes, String> {
     // A path with `?` would bring its own `scope`.
     if !is_shared(&method, &path) || path.contains(['?', '#']) {
-        return Err(format!("it does not answer {method} {path} for other nodes"));
+        return Err(format!("it does not run {method} {path} for other nodes"));
     }
     let query = Query::parse(Some(&query)).with("scope", "node").encode();
     let request = Request::builder().method(method.as_str()).uri(format!("{path}?{query}")).body(Body::empty());
@@ -175,7 +175,7 @@ mod tests {
         assert!(run("POST", "release").await.is_ok());
         let others = [("GET", "config"), ("POST", "leave"), ("POST", "targets"), ("GET", "targets/relabeling")];
         for (method, path) in others.into_iter().chain([("GET", "search/logs?scope=cluster&")]) {
-            assert!(run(method, path).await.unwrap_err().starts_with("it does not answer"), "{method} {path}");
+            assert!(run(method, path).await.unwrap_err().starts_with("it does not run"), "{method} {path}");
         }
     }
 }

@@ -120,6 +120,6 @@ fn missing(query: &Query, unknown: UnknownService, nodes: &[NodeAnswer]) -> ApiE
     let silent = nodes.iter().filter(|node| node.error.is_some()).map(|node| &*node.name);
     ApiError::missing(match silent.take(NAMED_MAX).collect::<Vec<_>>().join(", ") {
         names if names.is_empty() => message,
-        names => format!("{message} (among the nodes that did not answer: {names})"),
+        names => format!("{message} (among the nodes that did not respond: {names})"),
     })
 }

@@ -9,7 +9,6 @@ use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
 use model::signal::Signal;
-use peers::query::Signals;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::usage::DIMENSIONS;
@@ -34,13 +33,13 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
     let mut rows = app.parts.telemetry.usage().rows(dimension, since_ms, telemetry::unix_ms());
     let mut nodes = Vec::new();
     let (scope, asked) = (Scope::of(&query, Scope::Node)?, query.clone().with("grouped", ""));
-    let counted = Some(Signals::of(&Signal::ALL));
-    if let Some(mut others) = Gathering::begin(&app, scope, counted, "/api/v1/usage", &asked).await {
+    // A core does not count the frames of its edges, so every node is asked.
+    if let Some(mut others) = Gathering::begin(&app, scope, None, "/api/v1/usage", &asked).await {
         let mut sums = BTreeMap::new();
-        add_rows(&mut sums, rows, Signals::default());
-        while let Some((other, forwards)) = others.next(from_json::<UsageResponse>).await {
+        add_rows(&mut sums, rows);
+        while let Some((other, _)) = others.next(from_json::<UsageResponse>).await {
             since_ms = since_ms.min(other.since_ms);
-            add_rows(&mut sums, other.rows, forwards);
+            add_rows(&mut sums, other.rows);
         }
         (rows, nodes) = (sums.into_values().collect(), others.nodes());
         rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
@@ -54,11 +53,9 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
     Ok(json(StatusCode::OK, &UsageResponse { since_ms, rows, nodes }))
 }
 
-/// Adds a node's rows, except those of the signals that it forwards, which its core has counted.
-fn add_rows(sums: &mut BTreeMap<(Signal, String), SenderUsage>, rows: Vec<SenderUsage>, forwards: Signals) {
+fn add_rows(sums: &mut BTreeMap<(Signal, String), SenderUsage>, rows: Vec<SenderUsage>) {
     for mut row in rows {
-        let signal = Signal::ALL.into_iter().find(|signal| signal.name() == row.signal);
-        let Some(signal) = signal.filter(|signal| !forwards.contains(Signals::of(&[*signal]))) else { continue };
+        let Some(signal) = Signal::ALL.into_iter().find(|signal| signal.name() == row.signal) else { continue };
         if sums.len() >= ROWS_MAX && !sums.contains_key(&(signal, row.name.clone())) {
             row.name = "other".to_owned();
         }

@@ -1,4 +1,4 @@
-//! Posts this node's report to every address of `fleet.url`, and answers their queries if `fleet.allow_queries` is set.
+//! Posts this node's report to every address of `fleet.url`, and serves their queries if `fleet.allow_queries` is set.
 //!
 //! A report is not retried, since the next one replaces it. No proxy is used.
 
@@ -127,13 +127,13 @@ impl Reporter {
         join_all(addresses.iter().copied().map(post_to)).await.into_iter().collect()
     }
 
-    /// Answers the queries of one gateway, and reconnects until it is dropped.
+    /// Serves the queries of one gateway, and reconnects until it is dropped.
     async fn answer(self, fleet: Fleet, address: IpAddr) {
         let (mut pause, mut has_warned) = (RECONNECT_MIN, false);
         loop {
             match timeout(TIMEOUT, self.upgrade(&fleet, address)).await.unwrap_or(Err("timed out".to_owned())) {
                 Ok(connection) => {
-                    tracing::debug!(%address, "answering the queries of a gateway");
+                    tracing::debug!(%address, "serving the queries of a gateway");
                     let end = http2::serve(self.queries.clone(), connection).await;
                     tracing::debug!(%address, ?end, "the connection for queries has ended");
                     (pause, has_warned) = (RECONNECT_MIN, false);

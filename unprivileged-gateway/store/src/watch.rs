@@ -1,5 +1,5 @@
-//! A task that limits the backlogs, logs the destinations' state, counts the quarantine and checks the free space of the
-//! disk, once per second.
+//! A task that limits the backlogs, logs the destinations' state, counts the quarantine and checks the free space of
+//! the disk, once per second.
 //!
 //! `at_most` applies to all signals and shards of a destination together, and the oldest records of them all are
 //! dropped first. `max_age` counts from the time at which this gateway received a record. This module only sets the

@@ -1,4 +1,4 @@
-//! Tests that one gateway answers for the members, the collectors and the edges, and names those that are missing.
+//! Tests that one gateway covers the members, the collectors and the edges, and names those that are missing.
 
 use crate::edge::Certificates;
 use crate::shared;
@@ -57,7 +57,7 @@ fn column(rows: &Value, key: &str) -> Vec<String> {
     rows.map(|row| row[key].as_str().unwrap_or_default().to_owned()).collect()
 }
 
-/// Waits until exactly these other nodes are asked. Each has a part of its error, or an empty text if it answers.
+/// Waits until exactly these other nodes are asked. Each has a part of its error, or an empty text if it responds.
 fn expect_nodes(at: &Setup, expected: &[(&str, &str)]) {
     eventually(&format!("{} asks {expected:?}", at.name), TIMEOUT, || {
         let nodes = get(at, "targets?scope=cluster&limit=0")["data"]["nodes"].take();
@@ -70,7 +70,7 @@ fn expect_nodes(at: &Setup, expected: &[(&str, &str)]) {
 }
 
 #[tokio::test]
-async fn a_member_answers_for_the_other_members_and_for_their_collectors_and_edges() {
+async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
     let _guard = shared().await;
     let (first, edges_at) = (free_address(), free_address());
     let (asked, mut core) = (member("a", first, first, "k"), member("b", free_address(), first, "k"));
@@ -95,14 +95,14 @@ async fn a_member_answers_for_the_other_members_and_for_their_collectors_and_edg
     ];
     expect_nodes(&asked, &nodes);
 
-    // Only the records of `node-closed` are missing, and the forwarded ones count once.
+    // Forwarded records count once. Services have those of `edge-closed` from its core, and Usage lacks them.
     for at in [&asked, &core] {
-        eventually("five lines and five requests are counted", TIMEOUT, || {
+        eventually("all records are counted", TIMEOUT, || {
             let (usage, page) = (get(at, "usage?scope=cluster"), get(at, "service?name=shop&scope=cluster"));
             let rows = usage["rows"].as_array().into_iter().flatten().filter(|row| row["name"] == "shop");
             let failed = page["summary"]["error_trend"].as_array().into_iter().flatten().filter_map(Value::as_u64);
             let counts = json!([rows.map(|row| &row["records"]).collect::<Vec<_>>(), failed.sum::<u64>()]);
-            if counts == json!([[5, 5], 5]) { Ok(()) } else { Err(counts) }
+            if counts == json!([[4, 4], 5]) { Ok(()) } else { Err(counts) }
         });
     }
     let page = get(&asked, "service?name=shop&scope=cluster");
@@ -111,6 +111,10 @@ async fn a_member_answers_for_the_other_members_and_for_their_collectors_and_edg
     // The exceptions of the edge are omitted, because they mix forwarded lines with its own spans.
     assert_eq!(page["exceptions"][0]["traces"], 4, "{page}");
     assert_eq!(column(&page["nodes"], "name"), ["a", "b", "edge", "node", "node-closed"]);
+    let lines = get(&asked, "search/logs?service=shop")["records"].take();
+    let mut lines = column(&lines, "line");
+    lines.sort();
+    assert_eq!(lines, ["a", "b", "edge", "edge-closed", "node"], "the line of `edge` lies on two nodes");
     assert!(get(&asked, "usage").get("nodes").is_none());
 
     let targets = |query: &str| get(&asked, &format!("targets?scope=cluster&{query}"))["data"].take();
@@ -118,9 +122,9 @@ async fn a_member_answers_for_the_other_members_and_for_their_collectors_and_edg
     let owners = column(&all["activeTargets"], "owner");
     assert!(owners.ends_with(&["edge".into(), "node".into()]) && all["total"] == owners.len(), "{all}");
     assert_eq!(column(&targets(&format!("offset={}&limit=1", owners.len() - 2))["activeTargets"], "owner"), ["edge"]);
-    assert_eq!(column(&get(&core, "usage?scope=edges")["nodes"], "name"), ["b", "edge"]);
+    assert_eq!(column(&get(&core, "usage?scope=edges")["nodes"], "name"), ["b", "edge", "edge-closed"]);
     let printed = asked.run_ok(&["services"]);
-    assert!(printed.contains("\nno answer from node-closed: it sends reports but accepts no queries"), "{printed}");
+    assert!(printed.contains("\nno response from node-closed: it sends reports but accepts no queries"), "{printed}");
 
     running_edge.terminate();
     collector.extra = collector.extra.replace("allow_queries: true", "allow_queries: false");

@@ -21,8 +21,8 @@ pub const QUARANTINE: &str = "quarantine";
 pub(crate) const RESERVE_BYTES_MAX: u64 = 64 << 20;
 /// A WAL keeps delivered records only below this fraction of its capacity, so that they cause no warning or refusal.
 const RETAINED_BELOW: f64 = 0.60;
-/// From this fraction on, a WAL needs the shared space in which others keep delivered records. Its own delivered records
-/// never take it that far, so those of a busy signal do not displace those of a quiet one.
+/// From this fraction on, a WAL needs the shared space in which others keep delivered records. Its own delivered
+/// records never take it that far, so those of a busy signal do not displace those of a quiet one.
 const CROWDED_FROM: f64 = 0.65;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;

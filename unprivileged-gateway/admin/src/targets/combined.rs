@@ -1,7 +1,7 @@
 //! Lists the targets of several nodes, in the order of the nodes' names.
 //!
-//! All nodes are first asked for their totals, and then each for its part of the page, so that a late page is no larger
-//! than the first. A target that moves between the two requests can be missing or repeated until the next refresh.
+//! All nodes are first asked for their totals, and then each for its part of the rows, so that a high offset costs no more
+//! than a low one. A target that moves between the two requests can be missing or repeated.
 
 use super::{TargetsQuery, list_targets};
 use crate::api_error::ApiError;
@@ -16,7 +16,7 @@ const PATH: &str = "/api/v1/targets";
 /// The default and maximum of `limit`. A thousand targets of Kubernetes take a few megabytes.
 const ROWS_MAX: usize = 1000;
 
-/// Applies the parameters of the second request. The page begins at the node `first` with its `offset`, and ends at the
+/// Applies the parameters of the second request. The rows begin at the node `first` with its `offset`, and end at the
 /// node `last` after `last_limit` of its targets.
 pub(super) fn narrow(filter: &mut TargetsQuery, query: &Query, node: &str) -> Result<(), ApiError> {
     let (first, last) = (query.text("first"), query.text("last"));

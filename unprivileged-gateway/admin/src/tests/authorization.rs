@@ -21,6 +21,8 @@ async fn without_a_token_only_health_and_metrics_are_open() {
     for path in ["packet", "exchange"] {
         assert_eq!(fixture.send_request(&format!("POST /api/v1/cluster/{path}"), &[]).await.status, 404, "{path}");
     }
+    let offer = format!("POST /api/v1/fleet/{}", "0".repeat(32));
+    assert_eq!(fixture.send_request(&offer, &["Upgrade: bulkhead-query/1"]).await.status, 401);
     let api = ["status", "events", "history", "logs", "traces", "traces/00", "config", "wal/stats", "nothing"];
     for path in api {
         let reply = fixture.send_request(&format!("GET /api/v1/{path}"), &[]).await;

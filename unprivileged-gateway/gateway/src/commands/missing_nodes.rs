@@ -16,7 +16,7 @@ pub(crate) fn print_missing(nodes: &[NodeAnswer], out: &mut dyn Write) -> io::Re
     }
     for (index, (why, names)) in by_reason.into_iter().enumerate() {
         let (names, why) = (printable(&names.join(", "), NAMES_CHARS), printable(why, REASON_CHARS));
-        writeln!(out, "{}no answer from {names}: {why}", if index == 0 { "\n" } else { "" })?;
+        writeln!(out, "{}no response from {names}: {why}", if index == 0 { "\n" } else { "" })?;
     }
     Ok(())
 }

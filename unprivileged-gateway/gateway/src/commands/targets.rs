@@ -18,7 +18,7 @@ const ERROR_CHARS: usize = 120;
 const NOTE_CHARS: usize = 1_000;
 
 /// Prints the jobs, then the targets. Exits with 1 if a target is down or a job has a problem. Targets of members that
-/// are not asked or do not answer are only counted.
+/// are not asked or do not respond are only counted.
 pub fn run(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let health = shown.health.as_deref().unwrap_or_default();
     let search = shown.search.as_deref().map(encode).unwrap_or_default();

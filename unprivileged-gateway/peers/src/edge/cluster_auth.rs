@@ -27,7 +27,7 @@ pub(super) enum Role {
     Successor = 2,
     /// This side opens a connection for queries.
     Asking = 3,
-    Answering = 4,
+    Responding = 4,
 }
 
 /// The cluster key and configuration that members must share. It is cheap to clone.

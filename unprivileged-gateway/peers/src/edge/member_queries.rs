@@ -29,13 +29,13 @@ pub(crate) async fn connect(auth: Option<&ClusterAuth>, address: SocketAddr) -> 
     let connection = match endpoint.connect_with(config, address, ANY_NAME).map_err(|e| failed(&e))?.await {
         Ok(connection) => connection,
         Err(ConnectionError::ConnectionClosed(end)) if end.error_code == TransportErrorCode::crypto(UNKNOWN_ALPN) => {
-            return Err("it runs an older release, which does not answer queries; upgrade it".to_owned());
+            return Err("it runs an older release, which accepts no queries; upgrade it".to_owned());
         }
         Err(e) => return Err(failed(&e)),
     };
     let (out, from) = connection.open_bi().await.map_err(|e| failed(&e))?;
     prove(auth, &connection, Role::Asking, out).await;
-    if !is_proven(auth, &connection, Role::Answering, from).await {
+    if !is_proven(auth, &connection, Role::Responding, from).await {
         return Err(match connection.close_reason() {
             None | Some(ConnectionError::ApplicationClosed(_)) => OTHER_KEY.to_owned(),
             Some(e) => failed(&e),
@@ -61,7 +61,7 @@ pub(super) async fn serve(auth: &ClusterAuth, queries: &Queries, connection: &Co
         connection.close(CLOSED, b"expected a proof of the cluster key");
         return is_cancelled;
     };
-    prove(auth, connection, Role::Answering, out).await;
+    prove(auth, connection, Role::Responding, out).await;
     query::quic::serve(queries, connection).await;
     true
 }

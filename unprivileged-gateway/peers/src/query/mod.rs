@@ -1,10 +1,10 @@
-//! Passes requests of the API to other nodes, and answers theirs (ADR 32).
+//! Passes requests of the API to other nodes, and serves theirs (ADR 32).
 //!
-//! The node that a user asks finds all others ([`walk`]), and each of them answers only for itself. Members are reached
+//! The node that a user asks finds all others ([`walk`]), and each of them responds only for itself. Members are reached
 //! over QUIC with the cluster key. Edges and collectors are reached over the connection that they have opened
 //! ([`links`]), through the node that holds it. [`quic`] and [`http2`] carry the messages of [`wire`].
 //!
-//! Invariants: a node answers only on a connection for which its own configuration allows that, and the [`Handler`]
+//! Invariants: a node responds only on a connection for which its own configuration allows that, and the [`Handler`]
 //! decides which requests it runs. Every response is read as soon as it arrives, so that it never occupies the receive
 //! window of an edge's records.
 

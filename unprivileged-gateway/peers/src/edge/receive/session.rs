@@ -98,7 +98,7 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
     drop(slot);
 }
 
-/// Lists an edge for queries, or with the reason why it answers none.
+/// Lists an edge for queries, or with the reason why it accepts none.
 fn list_for_queries(context: &SessionContext, connection: &Connection, hello: &Hello) -> Option<Registration> {
     let channel = match (&context.listener, hello.queries.map(|offer| offer.permission)) {
         (PeerAuth::Members { .. }, _) | (_, Some(Permission::OtherShard)) => return None,
@@ -106,7 +106,7 @@ fn list_for_queries(context: &SessionContext, connection: &Connection, hello: &H
         (_, Some(Permission::Refused)) => {
             Err("it does not allow queries; set `send.edge.NAME.allow_queries: true` on it")
         }
-        (_, None) => Err("it runs an older release, which does not answer queries; upgrade it"),
+        (_, None) => Err("it runs an older release, which accepts no queries; upgrade it"),
     };
     let forwards = hello.queries.map_or(Signals::of(&Signal::ALL), |offer| offer.forwards);
     let links = context.queries.links();
