@@ -128,10 +128,12 @@ class Release:
     def api(self, pod: str, path: str) -> Json:
         return json.loads(self.get(pod, path))
 
+    def token(self) -> str:
+        return base64.b64decode(self.trial.get("Secret", "bulkhead-keys")["data"]["page-token"]).decode()
+
     def get(self, pod: str, path: str) -> str:
-        token = base64.b64decode(self.trial.get("Secret", "bulkhead-keys")["data"]["page-token"]).decode()
         with self.trial.cluster.forwarded(self.trial.namespace, pod, 12345) as url:
-            return fetch(url + path, None, {"Authorization": f"Bearer {token}"}).text()
+            return fetch(url + path, None, {"Authorization": f"Bearer {self.token()}"}).text()
 
     def targets(self) -> list[Json]:
         """Returns the active targets of all replicas."""

@@ -1,3 +1,3 @@
 """The scenarios. Importing a module registers those in it; the longest come first, to shorten a parallel run."""
 
-from . import upgrades, scaling, install, collector, senders, events, roles, monitors, manual  # noqa: F401
+from . import upgrades, scaling, install, collector, search, senders, events, roles, monitors, manual  # noqa: F401
