@@ -88,6 +88,19 @@ in
             example = "32GiB";
             description = "The maximum disk space for all signals together.";
           };
+          storage.retain = mkOption {
+            type = types.nullOr (types.attrsOf (types.nullOr types.str));
+            default = {
+              logs = "6h";
+              traces = "6h";
+              profiles = "6h";
+            };
+            example = null;
+            description = ''
+              How long to keep each signal's records after their delivery, for searches. They use only space that is
+              otherwise free. Null deletes them after their delivery.
+            '';
+          };
           http.listen = mkOption {
             type = types.str;
             default = "127.0.0.1:12345";

@@ -104,6 +104,8 @@ gateway:
     receive: { otlp: { grpc: "0.0.0.0:4317", http: "0.0.0.0:4318", auth: none } }
     kubernetes: {}
     scrape: { self: {} }
+    # Keeps delivered records for searches, in space that is otherwise free. Set `retain: null` to turn that off.
+    storage: { retain: { logs: 6h, traces: 6h, profiles: 6h } }
     # Keeps the last minutes of data in memory for the web UI.
     local_view: {}
   # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
@@ -277,14 +279,19 @@ collector:
     profiles: { cpu: {} }
     kubernetes: {}
     scrape: { self: {} }
+    storage: { retain: { logs: 6h, traces: 6h, profiles: 6h } }
     local_view: {}
   # -- An existing ConfigMap with additional `*.yaml` files, which take precedence over `config`.
   existingConfigMap: ""
   # -- Secrets to mount at `/etc/bulkhead/secrets/NAME/`.
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
-  # -- Report each node's state to the gateway replicas, which show it on the web UI's Cluster page.
-  reportToGateway: false
+  # -- Report each node's state to the gateway replicas, which show it on the web UI's Cluster page. `auto` does so if
+  # the chart has a token, unless you set the gateway's `http.auth` or `http.tls`, or the collector's `fleet`.
+  # @schema { type: [ string, boolean ], enum: [ auto, true, false ] }
+  reportToGateway: auto
+  # -- Let the users of the gateway replicas search and release each node's records. Requires `reportToGateway`.
+  allowQueries: true
   journal:
     # -- The journal directory on the node, which is mounted if `config.logs` has `journal` or `journals`.
     # @schema { pattern: "^/" }
@@ -297,7 +304,7 @@ collector:
   # @schema { type: [ integer, "null" ], minimum: -1, maximum: 2 }
   perfEventParanoid: null
   storage:
-    # -- The directory on the node for data that has not been delivered yet. Each release uses its own subdirectory.
+    # -- The directory on the node for the WAL. Each release uses its own subdirectory.
     # @schema { pattern: "^/[^.]+$" }
     path: /var/lib/bulkhead
     # -- The maximum size of the WAL on each node.

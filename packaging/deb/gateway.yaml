@@ -3,9 +3,11 @@
 # The gateway applies it within seconds. `gateway reload` shows the result, and names any key that needs a restart.
 # `gateway config schema` prints a JSON schema of all keys, which editors can use.
 
-# The maximum disk space in /var/lib/bulkhead, for all signals together.
 storage:
+  # The maximum disk space in /var/lib/bulkhead, for all signals together.
   max: 8GiB
+  # Keeps delivered records for searches, in space that is otherwise free. Without this they are deleted.
+  retain: { logs: 6h, traces: 6h, profiles: 6h }
 
 http:
   listen: 127.0.0.1:12345

@@ -78,11 +78,14 @@ precedence. They are detected with `hasKey`, because the merge functions treat `
 {{- range concat (values (pick $logs "journal")) (values ($logs.journals | default dict)) -}}
 {{- if not (hasKey . "directory") }}{{ $_ := set . "directory" (include "bulkhead.journalMount" $config) }}{{ end -}}
 {{- end -}}
-{{- if $root.Values.collector.reportToGateway -}}
+{{- if include "bulkhead.collectorsReport" $root -}}
 {{- $gatewayHttp := $root.Values.gateway.config.http -}}
 {{- $scheme := ternary "http" "https" (empty $gatewayHttp.tls) -}}
 {{- $url := printf "%s://%s-cluster.%s.svc:%s" $scheme (include "bulkhead.fullname" $root) $root.Release.Namespace (include "bulkhead.port" $gatewayHttp.listen) -}}
-{{- $_ := set $config "fleet" (merge ($config.fleet | default dict) (dict "url" $url "bearer_file" "/etc/bulkhead/secret/page-token")) -}}
+{{- $fleet := merge ($config.fleet | default dict) (dict "url" $url "bearer_file" "/etc/bulkhead/secret/page-token") -}}
+{{- $allowed := and (ne (toString $root.Values.collector.allowQueries) "false") (eq $fleet.url $url) -}}
+{{- if and $allowed (not (hasKey $fleet "allow_queries")) }}{{ $_ := set $fleet "allow_queries" true }}{{ end -}}
+{{- $_ := set $config "fleet" $fleet -}}
 {{- end -}}
 {{- if hasKey $config "kubernetes" -}}
 {{- $kubernetes := $config.kubernetes | default dict -}}

@@ -73,6 +73,15 @@ result is empty. Access is tested by looking up kube-system, which exists in eve
 {{- end -}}
 {{- end -}}
 
+{{/* Returns "true" if the collectors report to the gateway replicas, and nothing otherwise. */}}
+{{- define "bulkhead.collectorsReport" -}}
+{{- $wanted := toString .Values.collector.reportToGateway -}}
+{{- $http := .Values.gateway.config.http | default dict -}}
+{{- $isCustom := or $http.auth $http.tls (.Values.collector.config | default dict).fleet -}}
+{{- $isPossible := and .Values.gateway.enabled .Values.collector.enabled (include "bulkhead.secret" .) (not $isCustom) -}}
+{{- if or (eq $wanted "true") (and (eq $wanted "auto") $isPossible) -}}true{{- end -}}
+{{- end -}}
+
 {{/* Returns "true" if clustering is enabled, and nothing otherwise. */}}
 {{- define "bulkhead.clustered" -}}
 {{- $wanted := toString .Values.gateway.cluster.enabled -}}

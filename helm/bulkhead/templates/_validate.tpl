@@ -200,7 +200,7 @@
 {{- fail (printf "collector.config.logs.files.%s has no files: list their patterns in collector.probe.files.%s" $source $source) -}}
 {{- end -}}
 {{- end -}}
-{{- if and $values.reportToGateway (not (and .Values.gateway.enabled (include "bulkhead.secret" .))) -}}
+{{- if and (eq (toString $values.reportToGateway) "true") (not (and .Values.gateway.enabled (include "bulkhead.secret" .))) -}}
 {{- fail "collector.reportToGateway needs the gateway of this release and its token: set gateway.enabled and existingSecret, or configure another gateway in collector.config.fleet" -}}
 {{- end -}}
 {{- end -}}

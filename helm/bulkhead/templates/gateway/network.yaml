@@ -2,7 +2,7 @@
 {{- $workload := dict "root" . "component" "gateway" }}
 {{- $policy := .Values.gateway.networkPolicy }}
 {{- $from := dict "producers" (include "bulkhead.producers" . | fromYamlArray) "viewers" $policy.viewers }}
-{{- if and $policy.viewers .Values.collector.reportToGateway }}
+{{- if and $policy.viewers (include "bulkhead.collectorsReport" .) }}
 {{- $collectors := include "bulkhead.selector" (dict "root" . "component" "collector") | fromYaml }}
 {{- $_ := set $from "viewers" (append $policy.viewers (dict "podSelector" (dict "matchLabels" $collectors))) }}
 {{- end }}
