@@ -1,7 +1,7 @@
 //! Lists the targets of several nodes, in the order of the nodes' names.
 //!
-//! All nodes are first asked for their totals, and then each for its part of the rows, so that a high offset costs no more
-//! than a low one. A target that moves between the two requests can be missing or repeated.
+//! All nodes are first asked for their totals, and then each for its part of the rows, so that a high offset costs no
+//! more than a low one. A target that moves between the two requests can be missing or repeated.
 
 use super::{TargetsQuery, list_targets};
 use crate::api_error::ApiError;

@@ -1,7 +1,7 @@
 //! Passes requests of the API to other nodes, and serves theirs (ADR 32).
 //!
-//! The node that a user asks finds all others ([`walk`]), and each of them responds only for itself. Members are reached
-//! over QUIC with the cluster key. Edges and collectors are reached over the connection that they have opened
+//! The node that a user asks finds all others ([`walk`]), and each of them responds only for itself. Members are
+//! reached over QUIC with the cluster key. Edges and collectors are reached over the connection that they have opened
 //! ([`links`]), through the node that holds it. [`quic`] and [`http2`] carry the messages of [`wire`].
 //!
 //! Invariants: a node responds only on a connection for which its own configuration allows that, and the [`Handler`]
