@@ -136,8 +136,13 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
   collector.yaml: |
     fleet:
+      allow_queries: true
       bearer_file: /etc/bulkhead/secret/page-token
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
@@ -180,6 +185,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -297,6 +306,7 @@ metadata:
 data:
   10-chart.yaml: |
     fleet:
+      allow_queries: true
       bearer_file: /etc/bulkhead/secret/page-token
       url: http://bulkhead-cluster.telemetry.svc:12345
     http:
@@ -339,6 +349,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -434,7 +448,7 @@ spec:
         helm.sh/chart: bulkhead-0.3.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 371b7f214ef1b10c46ffa31e3ce42f7184a197ad73c1d13e61c8964654a57f38
+        checksum/config: cd737676851871c3dd312d457d4ccb0a203f97e0c50a92fbff7d02f46c59ad7e
         azure.workload.identity/skip-containers: prepare;probe
     spec:
       serviceAccountName: bulkhead-collector
@@ -778,6 +792,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/network.yaml
 apiVersion: networking.k8s.io/v1
@@ -1036,7 +1054,7 @@ spec:
         helm.sh/chart: bulkhead-0.3.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: 22d650878466147d324b95ffe072d1871e476d4d99f394911d10244fe14b4ab7
+        checksum/config: 143315aae1582f994cfa0bb7257ce5ec817aa72e5b4c27fd1d9e8b45d400befb
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

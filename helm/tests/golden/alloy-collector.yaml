@@ -53,6 +53,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -176,6 +180,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -268,7 +276,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: b3fbf5c77ffd38a8bfa49ef8f56c7e303a5723b31aaf5e65feadc3a8adac7dd1
+        checksum/config: 400726b975fcf7792b99edc9f0e42dff0797d309274cced4557e8e59f2bab526
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.

@@ -99,6 +99,10 @@ data:
     storage:
       max: 18432MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -353,6 +357,10 @@ data:
     storage:
       max: 18432MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/network.yaml
 apiVersion: networking.k8s.io/v1
@@ -530,7 +538,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: a80a23a5fcd8c13c0c91243c4ac860af3976126ca71df5b517377a99f13846b8
+        checksum/config: 956ae59ad7d3611fe7872db51f952dad40acd47cc356018e5d43ee0bf4dab82a
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -48,6 +48,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -162,6 +166,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -254,7 +262,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 91ac66b49eecd432957a3ac7070e4bf6017aeac1de038ce6856d91ed5b1e3b31
+        checksum/config: 8c2916dedf1cb691b1564b6b8e8fa9c1478f9570b925f1d84d3d62d85ac5906c
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.

@@ -64,6 +64,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
   collector.yaml: |
     http:
       allow_cleartext: true
@@ -86,6 +90,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -218,6 +226,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -310,7 +322,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 8ded000a454f85f2e7e230eddabf8cc5d6acb43ebdf112b8eea41ea24bdc5dcb
+        checksum/config: 9c4509b24d8fa8d123ccc0e4fa4e7cb0026312b1c633f2dea7b1133bf9e58ece
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -537,6 +549,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/network.yaml
 apiVersion: networking.k8s.io/v1
@@ -696,7 +712,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 576ed87a626f8963df8019429e1e185256e49b4fe7d78287a6e31fcc4506e332
+        checksum/config: cfb5d272a48587d17575394eb4182cc0d449a3709f9fa002576ab0dacfc16fd5
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -67,6 +67,10 @@ data:
       ephemeral: true
       max: 450MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -256,6 +260,10 @@ data:
       ephemeral: true
       max: 450MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/network.yaml
 apiVersion: networking.k8s.io/v1
@@ -463,7 +471,7 @@ spec:
         helm.sh/chart: bulkhead-0.3.0
         azure.workload.identity/use: "true"
       annotations:
-        checksum/config: d796c494cf3d4df5cd267f79d1beba3b5cacc9f94a095d45b9759e70726d1d5a
+        checksum/config: caf4d916ff0279c2c1f59a2dfcaeea836e93a57968ce8b7cb8228017c5df1828
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -82,6 +82,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -289,6 +293,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/network.yaml
 apiVersion: networking.k8s.io/v1
@@ -465,7 +473,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: d0ba0e0ceb07367ace5ce68fcb1b4dcba477b2f3af176d3967e315179d6823a0
+        checksum/config: fe01e025225d58e866621655ef4b697342f2dae5d48e88163225873e00136cbd
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -62,6 +62,10 @@ data:
       ephemeral: true
       max: 921MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -231,6 +235,10 @@ data:
       ephemeral: true
       max: 921MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/services.yaml
 apiVersion: v1
@@ -307,7 +315,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 7baa7194bbf083cde9e0b353bc8424e7f8a0c7643498abdd8c6c316e67c23491
+        checksum/config: 3b06d9a517139dc983b7c724c0380e19206ca86eb48b95ea9d7f39f190de4ddd
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -77,6 +77,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
   collector.yaml: |
     http:
       allow_cleartext: true
@@ -108,6 +112,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -252,6 +260,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -373,7 +385,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 3e2ffe3fad4a3d02e2347ddb5eef9e4463798ca2794a225a304fbd9d302d6c99
+        checksum/config: 8c0328f2b6638ef0b59d9a482e409e86bdc570f3b84307d693c2e50af34b8d51
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -684,6 +696,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/network.yaml
 apiVersion: networking.k8s.io/v1
@@ -866,7 +882,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 6cd5d881f25cd1b57ff4b4c80e9eaa7b324e669b303a2f1a4b7e4e29624a8383
+        checksum/config: 5fea976e7cc3e5183c698e4e850f3c26c923fd0b45a75fff9632f21eee731559
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -106,7 +106,15 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
   collector.yaml: |
+    fleet:
+      allow_queries: true
+      bearer_file: /etc/bulkhead/secret/page-token
+      url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
@@ -153,6 +161,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: batch/v1
 kind: Job
@@ -264,6 +276,10 @@ metadata:
     helm.sh/chart: bulkhead-0.3.0
 data:
   10-chart.yaml: |
+    fleet:
+      allow_queries: true
+      bearer_file: /etc/bulkhead/secret/page-token
+      url: http://bulkhead-cluster.telemetry.svc:12345
     http:
       allow_cleartext: true
       auth:
@@ -310,6 +326,10 @@ data:
     storage:
       max: 4GiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -402,7 +422,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 02556f44006d312e3d32116d610e1592bddd22acf9b9c1ecb4b20c0e64cccd4a
+        checksum/config: 50d0ab58f2f5ba803c26a2443570f8fc1ac5c552bb951e6ed61e8f5757946f26
     spec:
       serviceAccountName: bulkhead-collector
       # Only the gateway gets a token, through a volume below. The privileged probe gets none.
@@ -741,6 +761,10 @@ data:
     storage:
       max: 9216MiB
       path: /var/lib/bulkhead
+      retain:
+        logs: 6h
+        profiles: 6h
+        traces: 6h
 ---
 # templates/gateway/network.yaml
 apiVersion: networking.k8s.io/v1
@@ -953,7 +977,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.3.0
       annotations:
-        checksum/config: 7435a6958cd4dfed17f31a6e13125d3d62a295ddde7c0bbdf6eda033b005e023
+        checksum/config: ee73401c320cc38aeda883934940b9d9a44efedf640f2fbe18ef38da576ccd39
     spec:
       serviceAccountName: bulkhead
       # The environment variables of a Service named bulkhead would be mistaken for settings.

@@ -95,5 +95,5 @@ fn the_sum_has_the_limits_of_one_node() {
 #[test]
 fn a_change_of_the_encoding_needs_a_new_version() {
     let encoded = ServiceCounts::of(&incident(1, |_, _| 0)[0]).encode();
-    assert_eq!((crate::COUNTS_VERSION, xxhash_rust::xxh3::xxh3_64(&encoded)), ("1", 0));
+    assert_eq!((crate::COUNTS_VERSION, xxhash_rust::xxh3::xxh3_64(&encoded)), ("1", 95_532_289_406_034_099));
 }
