@@ -34,6 +34,7 @@ mod openapi;
 mod probe;
 mod profiles;
 mod quarantine;
+mod release;
 mod search;
 mod services;
 mod status;
@@ -42,8 +43,8 @@ mod traces;
 mod wal;
 
 pub use {
-    cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, search::*, services::*,
-    status::*, targets::*, traces::*, wal::*,
+    cluster::*, config::*, logs::*, metrics::*, probe::*, profiles::*, quarantine::*, release::*, search::*,
+    services::*, status::*, targets::*, traces::*, wal::*,
 };
 
 deserializable!(

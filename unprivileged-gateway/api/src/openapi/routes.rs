@@ -71,6 +71,7 @@ pub(super) fn add_all(api: &mut Document) {
     cluster(api);
     queries(api);
     searches(api);
+    releases(api);
     wal(api);
 }
 
@@ -328,6 +329,29 @@ fn profile<T: JsonSchema>(operation: Operation<'_>) -> Operation<'_> {
         .json::<T>()
         .content::<String>(200, "text/plain")
         .content::<String>(200, "application/octet-stream")
+}
+
+fn releases(api: &mut Document) {
+    let options: &[Parameter] = &[
+        ("destination", "string", "Restricts the release to one destination, as `KIND/NAME`."),
+        ("dry_run", "boolean", "With `true`, the records are only counted."),
+        SCOPE,
+    ];
+    let not_configured = (409, "No destination of any node has `release_ignores`.");
+    api.route("POST /api/v1/release", "Sends held-back records of a trace, or of a pod or service in a time range.")
+        .parameters(&[TRACE_ID, ("service", "string", "The name of a service.")])
+        .parameters(PLACE)
+        .parameters(TIME_RANGE)
+        .parameters(options)
+        .parameters(&[("job", "integer", "Set by nodes, which repeat a request with it until the release has ended.")])
+        .json::<ReleaseResponse>()
+        .errors(&[not_configured]);
+    api.route("POST /api/v1/release/alertmanager", "Releases the records that the labels of firing alerts select.")
+        .parameters(&[("window", "string", "The time before and after the start of an alert. The default is `5m`.")])
+        .parameters(options)
+        .body::<AlertNotification>()
+        .json::<AlertReleaseResponse>()
+        .errors(&[not_configured, (503, "A node has failed or is still searching, so Alertmanager should retry.")]);
 }
 
 fn wal(api: &mut Document) {
