@@ -12,6 +12,8 @@ deserializable!(
         pub spans: u64,
         /// The number of matching records that an earlier release has covered.
         pub released_earlier: u64,
+        /// The number of damaged records in the searched part of the WALs.
+        pub unreadable: u64,
         /// The destinations that have `release_ignores`, including those that get nothing.
         pub destinations: Vec<DestinationRelease>,
         /// Whether a node has reached its limit of records. The same request then releases the next ones.

@@ -249,6 +249,10 @@ pub struct Common {
     /// `source` is the name of the record's source. If not set, the destination gets all records.
     #[serde(default, rename = "where", skip_serializing_if = "BTreeMap::is_empty")]
     pub selector: BTreeMap<String, Condition>,
+    /// The fields of `where` whose conditions `gateway release` overrides, such as `level` or `trace_percent`. The
+    /// other conditions always apply. If not set, a release sends nothing to this destination.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub release_ignores: Vec<String>,
     /// The TLS settings, or `off` for an unencrypted connection. It is required for an endpoint without a scheme.
     /// Otherwise the scheme decides, and `https://` trusts the system's CAs by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -303,6 +307,7 @@ impl Default for Common {
     fn default() -> Common {
         Common {
             selector: BTreeMap::new(),
+            release_ignores: Vec::new(),
             tls: None,
             route: Route::default(),
             credential: Credential::None,

@@ -91,6 +91,10 @@ struct EdgeForm {
     /// `source` is the name of the record's source. If not set, the destination gets all records.
     #[serde(default, rename = "where", skip_serializing_if = "BTreeMap::is_empty")]
     selector: BTreeMap<String, Condition>,
+    /// The fields of `where` whose conditions `gateway release` overrides, such as `level` or `trace_percent`. The
+    /// other conditions always apply. If not set, a release sends nothing to this destination.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    release_ignores: Vec<String>,
     /// The congestion control algorithm. `cubic` slows down when packets are lost. `bbr` measures the available
     /// bandwidth, and is faster on long, lossy links but can starve other traffic.
     #[serde(default)]
@@ -140,9 +144,10 @@ fn yes() -> bool {
 impl std::convert::From<EdgeForm> for EdgeDestination {
     fn from(form: EdgeForm) -> EdgeDestination {
         let EdgeForm { endpoint, signals, selector, congestion, tls, from, was, intake, on_remove, .. } = form;
-        let EdgeForm { max_age, on_quarantine_full, allow_queries, .. } = form;
+        let EdgeForm { release_ignores, max_age, on_quarantine_full, allow_queries, .. } = form;
         let common = Common {
             selector,
+            release_ignores,
             tls: Some(DestinationTls::On(tls.clone())),
             from,
             was,
@@ -159,11 +164,13 @@ impl std::convert::From<EdgeForm> for EdgeDestination {
 impl std::convert::From<EdgeDestination> for EdgeForm {
     fn from(edge: EdgeDestination) -> EdgeForm {
         let EdgeDestination { endpoint, signals, congestion, tls, allow_queries, common } = edge;
-        let Common { selector, from, was, intake, on_remove, max_age, on_quarantine_full, .. } = common;
+        let Common { selector, release_ignores, from, was, intake, on_remove, max_age, on_quarantine_full, .. } =
+            common;
         EdgeForm {
             endpoint,
             signals,
             selector,
+            release_ignores,
             congestion,
             tls,
             allow_queries,

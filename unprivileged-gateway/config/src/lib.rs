@@ -96,7 +96,7 @@ pub use known_secrets::PARAMETER_LABEL_PREFIX;
 pub use oauth2::OAuth2;
 pub use relabel::{Relabel, RelabelAction, read_rules};
 pub use remote_write::{RemoteWrite, RemoteWriteLimits};
-pub use routing::{Tenant, TenantChoice};
+pub use routing::{Tenant, TenantChoice, route_of};
 pub use schema::published as schema;
 pub use scrape::{
     FileSdJob, HTTP_SD_REFRESH, HttpSdJob, HttpSdRequest, PageFormat, SCRAPE_INTERVAL, SCRAPE_TIMEOUT, Scheme,

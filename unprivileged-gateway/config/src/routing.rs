@@ -1,10 +1,12 @@
-//! Reads and checks the keys `where` and `tenant` of destinations; `model::process::route` applies them.
+//! Reads and checks the keys `where`, `release_ignores` and `tenant` of destinations; `model::process::route` applies
+//! them.
 
 use crate::checker::Checker;
 use crate::process::{Condition, conditions};
 use crate::unit::{self, DurationText};
 use crate::{Auth, Config, DestinationKind, DestinationRef};
 use model::process::route::{self, Route, RouteSettings, SENDER_TENANT};
+use model::signal::Signal;
 use model::tenant;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -83,13 +85,26 @@ impl<'a> DestinationRef<'a> {
 
     /// Returns `None` if the destination gets all records under one tenant.
     pub fn route(self) -> Option<RouteSettings> {
-        let mut settings = RouteSettings { selector: conditions(&self.common().selector), ..RouteSettings::default() };
+        let mut settings = route_of(&self.common().selector);
         if let Some(TenantChoice { rules, from, default, .. }) = self.tenant_choice() {
             settings.tenant_rules = rules.iter().map(|rule| (conditions(&rule.selector), rule.name.clone())).collect();
             (settings.tenant_fields, settings.default_tenant) = (from.clone(), default.clone());
         }
         (settings != RouteSettings::default()).then_some(settings)
     }
+
+    /// Returns the route of released records, or `None` if it is the same as that of all others.
+    pub fn release_route(self) -> Option<RouteSettings> {
+        let ignored = &self.common().release_ignores;
+        let mut settings = self.route().filter(|_| !ignored.is_empty())?;
+        settings.selector.retain(|(field, _)| !ignored.contains(field));
+        Some(settings)
+    }
+}
+
+/// Returns the route that has only this `where`.
+pub fn route_of(selector: &BTreeMap<String, Condition>) -> RouteSettings {
+    RouteSettings { selector: conditions(selector), ..RouteSettings::default() }
 }
 
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
@@ -101,6 +116,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     for (name, to) in config.send.all() {
         let path = format!("send.{}.{name}", to.kind());
         check_tenant(checker, &path, to);
+        check_release(config, checker, &path, to);
         is_sender_tenant_used |= to.kind() == DestinationKind::Edge;
         let Some(settings) = to.route() else { continue };
         let mut errors = to.signals().iter().filter_map(|signal| Route::new(&settings, *signal).err());
@@ -111,7 +127,8 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         for (key, field) in fields(&settings) {
             let at = format!("{path}.{key}");
             if !to.signals().iter().any(|signal| route::has_field(*signal, field)) {
-                let help = "`line` and `level` are fields of logs, and `name` is a field of spans and metrics";
+                let help = "`line` and `level` are fields of logs, `name` is a field of spans and metrics, and \
+                    `trace_percent` is a field of spans";
                 checker.error(&at, format!("the records of `{path}` have no field `{field}`"), help);
             }
             is_sender_tenant_used |= field == SENDER_TENANT;
@@ -136,6 +153,32 @@ fn fields(settings: &RouteSettings) -> Vec<(String, &str)> {
     });
     let from = settings.tenant_fields.iter().enumerate().map(|(at, name)| (format!("tenant.from.{at}"), name.as_str()));
     selector.chain(rules).chain(from).collect()
+}
+
+fn check_release(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
+    let (common, at) = (to.common(), format!("{path}.release_ignores"));
+    if common.release_ignores.is_empty() || checker.is_tainted(&format!("{path}.where")) {
+        return;
+    }
+    let signals: Vec<Signal> =
+        [Signal::Logs, Signal::Traces].into_iter().filter(|s| to.signals().contains(s)).collect();
+    if signals.is_empty() {
+        let message = format!("`{at}` has no effect, because only logs and traces can be released");
+        return checker.error(&at, message, "remove the key");
+    }
+    let (known, unknown): (Vec<_>, Vec<_>) =
+        common.release_ignores.iter().enumerate().partition(|(_, field)| common.selector.contains_key(*field));
+    for (number, field) in unknown {
+        let message = format!("`{at}` names `{field}`, but `{path}.where` has no condition on that field");
+        checker.error(&format!("{at}.{number}"), message, "list only fields of `where`, spelt as they are there");
+    }
+    for signal in signals {
+        let is_held_back = known.iter().any(|(_, field)| route::has_field(signal, field));
+        if is_held_back && config.storage.retain.get(&signal).is_none_or(Duration::is_zero) {
+            let message = format!("the {signal} that `{path}` holds back are deleted before they can be released");
+            checker.warning(&at, message, format!("set `storage.retain.{signal}` to a duration such as 6h"));
+        }
+    }
 }
 
 fn check_tenant(checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {

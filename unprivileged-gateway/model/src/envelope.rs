@@ -98,6 +98,10 @@ pub struct IntakeMetadata {
     /// For a profile of the probe, such numbers with the PID at the other end. At most [`SENDERS_MAX`] are kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub senders: Vec<(u64, u32)>,
+    /// Set if a release has copied the records (ADR 33). It names the only destination of the copy, and is empty once
+    /// the copy has been sent to another gateway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub released: Option<String>,
 }
 
 impl IntakeMetadata {
@@ -203,7 +207,9 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let labels_bytes: usize = labels.iter().map(|(a, b)| 2 * PAIR_OVERHEAD_BYTES + a.len() + b.len()).sum();
     let digest_bytes = intake_meta.digest.map_or(0, |_| DIGEST_BYTES);
     let [source, tenant] = [&intake_meta.source, &intake_meta.tenant].map(|name| floor_char(name, PEER_BYTES_MAX));
-    let names_bytes = 2 * PAIR_OVERHEAD_BYTES + peer.len() + source.len() + tenant.len();
+    let released = intake_meta.released.as_deref().map(|name| floor_char(name, PEER_BYTES_MAX));
+    let released_bytes = released.map_or(0, |name| 2 * PAIR_OVERHEAD_BYTES + name.len());
+    let names_bytes = 2 * PAIR_OVERHEAD_BYTES + peer.len() + source.len() + tenant.len() + released_bytes;
     let senders = &intake_meta.senders[..intake_meta.senders.len().min(SENDERS_MAX)];
     let numbers_bytes = digest_bytes + SENDER_BYTES * (senders.len() + usize::from(intake_meta.connection.is_some()));
     let reserved = MAP_OVERHEAD_BYTES + names_bytes + file_bytes + promoted_bytes + labels_bytes + numbers_bytes;
@@ -220,6 +226,7 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
     let resources = &intake_meta.resources;
     let IntakeMetadata { received_at, digest, counted, connection, .. } = *intake_meta;
     let kept = EncodedMetadata {
+        released,
         received_at,
         peer,
         enrichment,
@@ -258,6 +265,9 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
 /// The borrowed form of [`IntakeMetadata`] for serialisation. It has the same field names.
 #[derive(Serialize)]
 struct EncodedMetadata<'a> {
+    /// This key comes first, so that [`released`] need not decode the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    released: Option<&'a str>,
     received_at: u64,
     peer: &'a str,
     enrichment: &'a [(String, String)],
@@ -361,6 +371,15 @@ pub fn decode(payload: &[u8]) -> Result<(FrameKind, IntakeMetadata, &[u8]), Malf
     Ok((kind, metadata, raw))
 }
 
+/// Returns [`IntakeMetadata::released`] of a payload by reading only its first bytes.
+pub fn released(payload: &[u8]) -> Option<&str> {
+    let fixed = FIXED_BYTES + if *payload.get(1)? == VERSION_WIDE { LENGTH_BYTES } else { 0 };
+    // The header of a map has one byte for up to 15 keys, and three bytes for more.
+    let ([0x80..=0x8f, keys @ ..] | [0xde, _, _, keys @ ..]) = payload.get(fixed..)? else { return None };
+    let value = keys.strip_prefix(b"\xa8released")?;
+    <&str>::deserialize(&mut rmp_serde::Deserializer::from_read_ref(value)).ok()
+}
+
 /// Enrichment keys for the parts of an HTTP request that are not in its body.
 pub const QUERY: &str = "query";
 
@@ -383,6 +402,7 @@ mod tests {
                 let (received_at, connection, senders) = numbers;
                 IntakeMetadata {
                     counted: if digest.is_some() { Counted::ALL } else { Counted::default() },
+                    released: connection.map(|_| source.clone()),
                     connection,
                     senders,
                     source,
@@ -440,6 +460,7 @@ mod tests {
             let mut payload = header(kind, &intake_meta);
             prop_assert!(payload.len() <= payload.capacity());
             payload.extend_from_slice(&raw);
+            prop_assert_eq!(released(&payload), intake_meta.released.as_deref());
             prop_assert_eq!(decode(&payload), Ok((kind, intake_meta, &raw[..])));
         }
 
@@ -453,7 +474,7 @@ mod tests {
                 bytes[..2].copy_from_slice(&[1, VERSION]);
                 bytes[2..4].copy_from_slice(&len.to_le_bytes());
             }
-            let _ = decode(&bytes);
+            let _ = (decode(&bytes), released(&bytes));
         }
 
         #[test]

@@ -6,7 +6,7 @@ const NAME_WITHIN_BYTES: usize = 16;
 /// Reads an ID in hexadecimal digits. A 64-bit trace ID is padded with zeros, and an ID of zeros means that there is
 /// none.
 #[inline]
-pub(super) fn id<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
+pub(crate) fn id<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let mut id = [0; N];
     let mut is_hex = text.len() == 2 * N || text.len() == 16;
     for (byte, pair) in id.iter_mut().rev().zip(text.as_chunks::<2>().0.iter().rev()) {

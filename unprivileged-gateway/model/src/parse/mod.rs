@@ -5,7 +5,7 @@
 //! the format gives no fields and a [`Failure`]; it is never dropped.
 
 mod formats;
-mod ids;
+pub(crate) mod ids;
 pub mod json;
 mod settings;
 pub mod time;

@@ -31,9 +31,10 @@ pub(super) enum Field {
     Line,
     Name,
     Level,
-    /// Only the route of a destination has this field and the next one.
+    /// Only the route of a destination has this field and the next two.
     Source,
     SenderTenant,
+    TracePercent,
     Attribute {
         attribute: String,
         /// The name, sanitised for use as a series label.
@@ -67,8 +68,14 @@ impl Field {
         match self {
             Field::Line | Field::Level => signal == StageSignal::Logs,
             Field::Name => signal != StageSignal::Logs,
+            Field::TracePercent => signal == StageSignal::Traces,
             Field::Source | Field::SenderTenant | Field::Attribute { .. } => true,
         }
+    }
+
+    /// Whether the value comes from a part of the record other than its attributes.
+    pub(super) fn is_content(&self) -> bool {
+        matches!(self, Field::Line | Field::Level | Field::Name | Field::TracePercent)
     }
 
     /// Returns the names of the attribute that this field refers to, if it is one.

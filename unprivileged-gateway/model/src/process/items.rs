@@ -51,6 +51,7 @@ impl<'a> RecordView<'a> {
             Field::Name => last(self.content, 5).into(),
             Field::Level => severity(self.content)?.as_bytes().into(),
             Field::Source | Field::SenderTenant => Cow::default(),
+            Field::TracePercent => percent(self.hash()).into(),
             Field::Attribute { attribute, .. } => {
                 for name in field.names() {
                     if let Some(value) = self.attribute(name)? {
@@ -94,6 +95,13 @@ impl<'a> RecordView<'a> {
             }
         }
     }
+}
+
+/// Returns the position of a hash among all hashes as text, from `00.0000` to `99.9999`.
+fn percent(hash: u64) -> Vec<u8> {
+    let millionths = ((u128::from(hash) * 1_000_000) >> 64) as u32;
+    let digit = |unit: u32| b'0' + (millionths / unit % 10) as u8;
+    vec![digit(100_000), digit(10_000), b'.', digit(1_000), digit(100), digit(10), digit(1)]
 }
 
 /// Returns the text of a log record's body. A body that occurs several times is merged.

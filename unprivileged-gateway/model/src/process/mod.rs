@@ -5,7 +5,8 @@
 //! [`StagePipeline::new`] compiles the stages or returns all their errors. [`otlp`], [`lines`] and [`series`] walk the
 //! three forms of records; [`kinds`] has one file for each kind of stage, and [`stream`] feeds the records of a file
 //! through them. The same bytes and stages give the same result on every node, until a label has too many values or a
-//! quota is exceeded. [`route`] applies the same conditions to choose the records and tenants of a destination.
+//! quota is exceeded. [`route`] applies the same conditions to choose the records and tenants of a destination, and
+//! [`release`] finds those that it has held back.
 //!
 //! Limitation: each stage walks the request again, so ten stages cost ten walks.
 
@@ -20,6 +21,7 @@ mod label_values;
 mod lifted;
 pub mod lines;
 pub mod otlp;
+pub mod release;
 pub mod route;
 pub mod series;
 pub mod source_labels;

@@ -3,8 +3,8 @@
 //! The decision depends only on the stored frame and the settings, so it is the same after a restart, on another
 //! gateway and in a replay. A request whose records all have one target is not copied.
 //!
-//! Conditions have the fields of `process`, and also `source` and `sender_tenant`. A condition of `where` on a field
-//! that a signal does not have, such as `level` for spans, does not apply to that signal.
+//! Conditions have the fields of `process`, and also `source`, `sender_tenant` and `trace_percent`. A condition of
+//! `where` on a field that a signal does not have, such as `level` for spans, does not apply to that signal.
 
 use super::condition::Test;
 use super::edit::{EditError, FieldEdit, all, last};
@@ -26,6 +26,8 @@ use std::convert::Infallible;
 pub const SOURCE: &str = "source";
 /// The field with the tenant that a listener has accepted from the sender.
 pub const SENDER_TENANT: &str = "sender_tenant";
+/// The field with a number from 0 to below 100 that follows from a span's trace ID, by the hash of the stage `sample`.
+const TRACE_PERCENT: &str = "trace_percent";
 /// With this prefix, a name refers to a label or attribute even if it has a special meaning.
 const ATTRIBUTE_PREFIX: &str = "attribute.";
 /// An invalid name of a tenant is shortened to this length for messages.
@@ -91,7 +93,7 @@ pub struct Route {
     default_tenant: String,
     /// The names of the labels and attributes that are read.
     names: Vec<String>,
-    /// Whether the text, the level or the name of a record is read.
+    /// Whether the text, the level, the name or the trace ID of a record is read.
     reads_content: bool,
 }
 
@@ -99,6 +101,7 @@ fn field(name: &str) -> Field {
     match (name, name.strip_prefix(ATTRIBUTE_PREFIX)) {
         (SOURCE, _) => Field::Source,
         (SENDER_TENANT, _) => Field::SenderTenant,
+        (TRACE_PERCENT, _) => Field::TracePercent,
         (_, Some(name)) => Field::attribute(name),
         (_, None) => Field::new(name),
     }
@@ -111,7 +114,7 @@ pub fn has_field(signal: Signal, name: &str) -> bool {
         Signal::Logs => field.is_of(StageSignal::Logs),
         Signal::Traces => field.is_of(StageSignal::Traces),
         Signal::Metrics => field.is_of(StageSignal::Metrics),
-        Signal::Profiles => !matches!(field, Field::Line | Field::Level | Field::Name),
+        Signal::Profiles => !field.is_content(),
     }
 }
 
@@ -140,7 +143,7 @@ impl Route {
         let conditions = tenant_rules.iter().map(|(conditions, _)| conditions).chain([&selector]);
         let fields: Vec<&Field> = conditions.flat_map(Conditions::fields).chain(&tenant_fields).collect();
         let names = fields.iter().flat_map(|field| field.names()).map(str::to_owned).collect();
-        let reads_content = fields.iter().any(|field| matches!(field, Field::Line | Field::Level | Field::Name));
+        let reads_content = fields.iter().any(|field| field.is_content());
         let default_tenant = settings.default_tenant.clone();
         let route = Route { selector, tenant_rules, tenant_fields, default_tenant, names, reads_content };
         if errors.is_empty() { Ok(route) } else { Err(errors) }
@@ -151,7 +154,7 @@ impl Route {
         self.reads_content || self.names.iter().any(|name| name == "stream")
     }
 
-    fn target<'a, E>(
+    pub(super) fn target<'a, E>(
         &self,
         frame: FrameFields<'a>,
         mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>,
