@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use store::reader::file_lines;
 use store::reader::router::Router;
+use store::release::Recipient;
 use store::{Ledger, Store};
 use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Log};
@@ -66,6 +67,7 @@ pub fn start(config: &Config, store: &Store, stop: &CancellationToken) -> Result
                 sender: Arc::new(Sender::new(id.as_str(), to, signal)?),
                 options: retry_options(config, to, signal),
                 concurrency,
+                recipient: Recipient::new(config, &id),
                 router: Router::new(config, &id, to, signal).map_err(&failed)?,
                 tenants,
                 ledger,

@@ -32,6 +32,12 @@ pub struct Receipt {
     seq: u64,
 }
 
+impl Receipt {
+    pub(crate) fn new(signal_log: &SignalLog, seq: u64) -> Receipt {
+        Receipt { signal: signal_log.signal, shard: signal_log.shard, seq }
+    }
+}
+
 /// The result of [`Store::append`]. Only `New` and `Duplicate` may be acknowledged, after their receipt is synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendResult {
@@ -110,7 +116,7 @@ impl Store {
             appended_at: incoming.intake_meta.received_at,
             after: after.filter(|r| (r.signal, r.shard) == (signal_log.signal, signal_log.shard)).map_or(0, |r| r.seq),
         };
-        let receipt = |seq| Receipt { signal: signal_log.signal, shard: signal_log.shard, seq };
+        let receipt = |seq| Receipt::new(signal_log, seq);
         let appended = match signal_log.log.append(frame).map_err(|e| self.refusal(signal_log, &e))? {
             Appended::New { seq } => AppendResult::New(receipt(seq)),
             Appended::Duplicate { seq } => AppendResult::Duplicate(receipt(seq)),
@@ -197,8 +203,13 @@ impl Store {
     }
 
     pub(super) fn check_capacity(&self, signal_log: &SignalLog, source: Source) -> Result<(), Refusal> {
+        self.check_capacity_below(signal_log, refused_from(source))
+    }
+
+    /// `limit` is the fill level from which the frame is refused.
+    pub(super) fn check_capacity_below(&self, signal_log: &SignalLog, limit: f64) -> Result<(), Refusal> {
         let pressure = self.0.space.pressure(signal_log.signal.name());
-        if pressure.fraction >= refused_from(source) {
+        if pressure.fraction >= limit {
             return Err(self.full(signal_log, pressure.fraction));
         }
         if signal_log.log.pending().bytes > PENDING_BYTES_MAX {

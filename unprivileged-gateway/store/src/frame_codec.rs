@@ -24,8 +24,12 @@ pub struct DecodedFrame {
 
 /// Decodes a frame. Its checksum has been verified, so an error means that a later version wrote it.
 pub fn open(frame: &Frame) -> Result<DecodedFrame, Malformed> {
-    let payload = payload(frame.codec, frame.raw_len, &frame.payload)?;
-    let (kind, intake_meta, raw) = envelope::decode(&payload)?;
+    decode(&payload(frame.codec, frame.raw_len, &frame.payload)?)
+}
+
+/// Decodes a decompressed payload.
+pub(crate) fn decode(payload: &Bytes) -> Result<DecodedFrame, Malformed> {
+    let (kind, intake_meta, raw) = envelope::decode(payload)?;
     let raw = payload.slice_ref(raw);
     Ok(DecodedFrame { kind, intake_meta, raw })
 }

@@ -3,7 +3,7 @@
 //! Invariant: [`Store::append_and_sync`] succeeds only after the [`commit`] thread has synced the frame. Before that,
 //! the frame passes [`enrich`] and [`process`], and [`budget`] bounds its memory. A [`Ledger`] counts its outcome for
 //! each destination, [`QuarantineLog`] keeps rejected records, and [`reader`] supports the delivery loops.
-//! [`spans`] derives metrics from the accepted traces.
+//! [`spans`] derives metrics from the accepted traces, and [`release`] sends records that a `where` has held back.
 //!
 //! Logs and traces have `storage.shards` WALs, the other signals one. Non-OTLP data goes to the first shard (ADR 23).
 //!
@@ -27,6 +27,7 @@ pub mod profiles;
 pub mod quarantine;
 pub mod reader;
 mod relay;
+pub mod release;
 pub mod spans;
 mod usage;
 pub mod watch;
@@ -107,6 +108,7 @@ struct Inner {
     /// The stages that frames pass before they are appended.
     stages: ArcSwap<Stages>,
     spans: Arc<spans::Spans>,
+    releases: release::Releases,
 }
 
 /// A cheaply cloneable handle to all WALs.
@@ -154,7 +156,9 @@ impl Store {
             telemetry,
             stages,
             spans: Arc::new(spans::Spans::new(config)),
+            releases: release::Releases::open(path),
         }));
+        store.0.releases.notes.follow(&store, config);
         store.configure_spans(config);
         watch::limit_backlogs(&store, config);
         Ok(store)
@@ -178,6 +182,7 @@ impl Store {
                 None => {}
             }
         }
+        self.0.releases.notes.follow(self, config);
         self.configure_spans(config);
         watch::limit_backlogs(self, config);
         self.quarantine().follow_renames(config);
@@ -249,6 +254,7 @@ impl Store {
 
     /// Commits the pending frames and stops the commit threads. Call it after intake and delivery have stopped.
     pub fn close(&self) {
+        self.0.releases.close();
         self.0.indexer_thread.stop();
         self.logs().for_each(|l| l.committer.stop());
         self.0.quarantine.stop();

@@ -3,9 +3,9 @@
 //! Duplicates are recognised by that origin. The payload is not validated again; a reader that cannot decode it
 //! quarantines it. Only the mark of [`crate::spans`] may be added to it.
 
-use crate::Store;
 use crate::append::unavailable;
 use crate::intake::{Refusal, RefusalReason};
+use crate::{Store, release};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
 use telemetry::now_ns;
@@ -44,7 +44,9 @@ impl Store {
         };
         let origin = Origin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
         let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
-        let spans = (signal == Signal::Traces).then(|| self.0.spans.of_relayed(frame, source, is_forwarded));
+        let is_copy = release::addressee(frame.codec, frame.payload).is_some();
+        let spans =
+            (signal == Signal::Traces && !is_copy).then(|| self.0.spans.of_relayed(frame, source, is_forwarded));
         let (spans, marked) = spans.flatten().unzip();
         let marked = marked.flatten();
         let (payload, codec, raw_len) = match &marked {
@@ -62,7 +64,10 @@ impl Store {
             appended_at: now_ns(),
             after: 0,
         };
-        match signal_log.log.append(new).map_err(|e| self.refusal(signal_log, &e))? {
+        let append = || signal_log.log.append(new);
+        let appended = if is_copy { self.0.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };
+        let appended = appended.map_err(|why| unavailable(RefusalReason::DiskFailed, why))?;
+        match appended.map_err(|e| self.refusal(signal_log, &e))? {
             Appended::New { seq } => {
                 if let Some(spans) = spans {
                     self.count_synced_spans();

@@ -115,6 +115,7 @@ struct Account {
     unwanted: u64,
     cut: u64,
     retries: u64,
+    released: u64,
 }
 
 /// [`Pace`] is computed from the events of this many seconds, but from at most `RECENT_MAX` events.
@@ -246,6 +247,13 @@ impl Destination {
         }
     }
 
+    /// Counts records that a release has added to the backlog.
+    pub fn released(&self, signal: Signal, records: u64) {
+        if let Some(account) = self.accounts.get(&signal) {
+            account.lock().released += records;
+        }
+    }
+
     /// Records the duration and size of a finished request.
     pub fn request(&self, request: Request) {
         let scale =
@@ -314,6 +322,7 @@ impl Destination {
         ledger.damaged = account.damaged;
         ledger.unwanted = account.unwanted;
         ledger.cut = account.cut;
+        ledger.released = account.released;
         ledger.retries = account.retries;
         ledger
     }

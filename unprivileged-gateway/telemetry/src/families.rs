@@ -112,6 +112,10 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
         "bulkhead_destination_rejected_records",
         "Records that the destination rejected. They are in quarantine, unless `on_quarantine_full: drop` applied.",
     );
+    let mut released = Family::counter(
+        "bulkhead_released_records",
+        "Records that the `where` of this destination held back, and that a release then added to its backlog.",
+    );
     let mut retries = Family::counter("bulkhead_retries", "Requests to the destination that were retried.");
     let mut cut = Family::counter("bulkhead_cut_lines", "Log lines that were truncated to the destination's limit.");
     for destination in &snapshot.destinations {
@@ -126,6 +130,7 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
             sent.count(labels(), ledger.sent);
             damaged.count(labels(), ledger.damaged);
             unwanted.count(labels(), ledger.unwanted);
+            released.count(labels(), ledger.released);
             retries.count(labels(), ledger.retries);
             cut.count(labels(), ledger.cut);
             for (reason, loss) in &ledger.quarantined {
@@ -136,7 +141,7 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
             }
         }
     }
-    vec![accepted, sent, lost, damaged, unwanted, quarantined, rejected, retries, cut]
+    vec![accepted, sent, lost, damaged, unwanted, released, quarantined, rejected, retries, cut]
 }
 
 fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {

@@ -300,6 +300,8 @@ pub struct LedgerSnapshot {
     pub retries: u64,
     /// Lines that were truncated.
     pub cut: u64,
+    /// Records that releases have added to the backlog. They are a part of `accepted`.
+    pub released: u64,
 }
 
 impl LedgerSnapshot {
@@ -317,6 +319,7 @@ impl LedgerSnapshot {
             unwanted: 0,
             retries: 0,
             cut: 0,
+            released: 0,
         }
     }
 

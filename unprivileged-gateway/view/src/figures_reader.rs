@@ -9,6 +9,7 @@ use model::envelope::FrameKind;
 use model::spans::Input;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
+use store::release::is_copy;
 use store::spans::Subscription;
 use telemetry::now_ns;
 use tokio_util::sync::CancellationToken;
@@ -44,7 +45,7 @@ impl FiguresReader {
         'frames: while !self.stop.is_cancelled() {
             // The reader of the spans reports a WAL that cannot be read.
             let Some(items) = reader.read(BATCH_BYTES).ok().filter(|items| !items.is_empty()) else { break };
-            for frame in items.iter().filter_map(|(_, item)| item.frame()) {
+            for frame in items.iter().filter_map(|(_, item)| item.frame()).filter(|frame| !is_copy(frame)) {
                 if frame.appended_at >= self.subscription.since() {
                     break 'frames;
                 }

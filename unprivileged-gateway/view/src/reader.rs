@@ -17,6 +17,7 @@ use std::time::Duration;
 use store::frame_codec::{self, DecodedFrame};
 use store::reader::cursor_tracker::{BATCH_BYTES, Counts, CursorTracker};
 use store::reader::file_lines::{self, Chunk, IdleLineTimer};
+use store::release::is_copy;
 use store::{Ledger, SignalLog, Store, VIEW};
 use telemetry::now_ns;
 use tokio::sync::watch;
@@ -140,7 +141,7 @@ impl ViewReader {
                 Ok(items) if items.is_empty() => self.wait().await,
                 Ok(items) => {
                     for (shard, item) in &items {
-                        if let Some(frame) = item.frame() {
+                        if let Some(frame) = item.frame().filter(|frame| !is_copy(frame)) {
                             self.show(frame);
                         }
                         self.shards[*shard].count(item);

@@ -16,6 +16,7 @@ use model::envelope::FrameKind;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk};
+use store::release::is_copy;
 use wal::{Frame, Log, MergedItem, MergedReader};
 
 const EARLY_MS: u64 = 60_000;
@@ -128,6 +129,7 @@ impl<T: Default> Page<T> {
             for (shard, item) in items {
                 let next = &mut page.next.0[shard];
                 let frame = match item {
+                    MergedItem::Frame(frame) if is_copy(&frame) => continue,
                     MergedItem::Frame(frame) => frame,
                     MergedItem::Skipped(gap) => {
                         page.unreadable += if gap.to > next.seq { gap.items } else { 0 };

@@ -10,6 +10,7 @@ use config::{Config, DestinationKind};
 use model::signal::Signal;
 use std::time::Duration;
 use store::reader::cursor_tracker::BATCH_BYTES;
+use store::release::Recipient;
 use store::{Store, VIEW, destinations_of};
 use wal::inspect::LogView;
 use wal::{DestinationId, MergedItem, MergedReader};
@@ -69,7 +70,7 @@ pub async fn replay(
         held_since_ms: held_since / 1_000_000,
         ..SignalReplay::default()
     };
-    let mut reader: MergedReader = readers.into_iter().collect();
+    let (mut reader, recipient) = (readers.into_iter().collect::<MergedReader>(), Recipient::new(config, id));
     loop {
         let items = reader.read(BATCH_BYTES).map_err(|e| format!("cannot read the WAL: {e}"))?;
         let mut frames: Vec<_> = items.iter().map(|(_, item)| item).filter_map(MergedItem::frame).cloned().collect();
@@ -78,7 +79,7 @@ pub async fn replay(
         if items.is_empty() || is_past {
             return Ok(row);
         }
-        frames.retain(|frame| range.contains(frame.appended_at));
+        frames.retain(|frame| range.contains(frame.appended_at) && !recipient.is_foreign(frame));
         let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
         row.refused += refused;

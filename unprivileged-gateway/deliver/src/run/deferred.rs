@@ -118,6 +118,7 @@ impl DestinationLoop {
         let mut assembler = assembler.take().unwrap_or_else(|| self.setup.assembler.new_empty());
         let mut frames: Vec<_> = read.frames.into_iter().filter(|frame| frame.seq < end).collect();
         let next = frames.last().map_or(end, |frame| frame.seq + 1);
+        frames.retain(|frame| !self.setup.recipient.is_foreign(frame));
         // A router assembles the lines itself.
         let mut routed_lines = None;
         if let Some(router) = &self.setup.router {

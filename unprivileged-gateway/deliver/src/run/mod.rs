@@ -42,6 +42,7 @@ use store::reader::cursor_tracker::{Counts, CursorTracker};
 use store::reader::file_lines::IdleLineTimer;
 use store::reader::router::Router;
 use store::reader::unless_stopped;
+use store::release::Recipient;
 use store::{Ledger, QuarantineLog, Store};
 use telemetry::{Request, now_ns};
 use tokio::sync::watch;
@@ -73,6 +74,7 @@ pub(crate) struct Setup {
     pub(crate) options: retry::Options,
     /// The adaptive limit, if any, which adjusts the concurrency in `options`.
     pub(crate) concurrency: Option<ConcurrencyLimit>,
+    pub(crate) recipient: Recipient,
     pub(crate) router: Option<Router>,
     pub(crate) tenants: Option<TenantSetup>,
     pub(crate) ledger: Arc<Ledger>,

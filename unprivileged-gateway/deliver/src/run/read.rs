@@ -162,9 +162,11 @@ impl DestinationLoop {
         if let Some(end) = batch.frames.last().map(|frame| frame.seq + 1) {
             self.last_batch_bytes = batch.frames.iter().map(|frame| frame.payload.len() as u64).sum();
             let id = self.tracker.add_batch(end, items(&batch.frames));
-            self.distribute(batch.frames, id, now);
+            let mut frames = batch.frames;
+            let foreign: Vec<Frame> = frames.extract_if(.., |frame| self.setup.recipient.is_foreign(frame)).collect();
+            self.distribute(frames, id, now);
             self.tenants.advance(end);
-            self.tracker.finish(id, Counts::default());
+            self.tracker.finish(id, Counts::unwanted(items(&foreign)));
             self.encode();
         }
         !self.is_caught_up
@@ -178,7 +180,13 @@ impl DestinationLoop {
     fn distribute(&mut self, frames: Vec<Frame>, batch: u64, now: Instant) {
         let (before, last) = (self.setup.assembler.clone(), frames.last().map_or(0, |frame| frame.seq));
         let lead = first_needed(&frames, &before);
-        let Some(router) = &self.setup.router else { return self.begin("", frames, batch, lead) };
+        let Some(router) = &self.setup.router else {
+            // Without frames nothing is encoded, so the lines that are open stay open.
+            if let Some(seq) = before.first_needed_frame().filter(|_| frames.is_empty()) {
+                self.tracker.hold_cursor_at(batch, seq);
+            }
+            return self.begin("", frames, batch, lead);
+        };
         let split = router.split(&frames, &mut self.setup.assembler);
         if let Some(seq) = self.setup.assembler.first_needed_frame() {
             self.tracker.hold_cursor_at(batch, seq);
@@ -276,7 +284,7 @@ impl DestinationLoop {
                 .inspect_err(|error| self.reread_at = self.read_failed(error))
                 .ok()?;
             read.skipped.iter().for_each(|gap| self.tracker.count(batch, self.damaged(gap)));
-            again.frames = read.frames.into();
+            again.frames = read.frames.into_iter().filter(|frame| !self.setup.recipient.is_foreign(frame)).collect();
         }
         let frames = again.frames.drain(..again.frames.partition_point(|frame| frame.seq < upto)).collect();
         again.at = again.frames.front().map_or(again.reader.position(), |frame| frame.seq).min(upto);

@@ -57,7 +57,12 @@ pub struct Chunk<'a> {
 
 impl<'a> Chunk<'a> {
     pub fn read(frame: &'a Frame) -> Result<Chunk<'a>, Malformed> {
-        let decoded = frame_codec::open(frame)?;
+        Chunk::read_payload(frame, &frame_codec::payload(frame.codec, frame.raw_len, &frame.payload)?)
+    }
+
+    /// Like [`Chunk::read`], for a frame whose payload is already decompressed.
+    pub(crate) fn read_payload(frame: &'a Frame, payload: &Bytes) -> Result<Chunk<'a>, Malformed> {
+        let decoded = frame_codec::decode(payload)?;
         if decoded.kind == FrameKind::LogRecords {
             stored::check(&decoded.raw)?;
         }
@@ -109,7 +114,7 @@ impl<'a> Chunk<'a> {
     }
 
     /// Passes only the lines of earlier frames that this frame's time closes. Returns `true` if some may remain.
-    pub(super) fn close_overdue(&self, assembler: &mut LineAssembler, take: &mut dyn FnMut(Line<'_>) -> bool) -> bool {
+    pub(crate) fn close_overdue(&self, assembler: &mut LineAssembler, take: &mut dyn FnMut(Line<'_>) -> bool) -> bool {
         let (DecodedFrame { kind, intake_meta, .. }, clock) = (&self.decoded, clock_id(self.frame));
         // The idle marker applies to all open lines.
         let is_idle_marker = *kind == FrameKind::LogChunk && intake_meta.file.is_none() && clock == 0;

@@ -1,11 +1,13 @@
 //! Splits stored frames by the `where` and the `tenant` of one destination (ADR 26).
 //!
 //! The results are frames again, with the sequence number of their original, so the encoders know nothing of routes.
-//! The lines of a file become whole records here, so none of the results depends on another frame.
+//! The lines of a file become whole records here, so none of the results depends on another frame. Released
+//! records are routed without the conditions of `release_ignores`.
 
 use super::file_lines::{self, Chunk};
 use crate::enrich::profiles::labels_of_query;
 use crate::frame_codec::{self, DecodedFrame};
+use crate::release;
 use bytes::Bytes;
 use config::{Config, DestinationRef};
 use model::chunk::join::LineAssembler;
@@ -26,6 +28,8 @@ pub struct Router {
     id: DestinationId,
     signal: Signal,
     route: Route,
+    /// The route of released records, if it differs.
+    release_route: Option<Route>,
     default_tenant: String,
     files: FileLabels,
 }
@@ -39,12 +43,19 @@ impl Router {
         signal: Signal,
     ) -> Result<Option<Router>, String> {
         let Some(settings) = to.route() else { return Ok(None) };
-        let route = Route::new(&settings, signal).map_err(|errors| {
-            errors.iter().map(|error| format!("`{}` {}", error.path, error.why)).collect::<Vec<_>>().join("; ")
-        })?;
-        // Conditions can match every label, whichever of them a stream carries.
-        let files = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
-        Ok(Some(Router { id: id.clone(), signal, route, default_tenant: settings.default_tenant, files }))
+        let compile = |settings| {
+            Route::new(settings, signal).map_err(|errors| {
+                errors.iter().map(|error| format!("`{}` {}", error.path, error.why)).collect::<Vec<_>>().join("; ")
+            })
+        };
+        let release_settings = to.release_route();
+        let (route, release_route) = (compile(&settings)?, release_settings.as_ref().map(compile).transpose()?);
+        let (default_tenant, files) = (settings.default_tenant, labels_for_conditions(config));
+        Ok(Some(Router { id: id.clone(), signal, route, release_route, default_tenant, files }))
+    }
+
+    fn route_of(&self, intake_meta: &IntakeMetadata) -> &Route {
+        self.release_route.as_ref().filter(|_| intake_meta.released.is_some()).unwrap_or(&self.route)
     }
 
     /// Returns the tenant of records that have no other. It is empty unless the destination chooses tenants.
@@ -58,6 +69,9 @@ impl Router {
         for frame in frames {
             let routed = match self.signal {
                 Signal::Logs if frame.is_done(&self.id) => None,
+                // A released frame closes no line of another frame, which would be routed as released too.
+                Signal::Logs if release::mark(frame.codec, &frame.payload).is_some() => Chunk::open(frame)
+                    .and_then(|chunk| self.logs(frame, &chunk, &mut assembler.new_empty(), &mut split)),
                 Signal::Logs => Chunk::open(frame).and_then(|chunk| self.logs(frame, &chunk, assembler, &mut split)),
                 _ => frame_codec::open(frame).ok().and_then(|decoded| self.request(frame, &decoded, &mut split)),
             };
@@ -92,26 +106,21 @@ impl Router {
     /// Returns the name of the source and the labels of a frame's file.
     fn file_of(&self, intake_meta: &IntakeMetadata) -> Option<(String, Pairs)> {
         let info = LogFileInfo::new(intake_meta.file.as_ref()?, &intake_meta.enrichment);
-        Some((intake_meta.source_name(FrameKind::LogChunk).into_owned(), self.labels_of(&info)))
-    }
-
-    fn labels_of(&self, source: &LogFileInfo) -> Pairs {
-        let (mut labels, metadata) = self.files.of(source, None);
-        labels.extend(metadata);
-        labels
+        Some((intake_meta.source_name(FrameKind::LogChunk).into_owned(), labels_of(&self.files, &info)))
     }
 
     fn logs(&self, frame: &Frame, chunk: &Chunk<'_>, assembler: &mut LineAssembler, split: &mut Split) -> Option<()> {
         let DecodedFrame { kind, intake_meta, raw } = &chunk.decoded;
+        let route = self.route_of(intake_meta);
         let whole = self.file_of(intake_meta).and_then(|(source, labels)| {
             let fields = FrameFields { source: &source, sender_tenant: &intake_meta.tenant };
-            let target = self.route.of_labels(fields, &labels);
+            let target = route.of_labels(fields, &labels);
             let is_whole = match kind {
                 FrameKind::LogRecords => {
-                    let own = |record| self.route.of_record(fields, &labels, &record);
-                    !self.route.reads_lines() && stored::records(raw).filter_map(own).all(|own| own == target)
+                    let own = |record| route.of_record(fields, &labels, &record);
+                    !route.reads_lines() && stored::records(raw).filter_map(own).all(|own| own == target)
                 }
-                _ => !self.route.may_want(fields, &labels),
+                _ => !route.may_want(fields, &labels),
             };
             is_whole.then(|| if *kind == FrameKind::LogRecords { target } else { Target::Unwanted })
         });
@@ -136,18 +145,19 @@ impl Router {
     /// Routes a frame that holds a request or a profile. Returns `None` if it cannot be read.
     fn request(&self, frame: &Frame, decoded: &DecodedFrame, split: &mut Split) -> Option<()> {
         let DecodedFrame { kind, intake_meta, raw } = decoded;
+        let route = self.route_of(intake_meta);
         let fields = FrameFields { source: &intake_meta.source_name(*kind), sender_tenant: &intake_meta.tenant };
-        let otlp = |signal| self.route.otlp(signal, fields, raw, intake_meta).ok();
-        let routed = match (self.route.of_frame(fields), kind) {
+        let otlp = |signal| route.otlp(signal, fields, raw, intake_meta).ok();
+        let routed = match (route.of_frame(fields), kind) {
             (Some(target), _) => Routed::Whole(target),
             (_, FrameKind::OtlpLogs) => otlp(StageSignal::Logs)?,
             (_, FrameKind::OtlpTraces) => otlp(StageSignal::Traces)?,
             (_, FrameKind::OtlpMetrics) => otlp(StageSignal::Metrics)?,
-            (_, FrameKind::Series) => self.route.series(fields, raw),
-            (_, FrameKind::Pprof) => Routed::Whole(self.route.of_labels(fields, &intake_meta.enrichment)),
+            (_, FrameKind::Series) => route.series(fields, raw),
+            (_, FrameKind::Pprof) => Routed::Whole(route.of_labels(fields, &intake_meta.enrichment)),
             (_, FrameKind::PyroscopeIngest) => {
                 let (_, query) = intake_meta.enrichment.iter().find(|(key, _)| key == QUERY)?;
-                Routed::Whole(self.route.of_labels(fields, &labels_of_query(query)))
+                Routed::Whole(route.of_labels(fields, &labels_of_query(query)))
             }
             (_, FrameKind::LogChunk | FrameKind::LogRecords | FrameKind::Quarantined) => return None,
         };
@@ -163,6 +173,38 @@ impl Router {
             }
         }
         Some(())
+    }
+}
+
+/// Conditions can match every label of a file, whichever of them its streams carry.
+pub(crate) fn labels_for_conditions(config: &Config) -> FileLabels {
+    FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() }
+}
+
+/// Returns the labels and the metadata that all lines of a file share.
+pub(crate) fn labels_of(files: &FileLabels, source: &LogFileInfo) -> Pairs {
+    let (mut labels, metadata) = files.of(source, None);
+    labels.extend(metadata);
+    labels
+}
+
+/// Returns the metadata of a frame that holds lines of `source` as records. `closing` is the metadata of the frame that
+/// is being read, which may be that of another source.
+pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) -> IntakeMetadata {
+    let (file, enrichment) = source.to_reference();
+    let (name, tenant) = match source.is_file() {
+        true => (chunk::source_name(&source.root).into_owned(), String::new()),
+        false => (closing.source.clone(), closing.tenant.clone()),
+    };
+    IntakeMetadata {
+        received_at: closing.received_at,
+        peer: closing.peer.clone(),
+        enrichment,
+        file: Some(file),
+        source: name,
+        tenant,
+        released: closing.released.clone(),
+        ..IntakeMetadata::default()
     }
 }
 
@@ -200,7 +242,7 @@ impl Lines<'_> {
         let FileLines { intake_meta, labels, target, parts, .. } =
             self.file.get_or_insert_with(|| FileLines::new(self.router, self.intake_meta, &line.source));
         let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
-        let own = self.router.route.of_record(fields, labels, &line.record);
+        let own = self.router.route_of(intake_meta).of_record(fields, labels, &line.record);
         let target = own.as_ref().unwrap_or(target);
         let (payload, items) = match parts.get_mut(target) {
             Some(part) => part,
@@ -220,24 +262,10 @@ impl Lines<'_> {
 }
 
 impl FileLines {
-    /// `closing` is the metadata of the frame that is being read, which may be that of another source.
     fn new(router: &Router, closing: &IntakeMetadata, source: &Arc<LogFileInfo>) -> FileLines {
-        let (file, enrichment) = source.to_reference();
-        let (name, tenant) = match source.is_file() {
-            true => (chunk::source_name(&source.root).into_owned(), String::new()),
-            false => (closing.source.clone(), closing.tenant.clone()),
-        };
-        let labels = router.labels_of(source);
-        let target = router.route.of_labels(FrameFields { source: &name, sender_tenant: &tenant }, &labels);
-        let intake_meta = IntakeMetadata {
-            received_at: closing.received_at,
-            peer: closing.peer.clone(),
-            enrichment,
-            file: Some(file),
-            source: name,
-            tenant,
-            ..IntakeMetadata::default()
-        };
+        let (intake_meta, labels) = (metadata_of_lines(closing, source), labels_of(&router.files, source));
+        let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
+        let target = router.route_of(&intake_meta).of_labels(fields, &labels);
         FileLines { source: source.clone(), intake_meta, labels, target, parts: BTreeMap::new() }
     }
 }

@@ -27,6 +27,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::destination_config::KIND;
 use store::reader::router::Router;
+use store::release::Recipient;
 use store::{SignalLog, Store};
 use telemetry::Telemetry;
 use tokio::time::timeout;
@@ -88,8 +89,8 @@ pub fn start(
             let logs = to.signals.iter().filter_map(|signal| store.shards(*signal).get(shard));
             let sender = |log: &SignalLog| {
                 let router = Router::new(config, &id, DestinationRef::Edge(to), log.signal).map_err(failed)?;
-                let sender =
-                    SignalSender::new(&id, log, store, telemetry, (to.common.on_quarantine_full, router), stop);
+                let settings = (to.common.on_quarantine_full, Recipient::new(config, &id), router);
+                let sender = SignalSender::new(&id, log, store, telemetry, settings, stop);
                 sender.ok_or_else(|| failed("the destination is not registered in the WAL".into()))
             };
             let mut senders = logs.map(sender).collect::<Result<Vec<_>, _>>()?;

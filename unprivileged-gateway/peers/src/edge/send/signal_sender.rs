@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::{Counts, CursorTracker};
 use store::reader::keep_all;
 use store::reader::router::Router;
+use store::release::{self, Recipient};
 use store::{INTAKE_OFF, Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
@@ -61,6 +62,7 @@ pub(super) struct SignalSender {
     ledger: Arc<Ledger>,
     quarantine: QuarantineLog,
     on_quarantine_full: OnQuarantineFull,
+    recipient: Recipient,
     router: Option<Router>,
     stop: CancellationToken,
     /// The epoch of this process.
@@ -94,7 +96,7 @@ impl SignalSender {
         log: &SignalLog,
         store: &Store,
         telemetry: &Telemetry,
-        (on_quarantine_full, router): (OnQuarantineFull, Option<Router>),
+        (on_quarantine_full, recipient, router): (OnQuarantineFull, Recipient, Option<Router>),
         stop: &CancellationToken,
     ) -> Option<SignalSender> {
         Some(SignalSender {
@@ -105,6 +107,7 @@ impl SignalSender {
             ledger: log.ledger(id)?,
             quarantine: store.quarantine().clone(),
             on_quarantine_full,
+            recipient,
             router,
             stop: stop.clone(),
             epoch: store.directory().epoch(),
@@ -195,6 +198,9 @@ impl SignalSender {
         if frame.was_delivered(&self.id) {
             // Another gateway delivered the frame before its hand-over, which counts as sent.
             return Some((Cause::Delivered, Counts::default()));
+        }
+        if self.recipient.is_foreign(frame) {
+            return Some((Cause::Excluded, Counts::unwanted(frame.items.into())));
         }
         let rule = if frame.is_done(&self.id) { INTAKE_OFF } else { self.ledger.drop_rule(frame.seq)? };
         Some((Cause::Excluded, Counts::dropped(rule, frame.items.into())))
@@ -384,7 +390,7 @@ impl SignalSender {
                 };
                 in_flight.gap(frame.seq + 1, items, cause, counts);
             } else {
-                let end = frame.seq + 1;
+                let (end, frame) = (frame.seq + 1, release::forwarded(frame));
                 match if let Some(router) = &self.router { router.wanted(&frame) } else { Some(frame) } {
                     Some(wanted) => {
                         let unwanted = items.saturating_sub(wanted.items.into());

@@ -1,0 +1,128 @@
+//! Releases: sending records that the `where` of a destination has held back (ADR 33).
+//!
+//! A release appends copies of the records to their WAL, each addressed to one destination ([`Recipient`]), so they are
+//! delivered, retried and handed over like any backlog. [`search`] makes the copies, and [`notes`] has what it needs to
+//! send no record twice.
+//!
+//! Invariants: one release runs at a time, and a record is reported only after its copy is synced. A release runs on a
+//! thread of its own, and continues if its client goes away.
+
+mod notes;
+mod recipient;
+mod search;
+
+pub use model::process::release::{Selection, trace_id};
+pub use recipient::{Recipient, forwarded, is_copy};
+
+pub(crate) use recipient::{addressee, mark};
+
+use crate::Store;
+use api::{NodeAnswer, ReleaseResponse};
+use config::Config;
+use notes::Notes;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+/// The maximum number of releases that run or wait for their turn.
+const RUNNING_MAX: usize = 16;
+/// The number of releases whose results are kept for the nodes that ask again.
+const REMEMBERED_MAX: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReleaseRequest {
+    pub selection: Selection,
+    /// The only destination as `KIND/NAME`, or an empty string for all that have `release_ignores`.
+    pub destination: String,
+    pub is_dry_run: bool,
+}
+
+/// The result of a release on this node so far. It is final once `is_running` is false.
+pub type Progress = watch::Receiver<ReleaseResponse>;
+
+pub(crate) struct Releases {
+    pub(crate) notes: Notes,
+    /// The recent releases by their IDs, oldest first.
+    jobs: Mutex<VecDeque<(u64, Progress)>>,
+    /// The running release holds this lock, because it must see the copies of all earlier ones.
+    turn: Mutex<()>,
+    is_closed: AtomicBool,
+}
+
+impl Releases {
+    pub(crate) fn open(storage: &Path) -> Releases {
+        let (jobs, turn, is_closed) = Default::default();
+        Releases { notes: Notes::open(storage), jobs, turn, is_closed }
+    }
+
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Returns an ID for a release, under which all nodes know it.
+pub fn new_job() -> u64 {
+    fastrand::u64(..)
+}
+
+/// Ends the progress of a release, also if its thread panics or never starts.
+struct Reporter(watch::Sender<ReleaseResponse>);
+
+impl Reporter {
+    fn finish(&self, error: Option<String>) {
+        self.0.send_modify(|response| (response.is_running, response.nodes[0].error) = (false, error));
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        if self.0.borrow().is_running {
+            self.finish(Some("the release ended unexpectedly; see the gateway's process log".into()));
+        }
+    }
+}
+
+impl Store {
+    /// Starts a release, unless one with the ID `job` is known. It must be called within a Tokio runtime.
+    pub fn release(&self, job: u64, config: Arc<Config>, request: ReleaseRequest) -> Progress {
+        let mut jobs = self.0.releases.jobs.lock();
+        if let Some((_, progress)) = jobs.iter().find(|(known, _)| *known == job) {
+            return progress.clone();
+        }
+        let nodes = vec![NodeAnswer { name: config.node.name.clone(), ..NodeAnswer::default() }];
+        let (sender, progress) = watch::channel(ReleaseResponse { is_running: true, nodes, ..Default::default() });
+        let (reporter, is_running) = (Reporter(sender), |(_, job): &(u64, Progress)| job.borrow().is_running);
+        if jobs.iter().filter(|job| is_running(job)).count() >= RUNNING_MAX {
+            reporter.finish(Some(format!("{RUNNING_MAX} other releases are in progress; retry later")));
+            return progress;
+        }
+        if let Some(oldest) = jobs.iter().position(|job| !is_running(job)).filter(|_| jobs.len() >= REMEMBERED_MAX) {
+            jobs.remove(oldest);
+        }
+        jobs.push_back((job, progress.clone()));
+        let (store, runtime) = (self.clone(), tokio::runtime::Handle::current());
+        let spawned = std::thread::Builder::new().name("release".into()).spawn(move || {
+            let _turn = store.0.releases.turn.lock();
+            let error = search::run((&store, &runtime), &config, &request, &reporter.0).err();
+            let ReleaseResponse { logs, spans, is_cut, .. } = *reporter.0.borrow();
+            let Selection { trace_id, namespace, pod, service, .. } = &request.selection;
+            let trace_id = trace_id.map(|id| format!("{:032x}", u128::from_be_bytes(id)));
+            if let Some(error) = &error {
+                tracing::warn!(trace_id, namespace, pod, service, logs, spans, error, "a release is incomplete");
+            } else if logs + spans > 0 && !request.is_dry_run {
+                tracing::info!(trace_id, namespace, pod, service, logs, spans, is_cut, "released records");
+            }
+            reporter.finish(error);
+        });
+        if let Err(error) = spawned {
+            tracing::error!(%error, "failed to spawn the thread of a release");
+        }
+        progress
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,56 @@
+//! Recognises the copies that releases have appended, and the destination that each is addressed to.
+//!
+//! Invariant: a copy is never compressed, so its mark is read without decoding the frame.
+
+use bytes::Bytes;
+use config::Config;
+use model::envelope::{self, IntakeMetadata};
+use wal::{Codec, DestinationId, Frame};
+
+/// Returns [`IntakeMetadata::released`] of a stored payload.
+pub(crate) fn mark(codec: Codec, payload: &[u8]) -> Option<&str> {
+    if codec == Codec::Raw { envelope::released(payload) } else { None }
+}
+
+/// Returns the destination that a stored payload is addressed to, if it is a copy.
+pub(crate) fn addressee(codec: Codec, payload: &[u8]) -> Option<&str> {
+    mark(codec, payload).filter(|name| !name.is_empty())
+}
+
+/// Whether a frame only repeats records of earlier frames, so that searches and statistics must skip it. Records that
+/// an edge has released to this gateway are new here, and are not a copy.
+pub fn is_copy(frame: &Frame) -> bool {
+    addressee(frame.codec, &frame.payload).is_some()
+}
+
+/// Returns a frame as another gateway gets it. A copy loses its address, which means nothing there, and stays marked as
+/// released.
+pub fn forwarded(frame: Frame) -> Frame {
+    let decoded = is_copy(&frame).then(|| envelope::decode(&frame.payload).ok()).flatten();
+    let Some((kind, intake_meta, raw)) = decoded else { return frame };
+    let header = envelope::header(kind, &IntakeMetadata { released: Some(String::new()), ..intake_meta });
+    let payload = Bytes::from([&header, raw].concat());
+    Frame { raw_len: payload.len() as u32, payload, ..frame }
+}
+
+/// The names under which copies are addressed to one destination.
+#[derive(Clone, Debug)]
+pub struct Recipient {
+    id: DestinationId,
+    /// The name before a rename.
+    pub(super) was: Option<DestinationId>,
+}
+
+impl Recipient {
+    pub fn new(config: &Config, id: &DestinationId) -> Recipient {
+        let was = config.send.find(id.as_str()).and_then(|to| to.common().was.as_ref());
+        let was = was.map(|was| DestinationId::new(id.kind(), was));
+        Recipient { id: id.clone(), was: was.filter(|was| config.send.find(was.as_str()).is_none()) }
+    }
+
+    /// Whether the frame is a copy for another destination.
+    pub fn is_foreign(&self, frame: &Frame) -> bool {
+        let is_own = |name: &str| self.was.iter().chain([&self.id]).any(|own| own.as_str() == name);
+        addressee(frame.codec, &frame.payload).is_some_and(|name| !is_own(name))
+    }
+}

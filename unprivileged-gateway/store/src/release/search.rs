@@ -1,0 +1,418 @@
+//! Finds the held-back records of one release in the WALs of logs and traces, and appends their copies.
+//!
+//! A record is copied if the destination's `where` rejected it when it was passed, if it meets the conditions that
+//! `release_ignores` does not name, and if no earlier copy has it. A release keeps one batch of frames and the keys of
+//! the earlier copies in memory.
+//!
+//! Limitation: frames received more than [`EARLY_NS`] before the selected time are not searched.
+
+use super::{ReleaseRequest, addressee, mark};
+use crate::append::PUSH_REFUSED_FROM;
+use crate::reader::cursor_tracker::BATCH_BYTES;
+use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
+use crate::reader::router::{labels_for_conditions, labels_of, metadata_of_lines};
+use crate::{Receipt, SignalLog, Store, frame_codec};
+use api::{DestinationRelease, ReleaseResponse};
+use config::{Config, DestinationKind, DestinationRef};
+use model::chunk::join::LineAssembler;
+use model::chunk::{FileLabels, LogFileInfo, Pairs};
+use model::envelope::{self, FrameKind, IntakeMetadata};
+use model::process::StageSignal;
+use model::process::release::{Candidate, Matcher};
+use model::process::route::{self, FrameFields, Route, RouteSettings};
+use model::record::{Line, stored};
+use model::signal::Signal;
+use std::collections::HashMap;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use telemetry::now_ns;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use wal::inspect::LogView;
+use wal::{Appended, DestinationId, Frame, Log, NewFrame, SkipReason};
+
+/// How far the clock of a sender may be ahead.
+const EARLY_NS: u64 = 60_000_000_000;
+/// The maximum number of log lines, and of spans, that one release copies on one node.
+const RECORDS_MAX: u64 = 100_000;
+/// The maximum number of keys of earlier copies in one WAL, which take about 36 MiB.
+const KEYS_MAX: usize = 1_000_000;
+/// A release that is still reading after this time fails, so that it does not block the following ones.
+const TIME_MAX: Duration = Duration::from_secs(600);
+/// A release waits for the sync of its copies whenever they have this size.
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
+
+/// Receives each frame that is read, and the number of damaged records before it.
+type FrameVisitor<'a> = &'a mut dyn FnMut(Option<&Frame>, u64) -> Result<ControlFlow<()>, String>;
+
+/// Passes the frames that may hold selected records to `visit`, oldest first. A line of a file can span several chunks,
+/// so the chunks of a file that may have a match must be passed without gaps.
+fn find_frames(log: &Log, matcher: &Matcher, visit: FrameVisitor<'_>) -> Result<(), String> {
+    // A record may arrive at any time after its own, so the search continues to the end.
+    let from = matcher.selection().time.start().saturating_sub(EARLY_NS);
+    let view = LogView::live(log).map_err(unreadable)?;
+    let first = view.segments().take_while(|segment| segment.first_time <= from).last();
+    read_frames(log, first.map_or(0, |segment| segment.first_seq)..view.next_seq, visit)
+}
+
+fn read_frames(log: &Log, seqs: Range<u64>, visit: FrameVisitor<'_>) -> Result<(), String> {
+    let mut reader = log.reader(seqs.start);
+    while reader.position() < seqs.end {
+        let batch = reader.read(BATCH_BYTES).map_err(unreadable)?;
+        if batch.frames.is_empty() && batch.skipped.is_empty() {
+            break;
+        }
+        let damaged = batch.skipped.iter().filter(|gap| gap.why == SkipReason::Damaged).map(|gap| (None, gap.items));
+        let frames = batch.frames.iter().filter(|frame| frame.seq < seqs.end).map(|frame| (Some(frame), 0));
+        for (frame, damaged) in damaged.chain(frames) {
+            if visit(frame, damaged)?.is_break() {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+fn unreadable(error: impl std::fmt::Display) -> String {
+    format!("cannot read the WAL: {error}; run `gateway wal verify`")
+}
+
+/// Runs one release, and keeps `progress` current. The error is phrased for the operator.
+pub(super) fn run(
+    (store, runtime): (&Store, &Handle),
+    config: &Config,
+    request: &ReleaseRequest,
+    progress: &watch::Sender<ReleaseResponse>,
+) -> Result<(), String> {
+    let all = config.send.all().map(|(name, to)| (DestinationId::new(to.kind().name(), name), to));
+    let is_named = |id: &DestinationId| request.destination.is_empty() || request.destination == id.as_str();
+    let destinations: Vec<(DestinationId, DestinationRef<'_>)> =
+        all.filter(|(id, to)| is_named(id) && !to.common().release_ignores.is_empty()).collect();
+    let row = |(id, _): &(DestinationId, _)| DestinationRelease { destination: id.to_string(), ..Default::default() };
+    progress.send_modify(|response| response.destinations = destinations.iter().map(row).collect());
+    let (matcher, files) = (Matcher::new(&request.selection), labels_for_conditions(config));
+    let (finder, deadline) = (RecordFinder { matcher: &matcher, files: &files }, Instant::now() + TIME_MAX);
+    for signal in [Signal::Traces, Signal::Logs] {
+        let mut allowance = RECORDS_MAX;
+        for shard in store.shards(signal) {
+            let targets = destinations.iter().enumerate().filter_map(|(row, to)| Target::new(store, shard, row, to));
+            let targets: Vec<Target> = targets.collect();
+            if targets.is_empty() {
+                continue;
+            }
+            let oldest = shard.log.reader(0).read(1).map_err(unreadable)?;
+            let held_since_ms = oldest.frames.first().map(|frame| frame.appended_at / 1_000_000);
+            progress.send_modify(|response| {
+                let node = &mut response.nodes[0];
+                node.held_since_ms = node.held_since_ms.into_iter().chain(held_since_ms).min();
+            });
+            let unsynced = (!request.is_dry_run).then(Vec::new);
+            let writer = CopyWriter { store, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
+            let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
+            search.run(file_lines::assembler(config, OTLP_LINE_BYTES))?;
+            allowance = search.allowance;
+        }
+    }
+    Ok(())
+}
+
+/// A destination that records of one WAL can be released to.
+struct Target {
+    id: DestinationId,
+    /// Its index in [`ReleaseResponse::destinations`].
+    row: usize,
+    former_names: Vec<String>,
+    /// Whether it is another gateway, which gets a chunk of a file whole if it may want any of its lines.
+    gets_whole_chunks: bool,
+    /// Each `where` with the first sequence number that it applies to.
+    routes: Vec<(u64, Route)>,
+    /// The conditions that a release does not override.
+    binding: Route,
+    /// The number of selected records with each key in earlier copies, less the originals that have been found.
+    released: HashMap<u64, u32>,
+}
+
+impl Target {
+    /// Returns `None` if a release overrides no condition for this signal.
+    fn new(store: &Store, shard: &SignalLog, row: usize, to: &(DestinationId, DestinationRef<'_>)) -> Option<Target> {
+        let ((id, to), signal) = (to, shard.signal);
+        let has_ignored_field = to.common().release_ignores.iter().any(|field| route::has_field(signal, field));
+        let binding = to.release_route().filter(|_| has_ignored_field && to.signals().contains(&signal))?;
+        let history = store.0.releases.notes.history(&shard.log, id.as_str());
+        // A `where` of another version that cannot be compiled counts as one that has held nothing back.
+        let compile = |settings| Route::new(&settings, signal).or(Route::new(&RouteSettings::default(), signal)).ok();
+        let route = |(from, selector): &(u64, _)| Some((*from, compile(config::route_of(selector))?));
+        Some(Target {
+            id: id.clone(),
+            row,
+            routes: history.selectors.iter().filter_map(route).collect(),
+            former_names: history.former_names,
+            gets_whole_chunks: to.kind() == DestinationKind::Edge,
+            binding: Route::new(&binding, signal).ok()?,
+            released: HashMap::new(),
+        })
+    }
+
+    fn has_held_back(&self, frame: &Frame, record: &Candidate<'_>, is_of_chunk: bool) -> bool {
+        let Some((_, route)) = self.routes.iter().rfind(|(from, _)| *from <= frame.seq) else { return false };
+        let was_sent = match self.gets_whole_chunks && is_of_chunk {
+            true => record.is_file_wanted(route),
+            false => record.is_wanted(route) != Some(false),
+        };
+        // Of a frame that a leaving member had already passed, that member may have released records itself.
+        !was_sent && !frame.is_done(&self.id) && record.is_wanted(&self.binding) == Some(true)
+    }
+
+    /// Whether an earlier copy has the record. Each record of a copy accounts for one original.
+    fn take_released(&mut self, record: &Candidate<'_>) -> bool {
+        self.released.get_mut(&record.key()).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
+    }
+}
+
+/// Records of one frame that go to one target.
+struct Extract {
+    target: usize,
+    kind: FrameKind,
+    intake_meta: IntakeMetadata,
+    body: Vec<u8>,
+    items: u32,
+}
+
+/// Decides whether the target with an index gets a record. The flag says whether it is a line of a chunk.
+type Keep<'a> = &'a mut dyn FnMut(usize, &Candidate<'_>, bool) -> bool;
+
+/// Finds the selected records in frames.
+#[derive(Clone, Copy)]
+struct RecordFinder<'a> {
+    matcher: &'a Matcher,
+    files: &'a FileLabels,
+}
+
+impl RecordFinder<'_> {
+    /// Returns the selected records that `keep` accepts for each of `targets`, or `None` if the frame is malformed.
+    fn extract(
+        self,
+        frame: &Frame,
+        assembler: &mut LineAssembler,
+        targets: Range<usize>,
+        keep: Keep<'_>,
+    ) -> Option<Vec<Extract>> {
+        let payload = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload).ok()?;
+        let chunk = Chunk::read_payload(frame, &payload).ok()?;
+        let (kind, intake_meta, raw) = (chunk.decoded.kind, &chunk.decoded.intake_meta, &chunk.decoded.raw[..]);
+        // The configuration may give a plain file any label, and a trace ID may be split between two chunks.
+        let has_pod = self.matcher.has_pod(&payload)
+            || intake_meta.file.as_ref().is_some_and(|file| self.files.files.contains_key(&file.root));
+        let may_match = has_pod && (kind == FrameKind::LogChunk || self.matcher.has_trace(raw));
+        let mut lines = Lines { finder: self, closing: intake_meta, targets, keep, file: None, extracts: Vec::new() };
+        chunk.close_overdue(assembler, &mut |line| lines.add(&line, true));
+        let signal = match kind {
+            _ if !may_match => return Some(lines.extracts),
+            FrameKind::OtlpLogs => StageSignal::Logs,
+            FrameKind::OtlpTraces => StageSignal::Traces,
+            _ => {
+                chunk.walk(assembler, &mut None, &mut |line| lines.add(&line, kind == FrameKind::LogChunk));
+                return Some(lines.extracts);
+            }
+        };
+        let Lines { targets, keep, mut extracts, .. } = lines;
+        let fields = FrameFields { source: &intake_meta.source_name(kind), sender_tenant: &intake_meta.tenant };
+        for target in targets {
+            let part = self.matcher.otlp(signal, fields, (raw, intake_meta), &mut |record| keep(target, record, false));
+            let part = part.ok()?;
+            if part.items > 0 {
+                let intake_meta = IntakeMetadata { resources: part.resources, ..intake_meta.clone() };
+                extracts.push(Extract { target, kind, intake_meta, body: part.body, items: part.items });
+            }
+        }
+        Some(extracts)
+    }
+}
+
+/// Collects the selected lines that one frame holds or closes.
+struct Lines<'a, 'k> {
+    finder: RecordFinder<'a>,
+    closing: &'a IntakeMetadata,
+    targets: Range<usize>,
+    keep: Keep<'k>,
+    /// The file of the last line, the metadata and the labels of its lines, and the index of its first extract.
+    file: Option<(Arc<LogFileInfo>, IntakeMetadata, Pairs, usize)>,
+    extracts: Vec<Extract>,
+}
+
+impl Lines<'_, '_> {
+    /// Always returns `true`, so that a walk continues.
+    fn add(&mut self, line: &Line<'_>, is_of_chunk: bool) -> bool {
+        self.file.take_if(|(source, ..)| !Arc::ptr_eq(source, &line.source));
+        let (_, intake_meta, labels, first) = self.file.get_or_insert_with(|| {
+            let (source, labels) = (&line.source, labels_of(self.finder.files, &line.source));
+            (source.clone(), metadata_of_lines(self.closing, source), labels, self.extracts.len())
+        });
+        if !self.finder.matcher.matches_line(line, labels) {
+            return true;
+        }
+        let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
+        let record = Candidate::line(fields, intake_meta.received_at, line, labels);
+        for target in self.targets.clone().filter(|target| (self.keep)(*target, &record, is_of_chunk)) {
+            let known = (*first..self.extracts.len()).find(|at| self.extracts[*at].target == target);
+            let at = known.unwrap_or_else(|| {
+                let (kind, intake_meta) = (FrameKind::LogRecords, intake_meta.clone());
+                self.extracts.push(Extract { target, kind, intake_meta, body: Vec::new(), items: 0 });
+                self.extracts.len() - 1
+            });
+            stored::write(&mut self.extracts[at].body, line);
+            self.extracts[at].items += 1;
+        }
+        true
+    }
+}
+
+/// The part of a release in one WAL.
+struct ShardSearch<'a> {
+    finder: RecordFinder<'a>,
+    targets: Vec<Target>,
+    writer: CopyWriter<'a>,
+    /// The number of records that may still be copied.
+    allowance: u64,
+    deadline: Instant,
+}
+
+impl ShardSearch<'_> {
+    fn run(&mut self, mut assembler: LineAssembler) -> Result<(), String> {
+        let (log, notes) = (&self.writer.shard.log, &self.writer.store.0.releases.notes);
+        for range in notes.copies(log).map_err(unreadable)? {
+            read_frames(log, range, &mut |frame, _| self.note_copy(frame, &assembler))?;
+        }
+        let searched = find_frames(log, self.finder.matcher, &mut |frame, damaged| {
+            self.writer.progress.send_if_modified(|response| {
+                response.unreadable += damaged;
+                false
+            });
+            // Records that an edge has released are routed as released ones already.
+            let original = frame.filter(|frame| mark(frame.codec, &frame.payload).is_none());
+            original.map_or(Ok(ControlFlow::Continue(())), |frame| self.copy_from(frame, &mut assembler))
+        });
+        let synced = self.writer.sync();
+        // Listing the new copies now saves the next release from reading everything that arrives until then.
+        let listed = notes.copies(log).map(drop).map_err(unreadable);
+        searched.and(synced).and(listed)
+    }
+
+    fn check_limits(&self) -> Result<(), String> {
+        if self.writer.store.0.releases.is_closed.load(Ordering::Relaxed) {
+            return Err("the gateway is stopping; repeat the release when it runs again".into());
+        }
+        if Instant::now() >= self.deadline {
+            return Err(format!("the search took more than {} s; select a shorter time range", TIME_MAX.as_secs()));
+        }
+        Ok(())
+    }
+
+    /// Counts the selected records of an earlier copy.
+    fn note_copy(&mut self, frame: Option<&Frame>, assembler: &LineAssembler) -> Result<ControlFlow<()>, String> {
+        self.check_limits()?;
+        let name = frame.and_then(|frame| addressee(frame.codec, &frame.payload)).unwrap_or_default();
+        let is_addressee = |to: &Target| to.id.as_str() == name || to.former_names.iter().any(|former| former == name);
+        if let Some((frame, at)) = frame.zip(self.targets.iter().position(is_addressee)) {
+            self.finder.extract(frame, &mut assembler.new_empty(), at..at + 1, &mut |at, record, _| {
+                *self.targets[at].released.entry(record.key()).or_default() += 1;
+                false
+            });
+        }
+        if self.targets.iter().map(|target| target.released.len()).sum::<usize>() > KEYS_MAX {
+            return Err(format!(
+                "more than {KEYS_MAX} of the records are released already; select a shorter time range"
+            ));
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Appends the copies of one frame's records. Breaks at the first record beyond the allowance.
+    fn copy_from(&mut self, frame: &Frame, assembler: &mut LineAssembler) -> Result<ControlFlow<()>, String> {
+        self.check_limits()?;
+        let (mut released_earlier, mut is_cut) = (0, false);
+        let extracts = self.finder.extract(frame, assembler, 0..self.targets.len(), &mut |at, record, is_of_chunk| {
+            let target = &mut self.targets[at];
+            if !target.has_held_back(frame, record, is_of_chunk) {
+                return false;
+            }
+            if target.take_released(record) {
+                released_earlier += 1;
+                return false;
+            }
+            is_cut |= self.allowance == 0;
+            self.allowance = self.allowance.saturating_sub(1);
+            !is_cut
+        });
+        self.writer.progress.send_if_modified(|response| {
+            response.released_earlier += released_earlier;
+            response.unreadable += if extracts.is_none() { frame.items.into() } else { 0 };
+            response.is_cut |= is_cut;
+            false
+        });
+        for extract in extracts.into_iter().flatten() {
+            self.writer.append(&self.targets[extract.target], frame, extract)?;
+        }
+        Ok(if is_cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+}
+
+/// Appends copies, and counts them once they are synced.
+struct CopyWriter<'a> {
+    store: &'a Store,
+    runtime: &'a Handle,
+    shard: &'a SignalLog,
+    progress: &'a watch::Sender<ReleaseResponse>,
+    /// The receipt, the row and the number of records of each copy that is not counted yet. A dry run has `None`.
+    unsynced: Option<Vec<(Receipt, usize, u64)>>,
+    unsynced_bytes: usize,
+}
+
+impl CopyWriter<'_> {
+    fn append(&mut self, target: &Target, original: &Frame, extract: Extract) -> Result<(), String> {
+        let Extract { kind, intake_meta, body, items, .. } = extract;
+        let Some(unsynced) = &mut self.unsynced else {
+            self.count(target.row, items.into());
+            return Ok(());
+        };
+        let (store, SignalLog { log, committer, .. }) = (self.store, self.shard);
+        store.check_capacity_below(self.shard, PUSH_REFUSED_FROM).map_err(|refusal| refusal.message)?;
+        let header = envelope::header(kind, &IntakeMetadata { released: Some(target.id.to_string()), ..intake_meta });
+        let (parts, bytes) = (&[&header[..], &body], header.len() + body.len());
+        let (raw_len, hops, appended_at) = (bytes as u32, original.hops, now_ns());
+        let frame = NewFrame { parts, items, raw_len, hops, appended_at, ..NewFrame::default() };
+        // The original may be within the limit for one frame only because it is compressed.
+        let appended = store.0.releases.notes.cover(log, || log.append_beyond_cap(frame))?;
+        let Appended::New { seq } = appended.map_err(|refused| refused.to_string())? else {
+            unreachable!("a frame without an origin is always new")
+        };
+        unsynced.push((Receipt::new(self.shard, seq), target.row, items.into()));
+        committer.wake(log.pending().bytes, true);
+        self.unsynced_bytes += bytes;
+        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX { self.sync() } else { Ok(()) }
+    }
+
+    fn sync(&mut self) -> Result<(), String> {
+        self.unsynced_bytes = 0;
+        for (receipt, row, records) in self.unsynced.as_mut().map(std::mem::take).unwrap_or_default() {
+            self.runtime.block_on(self.store.wait_synced(receipt)).map_err(|refusal| refusal.message)?;
+            self.count(row, records);
+        }
+        Ok(())
+    }
+
+    fn count(&self, row: usize, records: u64) {
+        let (logs, spans) = if self.shard.signal == Signal::Logs { (records, 0) } else { (0, records) };
+        self.progress.send_modify(|response| {
+            let own = &mut response.destinations[row];
+            (own.logs, own.spans) = (own.logs + logs, own.spans + spans);
+            (response.logs, response.spans) = (response.logs + logs, response.spans + spans);
+            let ledger = self.shard.ledgers().values().find(|ledger| ledger.id.as_str() == own.destination).cloned();
+            if let Some(ledger) = ledger.filter(|_| self.unsynced.is_some()) {
+                ledger.account().released(self.shard.signal, records);
+            }
+        });
+    }
+}
