@@ -17,6 +17,7 @@ mod history;
 mod nodes;
 mod preview;
 mod query_string;
+mod release;
 pub mod reloads;
 mod search;
 mod serve;
@@ -205,6 +206,8 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/search/processes", get(search::processes)),
         ("/api/v1/search/profile", get(search::profile)),
         (search::PART_PATH, get(search::part)),
+        ("/api/v1/release", post(release::release)),
+        ("/api/v1/release/alertmanager", post(release::alertmanager)),
         ("/api/v1/config/diff", post(preview::diff)),
         ("/api/v1/config/sample", post(preview::sample)),
         ("/api/v1/targets/relabeling", get(targets::relabeling)),

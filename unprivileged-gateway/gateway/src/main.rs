@@ -105,6 +105,12 @@ fn main() -> ExitCode {
             }
             Err(code) => code,
         },
+        Invocation::Release { request, args } => match locate(&request) {
+            Ok(loaded) => {
+                exit_code(gateway::commands::release::run(&loaded.config, &args, &mut stdout(), &mut stderr()))
+            }
+            Err(code) => code,
+        },
         Invocation::Diff { request, format } => match load(&request) {
             Ok(loaded) => {
                 exit_code(gateway::commands::diff::run(&request, &loaded, format, &mut stdout(), &mut stderr()))

@@ -8,6 +8,7 @@ mod config_commands;
 mod convert;
 mod man_pages;
 pub mod query;
+pub mod release;
 mod wal;
 
 pub use config_commands::{check, config_print, config_schema, refuse};
@@ -73,6 +74,7 @@ pub enum Invocation {
     Leave { request: Request },
     Reload { request: Request },
     Query { request: Request, query: Query },
+    Release { request: Request, args: release::ReleaseArgs },
     Diff { request: Request, format: Format },
     Convert(ConvertRequest),
     LogLevel { request: Request, level: String },
@@ -124,6 +126,11 @@ enum CliCommand {
     Traces(QueryArgs<query::TracesQuery>),
     /// Show the functions that use the most CPU, or save a profile in pprof format.
     Profile(QueryArgs<query::ProfileQuery>),
+    /// Send the debug lines and unsampled spans of a trace, a pod or a service to the backends.
+    ///
+    /// Every node sends the stored records that the `where` of a destination has held back, if the destination has
+    /// `release_ignores`. No record is sent twice, so the command can be repeated. Exits with 69 if a node fails.
+    Release(QueryArgs<release::ReleaseArgs>),
     /// Show how the configuration given with -c differs from the running one.
     Diff(QueryArgs<FormatArgs>),
     /// Make the running gateway read its configuration again.
@@ -540,6 +547,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         CliCommand::Profile(args) => {
             Invocation::Query { request: request(args.config), query: Query::Profile(args.query) }
         }
+        CliCommand::Release(args) => Invocation::Release { request: request(args.config), args: args.query },
         CliCommand::Diff(args) => Invocation::Diff { request: request(args.config), format: args.query.format },
         CliCommand::Top(TopArgs { by: Some(by), format, config, .. }) => {
             Invocation::Query { request: request(config), query: Query::Usage { by, format } }

@@ -195,7 +195,7 @@ pub struct FormatArgs {
     pub format: Format,
 }
 
-fn unix_ms(text: &str) -> Result<u64, &'static str> {
+pub(super) fn unix_ms(text: &str) -> Result<u64, &'static str> {
     let ago = |ago: Duration| telemetry::unix_ms().saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX));
     let at = || text.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok();
     (text == "all")
@@ -205,7 +205,7 @@ fn unix_ms(text: &str) -> Result<u64, &'static str> {
         .ok_or("expected a duration such as 2h, or a timestamp with a time zone such as 2026-03-01T03:10Z")
 }
 
-fn trace_id(text: &str) -> Result<String, &'static str> {
+pub(super) fn trace_id(text: &str) -> Result<String, &'static str> {
     (text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .then(|| text.to_owned())
         .ok_or("expected a trace ID of 32 hexadecimal digits")

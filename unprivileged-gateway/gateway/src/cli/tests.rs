@@ -58,6 +58,9 @@ fn valid_command_lines_parse_and_invalid_ones_fail() {
         "top -c a --interval 500ms --count 1",
         "cluster -c a peers",
         "leave -c a",
+        "release --trace 0af7651916cd43dd8448eb211c80319c --dry-run --destination loki/main",
+        "release --pod web-0 --namespace shop --around 2026-03-01T03:10Z --window 1m",
+        "release --service cart --around now --scope node",
         "convert --from alloy a.alloy b.alloy --report r.md -o gateway.yaml",
         "convert a.alloy --targets a.json --targets b.json",
         "run gateway.yaml --cluster.enabled=true",
@@ -70,6 +73,11 @@ fn valid_command_lines_parse_and_invalid_ones_fail() {
     good.iter().for_each(|line| assert!(parsed(line).is_ok(), "{line}"));
     let bad = [
         "leave now",
+        "release",
+        "release --pod web-0",
+        "release --namespace shop --around 5m",
+        "release --pod web-0 --around all",
+        "release --trace 0af7651916cd43dd8448eb211c80319c --window 1m",
         "test -c a",
         "top --interval 1",
         "top --interval 1ms",

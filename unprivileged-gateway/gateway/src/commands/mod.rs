@@ -15,6 +15,7 @@ pub mod parse;
 pub mod preflight;
 pub mod query;
 pub mod relabel;
+pub mod release;
 pub mod reload;
 pub mod support;
 pub mod targets;

@@ -1,0 +1,196 @@
+//! `POST /api/v1/release` and the webhook for Alertmanager: releases held-back records on all nodes (ADR 33).
+//!
+//! A search may take longer than a node has for its response. So a release has an ID, each node responds with its
+//! progress after [`ROUND`], and the node that the client has asked repeats the request until all have finished.
+
+use crate::App;
+use crate::api_error::{ApiError, json};
+use crate::nodes::{self, Answer, Scope};
+use crate::query_string::Query;
+use api::{Alert, AlertNotification, AlertReleaseResponse, NodeAnswer, ReleaseResponse};
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::response::Response;
+use futures_util::StreamExt;
+use http::{Method, StatusCode, Uri};
+use model::quantity::parse_duration;
+use std::sync::Arc;
+use std::time::Duration;
+use store::release::{self, ReleaseRequest, Selection};
+use tokio::time::{Instant, timeout};
+
+const PATH: &str = "/api/v1/release";
+/// How long a node waits for its search before it responds.
+const ROUND: Duration = Duration::from_secs(3);
+/// How long a client waits for all nodes.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// The time before and after the start of an alert.
+const DEFAULT_WINDOW: Duration = Duration::from_secs(300);
+const WINDOW_MAX: Duration = Duration::from_secs(86_400);
+/// The maximum number of releases for one notification.
+const SELECTIONS_MAX: usize = 20;
+/// The maximum length of a name in a selection, which is that of a pod's name in Kubernetes.
+const NAME_BYTES_MAX: usize = 253;
+
+pub(super) async fn release(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    let response = match query.number("job")? {
+        Some(job) => round(&app, job, &query).await?,
+        None => complete(&app, &query, Instant::now() + WAIT_MAX).await?,
+    };
+    Ok(json(StatusCode::OK, &response))
+}
+
+fn request_of(query: &Query) -> Result<ReleaseRequest, ApiError> {
+    let invalid = || ApiError::bad("trace_id must have 32 hexadecimal digits, and must not be zero");
+    let trace_id = Some(query.text("trace_id")).filter(|text| !text.is_empty());
+    let trace_id = trace_id.map(|text| release::trace_id(text).ok_or_else(invalid)).transpose()?;
+    let [namespace, pod, service, destination] =
+        ["namespace", "pod", "service", "destination"].map(|key| query.text(key).to_owned());
+    if [&namespace, &pod, &service, &destination].iter().any(|name| name.len() > NAME_BYTES_MAX) {
+        return Err(ApiError::bad(format!("a name in the request has more than {NAME_BYTES_MAX} bytes")));
+    }
+    let (from_ms, to_ms): (Option<u64>, Option<u64>) = (query.number("from_ms")?, query.number("to_ms")?);
+    if trace_id.is_none() && (pod.is_empty() && service.is_empty() || from_ms.is_none() || to_ms.is_none()) {
+        return Err(ApiError::bad("a release needs trace_id, or else pod or service together with from_ms and to_ms"));
+    }
+    let to_ns = |ms: u64| ms.saturating_mul(1_000_000);
+    let time = from_ms.map_or(0, to_ns)..=to_ms.map_or(u64::MAX, |ms| to_ns(ms).saturating_add(999_999));
+    if time.is_empty() {
+        return Err(ApiError::bad("from_ms is after to_ms"));
+    }
+    let is_dry_run = match query.text("dry_run") {
+        "" | "false" | "0" => false,
+        "true" | "1" => true,
+        _ => return Err(ApiError::bad("dry_run must be true or false")),
+    };
+    Ok(ReleaseRequest { selection: Selection { trace_id, namespace, pod, service, time }, destination, is_dry_run })
+}
+
+/// Starts the release on each node that does not know it, and returns the progress of all.
+async fn round(app: &App, job: u64, query: &Query) -> Result<ReleaseResponse, ApiError> {
+    let (request, scope) = (request_of(query)?, Scope::of(query, Scope::Cluster)?);
+    let (store, config) = app.parts.wal.store()?;
+    let mut progress = store.release(job, config, request);
+    // Only these parameters are passed on, because the query may also have the client's token.
+    let keys = ["trace_id", "namespace", "pod", "service", "from_ms", "to_ms", "destination", "dry_run"];
+    let passed = keys.into_iter().fold(Query::default(), |passed, key| passed.with(key, query.text(key)));
+    let others = nodes::ask(app, scope, Method::POST, PATH, &passed.with("job", &job.to_string()));
+    let own = async { drop(timeout(ROUND, progress.wait_for(|response| !response.is_running)).await) };
+    let ((), answers) = tokio::join!(own, others.collect::<Vec<_>>());
+    let mut total = progress.borrow().clone();
+    for Answer { name, body } in answers {
+        let unexpected = |error| format!("the response has an unexpected format ({error})");
+        match body.and_then(|body| serde_json::from_slice(&body).map_err(unexpected)) {
+            Ok(part) => add(&mut total, part),
+            Err(error) => total.nodes.push(NodeAnswer { name, held_since_ms: None, error: Some(error) }),
+        }
+    }
+    Ok(total)
+}
+
+/// Starts a release, and waits until all nodes have finished it or `deadline` has passed.
+async fn complete(app: &App, query: &Query, deadline: Instant) -> Result<ReleaseResponse, ApiError> {
+    let job = release::new_job();
+    let mut response = round(app, job, query).await?;
+    while response.is_running && Instant::now() < deadline {
+        response = round(app, job, query).await?;
+    }
+    if response.destinations.is_empty() && !response.is_running && failure(&response).is_none() {
+        let what = match query.text("destination") {
+            "" => "no destination has `release_ignores`".to_owned(),
+            name => format!("no destination named {name} has `release_ignores`"),
+        };
+        let help = "list the fields of its `where` that a release overrides, as in `release_ignores: [ level ]`";
+        return Err(ApiError::new(StatusCode::CONFLICT, format!("{what}, so nothing can be released; {help}")));
+    }
+    Ok(response)
+}
+
+/// Adds the result of other nodes, or of another release. A node is listed once, with its first error.
+fn add(total: &mut ReleaseResponse, part: ReleaseResponse) {
+    let sum = |total: &mut u64, part: u64| *total = total.saturating_add(part);
+    sum(&mut total.logs, part.logs);
+    sum(&mut total.spans, part.spans);
+    sum(&mut total.released_earlier, part.released_earlier);
+    sum(&mut total.unreadable, part.unreadable);
+    total.is_cut |= part.is_cut;
+    total.is_running |= part.is_running;
+    for row in part.destinations {
+        match total.destinations.iter_mut().find(|known| known.destination == row.destination) {
+            Some(known) => {
+                sum(&mut known.logs, row.logs);
+                sum(&mut known.spans, row.spans);
+            }
+            None => total.destinations.push(row),
+        }
+    }
+    for node in part.nodes {
+        match total.nodes.iter_mut().find(|known| known.name == node.name) {
+            Some(known) => known.error = known.error.take().or(node.error),
+            None => total.nodes.push(node),
+        }
+    }
+}
+
+/// Describes the first node that has failed.
+fn failure(response: &ReleaseResponse) -> Option<String> {
+    response.nodes.iter().find_map(|node| Some(format!("node {}: {}", node.name, node.error.as_ref()?)))
+}
+
+/// Responds with 503 unless every node has finished, because Alertmanager then repeats the notification.
+pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: Bytes) -> Result<Response, ApiError> {
+    let (query, deadline) = (Query::parse(uri.query()), Instant::now() + WAIT_MAX);
+    let AlertNotification { alerts } = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::bad(format!("the request body must be a notification of Alertmanager: {error}")))?;
+    let window = match query.text("window") {
+        "" => Some(DEFAULT_WINDOW),
+        text => parse_duration(text).ok().filter(|window| *window <= WINDOW_MAX),
+    };
+    let window = window.ok_or_else(|| ApiError::bad("window must be a duration of at most 24h, such as 5m"))?;
+    let mut selections: Vec<(u64, Query)> = alerts.iter().filter_map(|alert| selection_of(alert, window)).collect();
+    let mut response = AlertReleaseResponse { ignored: (alerts.len() - selections.len()) as u64, ..Default::default() };
+    // The newest alerts come first, because earlier notifications have had the older ones.
+    selections.sort_by_cached_key(|(start_ms, selection)| (std::cmp::Reverse(*start_ms), selection.encode()));
+    let mut seen = std::collections::HashSet::new();
+    selections.retain(|(_, selection)| seen.insert(selection.encode()));
+    response.omitted = selections.len().saturating_sub(SELECTIONS_MAX) as u64;
+    if response.omitted > 0 {
+        tracing::warn!(
+            omitted = response.omitted,
+            "a notification has more than {SELECTIONS_MAX} selections; the oldest ones are not released"
+        );
+    }
+    for (_, selection) in selections.into_iter().take(SELECTIONS_MAX) {
+        if Instant::now() >= deadline {
+            response.released.is_running = true;
+            break;
+        }
+        let options = ["destination", "dry_run", "scope"].into_iter();
+        let selection = options.fold(selection, |selection, key| selection.with(key, query.text(key)));
+        add(&mut response.released, complete(&app, &selection, deadline).await?);
+        response.selections += 1;
+    }
+    let slow = || response.released.is_running.then(|| format!("it takes more than {} s", WAIT_MAX.as_secs()));
+    match failure(&response.released).or_else(slow) {
+        Some(why) => Err(ApiError::busy(format!("the release is incomplete, and can safely be repeated: {why}"))),
+        None => Ok(json(StatusCode::OK, &response)),
+    }
+}
+
+/// Returns the start of a firing alert in Unix milliseconds, and the parameters that its most specific label selects.
+/// An alert about a pod often has the `service` of the exporter that has measured it, so labels are not combined.
+fn selection_of(alert: &Alert, window: Duration) -> Option<(u64, Query)> {
+    let start: jiff::Timestamp = alert.starts_at.parse().ok().filter(|_| alert.status == "firing")?;
+    let (start_ms, window_ms) = (u64::try_from(start.as_millisecond()).ok()?, window.as_millis() as u64);
+    let label = |name: &str| alert.labels.get(name).map_or("", String::as_str);
+    let around = |name: &str| {
+        Query::default()
+            .with(name, label(name))
+            .with("namespace", label("namespace"))
+            .with("from_ms", &start_ms.saturating_sub(window_ms).to_string())
+            .with("to_ms", &(start_ms + window_ms).to_string())
+    };
+    let selections = [Query::default().with("trace_id", label("trace_id")), around("pod"), around("service")];
+    Some((start_ms, selections.into_iter().find(|selection| request_of(selection).is_ok())?))
+}

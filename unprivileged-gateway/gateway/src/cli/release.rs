@@ -1,0 +1,90 @@
+//! Arguments of `gateway release`.
+
+use super::Format;
+use super::query::{trace_id, unix_ms};
+use clap::builder::{FalseyValueParser, NonEmptyStringValueParser};
+use clap::{ArgGroup, Args};
+use model::quantity::parse_duration;
+use std::time::Duration;
+
+#[derive(Args, Clone, Debug)]
+#[command(group(ArgGroup::new("records").args(["trace", "pod", "service"]).multiple(true).required(true)))]
+pub struct ReleaseArgs {
+    /// Release the spans and log lines of this trace.
+    #[arg(long, value_name = "ID", env = "BULKHEAD_TRACE", hide_env_values = true, value_parser = trace_id)]
+    pub trace: Option<String>,
+    /// Release the log lines and spans of this pod.
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "BULKHEAD_POD",
+        hide_env_values = true,
+        value_parser = NonEmptyStringValueParser::new()
+    )]
+    pub pod: Option<String>,
+    /// Release the log lines and spans of this service.
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "BULKHEAD_SERVICE",
+        hide_env_values = true,
+        value_parser = NonEmptyStringValueParser::new()
+    )]
+    pub service: Option<String>,
+    /// Release only records of this namespace [default: all].
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_NAMESPACE", hide_env_values = true)]
+    pub namespace: Option<String>,
+    /// Middle of the time range: `now`, a duration before now (10m) or a timestamp (2026-03-01T03:10Z). It is required
+    /// without --trace.
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "BULKHEAD_AROUND",
+        hide_env_values = true,
+        value_parser = moment_ms,
+        required_unless_present = "trace"
+    )]
+    pub around: Option<u64>,
+    /// Time before and after --around.
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "BULKHEAD_WINDOW",
+        hide_env_values = true,
+        default_value = "5m",
+        value_parser = window,
+        requires = "around"
+    )]
+    pub window: Duration,
+    /// Release only to this destination [default: all that have release_ignores].
+    #[arg(long, value_name = "KIND/NAME", env = "BULKHEAD_DESTINATION", hide_env_values = true)]
+    pub destination: Option<String>,
+    /// Nodes that release their records: the whole cluster, this node and its edges, or only this node.
+    #[arg(
+        long,
+        value_name = "SCOPE",
+        env = "BULKHEAD_SCOPE",
+        hide_env_values = true,
+        default_value = "cluster",
+        value_parser = ["cluster", "edges", "node"]
+    )]
+    pub scope: String,
+    /// Only count the records.
+    #[arg(long, env = "BULKHEAD_DRY_RUN", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub dry_run: bool,
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
+    pub format: Format,
+}
+
+fn moment_ms(text: &str) -> Result<u64, &'static str> {
+    match text {
+        "now" => Ok(telemetry::unix_ms()),
+        "all" => Err("expected one point in time; use --window to widen the range"),
+        _ => unix_ms(text),
+    }
+}
+
+fn window(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).map_err(|_| "expected a duration such as 5m")
+}

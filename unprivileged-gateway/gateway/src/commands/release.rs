@@ -1,0 +1,72 @@
+//! `gateway release`: makes all nodes send the held-back records of a trace, a pod or a service.
+
+use crate::cli::Exit;
+use crate::cli::release::ReleaseArgs;
+use crate::commands::client::{Client, WithJson, encode};
+use crate::commands::query::{TIMEOUT, finish};
+use crate::commands::text::{counted, print, printable};
+use api::{DestinationRelease, ReleaseResponse};
+use config::Config;
+use std::io::{self, Write};
+
+/// Exits with 69 if a node has failed, and with 1 if the release is incomplete for another reason.
+pub fn run(config: &Config, args: &ReleaseArgs, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let response: WithJson<ReleaseResponse> = match Client::new(config).and_then(|to| to.post(&path(args), TIMEOUT)) {
+        Ok(response) => response,
+        Err(error) => return finish(Err(error.into()), err),
+    };
+    print(&response, args.format, |response, out| summary(response, args.dry_run, out), out)?;
+    let ReleaseResponse { unreadable, is_cut, is_running, nodes, .. } = &response.body;
+    if *unreadable > 0 {
+        writeln!(err, "warning: skipped {} in the searched time that are damaged", counted(*unreadable, "record"))?;
+    }
+    if *is_cut {
+        writeln!(err, "error: a node has reached its limit for one release; repeat the command for the next records")?;
+    }
+    if *is_running {
+        writeln!(err, "error: a node is still searching, and will release what it finds")?;
+    }
+    let mut exit = if *is_cut || *is_running { Exit::Failed } else { Exit::Success };
+    for (node, error) in nodes.iter().filter_map(|node| Some((&node.name, node.error.as_ref()?))) {
+        writeln!(err, "error: records of node {} may be missing: {}", printable(node, 200), printable(error, 1_000))?;
+        exit = Exit::Unavailable;
+    }
+    Ok(exit)
+}
+
+fn path(args: &ReleaseArgs) -> String {
+    let ReleaseArgs { trace, pod, service, namespace, around, window, destination, scope, dry_run, .. } = args;
+    let mut path = format!("release?scope={scope}&dry_run={dry_run}");
+    let names = [
+        ("trace_id", trace),
+        ("pod", pod),
+        ("service", service),
+        ("namespace", namespace),
+        ("destination", destination),
+    ];
+    path.extend(names.into_iter().filter_map(|(key, name)| Some(format!("&{key}={}", encode(name.as_ref()?)))));
+    let window_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
+    let range = |at: u64| format!("&from_ms={}&to_ms={}", at.saturating_sub(window_ms), at.saturating_add(window_ms));
+    path.extend(around.map(range));
+    path
+}
+
+fn summary(response: &ReleaseResponse, is_dry_run: bool, out: &mut dyn Write) -> io::Result<()> {
+    let verb = if is_dry_run { "would release" } else { "released" };
+    let rows = response.destinations.iter().filter(|row| row.logs + row.spans > 0);
+    for DestinationRelease { destination, logs, spans } in rows {
+        let numbers = [(*logs, "log line"), (*spans, "span")].into_iter().filter(|(number, _)| *number > 0);
+        let records: Vec<String> = numbers.map(|(number, noun)| counted(number, noun)).collect();
+        writeln!(out, "{verb} {} to {}", records.join(" and "), printable(destination, 200))?;
+    }
+    if response.released_earlier > 0 {
+        writeln!(out, "skipped {} that an earlier release has covered", counted(response.released_earlier, "record"))?;
+    } else if response.logs + response.spans == 0 {
+        writeln!(
+            out,
+            "no matching record is held back; it may have been sent already, or be older than storage.retain"
+        )?;
+    }
+    let answered = response.nodes.iter().filter(|node| node.error.is_none()).count();
+    writeln!(out, "searched {answered} of {}", counted(response.nodes.len() as u64, "node"))
+}
