@@ -27,6 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 /// The time before and after the start of an alert.
 const DEFAULT_WINDOW: Duration = Duration::from_secs(300);
 const WINDOW_MAX: Duration = Duration::from_secs(86_400);
+/// How long after its start an alert is retried if a node fails. A node that accepts no queries fails for ever.
+const RETRY_FOR_MS: u64 = 15 * 60_000;
 /// The maximum number of releases for one notification.
 const SELECTIONS_MAX: usize = 20;
 /// The maximum length of a name in a selection, which is that of a pod's name in Kubernetes.
@@ -138,7 +140,7 @@ fn failure(response: &ReleaseResponse) -> Option<String> {
     response.nodes.iter().find_map(|node| Some(format!("node {}: {}", node.name, node.error.as_ref()?)))
 }
 
-/// Responds with 503 unless every node has finished, because Alertmanager then repeats the notification.
+/// Responds with 503 if a node has not finished the release of a recent alert, so that Alertmanager retries.
 pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: Bytes) -> Result<Response, ApiError> {
     let (query, deadline) = (Query::parse(uri.query()), Instant::now() + WAIT_MAX);
     let AlertNotification { alerts } = serde_json::from_slice(&body)
@@ -161,6 +163,7 @@ pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: By
             "a notification has more than {SELECTIONS_MAX} selections; the oldest ones are not released"
         );
     }
+    let is_recent = selections.first().is_some_and(|(start_ms, _)| telemetry::unix_ms() < start_ms + RETRY_FOR_MS);
     for (_, selection) in selections.into_iter().take(SELECTIONS_MAX) {
         if Instant::now() >= deadline {
             response.released.is_running = true;
@@ -172,10 +175,13 @@ pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: By
         response.selections += 1;
     }
     let slow = || response.released.is_running.then(|| format!("it takes more than {} s", WAIT_MAX.as_secs()));
-    match failure(&response.released).or_else(slow) {
-        Some(why) => Err(ApiError::busy(format!("the release is incomplete, and can safely be repeated: {why}"))),
-        None => Ok(json(StatusCode::OK, &response)),
+    if let Some(why) = failure(&response.released).or_else(slow) {
+        if is_recent {
+            return Err(ApiError::busy(format!("the release is incomplete, and can safely be repeated: {why}")));
+        }
+        tracing::warn!(why, "the release for an alert is incomplete, and the alert is too old for a retry");
     }
+    Ok(json(StatusCode::OK, &response))
 }
 
 /// Returns the start of a firing alert in Unix milliseconds, and the parameters that its most specific label selects.

@@ -351,7 +351,7 @@ fn releases(api: &mut Document) {
         .parameters(options)
         .body::<AlertNotification>()
         .json::<AlertReleaseResponse>()
-        .errors(&[not_configured, (503, "A node has failed or is still searching, so Alertmanager should retry.")]);
+        .errors(&[not_configured, (503, "A node has not finished, and an alert is under 15 minutes old.")]);
 }
 
 fn wal(api: &mut Document) {

@@ -21,7 +21,8 @@ pub fn run(config: &Config, args: &ReleaseArgs, out: &mut dyn Write, err: &mut d
         writeln!(err, "warning: skipped {} in the searched time that are damaged", counted(*unreadable, "record"))?;
     }
     if *is_cut {
-        writeln!(err, "error: a node has reached its limit for one release; repeat the command for the next records")?;
+        let help = if args.dry_run { "there are more records" } else { "repeat the command for the next records" };
+        writeln!(err, "error: a node has reached its limit for one release; {help}")?;
     }
     if *is_running {
         writeln!(err, "error: a node is still searching, and will release what it finds")?;
