@@ -24,6 +24,8 @@ pub struct Setup {
     pub scratch: Scratch,
     pub storage: PathBuf,
     pub storage_max: String,
+    /// Additional keys of `storage`, in YAML flow style.
+    pub storage_more: String,
     pub shards: usize,
     pub http: SocketAddr,
     pub grpc: SocketAddr,
@@ -46,6 +48,7 @@ impl Default for Setup {
             name: "e2e".into(),
             storage: scratch.path().join("wal"),
             storage_max: "1GiB".into(),
+            storage_more: String::new(),
             shards: 1,
             http: free_address(),
             grpc: free_address(),
@@ -79,9 +82,10 @@ impl Setup {
         let Setup { http, grpc, otlp_http, storage_max, .. } = self;
         let _ = writeln!(y, "node: {{ name: {} }}", self.name);
         let shards = if self.shards > 1 { format!(", shards: {}", self.shards) } else { String::new() };
-        let _ = writeln!(y, "storage: {{ path: {}, max: {storage_max}{shards} }}", self.storage.display());
-        let _ = writeln!(y, "http: {{ listen: \"{http}\", auth: none }}");
         let tail = |more: &str| if more.is_empty() { String::new() } else { format!(", {more}") };
+        let more = tail(&self.storage_more);
+        let _ = writeln!(y, "storage: {{ path: {}, max: {storage_max}{shards}{more} }}", self.storage.display());
+        let _ = writeln!(y, "http: {{ listen: \"{http}\", auth: none }}");
         let more = tail(&self.otlp_more);
         let _ = writeln!(y, "receive:\n  otlp: {{ grpc: \"{grpc}\", http: \"{otlp_http}\"{more} }}");
         if !self.receive.is_empty() {

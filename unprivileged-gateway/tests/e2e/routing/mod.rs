@@ -2,6 +2,7 @@
 //! other.
 
 mod backend;
+mod release;
 
 use crate::edge::Certificates;
 use crate::shared;
