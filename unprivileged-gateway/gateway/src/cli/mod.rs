@@ -126,7 +126,7 @@ enum CliCommand {
     Traces(QueryArgs<query::TracesQuery>),
     /// Show the functions that use the most CPU, or save a profile in pprof format.
     Profile(QueryArgs<query::ProfileQuery>),
-    /// Send the debug lines and unsampled spans of a trace, a pod or a service to the backends.
+    /// Send the held-back debug lines and spans of a trace, a pod or a service.
     ///
     /// Every node sends the stored records that the `where` of a destination has held back, if the destination has
     /// `release_ignores`. No record is sent twice, so the command can be repeated. Exits with 69 if a node fails.

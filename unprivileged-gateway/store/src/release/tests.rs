@@ -137,9 +137,10 @@ async fn releases_at_the_same_time_share_the_records_and_a_job_runs_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::open(dir.path(), "main", HOLDS_DEBUG);
     node.write(&lines(&["DEBUG tick"; 1_000])).await;
-    let turn = node.store.0.releases.turn.lock();
-    let all: Vec<Progress> = (0..=RUNNING_MAX as u64).map(|job| node.start(job, "")).collect();
-    drop(turn);
+    let all: Vec<Progress> = {
+        let _turn = node.store.0.releases.turn.lock();
+        (0..=RUNNING_MAX as u64).map(|job| node.start(job, "")).collect()
+    };
     let (mut logs, mut errors) = (0, Vec::new());
     for (job, progress) in all.into_iter().enumerate() {
         let response = finished(progress).await;
