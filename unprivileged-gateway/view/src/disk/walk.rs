@@ -1,7 +1,8 @@
 //! Walks the log lines, spans and profiles of frames, and reads only what the index and the coarse filters need.
 //!
 //! Indexing and searching both see records through this module, so they cannot disagree about a record's time, service
-//! or level. A line of a file belongs to the frame that completes it.
+//! or level. A line of a file belongs to the frame that completes it. The copies that a release has
+//! appended are skipped.
 
 use crate::log_line::{self, Group, LINE_BYTES_MAX};
 use crate::profiles::Window;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use store::frame_codec::DecodedFrame;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::reader::file_lines::Chunk;
+use store::release::is_copy;
 use wal::{Frame, Log};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -142,7 +144,7 @@ impl Walker {
             else {
                 return;
             };
-            let chunks = batch.frames.iter().take_while(|frame| frame.seq < seq).filter_map(Chunk::open);
+            let chunks = batch.frames.iter().filter(|frame| frame.seq < seq && !is_copy(frame)).filter_map(Chunk::open);
             chunks.for_each(|chunk| chunk.read_open_lines(&mut self.assembler));
         }
     }
@@ -150,6 +152,9 @@ impl Walker {
     /// Returns false if the frame cannot be decoded. Some of its records may have been visited by then.
     pub(super) fn walk(&mut self, frame: &Frame, visitor: &mut impl Visitor) -> bool {
         self.next_seq = frame.seq + 1;
+        if is_copy(frame) {
+            return true;
+        }
         let Some(chunk) = Chunk::open(frame) else { return false };
         self.walk_lines(&chunk, visitor);
         match chunk.decoded.kind {

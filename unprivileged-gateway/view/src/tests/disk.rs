@@ -131,6 +131,15 @@ async fn a_request_that_was_retried_to_another_node_is_shown_once_and_in_its_ord
 }
 
 #[tokio::test]
+async fn a_released_copy_is_not_shown() {
+    let (node, mut frame) = ([Node::retaining()], frame(T0, "shop", vec![record(T0, 5, "held back")]));
+    node[0].store(&frame);
+    frame.intake_meta = IntakeMetadata { released: Some("loki/main".into()), ..intake_meta(T0 + 1) };
+    node[0].store(&frame);
+    assert_eq!(all_pages(&node, lines(LogFilter::default())).await.0.len(), 1);
+}
+
+#[tokio::test]
 async fn a_page_of_long_lines_is_limited_by_its_size() {
     let node = Node::retaining();
     node.store(&frame(T0, "shop", (0..200).map(|index| record(T0 + index, 9, &"x".repeat(30_000))).collect()));
