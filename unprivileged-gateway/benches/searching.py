@@ -25,7 +25,7 @@ from prepared import BATCH, SEVERITIES, Sender
 from reading import memory, reset_peak, scheduled_seconds
 from stage import SUT_CORE, Row, Stage, System, installed
 from testkit.checks import expect_equal, wait_for
-from testkit.net import free_port, request
+from testkit.net import free_address, free_port, request
 from testkit.process import Server, run
 from testkit.wire import blob, text, uint
 
@@ -201,7 +201,8 @@ def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
     sections = {
         "storage": {"path": stage.data / "gateway", "max": "16GiB", "retain": {"logs": "1d"}},
         "receive": {"otlp": {"grpc": stage.grpc, "http": f"127.0.0.1:{port}"}},
-        "send": {"loki": {"sink": {"url": stage.start_sink().loki_url}}},
+        # The backlog of a backend that is down keeps the lines, even where the disk is too full for `retain`.
+        "send": {"loki": {"sink": {"url": stage.start_sink().loki_url}, "down": {"url": f"http://{free_address()}"}}},
     }
     stage.start_sut(stage.gateway(**sections))
 

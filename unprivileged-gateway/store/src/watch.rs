@@ -16,10 +16,10 @@ use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Log};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// `storage.retain` leaves the file system's size divided by this free, because a kubelet evicts pods below 15 %.
-const FREE_DIVISOR: u64 = 5;
-/// This multiple of `storage.max` is always enough free space, since the WAL is then only a small part of the disk.
-const FREE_MULTIPLE: u64 = 5;
+/// A file system is short of space if less than its size divided by this is free. A kubelet evicts pods below 15 %.
+const SHORT_DIVISOR: u64 = 5;
+/// On such a file system, `storage.retain` may fill the WALs up to the free space divided by this.
+const RETAINED_DIVISOR: u64 = 4;
 
 /// Runs until `stopped` is cancelled.
 pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, stopped: CancellationToken) {
@@ -60,22 +60,19 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
     }
 }
 
-/// Suspends `storage.retain` while the file system is short of space.
+/// Limits `storage.retain` while the file system is short of space.
 fn check_disk(store: &Store, config: &Config) {
     let config::Storage { path, max, retain, .. } = &config.storage;
     let Some(disk) = (!retain.is_empty()).then(|| nix::sys::statvfs::statvfs(path).ok()).flatten() else { return };
     let (free, size) = (disk.blocks_available() * disk.fragment_size(), disk.blocks() * disk.fragment_size());
-    let is_low = is_disk_low(free, size, *max);
-    if !store.space().set_disk_low(is_low) && is_low {
-        tracing::info!(
-            free_bytes = free,
-            "the disk is short of space; deleting delivered records despite storage.retain"
-        );
+    let limit_bytes = retention_limit(free, size);
+    if store.space().limit_retention(limit_bytes) >= *max && limit_bytes < *max {
+        tracing::info!(free_bytes = free, limit_bytes, "the disk is short of space, which limits storage.retain");
     }
 }
 
-fn is_disk_low(free: u64, size: u64, storage_max: u64) -> bool {
-    free < (size / FREE_DIVISOR).min(storage_max.saturating_mul(FREE_MULTIPLE))
+fn retention_limit(free: u64, size: u64) -> u64 {
+    if free < size / SHORT_DIVISOR { free / RETAINED_DIVISOR } else { u64::MAX }
 }
 
 fn check_destinations(store: &Store, config: &Config, now: Instant) {
@@ -185,12 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_low_below_a_fifth_unless_the_wal_is_small_beside_the_free_space() {
-        let cases = [(19, 100, 4), (20, 100, 4), (19, 1000, 4), (20, 1000, 4), (1, 10, 9), (2, 10, 9)];
-        assert_eq!(
-            cases.map(|(free, size, max)| is_disk_low(free, size, max)),
-            [true, false, true, false, true, false]
-        );
+    fn retention_is_limited_only_while_less_than_a_fifth_of_the_disk_is_free() {
+        assert_eq!([200, 196, 0].map(|free| retention_limit(free, 1000)), [u64::MAX, 49, 0]);
     }
 
     #[tokio::test(flavor = "multi_thread")]

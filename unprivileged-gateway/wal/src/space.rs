@@ -10,7 +10,7 @@ use crate::shard::split_shard_name;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// An active WAL is guaranteed the cap divided by this number.
 pub(crate) const GUARANTEE_DIVISOR: u64 = 8;
@@ -66,7 +66,7 @@ struct LogShare {
 pub struct Space {
     max: u64,
     parts: Vec<LogShare>,
-    is_disk_low: AtomicBool,
+    retain_limit: AtomicU64,
 }
 
 impl Space {
@@ -86,7 +86,7 @@ impl Space {
         };
         let now = logs.iter().filter(|name| split_shard_name(name).1 == 0).map(|name| part(name, 1));
         let parts = now.chain(later.iter().map(|name| part(name, 0))).collect();
-        Arc::new(Space { max, parts, is_disk_low: AtomicBool::new(false) })
+        Arc::new(Space { max, parts, retain_limit: AtomicU64::new(u64::MAX) })
     }
 
     /// Gives a WAL its share if it was listed in `later`, and sets its number of shards. Call it before opening the
@@ -151,9 +151,9 @@ impl Space {
         self.part(log).map_or(0, |p| p.guarantee + shared_used(p) + shared.saturating_sub(taken))
     }
 
-    /// Records whether the file system is short of space, and returns whether it was before.
-    pub fn set_disk_low(&self, is_low: bool) -> bool {
-        self.is_disk_low.swap(is_low, Relaxed)
+    /// Sets the size of all WALs from which on they keep no delivered segments, and returns the previous one.
+    pub fn limit_retention(&self, bytes: u64) -> u64 {
+        self.retain_limit.swap(bytes, Relaxed)
     }
 
     /// Whether a WAL may keep delivered segments, which is only in space that nothing else needs.
@@ -161,7 +161,7 @@ impl Space {
         let uses_shared = self.part(log).is_some_and(|p| p.used.load(Relaxed) > p.guarantee);
         let is_crowded = |p: &LogShare| self.pressure(&p.name).fraction >= CROWDED_FROM;
         let is_needed = uses_shared && self.active_shares().any(is_crowded);
-        !self.is_disk_low.load(Relaxed) && !is_needed && self.pressure(log).fraction < RETAINED_BELOW
+        self.used() < self.retain_limit.load(Relaxed) && !is_needed && self.pressure(log).fraction < RETAINED_BELOW
     }
 
     /// Whether the WAL has space for `more` additional bytes.

@@ -82,7 +82,10 @@ fn delivered_segments_are_retained_only_while_there_is_space() {
         take(fid, 12 * MINUTE);
     }
     assert!((0.55..0.65).contains(&space.pressure("logs").fraction), "{:?}", log.stats());
-    space.set_disk_low(true);
+    space.limit_retention(5 * 16_384);
+    let _ = log.commit(12 * MINUTE).unwrap();
+    assert!((3 * 16_384..5 * 16_384).contains(&space.used()), "{:?}", log.stats());
+    space.limit_retention(0);
     let _ = log.commit(12 * MINUTE).unwrap();
     assert!(space.used() < 3 * 16_384, "{:?}", log.stats());
 }
