@@ -308,6 +308,8 @@ in
         SystemCallFilter = [
           "@system-service"
           "~@privileged @resources"
+          # Searches lower the priority of their threads.
+          "setpriority"
         ];
         LimitNOFILE = 65536;
         # The gateway stops within 5 s on a restart.
