@@ -6,6 +6,7 @@ warnings of every service, which is the worst case for the index.
 """
 
 import json
+import math
 import os
 import random
 import statistics
@@ -171,12 +172,16 @@ def index_cost(stage: Stage, load: Callable[[], object]) -> float:
 
         wait_for("the index", is_done, 600)
 
-    wait_for_index()
-    before = cpu_of_searches(stage.sut)
+    def counters() -> tuple[float, ...]:
+        wait_for_index()
+        segments = files(stage.data / "gateway" / "logs", "*.seg")
+        return *cpu_of_searches(stage.sut), size(segments[:-1]), size(segments)
+
+    before = counters()
     load()
-    wait_for_index()
-    index, others = (after - earlier for after, earlier in zip(cpu_of_searches(stage.sut), before))
-    return index / others
+    index, others, indexed_bytes, stored_bytes = (after - earlier for after, earlier in zip(counters(), before))
+    # The newest segment is not indexed yet, so the costs are compared for each byte.
+    return index / indexed_bytes / (others / stored_bytes) if indexed_bytes else math.nan
 
 
 def under_load(stage: Stage, settings: Namespace, query: Query, searches: int) -> Row:

@@ -9,6 +9,7 @@
 //!
 //! No input is an error: an invalid regular expression is searched for literally.
 
+use memchr::memmem::Finder;
 use regex::bytes::{Regex, RegexBuilder};
 
 const REGEX_BYTES_MAX: usize = 1 << 20;
@@ -16,6 +17,8 @@ const REGEX_BYTES_MAX: usize = 1 << 20;
 const TERMS_MAX: usize = 16;
 /// Shorter numbers occur in many ids, so they are matched against ids only as the sole term.
 const ID_DIGITS_MIN: usize = 6;
+/// A shorter part of a term occurs in most texts.
+const EXACT_BYTES_MIN: usize = 4;
 
 /// A line or a span.
 pub(super) trait Searchable {
@@ -32,6 +35,8 @@ struct Term {
     may_be_id: bool,
     /// Whether a record that matches has the term in its encoded bytes.
     is_stored: bool,
+    /// The longest part of a literal term that has no letters. It is found much faster than a pattern that ignores case.
+    exact: Option<Finder<'static>>,
     /// This is `None` if the term is too long to compile, and so longer than any stored text.
     pattern: Option<Regex>,
 }
@@ -99,7 +104,10 @@ impl Term {
         };
         let expression = word.strip_prefix('/').and_then(|rest| compile(rest.strip_suffix('/')?, true));
         let text = unquoted(word).to_owned();
+        let exact = text.split(|c: char| !c.is_ascii() || c.is_ascii_alphabetic()).max_by_key(|part| part.len());
+        let exact = exact.filter(|part| expression.is_none() && part.len() >= EXACT_BYTES_MIN);
         let term = Term {
+            exact: exact.map(|part| Finder::new(part).into_owned()),
             is_negated: negated.is_some(),
             is_literal: expression.is_none(),
             may_be_id: (is_alone || text.len() >= ID_DIGITS_MIN) && text.bytes().all(|byte| byte.is_ascii_hexdigit()),
@@ -112,7 +120,8 @@ impl Term {
     }
 
     fn is_match(&self, text: &[u8]) -> bool {
-        self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(text))
+        self.exact.as_ref().is_none_or(|exact| exact.find(text).is_some())
+            && self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(text))
     }
 
     fn is_in(&self, record: &impl Searchable) -> bool {
@@ -161,6 +170,7 @@ mod tests {
             "\"customer 47\"",
             "-refund",
             "/cust.*47/",
+            "/[0-9]{2}/",
             "pod=\"web 1\"",
             "tries=3",
             "GRÖßE (unk",
@@ -177,6 +187,10 @@ mod tests {
     fn bytes_are_skipped_only_for_a_word_that_would_be_in_them() {
         assert!(!Search::new("47 refund").may_be_in(b"checkout"));
         assert!(Search::new("47 true level=error -refund /x/ CHECK").may_be_in(b"checkout"));
+        let uuid = "0af76519-16cd-43dd-8448-eb211c80319c";
+        assert!(
+            !Search::new(uuid).may_be_in(b"checkout") && Search::new(uuid).may_be_in(uuid.to_uppercase().as_bytes())
+        );
         assert!(Search::new("refund").may_be_in(b"re\x1b[1mfund"));
     }
 }

@@ -3,8 +3,10 @@
 //! [`RealDisk`] uses the operating system; tests use a simulated one. Nothing is durable before `sync_data` (bytes) and
 //! `sync_dir` (names).
 
+use nix::fcntl::PosixFadviseAdvice;
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,6 +33,8 @@ pub trait Disk: Send + Sync + 'static {
 pub trait DiskFile: Send + Sync {
     /// Fills `into`, or reads fewer bytes at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Announces that a range will be read soon, without waiting for it.
+    fn read_ahead(&self, _: Range<u64>) {}
     /// Writes all bytes. After an error, an unknown part of them has been written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Calls `fdatasync`. After an error the kernel may have discarded the bytes, so it is never retried on the same
@@ -133,6 +137,12 @@ impl DiskFile for RealFile {
             }
         }
         Ok(done)
+    }
+
+    fn read_ahead(&self, range: Range<u64>) {
+        let (offset, len) = (range.start as i64, range.end.saturating_sub(range.start) as i64);
+        // If the advice fails, the read only takes longer.
+        let _ = nix::fcntl::posix_fadvise(&self.file, offset, len, PosixFadviseAdvice::POSIX_FADV_WILLNEED);
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

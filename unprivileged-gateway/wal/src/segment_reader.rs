@@ -62,6 +62,14 @@ impl Log {
         Ok(SegmentReader { has_damage: scanner.is_none(), scanner, seq_end: segment.seqs.end })
     }
 
+    /// Starts to read ranges of a segment into the page cache. The kernel does that itself only for reads that go
+    /// forwards without gaps.
+    pub fn read_ahead(&self, segment: &SegmentInfo, ranges: impl Iterator<Item = Range<u64>>) {
+        if let Ok(file) = self.0.disk.open(&segment::name(segment.number)) {
+            ranges.for_each(|range| file.read_ahead(range));
+        }
+    }
+
     /// Whether delivered segments are kept for a time.
     pub fn retains(&self) -> bool {
         self.0.retain_ns > 0

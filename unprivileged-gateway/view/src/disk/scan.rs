@@ -26,6 +26,8 @@ use store::frame_codec::DecodedFrame;
 const EMPTY_PAGE_TIME: Duration = Duration::from_secs(1);
 /// A page that has records is returned after this time.
 const PAGE_TIME: Duration = Duration::from_millis(250);
+/// The number of blocks that the disk may read while one is searched.
+const READ_AHEAD_BLOCKS: usize = 8;
 /// The maximum size of the matches that wait to be sorted and decoded.
 const CANDIDATES_BYTES_MAX: usize = 4 << 20;
 
@@ -38,6 +40,13 @@ struct Visit<'a> {
     /// The indices of its segment among all segments, and of the block in its segment.
     place: (usize, usize),
     block: &'a Block,
+}
+
+impl Visit<'_> {
+    /// Whether the block must be read, given the blocks that the filters of its segment allow.
+    fn is_among(&self, blocks: Option<Blocks>) -> bool {
+        self.block.is_damaged || blocks.is_none_or(|blocks| blocks >> self.place.1 & 1 == 1)
+    }
 }
 
 pub(super) fn page(
@@ -59,7 +68,8 @@ pub(super) fn page(
         return Ok(scan.part);
     };
     let (mut walkers, mut filtered) = (HashMap::new(), vec![None; segments.len()]);
-    for visit in scan.visits(&segments) {
+    let (visits, mut announced) = (scan.visits(&segments), 0);
+    for (at, visit) in visits.iter().enumerate() {
         let time = if scan.part.is_empty() { EMPTY_PAGE_TIME } else { PAGE_TIME };
         if visit.from > cursor.time() && begun.elapsed() > time {
             scan.part.end_before(Key::first_of(visit.from));
@@ -67,11 +77,15 @@ pub(super) fn page(
         if !scan.part.admits(Key::first_of(visit.from)) {
             break;
         }
-        let (segment, number) = (&segments[visit.place.0], visit.place.1);
+        let segment = &segments[visit.place.0];
         let blocks: Option<Blocks> =
             *filtered[visit.place.0].get_or_insert_with(|| catalog.blocks(segment, &scan.matcher.wanted));
-        if visit.block.is_damaged || blocks.is_none_or(|blocks| blocks >> number & 1 == 1) {
+        if visit.is_among(blocks) {
             turn.pass()?;
+            let (from, to) = (announced.max(at), visits.len().min(at + READ_AHEAD_BLOCKS));
+            let soon = visits[from..to].iter().filter(|next| next.place.0 == visit.place.0 && next.is_among(blocks));
+            segment.log.read_ahead(&segment.segment, soon.map(|next| next.block.offsets.clone()));
+            announced = from + visits[from..to].iter().take_while(|next| next.place.0 == visit.place.0).count();
             let walker = walkers.entry(segment.log.name()).or_insert_with(|| Walker::new(storage.labels.clone()));
             let unreadable = scan.read(segment, visit.block, walker);
             scan.report(visit.first, unreadable);
