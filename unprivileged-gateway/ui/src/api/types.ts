@@ -43,6 +43,49 @@ export interface Addresses {
   syslog?: string;
   ui?: string;
 }
+/** The result of a notification from Alertmanager. */
+export interface AlertReleaseResponse {
+  /** The number of alerts that are resolved, or have no label that selects records. */
+  ignored: number;
+  /** The number of selections above the maximum for one notification. They were not released. */
+  omitted: number;
+  released: ReleaseResponse;
+  /** The number of different selections that were released. */
+  selections: number;
+}
+/** The sum of the releases. */
+export interface ReleaseResponse {
+  /** The destinations that have `release_ignores`, including those that get nothing. */
+  destinations: DestinationRelease[];
+  /** Whether a node has reached its limit of records. The same request then releases the next ones. */
+  is_cut: boolean;
+  /** Whether a node is still searching. It continues, and the numbers are those that it has reached. */
+  is_running: boolean;
+  /** The number of newly released log lines. A line counts once for each destination that gets it. */
+  logs: number;
+  /** The nodes that were asked, beginning with the one that responds. */
+  nodes: NodeAnswer[];
+  /** The number of matching records that an earlier release has covered. */
+  released_earlier: number;
+  /** The number of newly released spans, counted in the same way. */
+  spans: number;
+  /** The number of damaged records in the searched part of the WALs. */
+  unreadable: number;
+}
+/** The records that are newly released to one destination. */
+export interface DestinationRelease {
+  /** The destination as `KIND/NAME`. */
+  destination: string;
+  logs: number;
+  spans: number;
+}
+export interface NodeAnswer {
+  /** Why the node's records are missing from the result, or null if it has answered. */
+  error: string | null;
+  /** The time at which the node's oldest record of the signal arrived, or null if it has none. */
+  held_since_ms: number | null;
+  name: string;
+}
 export interface AroundResponse {
   /** Whether the local view has further lines of the same file or stream before these. */
   has_earlier: boolean;
@@ -769,13 +812,6 @@ export interface Searched {
   /** The number of damaged records in the searched part. */
   unreadable: number;
 }
-export interface NodeAnswer {
-  /** Why the node's records are missing from the result, or null if it has answered. */
-  error: string | null;
-  /** The time at which the node's oldest record of the signal arrived, or null if it has none. */
-  held_since_ms: number | null;
-  name: string;
-}
 export interface LogPattern {
   count: number;
   /** An opaque value for the parameter `pattern`, which selects the lines that are counted here. */
@@ -1159,6 +1195,25 @@ export interface RelabelingStep {
   /** The labels after the rule, or null if it dropped the target. */
   labels: { [k: string]: string } | null;
 }
+/** The result of a release. The counted records are synced for delivery, and are sent like any backlog. */
+export interface ReleaseResponse1 {
+  /** The destinations that have `release_ignores`, including those that get nothing. */
+  destinations: DestinationRelease[];
+  /** Whether a node has reached its limit of records. The same request then releases the next ones. */
+  is_cut: boolean;
+  /** Whether a node is still searching. It continues, and the numbers are those that it has reached. */
+  is_running: boolean;
+  /** The number of newly released log lines. A line counts once for each destination that gets it. */
+  logs: number;
+  /** The nodes that were asked, beginning with the one that responds. */
+  nodes: NodeAnswer[];
+  /** The number of matching records that an earlier release has covered. */
+  released_earlier: number;
+  /** The number of newly released spans, counted in the same way. */
+  spans: number;
+  /** The number of damaged records in the searched part of the WALs. */
+  unreadable: number;
+}
 export interface ReplayResponse {
   destination: string;
   signals: SignalReplay[];
@@ -1211,7 +1266,7 @@ export interface SampleResponse {
 export interface ScrapeJob {
   down: number;
   dropped: number;
-  /** The number of discovered targets that another node scrapes. */
+  /** The number of discovered targets that a node outside this response scrapes. */
   elsewhere: number;
   /** The discovery step that found nothing, if the job has no targets and no problem. */
   emptyReason: string | null;
@@ -1273,6 +1328,8 @@ export interface SeriesResponse {
   total: number;
 }
 export interface ServiceMapResponse {
+  /** The nodes that were asked. It is omitted if no other node was. */
+  asked_nodes?: NodeAnswer[];
   calls: Call[];
   causes: Cause[];
   /** Whether services or calls were omitted because there are too many or a name is too long. */
@@ -1293,6 +1350,8 @@ export interface ServiceResponse {
   /** The most frequent types, up to 50. */
   exceptions: ExceptionGroup[];
   failed: Comparison;
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   requests: Route1;
   /** The routes that have changed, and then the busiest. */
   routes: Route[];
@@ -1340,7 +1399,7 @@ export interface Statement {
 /** A service's rates over the current and the previous minute. A request is a root, server or consumer span. */
 export interface ServiceSummary {
   change: ServiceChange;
-  /** The CPU cores in use, or null if no instance is profiled on this node. */
+  /** The CPU cores in use, or null if no instance is profiled. */
   cores: number | null;
   error_lines_per_s: number;
   /** The failed requests and error lines of each of the last 15 minutes. */
@@ -1371,6 +1430,8 @@ export interface ServicesResponse {
   causes: Cause[];
   /** Whether services were omitted because there are too many or a name is too long. */
   is_cut: boolean;
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   services: ServiceSummary[];
 }
 /** Records that will be quarantined at the next retry. */
@@ -1476,6 +1537,8 @@ export interface TargetsData {
   droppedTargetCounts: { [k: string]: number };
   droppedTargets: DroppedTarget[];
   jobs: ScrapeJob[];
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   /** The number of active targets that match, before `offset` and `limit` apply. */
   total: number;
 }
@@ -1529,6 +1592,8 @@ export interface TracesResponse {
   traces: TraceSummary[];
 }
 export interface UsageResponse {
+  /** The nodes that were asked. It is omitted if no other node was. */
+  nodes?: NodeAnswer[];
   /** The senders, highest rate first. */
   rows: SenderUsage[];
   /** The time at which counting began. */
