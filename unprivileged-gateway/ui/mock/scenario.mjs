@@ -284,7 +284,7 @@ export class Scenario {
       });
     return {
       now_ms: now,
-      node: { name: 'n1', id: hex(5, 32), version: '0.1.0', started_ms: this.started, role: 'node' },
+      node: { name: 'n1', id: hex(5, 32), version: '0.1.0', started_ms: this.started, role: this.role ?? 'node' },
       ready: { ok: true, why: [] },
       storage: {
         path: '/var/lib/bulkhead',
@@ -447,6 +447,8 @@ export class Scenario {
     const q = (params.get('q') ?? '').toLowerCase();
     const kept = rows.filter(
       (t) =>
+        t.start_ms >= Number(params.get('from_ms') ?? 0) &&
+        t.start_ms <= Number(params.get('to_ms') ?? Infinity) &&
         (!q || `${t.name} ${t.trace_id} ${t.services.join(' ')}`.toLowerCase().includes(q)) &&
         (params.get('status') !== 'error' || t.errors > 0) &&
         t.duration_ms >= Number(params.get('min_ms') ?? 0) &&

@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { Cluster, FLEET } from './cluster.mjs';
 import { Four } from './four.mjs';
 import { Scenario, SCENARIOS, matcher } from './scenario.mjs';
+import { Disks } from './search.mjs';
 import { Services } from './services.mjs';
 import { Targets } from './targets.mjs';
 
@@ -68,6 +69,7 @@ export class Mock {
     this.four = new Four(name, this.scenario.started);
     this.targets = new Targets(name);
     this.services = new Services(name, Date.now());
+    this.disks = new Disks(this.scenario, this.four);
     this.cluster = new Cluster(name, this.scenario.started);
   }
 
@@ -122,6 +124,9 @@ export class Mock {
     if (route === 'fleet') return json(response, 200, FLEET);
     if (route === 'cluster/compare') return json(response, 200, this.cluster.compare());
     if (route === 'probe') return json(response, 200, this.four.probe(now));
+    if (route === 'release' && request.method === 'POST') return json(response, 200, this.disks.release());
+    if (route.startsWith('search/'))
+      return json(response, 200, await this.disks.search(route.slice('search/'.length), url.searchParams, response));
     if (this.scenario.name === 'off') return json(response, 409, { error: 'the local view is disabled' });
     if (route === 'services') return json(response, 200, this.services.list());
     if (route === 'service_map') return json(response, 200, this.services.map());

@@ -14,6 +14,16 @@ export class PageLifecycle {
     for (const end of this.#cleanups.splice(0)) end();
   }
 
+  /** Returns a function that cancels the requests of the previous query, and returns the signal for the next one. */
+  successiveSignals(): () => AbortSignal {
+    let current: AbortController | undefined;
+    return () => {
+      current?.abort();
+      current = new AbortController();
+      return AbortSignal.any([this.signal, current.signal]);
+    };
+  }
+
   /** Runs `run` now, and then every `ms` while the tab is visible. */
   every(ms: number, run: () => void): void {
     run();

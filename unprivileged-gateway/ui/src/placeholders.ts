@@ -2,6 +2,7 @@
 import { ApiError } from './api/client';
 import { RETRY_MS } from './api/stream';
 import { h, type Child } from './dom/element';
+import { messageOf } from './dom/format';
 import { link, copyableBlock } from './dom/parts';
 
 /** Returns grey blocks with the heights of the expected content, for use before the first response. */
@@ -28,16 +29,16 @@ export async function dimmed<T>(el: HTMLElement, request: Promise<T>): Promise<T
 
 /** Shows the gateway's error message, with a retry button or a note that it is retried automatically. */
 export function errorNotice(cause: unknown, retry?: () => void): HTMLElement {
-  const message = cause instanceof Error ? cause.message : String(cause);
+  const message = messageOf(cause);
   const isUnreachable = cause instanceof ApiError && cause.kind === 'gone';
   const next: Child = isUnreachable
     ? `Retrying every ${RETRY_MS / 1000} s.`
     : retry
-      ? h('button.linklike', { type: 'button', onclick: retry }, 'Retry')
+      ? h('button.linklike', { onclick: retry }, 'Retry')
       : null;
   return h(
     'div.empty',
-    { role: 'alert', 'data-testid': 'trouble' },
+    { role: 'alert', testid: 'trouble' },
     h('p', h('b', 'Request failed: '), message),
     h('p.dim', next),
   );
@@ -47,7 +48,7 @@ export function errorNotice(cause: unknown, retry?: () => void): HTMLElement {
 export function localViewOff(file: string | undefined): HTMLElement {
   return h(
     'div.empty',
-    { 'data-testid': 'view-off' },
+    { testid: 'view-off' },
     h('p.big', 'The local view is disabled.'),
     h(
       'p.t2',

@@ -24,6 +24,7 @@ const modules = [
   'chart/axis',
   'profiles/tree',
   'probe/caps',
+  'typed_range',
 ];
 const source =
   modules.map((name) => `export * from './src/${name}';`).join('\n') +
@@ -296,6 +297,47 @@ test('log lines sort numerically by timestamp, then by arrival', () => {
     it.ordered([line('04', '10'), line('03', '9'), line('02', '10'), line('01', '11')]).map((l) => l.id),
     ['03', '02', '04', '01'],
   );
+});
+
+test('a typed range is a length, a start, or both ends, and anything else is explained', () => {
+  const at = (text) => new Date(text).getTime();
+  const now = at('2026-03-10T15:00');
+  const between = (from, to) => ({ from_ms: at(from), to_ms: at(to) });
+  for (const [text, expected] of [
+    ['6h', { length_ms: 6 * 3_600_000 }],
+    [' 1H 30m ', { length_ms: 90 * 60_000 }],
+    ['2d..now', { length_ms: 2 * 86_400_000 }],
+    ['14:05', { from_ms: at('2026-03-10T14:05') }],
+    ['16:05:30..', { from_ms: at('2026-03-09T16:05:30') }],
+    ['14:05..14:20', between('2026-03-10T14:05', '2026-03-10T14:20')],
+    ['23:50 .. 0:10', between('2026-03-09T23:50', '2026-03-10T00:10')],
+    ['14:05..18:00', { from_ms: at('2026-03-10T14:05') }],
+    ['3h..2h', between('2026-03-10T12:00', '2026-03-10T13:00')],
+    ['2026-03-01', between('2026-03-01T00:00', '2026-03-02T00:00')],
+    ['2026-03-10', { from_ms: at('2026-03-10T00:00') }],
+    ['2026-03-01..2026-03-03', between('2026-03-01T00:00', '2026-03-04T00:00')],
+    ['2026-03-01 14:05..14:20', between('2026-03-01T14:05', '2026-03-01T14:20')],
+    ['2026-03-01T14:05:00.5+02:00', { from_ms: at('2026-03-01T12:05:00.5Z') }],
+  ])
+    assert.deepEqual(it.parseRange(text, now), expected, text);
+  for (const [text, why] of [
+    ...['6', 'soon', '25:00', '2026-02-30', '..14:00', '3h..2h..1h', '6h ago'].map((text) => [
+      text,
+      /Type, for example/,
+    ]),
+    ['2h..3h', /must end/],
+    ['0s', /must end/],
+    ['2027-01-01', /in the future/],
+    ['400d', /more than a year/],
+  ])
+    assert.throws(() => it.parseRange(text, now), why, text);
+});
+
+test('a time axis of any length has about the wanted number of ticks', () => {
+  for (const days of [0.01, 2, 30, 365]) {
+    const { length } = it.timeTicks(1e12, 1e12 + days * 86_400_000, 10).at;
+    assert.ok(length >= 3 && length <= 11, `${length} ticks in ${days} days`);
+  }
 });
 
 test('each line of the printed configuration is mapped to its key', () => {

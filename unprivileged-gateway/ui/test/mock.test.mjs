@@ -21,6 +21,7 @@ const ajv = new Ajv({ strict: false, allErrors: true }).addSchema(document, 'api
 const ROUTES = [
   ...['status', 'history', 'config', 'probe', 'targets', 'cluster', 'cluster/compare', 'fleet', 'wal/quarantine'],
   ...['services', 'logs', 'traces', 'series', 'query_range?query=node_load1', 'processes', 'profile'],
+  ...['logs', 'spans', 'traces', 'processes', 'profile'].map((kind) => `search/${kind}`),
   ...['service?name=orders', 'service_map'],
 ];
 

@@ -1,13 +1,10 @@
 // Tests every page in a browser against the mock. The tests wait for conditions instead of sleeping.
 import assert from 'node:assert/strict';
-import { readFile } from 'node:fs/promises';
-import { createRequire } from 'node:module';
 import test from 'node:test';
 import { CSP, Mock } from '../mock/server.mjs';
 import { openPage } from './browser.mjs';
-import { browser, id, on, until } from './stage.mjs';
+import { axe, browser, id, on, until } from './stage.mjs';
 
-const AXE = await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const PAGES = ['overview', 'profiles', 'logs', 'traces', 'metrics', 'targets', 'cluster', 'probe', 'config'];
 const READY = {
   overview: '[data-testid=ledger-row]',
@@ -20,18 +17,6 @@ const READY = {
   targets: '[data-testid=target-details]',
   cluster: '[data-testid=peer-row]',
 };
-
-async function axe(page) {
-  await page.evaluate(AXE);
-  const { violations } = await page.evaluate(() => globalThis.axe.run(document, { resultTypes: ['violations'] }));
-  return violations.map(
-    (v) =>
-      `${v.id}: ${v.nodes
-        .map((n) => n.target.join(' '))
-        .slice(0, 3)
-        .join(', ')} (${v.help})`,
-  );
-}
 
 const tailing = (mock) => until('the tail is open', () => [...mock.streams].some((s) => s.tail));
 const number = (text) => Number(text.replace(/\u2009/g, ''));
@@ -73,7 +58,7 @@ for (const [scenario, route, wait] of [
   ['full', 'overview', id('banner')],
   ['refused', 'overview', id('quarantined')],
   ['stuck', 'overview', `${id('set-aside')} button`],
-  ['off', 'logs', id('view-off')],
+  ['off', 'logs', id('log-line')],
   ['first', 'logs', '.empty'],
   ['first', 'traces', '.empty'],
   ['first', 'metrics', id('no-metrics')],
@@ -82,7 +67,7 @@ for (const [scenario, route, wait] of [
   ['noprobe', 'probe', id('no-probe')],
   ['unexpected', 'probe', id('no-probe')],
   ['off', 'metrics', id('view-off')],
-  ['off', 'profiles', id('view-off')],
+  ['off', 'profiles', id('function-row')],
   ['hostile', 'profiles', id('function-row')],
   ['hostile', 'metrics', '.mini .legend .dim'],
   ['hostile', 'probe', id('cpu')],
@@ -310,7 +295,7 @@ test('the token does not stay in the address bar', () =>
   }));
 
 test('a disabled local view shows the configuration that enables it', () =>
-  on('off', 'traces', {}, async (page) => {
+  on('off', 'metrics', {}, async (page) => {
     await page.locator(id('view-off')).getByText('local_view: { max: 64MiB }').waitFor();
     await page.locator(id('view-off')).getByText('gateway.yaml').waitFor();
   }));
@@ -490,9 +475,9 @@ test('new traces do not move the list under a user who has scrolled', () =>
     await until('the list is requested again', () => requested() > before);
   }));
 
-test('a trace that is not in the local view is reported as missing', () =>
+test('a trace that no node holds is reported as missing', () =>
   on('well', 'traces?id=00000000000000000000000000000001', { expect: /404/ }, async (page) => {
-    await page.getByText('This trace is not in the local view.').waitFor();
+    await page.getByText('This trace was not found.').waitFor();
   }));
 
 test('records that a rule drops are named by that rule, and are not shown as a loss', () =>

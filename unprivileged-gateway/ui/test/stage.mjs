@@ -1,6 +1,7 @@
 // Shared setup for tests against the mock: one browser per file, and one mock and tab per scenario.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import axeCore from 'axe-core';
 import { Mock } from '../mock/server.mjs';
 import { findChromium, openPage, startBrowser } from './browser.mjs';
 
@@ -11,6 +12,7 @@ after(() => browser?.close());
 /** Opens a route against a new mock, runs the test, and checks that the browser reported no unexpected errors. */
 export async function on(scenario, route, options, run) {
   const mock = await new Mock({ scenario, auto: options.auto ?? false }).listen();
+  options.prepare?.(mock);
   const { page, errors } = await openPage(browser.context, options);
   try {
     await page.goto(`${mock.url}/#/${route}`);
@@ -33,6 +35,14 @@ export async function until(what, condition) {
     if (Date.now() > end) throw new Error(`timed out waiting for: ${what}`);
     await new Promise((go) => setTimeout(go, 20));
   }
+}
+
+/** Returns the findings of axe-core in a tab. */
+export async function axe(page) {
+  await page.evaluate(axeCore.source);
+  const { violations } = await page.evaluate(() => globalThis.axe.run(document, { resultTypes: ['violations'] }));
+  const targets = (v) => v.nodes.slice(0, 3).map((n) => n.target.join(' '));
+  return violations.map((v) => `${v.id}: ${targets(v).join(', ')} (${v.help})`);
 }
 
 export const id = (name) => `[data-testid=${name}]`;

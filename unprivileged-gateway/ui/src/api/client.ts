@@ -34,11 +34,13 @@ export function address(path: string, query: Query = {}): string {
   return `api/v1/${path}${text ? `?${text}` : ''}`;
 }
 
-export async function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
+/** Only a page's own requests have a signal, and only those belong to a saved view. */
+export async function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal, isSaved = true): Promise<T> {
   const url = address(path, query);
-  const response = (saved?.answers[keyOf(url)] ?? (await fetchJson(url, {}, QUERY_TIMEOUT_MS, signal))) as T;
-  // Only a page's own requests have a signal, and only those belong to a saved view.
-  if (signal) remember(url);
+  const timeout_ms = QUERY_TIMEOUT_MS + Number(query['wait_ms'] ?? 0);
+  const response = (await (saved?.answers[keyOf(url)] ?? fetchJson(url, {}, timeout_ms, signal))) as T;
+  signal?.throwIfAborted();
+  if (signal && isSaved) remember(url, signal);
   return response;
 }
 

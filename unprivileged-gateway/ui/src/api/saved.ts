@@ -9,24 +9,28 @@ export interface SavedView {
 /** The saved view, or null when a gateway serves the web UI. */
 export const saved = JSON.parse(document.getElementById('saved-view')?.textContent ?? 'null') as SavedView | null;
 
-/** The latest request of each section of the current page. Earlier requests are not saved. */
-export const requests = new Map<string, string>();
-
-export function remember(address: string): void {
-  const [path = '', query] = address.split('?');
-  const params = new URLSearchParams(query);
-  requests.set(
-    [
-      path.replace(/traces\/.*/, 'trace'),
-      params.get('query'),
-      params.get('limit'),
-      params.has('before'),
-      params.has('baseline'),
-    ].join(' '),
-    address,
-  );
+interface Request {
+  address: string;
+  /** A request whose signal is aborted belongs to a query that is no longer shown. */
+  signal: AbortSignal;
+  /** The number of pages that were read, if this is a search. */
+  pages: number;
 }
 
-/** Returns the URL without its time range, which differs each time a live view is opened. */
+/** The latest request of each section of the current page. Earlier requests are not saved. */
+export const requests = new Map<string, Request>();
+
+export function remember(address: string, signal: AbortSignal, pages = 1): void {
+  const [path = '', query] = address.split('?');
+  const params = new URLSearchParams(query);
+  const section = [
+    path.replace(/traces\/.*/, 'trace'),
+    ['query', 'limit', 'order'].map((name) => params.get(name)),
+    ['before', 'baseline', 'held', 'timeline'].map((name) => params.has(name)),
+  ].join(' ');
+  requests.set(section, { address, signal, pages });
+}
+
+/** Returns the URL without its times and durations, which differ each time a live view is opened. */
 export const keyOf = (address: string): string =>
-  address.replace(/[?&](from_ms|to_ms|window_s)=\d+/g, '').replace('?', '&');
+  address.replace(/[?&](from_ms|to_ms|window_s|wait_ms|min_ms)=[\d.]+/g, '').replace('?', '&');

@@ -5,6 +5,7 @@
 // succeeds. Changing the tail's query opens a new stream; the Logs page reloads to fill the gap.
 import { ApiError, address, getJson, type Query } from './client';
 import type { LogsEvent, StatusResponse } from './types';
+import { messageOf } from '../dom/format';
 import { EventEmitter } from '../event_emitter';
 import { saved } from './saved';
 
@@ -46,7 +47,7 @@ export class Stream {
       if (!saved) this.#open();
     } catch (cause) {
       const refused = cause instanceof ApiError && cause.kind === 'unauthorised';
-      this.#setLink(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));
+      this.#setLink(refused ? 'unauthorised' : 'gone', messageOf(cause));
       this.#scheduleRetry();
     }
   }

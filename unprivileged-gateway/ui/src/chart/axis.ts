@@ -1,10 +1,10 @@
 // Tick positions for the two axes of a chart, and the shading of the time for which there is no data.
-import { hourMinute, time } from '../dom/format';
+import { day, hourMinute, time } from '../dom/format';
 import { alpha, token } from '../theme';
-import { font } from './canvas';
+import { setText } from './canvas';
 
-const STEPS_S = [1, 2, 5, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14_400, 21_600];
-const LAST_STEP_S = 43_200;
+const STEPS_S = [1, 2, 5, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 14_400, 21_600, 43_200];
+const DAY_S = 86_400;
 const TICK_PX = 90;
 const TICK_NARROW_PX = 62;
 const NARROW_CHART_PX = 420;
@@ -20,10 +20,14 @@ export function roundUp(max: number): number {
 /** Returns about `count` or fewer tick times between `from` and `to`, in ms, and their interval in seconds. */
 export function timeTicks(from: number, to: number, count: number): { at: number[]; step_s: number } {
   const range_s = (to - from) / 1000;
-  const step_s = STEPS_S.find((s) => range_s / s <= count) ?? LAST_STEP_S;
+  const step_s = STEPS_S.find((s) => range_s / s <= count) ?? Math.ceil(range_s / count / DAY_S) * DAY_S;
   const step = step_s * 1000;
   const at: number[] = [];
-  for (let t = Math.ceil(from / step) * step; t <= to; t += step) at.push(t);
+  // Ticks are at round local times, also where daylight saving time begins or ends.
+  const offset = (ms: number) => new Date(ms).getTimezoneOffset() * 60_000;
+  const shift = offset(from);
+  for (let t = Math.ceil((from - shift) / step) * step + shift; t <= to; t += step)
+    at.push(step_s > 3600 ? t - shift + offset(t) : t);
   return { at, step_s };
 }
 
@@ -41,28 +45,33 @@ export function drawTimeAxis(
     to,
     Math.max(2, Math.floor(plotWidth / (width < NARROW_CHART_PX ? TICK_NARROW_PX : TICK_PX))),
   );
-  g.font = font();
+  setText(g, 'center', 'alphabetic');
   g.fillStyle = token('--t3');
-  g.textAlign = 'center';
-  g.textBaseline = 'alphabetic';
   for (const t of at) {
     const x = left + ((t - from) / (to - from)) * plotWidth;
     if (x < left + 16 || x > width - 18) continue;
-    g.fillText(step_s < 60 ? time(t) : hourMinute(t), x, height - 2);
+    const label = step_s < 60 ? time(t) : hourMinute(t);
+    g.fillText(label === '00:00' ? day(t) : label, x, height - 2);
   }
 }
 
-/** Shades a plot up to `x`, where the local view's data begins, so that the part does not look like a quiet time. */
-export function shadeUnheld(g: CanvasRenderingContext2D, left: number, x: number, floor: number): void {
+/** The time before which a chart has no data, and the reason if the data does not come from the local view. */
+export type Shade = readonly [until_ms: number, label?: string];
+
+/** Shades a plot up to `x`, where its data begins, so that the part does not look like a quiet time. */
+export function shadeUnheld(
+  g: CanvasRenderingContext2D,
+  left: number,
+  x: number,
+  floor: number,
+  label = 'not in the local view',
+): void {
   if (!(x > left)) return;
   const right = Math.min(x, g.canvas.clientWidth);
   g.fillStyle = alpha(token('--t3'), 0.1);
   g.fillRect(left, 0, right - left, floor);
-  const label = 'not in the local view';
-  g.font = font();
+  setText(g, 'center');
   if (g.measureText(label).width > 0.9 * (right - left)) return;
   g.fillStyle = token('--t2');
-  g.textAlign = 'center';
-  g.textBaseline = 'middle';
   g.fillText(label, (left + right) / 2, floor / 4);
 }

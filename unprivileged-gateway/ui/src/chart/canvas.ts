@@ -55,6 +55,23 @@ export function canvas(el: HTMLCanvasElement, scope: PageLifecycle, draw: Draw, 
 
 export const SMALL_PX = 10.5;
 
-export function font(px = SMALL_PX): string {
-  return `${px}px ${token('--ui')}`;
+/** Sets the font and the anchor of the texts that follow. */
+export function setText(
+  g: CanvasRenderingContext2D,
+  align: CanvasTextAlign,
+  baseline: CanvasTextBaseline = 'middle',
+  px = SMALL_PX,
+): void {
+  g.font = `${px}px ${token('--ui')}`;
+  g.textAlign = align;
+  g.textBaseline = baseline;
+}
+
+/** Draws a straight line in the colour of a CSS token. */
+export function rule(g: CanvasRenderingContext2D, color: string, x0: number, y0: number, x1: number, y1: number): void {
+  g.strokeStyle = token(color);
+  g.beginPath();
+  g.moveTo(x0, y0);
+  g.lineTo(x1, y1);
+  g.stroke();
 }

@@ -10,7 +10,7 @@ import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
 import { drawTimeAxis, roundUp, shadeUnheld } from './axis';
-import { canvas, font, type Canvas } from './canvas';
+import { canvas, setText, type Canvas } from './canvas';
 
 export type Point = readonly [t_ms: number, value: number | null];
 
@@ -154,9 +154,7 @@ export class Lines {
     top: number,
     Y: (v: number) => number,
   ): void {
-    g.font = font();
-    g.textAlign = 'right';
-    g.textBaseline = 'middle';
+    setText(g, 'right');
     g.lineWidth = 1;
     for (const share of [0, 0.5, 1]) {
       const v = bottom + (top - bottom) * share;

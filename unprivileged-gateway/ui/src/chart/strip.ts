@@ -1,13 +1,13 @@
 // A strip chart of lines, an area or stacked bars over the shared time window, with a crosshair and an optional brush.
 import { h } from '../dom/element';
-import { num, tick, time } from '../dom/format';
+import { interval, num, stamp, tick } from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
 import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
-import { drawTimeAxis, roundUp, shadeUnheld } from './axis';
-import { canvas, font, type Canvas } from './canvas';
+import { drawTimeAxis, roundUp, shadeUnheld, type Shade } from './axis';
+import { canvas, rule, setText, type Canvas } from './canvas';
 
 export interface Series {
   name: string;
@@ -36,11 +36,12 @@ export interface StripOptions {
   column_ms?: () => number;
   /** The start time of any column, which aligns the bars with the gateway's buckets. */
   phase_ms?: () => number;
-  /** The time from which the gateway holds data. */
-  held_ms?: () => number;
+  shade?: () => Shade;
 }
 
 const AXIS_PX = 15;
+/** Limits the work while a long window still has the narrow columns of the previous data. */
+const POINTS_MAX = 5_000;
 const TOP_PX = 3;
 const LEFT_PX = 44;
 
@@ -90,7 +91,10 @@ export class Strip {
   #sample(): void {
     const [from, to] = (this.#bounds = this.o.time.bounds());
     const columns = Math.max(60, Math.min(240, Math.round((this.canvas.width || 600) / 4)));
-    const step = (this.#span_ms = this.o.column_ms?.() ?? Math.max(1000, (to - from) / columns));
+    const step = (this.#span_ms = Math.max(
+      this.o.column_ms?.() ?? Math.max(1000, (to - from) / columns),
+      (to - from) / POINTS_MAX,
+    ));
     const series = this.o.series();
     this.#points = [];
     const phase = (this.o.phase_ms?.() ?? 0) % step;
@@ -119,7 +123,8 @@ export class Strip {
     g.beginPath();
     g.rect(this.#left, 0, w - this.#left, floor);
     g.clip();
-    shadeUnheld(g, this.#left, X(this.o.held_ms?.() ?? 0), floor);
+    const [until_ms, why] = this.o.shade?.() ?? [0];
+    shadeUnheld(g, this.#left, X(until_ms), floor, why);
     if (this.o.mode === 'bars') this.#drawBars(g, X, Y);
     else this.#drawLines(g, X, Y);
     this.#drawMarks(g, w, floor, X);
@@ -127,17 +132,11 @@ export class Strip {
   }
 
   #drawGrid(g: CanvasRenderingContext2D, w: number, hgt: number, top: number, Y: (v: number) => number): void {
-    g.font = font();
-    g.textAlign = 'right';
-    g.textBaseline = 'middle';
+    setText(g, 'right');
     g.lineWidth = 1;
     for (const share of [0, 0.5, 1]) {
       const y = Math.round(Y(top * share)) + 0.5;
-      g.strokeStyle = token(share ? '--line' : '--line-2');
-      g.beginPath();
-      g.moveTo(this.#left, y);
-      g.lineTo(w, y);
-      g.stroke();
+      rule(g, share ? '--line' : '--line-2', this.#left, y, w, y);
       g.fillStyle = token('--t3');
       if (share) g.fillText(tick(top * share), this.#left - 7, share === 1 ? y + 4 : y);
     }
@@ -200,12 +199,8 @@ export class Strip {
     const t = this.o.time.cross;
     if (t === null || t < this.#bounds[0] || t > this.#bounds[1]) return;
     const x = Math.round(X(t)) + 0.5;
-    g.strokeStyle = token('--line-3');
     g.lineWidth = 1;
-    g.beginPath();
-    g.moveTo(x, 0);
-    g.lineTo(x, floor);
-    g.stroke();
+    rule(g, '--line-3', x, 0, x, floor);
   }
 
   #point(event: PointerEvent): void {
@@ -216,7 +211,7 @@ export class Strip {
     showTip(
       event.clientX,
       event.clientY,
-      keyValues([[time(t), ''], ...this.o.series().map((s) => [s.name, format(s.at(t, this.#span_ms))] as const)]),
+      keyValues([[stamp(t), ''], ...this.o.series().map((s) => [s.name, format(s.at(t, this.#span_ms))] as const)]),
     );
   }
 }
@@ -254,7 +249,7 @@ function brushing(strip: Strip, el: HTMLCanvasElement, brush: Brush, clock: Time
     el.setAttribute('aria-valuemin', String(Math.round(a / 1000)));
     el.setAttribute('aria-valuemax', String(Math.round(b / 1000)));
     el.setAttribute('aria-valuenow', String(Math.round((picked?.[0] ?? a) / 1000)));
-    el.setAttribute('aria-valuetext', picked ? `${time(picked[0])} to ${time(picked[1])}` : 'whole window');
+    el.setAttribute('aria-valuetext', picked ? interval(picked) : 'whole window');
     strip.canvas.redraw();
   };
   el.setAttribute('role', 'slider');

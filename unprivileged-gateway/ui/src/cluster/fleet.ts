@@ -2,7 +2,7 @@
 import type { PageContext } from '../app';
 import { getJson } from '../api/client';
 import type { FleetResponse, FleetNode } from '../api/types';
-import { fill, h } from '../dom/element';
+import { fill, h, region } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark, type State } from '../dom/parts';
 
@@ -19,12 +19,8 @@ export function fleet({ scope }: PageContext): HTMLElement {
     ['Lag', 'Backlog', 'Lost'].map((title) => h('th.r', title)),
     h('th', 'Last error'),
   );
-  const table = h(
-    'div.tw',
-    { tabindex: '0', role: 'region', 'aria-label': 'Nodes that report to this gateway' },
-    h('table', h('thead', heads), rows),
-  );
-  const section = h('section.sec', { 'data-testid': 'fleet' }, h('div.head', h('h2', 'Nodes'), note), table);
+  const table = h('div.tw', region('Nodes that report to this gateway'), h('table', h('thead', heads), rows));
+  const section = h('section.sec', { testid: 'fleet' }, h('div.head', h('h2', 'Nodes'), note), table);
   section.hidden = true;
   const load = async () => {
     try {
@@ -54,7 +50,7 @@ function row(node: FleetNode): HTMLElement {
     .join(', ');
   return h(
     'tr',
-    { 'data-testid': 'node-row' },
+    { testid: 'node-row' },
     h('td', h('b', format.shown(node.name))),
     h(
       'td',

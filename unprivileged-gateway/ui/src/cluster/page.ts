@@ -3,7 +3,7 @@ import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { ClusterResponse, ClusterEvent, PeerViewDiff, ClusterMember } from '../api/types';
-import { fill, h, type Child } from '../dom/element';
+import { fill, h, region, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head, copyableBlock, stateMark, type State } from '../dom/parts';
 import { dimmed, skeleton, errorNotice } from '../placeholders';
@@ -24,7 +24,7 @@ export const cluster: Page = {
   key: 'c',
   timeless: true,
   mount(context) {
-    const body = h('div', { 'data-testid': 'cluster' }, skeleton([40, 220]));
+    const body = h('div', { testid: 'cluster' }, skeleton([40, 220]));
     context.main.append(body, fleet(context));
     const view = new ClusterView(context, body);
     let ticks = 0;
@@ -42,14 +42,16 @@ class ClusterView {
   readonly #shares = h('div.ringbar', { role: 'img' });
   readonly #peers = h('tbody');
   readonly #marks = h('span.note');
-  readonly #opinions = h('div', { 'data-testid': 'opinions', 'aria-live': 'polite' });
+  readonly #opinions = h('div', { testid: 'opinions', 'aria-live': 'polite' });
   readonly #events = h('tbody');
   readonly #built: HTMLElement[];
+  readonly #context: PageContext;
 
   constructor(
-    private readonly context: PageContext,
+    context: PageContext,
     private readonly body: HTMLElement,
   ) {
+    this.#context = context;
     const compareButton = button('Query all members', () => void this.#compare());
     this.#built = [
       h(
@@ -80,10 +82,10 @@ class ClusterView {
   async load(): Promise<void> {
     const requestId = ++this.#requestId;
     try {
-      const response = await dimmed(this.body, getJson<ClusterResponse>('cluster', {}, this.context.scope.signal));
+      const response = await dimmed(this.body, getJson<ClusterResponse>('cluster', {}, this.#context.scope.signal));
       if (requestId === this.#requestId) this.#show(response);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || requestId !== this.#requestId) return;
+      if (this.#context.scope.signal.aborted || requestId !== this.#requestId) return;
       fill(
         this.body,
         errorNotice(cause, () => void this.load()),
@@ -93,11 +95,11 @@ class ClusterView {
 
   #show(response: ClusterResponse): void {
     if (!response.enabled) {
-      this.context.summary('this gateway is standalone');
+      this.#context.summary('this gateway is standalone');
       return fill(this.body, standaloneNotice(response));
     }
     const { peers, ring, targets, name } = response;
-    this.context.summary(
+    this.#context.summary(
       `${format.counted(peers.length, 'member')}${name ? ` in ${name}` : ''}, ` +
         `sharing ${format.counted(targets, 'target')}`,
     );
@@ -110,7 +112,7 @@ class ClusterView {
       this.#notice,
       [response.notice, mismatch]
         .filter(Boolean)
-        .map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', format.shown(text ?? '')))),
+        .map((text) => h('div.banner', { testid: 'notice' }, h('span', format.shown(text ?? '')))),
     );
     fill(this.#marks, `${format.int(ring.tokens)} tokens, version ${ring.version_hash}`);
     const colour = new Map(peers.map((peer, i) => [peer.name, `var(--c${(i % COLOURS) + 1})`]));
@@ -132,7 +134,7 @@ class ClusterView {
     fill(
       this.#peers,
       peers.map((peer) => row(peer, colour.get(peer.name) ?? '')),
-      departures(response, this.context.app.time.now()).map(departedRow),
+      departures(response, this.#context.app.time.now()).map(departedRow),
     );
     fill(this.#events, response.events.slice(0, EVENTS_SHOWN).map(eventRow));
     const members = peers.map((peer) => `${peer.name} ${peer.state}`).join();
@@ -147,11 +149,11 @@ class ClusterView {
     try {
       const opinions = await dimmed(
         this.#opinions,
-        getJson<PeerViewDiff[]>('cluster/compare', {}, this.context.scope.signal),
+        getJson<PeerViewDiff[]>('cluster/compare', {}, this.#context.scope.signal),
       );
       fill(this.#opinions, comparisonResult(opinions));
     } catch (cause) {
-      if (!this.context.scope.signal.aborted)
+      if (!this.#context.scope.signal.aborted)
         fill(
           this.#opinions,
           errorNotice(cause, () => void this.#compare()),
@@ -167,7 +169,7 @@ const RIGHT_ALIGNED = /trip|share|targets/i;
 function table(heads: string[], body: HTMLElement, label: string): HTMLElement {
   return h(
     'div.tw',
-    { tabindex: '0', role: 'region', 'aria-label': label },
+    region(label),
     h(
       'table',
       h(
@@ -185,7 +187,7 @@ function table(heads: string[], body: HTMLElement, label: string): HTMLElement {
 function row(peer: ClusterMember, colour: string): HTMLElement {
   return h(
     'tr',
-    { 'data-testid': 'peer-row', 'data-name': peer.name, 'data-state': peer.state },
+    { testid: 'peer-row', 'data-name': peer.name, 'data-state': peer.state },
     h(
       'td',
       h('span.sw', { style: { background: colour }, 'aria-hidden': 'true' }),
@@ -213,7 +215,7 @@ function departedRow(event: ClusterEvent): HTMLElement {
   const state: State = event.what === 'lost' ? 'risk' : 'off';
   return h(
     'tr.gone',
-    { 'data-testid': 'gone-row', 'data-name': event.member },
+    { testid: 'gone-row', 'data-name': event.member },
     h('td', h('span.sw', { 'aria-hidden': 'true' }), h('b', format.shown(event.member))),
     h(
       'td',
@@ -229,7 +231,7 @@ function departedRow(event: ClusterEvent): HTMLElement {
 function eventRow(event: ClusterEvent): HTMLElement {
   return h(
     'tr',
-    { 'data-testid': 'event' },
+    { testid: 'event' },
     h('td.mono', format.time(event.at_ms, true)),
     h('td', format.shown(event.member)),
     h('td', { class: event.what === 'lost' ? 'bad' : '' }, event.what),
@@ -242,7 +244,7 @@ function comparisonResult(opinions: readonly PeerViewDiff[]): Child {
   if (!differ.length)
     return h(
       'p',
-      { 'data-testid': 'agreed' },
+      { testid: 'agreed' },
       stateMark('ok'),
       opinions.length === 1 ? ' The other member reports' : ` All ${opinions.length} other members report`,
       ' the same members and states.',
@@ -252,7 +254,7 @@ function comparisonResult(opinions: readonly PeerViewDiff[]): Child {
     differ.map((o) =>
       h(
         'li',
-        { 'data-testid': 'disagrees', 'data-name': o.of },
+        { testid: 'disagrees', 'data-name': o.of },
         stateMark(o.answered ? 'risk' : 'wait'),
         h('b', format.shown(o.of)),
         ' ',
@@ -281,7 +283,7 @@ function differences(o: PeerViewDiff): string {
 function standaloneNotice(response: ClusterResponse): Child {
   return h(
     'div.empty',
-    { 'data-testid': 'no-cluster' },
+    { testid: 'no-cluster' },
     h('p.big', 'This gateway is standalone.'),
     h(
       'p.t2',

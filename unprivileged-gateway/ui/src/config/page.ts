@@ -3,7 +3,7 @@
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import type { ConfigResponse, ConfigValue } from '../api/types';
-import { fill, h, type Child } from '../dom/element';
+import { fill, h, region, type Child } from '../dom/element';
 import { button, copy, field, segments } from '../dom/parts';
 import { skeleton, errorNotice } from '../placeholders';
 import { pathsOf } from './paths';
@@ -146,7 +146,7 @@ class ConfigView {
         ),
       ];
     });
-    return rows.length ? h('div.cfg', { 'data-testid': 'config' }, rows) : none();
+    return rows.length ? h('div.cfg', { testid: 'config' }, rows) : none();
   }
 
   #explain(): Child {
@@ -168,11 +168,7 @@ class ConfigView {
         ),
       ),
     );
-    return h(
-      'div.tw',
-      { tabindex: '0', role: 'region', 'aria-label': 'Configuration keys and their layers', 'data-testid': 'explain' },
-      table,
-    );
+    return h('div.tw', { ...region('Configuration keys and their layers'), testid: 'explain' }, table);
   }
 }
 
@@ -182,7 +178,7 @@ function notes({ refused, needs_restart, waiting }: ConfigResponse): Child {
     refused
       ? h(
           'div.banner',
-          { 'data-testid': 'config-refused' },
+          { testid: 'config-refused' },
           h('b', 'The configuration on disk was rejected. The previous one, shown below, is still active.'),
           h('pre.tx', refused.text),
         )
@@ -190,7 +186,7 @@ function notes({ refused, needs_restart, waiting }: ConfigResponse): Child {
     needs_restart?.length
       ? h(
           'div.banner',
-          { 'data-testid': 'config-restart' },
+          { testid: 'config-restart' },
           h('b', 'Restart required for: '),
           h('span', needs_restart.join(', ')),
         )

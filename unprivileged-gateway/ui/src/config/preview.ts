@@ -29,7 +29,7 @@ export function preview(signal: AbortSignal): HTMLElement {
     placeholder:
       'Paste the complete new file. If it uses environment variables, run this instead: gateway diff -c FILE',
   });
-  const result = h('div.gap', { role: 'status', 'data-testid': 'config-diff' });
+  const result = h('div.gap', { role: 'status', testid: 'config-diff' });
   const run = () =>
     void postJson<DiffResponse>('config/diff', {}, signal, { files: [['new.yaml', input.value]] }).then(
       (response) => fill(result, effects(response)),

@@ -13,7 +13,7 @@ export function sample(signal: AbortSignal): HTMLElement {
   const text = input('Lines of a log', 'Paste lines of a log file, or the output of kubectl logs', 8);
   const source = input('Source', 'Source (optional): a set of files, pods, or NAMESPACE/POD/CONTAINER', 1);
   const parse = input('Settings of parse', 'Other settings of parse (optional), such as auto or { metadata: all }', 1);
-  const result = h('div.gap', { role: 'status', 'data-testid': 'config-sample' });
+  const result = h('div.gap', { role: 'status', testid: 'config-sample' });
   const run = () => {
     const body = { text: text.value, source: source.value.trim() || null, parse: parse.value.trim() || null };
     void postJson<SampleResponse>('config/sample', {}, signal, body).then(
@@ -51,7 +51,7 @@ function record(one: SampleRecord): HTMLElement {
   ];
   return h(
     'div.gap',
-    { 'data-testid': 'sample-record' },
+    { testid: 'sample-record' },
     h('b', `Line ${format.int(one.line_number)}`),
     h('pre.raw', one.line),
     keyValues(rows.filter(([, value]) => value)),

@@ -10,6 +10,8 @@ type ElementOf<S extends string> =
 
 export interface Props {
   class?: string | false | undefined;
+  /** The name by which tests find the element. */
+  testid?: string | undefined;
   style?: Record<string, string>;
   [name: string]: unknown;
 }
@@ -17,6 +19,7 @@ export interface Props {
 export function h<S extends string>(spec: S, first?: Props | Child, ...kids: Child[]): ElementOf<S> {
   const [name, ...classes] = spec.split('.');
   const el = document.createElement(name || 'div');
+  if (name === 'button') el.setAttribute('type', 'button');
   if (classes.length) el.className = classes.join(' ');
   if (isProps(first)) for (const [key, value] of Object.entries(first)) set(el, key, value);
   else put(el, first);
@@ -33,7 +36,7 @@ function set(el: HTMLElement, key: string, value: unknown): void {
   else if (key === 'style')
     for (const [name, text] of Object.entries(value as Record<string, string>)) el.style.setProperty(name, text);
   else if (key.startsWith('on')) el.addEventListener(key.slice(2), value as EventListener);
-  else el.setAttribute(key, value === true ? '' : String(value));
+  else el.setAttribute(key === 'testid' ? 'data-testid' : key, value === true ? '' : String(value));
 }
 
 function put(el: Element, child: Child): void {
@@ -41,6 +44,9 @@ function put(el: Element, child: Child): void {
   if (Array.isArray(child)) for (const one of child as readonly Child[]) put(el, one);
   else el.append(child instanceof Node ? child : String(child));
 }
+
+/** Returns the properties of a named area that the keyboard can focus and scroll. */
+export const region = (label: string): Props => ({ tabindex: '0', role: 'region', 'aria-label': label });
 
 /** Replaces the children of an element. */
 export function fill(el: Element, ...kids: Child[]): void {

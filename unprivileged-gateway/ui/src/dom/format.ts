@@ -84,6 +84,24 @@ export function hourMinute(ms: number): string {
   return `${two(d.getHours())}:${two(d.getMinutes())}`;
 }
 
+/** Formats the day of a Unix time in ms as `YYYY-MM-DD`. */
+export function date(ms: number): string {
+  const d = new Date(ms);
+  return `${d.getFullYear()}-${two(d.getMonth() + 1)}-${two(d.getDate())}`;
+}
+
+/** Formats the day of a Unix time in ms as `Mar 01`. */
+export const day = (ms: number): string => new Date(ms).toDateString().slice(4, 10);
+
+/** Works like `time`, but names any day other than today, and then omits the milliseconds. */
+export const stamp = (ms: number, millis = false): string =>
+  date(ms) === date(Date.now()) ? time(ms, millis) : `${day(ms)} ${time(ms)}`;
+
+export const interval = ([from, to]: readonly [number, number]): string =>
+  `${stamp(from)} to ${date(from) === date(to) ? time(to) : `${day(to)} ${time(to)}`}`;
+
+export const messageOf = (cause: unknown): string => (cause instanceof Error ? cause.message : String(cause));
+
 /** Converts decimal nanoseconds to fractional milliseconds. Returns NaN if the untrusted text is not a number. */
 export function nanosToMs(ns: string): number {
   if (!/^\d{1,20}$/.test(ns)) return NaN;

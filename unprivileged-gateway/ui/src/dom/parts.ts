@@ -1,5 +1,6 @@
 // Small components shared by all pages: headings, key-value lists, segmented buttons, fields and notifications.
-import { fill, h, type Child } from './element';
+import { fill, h, region, type Child } from './element';
+import { narrow } from '../theme';
 import { icon } from './icon';
 
 export function head(title: string, note?: Child, ...push: Child[]): HTMLElement {
@@ -40,9 +41,7 @@ export function segments<V extends string | number>(
   pick: (value: V) => void,
 ): Segments<V> {
   let current = value;
-  const buttons = items.map(([v, text]) =>
-    h('button', { type: 'button', 'data-v': String(v), onclick: () => choose(v) }, text),
-  );
+  const buttons = items.map(([v, text]) => h('button', { 'data-v': String(v), onclick: () => choose(v) }, text));
   const el = h('div.seg', { role: 'group', 'aria-label': label }, buttons);
   const draw = () => buttons.forEach((b, i) => b.setAttribute('aria-pressed', String(items[i]?.[0] === current)));
   const choose = (v: V) => {
@@ -83,11 +82,21 @@ export function field(
 }
 
 export function button(label: Child, run: () => void, cls = ''): HTMLButtonElement {
-  return h('button.btn', { type: 'button', class: cls, onclick: run }, label);
+  return h('button.btn', { class: cls, onclick: run }, label);
 }
 
 export function link(label: Child, href: string): HTMLElement {
   return h('a.linklike', { href }, label);
+}
+
+/** Returns a page's side panel, and the button that opens it in a narrow window. */
+export function sidePanel(title: string, ...content: Child[]): HTMLElement[] {
+  const id = title.toLowerCase();
+  const side = h('aside.side', { id, class: narrow() && 'shut', 'aria-label': title }, content);
+  const open = button(title, () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))), 'sideb');
+  open.setAttribute('aria-expanded', 'false');
+  open.setAttribute('aria-controls', id);
+  return [open, side];
 }
 
 /** Returns an active filter with a button that removes it. */
@@ -95,13 +104,13 @@ export function chip(label: string, value: string, remove: () => void): HTMLElem
   return h(
     'span.chip',
     h('span', label ? h('span.dim', `${label} `) : null, value),
-    h('button', { type: 'button', 'aria-label': `Remove ${label} ${value}`.trim(), onclick: remove }, '×'),
+    h('button', { 'aria-label': `Remove ${label} ${value}`.trim(), onclick: remove }, '×'),
   );
 }
 
 /** Returns a block of text with a button that copies it. */
 export function copyableBlock(lines: string, label: string): { el: HTMLElement; show(lines: string): void } {
-  const pre = h('pre.paste', { tabindex: '0', role: 'region', 'aria-label': label }, lines);
+  const pre = h('pre.paste', region(label), lines);
   return {
     el: h(
       'div.copyable',
@@ -114,10 +123,10 @@ export function copyableBlock(lines: string, label: string): { el: HTMLElement; 
 
 const TOAST_MS = 3_200;
 
-export function toast(text: string): void {
+export function toast(text: string, ms = TOAST_MS): void {
   const el = h('div.toast', { role: 'status' }, text);
   document.body.append(el);
-  setTimeout(() => el.remove(), TOAST_MS);
+  setTimeout(() => el.remove(), ms);
 }
 
 export function copy(text: string): void {

@@ -6,26 +6,22 @@ import { link } from '../dom/parts';
 export const noLines = (): HTMLElement =>
   h(
     'div.empty',
-    h('p', 'No log lines have been received yet. They will appear here automatically.'),
+    h('p', 'No log lines are held. New ones will appear here automatically.'),
     h('p.dim', 'See ', link('Overview', '#/overview'), ' for how to send data.'),
   );
 
-/** `held_ms` is the time of the local view's oldest line if the chosen range begins before it, and otherwise 0. */
+/** `held_ms` is the time of the oldest line that is held if the chosen range begins before it, and otherwise 0. */
 export const noMatch = (q: string, held_ms: number, clear: () => void): HTMLElement =>
   h(
     'div.empty',
-    h(
-      'p',
-      'No log lines match in this time range. ',
-      h('button.linklike', { type: 'button', onclick: clear }, 'Clear all filters'),
-    ),
+    h('p', 'No log lines match in this time range. ', h('button.linklike', { onclick: clear }, 'Clear all filters')),
     held_ms > 0 &&
       h(
         'p',
-        h('b', `The time before ${format.hourMinute(held_ms)} was not searched, `),
-        'because the local view does not hold it. ',
-        h('code', 'gateway logs --since all'),
-        ' searches everything on disk.',
+        h('b', `The time before ${format.stamp(held_ms).slice(0, -3)} was not searched, `),
+        'because it is no longer held. ',
+        h('code', 'storage.retain'),
+        ' keeps delivered lines on disk for longer.',
       ),
     q &&
       h(

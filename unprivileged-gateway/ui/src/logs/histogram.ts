@@ -1,16 +1,23 @@
 // The histogram of log lines by level. Dragging selects a time range.
-import type { LogsResponse } from '../api/types';
+import type { LogHistogram } from '../api/types';
 import type { PageContext } from '../app';
+import type { Shade } from '../chart/axis';
 import { Strip } from '../chart/strip';
 import * as format from '../dom/format';
 import { LEVELS, levelClass } from './facets';
 
 export interface Histogram {
-  setData(response: LogsResponse, only: Set<string>): void;
+  setData(response: LogHistogram, shade: Shade, only: Set<string>): void;
   draw(): void;
 }
 
 const LEFT_PX = 40;
+
+/** Returns the start of the first column that has lines, or Infinity. */
+export function firstColumn({ levels, t0_ms, step_ms }: LogHistogram): number {
+  const firsts = Object.values(levels).map((counts) => counts.findIndex(Boolean));
+  return t0_ms + Math.min(...firsts.filter((i) => i >= 0)) * step_ms;
+}
 
 export function histogram(
   host: HTMLElement,
@@ -18,8 +25,8 @@ export function histogram(
   range: () => [number, number] | null,
   brush: (range: [number, number] | null, done: boolean) => void,
 ): Histogram {
-  let response: LogsResponse['histogram'] = { t0_ms: 0, step_ms: 1000, levels: {} };
-  let held_ms = 0;
+  let response: LogHistogram = { t0_ms: 0, step_ms: 1000, levels: {} };
+  let shade: Shade = [0];
   let sums = new Map<string, number[]>();
   const series = [...LEVELS]
     .reverse()
@@ -38,17 +45,12 @@ export function histogram(
     brush: { get: range, set: brush },
     column_ms: () => Math.max(1000, response.step_ms),
     phase_ms: () => response.t0_ms,
-    held_ms: () => held_ms,
+    shade: () => shade,
   });
   context.scope.add(context.app.time.changed.on(() => strip.update()));
   return {
-    setData(next, only) {
-      response = next.histogram;
-      // A line may be older than the time at which it was received.
-      const firsts = Object.values(response.levels)
-        .map((counts) => counts.findIndex(Boolean))
-        .filter((i) => i >= 0);
-      held_ms = Math.min(next.covers.from_ms, response.t0_ms + Math.min(...firsts) * response.step_ms);
+    setData(next, nextShade, only) {
+      [response, shade] = [next, nextShade];
       sums = new Map();
       for (const [level, counts] of Object.entries(response.levels)) {
         if (only.size && !only.has(level)) continue;

@@ -8,6 +8,7 @@ import type { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { levelClass } from './facets';
 import { jsonFields } from './fields';
+import { identifier, isMemoryId } from './identity';
 
 const ROWS_MAX = 400;
 const MARKS_MAX = 16;
@@ -18,10 +19,13 @@ interface Actions {
   scope: PageLifecycle;
   pause(): void;
   follow(): void;
+  /** `before` is the ID of the oldest line from the local view, or empty if lines from disk are shown. */
   older(before: string): void;
   only(service: string): void;
   /** Returns the address of the lines around a line. */
-  around(id: string): string;
+  around(line: LogLine): string;
+  /** Returns the address of the lines of a line's pod around its time, or null if it has no pod. */
+  pod(line: LogLine): string | null;
   /** Called with the ID of an expanded line, or with an empty string when the line is collapsed. */
   opened(id: string): void;
 }
@@ -29,30 +33,43 @@ interface Actions {
 export class LogList {
   readonly el = h('div.loglist', { tabindex: '0', role: 'group', 'aria-label': 'Log lines, newest last' });
   readonly #lines = new WeakMap<Element, LogLine>();
-  readonly #more = h('button.linklike.older', { type: 'button', onclick: () => this.#loadOlder() }, 'Older lines');
+  readonly #more = h('button.linklike.older', { onclick: () => this.#loadOlder() }, 'Older lines');
   /** The last scroll position set by code, which distinguishes the resulting scroll event from the user's. */
   #placed = -1;
+  readonly #actions: Actions;
 
-  constructor(private readonly actions: Actions) {
+  constructor(actions: Actions) {
+    this.#actions = actions;
     actions.scope.listen(this.el, 'scroll', () => this.#scrolled());
+    // The lowest line stays in place when a notice above the list appears.
+    let height = 0;
+    new ResizeObserver(() => {
+      if (height > this.el.clientHeight) this.#place(this.el.scrollTop + height - this.el.clientHeight);
+      height = this.el.clientHeight;
+    }).observe(this.el);
     this.el.addEventListener('keydown', (e) => this.#key(e));
     this.el.addEventListener('click', (e) => this.#click(e));
   }
 
+  /** The displayed lines, oldest first. */
+  get lines(): LogLine[] {
+    return [...this.el.children].flatMap((row) => this.#lines.get(row) ?? []);
+  }
+
+  /** Replaces the lines. Like `prepend`, it takes them newest first. */
   show(lines: LogLine[], q: string, open: string): void {
     fill(
       this.el,
       this.#more,
       ordered(lines).map((line) => this.#row(line, q)),
     );
-    const expanded = open && this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(open)}"]`);
-    if (expanded) this.#toggle(expanded);
+    this.expand(open);
     this.#toEnd();
   }
 
   /** Shows a line among its neighbours, in the order in which they were written. */
   showAround({ lines, has_earlier, has_later }: AroundResponse, q: string, widen: (() => void) | null): void {
-    const more = (label: string) => widen && h('button.linklike.older', { type: 'button', onclick: widen }, label);
+    const more = (label: string) => widen && h('button.linklike.older', { onclick: widen }, label);
     const rows = lines.map((line) => this.#row(line, q));
     fill(this.el, has_earlier && more('Earlier lines'), rows, has_later && more('Later lines'));
     const chosen = rows[lines.findIndex((line) => !line.is_context)];
@@ -65,17 +82,19 @@ export class LogList {
     fill(this.el, what);
   }
 
+  /** Takes lines oldest first. `skipped` is Infinity if the number of lines that are missing before them is unknown. */
   append(lines: LogLine[], q: string, skipped: number): void {
     if (!this.el.querySelector('.lg')) fill(this.el, this.#more);
     // Skip the lines that a reload has already added.
-    const newest = this.#ids().reduce((a, b) => (a > b ? a : b), '');
-    const fresh = ordered(lines).filter((line) => line.id > newest);
+    const newest = this.#ids().filter(isMemoryId).sort().at(-1) ?? '';
+    const fresh = lines.filter((line) => !isMemoryId(line.id) || line.id > newest).sort(byTime);
     if (!fresh.length) return;
     if (skipped > 0)
       this.el.append(
         h(
           'div.skipped',
-          `${format.counted(skipped, 'line')} arrived too fast to display. Add a filter, or use "Older lines".`,
+          `${skipped < Infinity ? format.counted(skipped, 'line') : 'More lines'} arrived too fast to display. ` +
+            'Add a filter, or use "Older lines".',
         ),
       );
     // Services send in batches, so a line may belong before some that are shown.
@@ -93,36 +112,47 @@ export class LogList {
     this.#toEnd();
   }
 
-  prepend(lines: LogLine[], q: string): void {
-    if (!lines.length) {
-      this.#more.remove();
-      return;
-    }
+  /** Adds older lines, except for those that are shown already. Returns the number of added lines. */
+  prepend(lines: LogLine[], q: string): number {
+    const shown = this.lines;
+    const known = new Set([...shown, ...identifier()(shown)].map((line) => line.id));
+    const rows = ordered(lines.filter((line) => !known.has(line.id))).map((line) => this.#row(line, q));
+    if (!rows.length) return 0;
+    if (!shown.length) fill(this.el, this.#more);
     const height = this.el.scrollHeight;
-    this.#more.after(...ordered(lines).map((line) => this.#row(line, q)));
+    this.#more.after(...rows);
     this.#place(this.el.scrollTop + this.el.scrollHeight - height);
     this.#trim('last');
+    return rows.length;
+  }
+
+  /** Removes the button for older lines, and keeps the keyboard's focus in the list. */
+  endOlder(): void {
+    if (document.activeElement === this.#more) this.el.focus();
+    this.#more.remove();
+  }
+
+  /** Expands a line, if it is shown and collapsed. */
+  expand(id: string): void {
+    const row = this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(id)}"][aria-expanded=false]`);
+    if (row) this.#toggle(row);
   }
 
   #loadOlder(): void {
-    const [first = '', ...rest] = this.#ids();
-    this.actions.pause();
-    if (first) this.actions.older(rest.reduce((a, b) => (a < b ? a : b), first));
+    const ids = this.#ids();
+    this.#actions.pause();
+    this.#actions.older(ids.every(isMemoryId) ? (ids.sort()[0] ?? '') : '');
   }
 
-  /** Returns the IDs of the displayed lines. IDs sort as text in order of arrival, as the `before` parameter does. */
   #ids(): string[] {
-    return [...this.el.querySelectorAll<HTMLElement>('.lg')].map((row) => row.dataset['id'] ?? '');
+    return this.lines.map((line) => line.id);
   }
 
   #trim(end: 'first' | 'last'): void {
+    // Lines that are removed at the top can be loaded again.
+    if (end === 'first' && this.el.childElementCount > ROWS_MAX && !this.#more.isConnected) this.el.prepend(this.#more);
     while (this.el.childElementCount > ROWS_MAX) {
-      const victim =
-        end === 'last'
-          ? this.el.lastElementChild
-          : this.#more.isConnected
-            ? this.#more.nextElementSibling
-            : this.el.firstElementChild;
+      const victim = end === 'last' ? this.el.lastElementChild : this.#more.nextElementSibling;
       victim?.remove();
     }
   }
@@ -140,7 +170,7 @@ export class LogList {
     if (Math.abs(this.el.scrollTop - this.#placed) <= 1) return;
     this.#placed = -1;
     const end = this.el.scrollHeight - this.el.scrollTop - this.el.clientHeight < NEAR_END_PX;
-    if (!end) this.actions.pause();
+    if (!end) this.#actions.pause();
   }
 
   #row(line: LogLine, q: string): HTMLElement {
@@ -152,11 +182,11 @@ export class LogList {
         tabindex: '-1',
         role: 'button',
         'aria-expanded': 'false',
-        'data-testid': 'log-line',
+        testid: 'log-line',
         'data-id': line.id,
       },
       h('i'),
-      h('span.ts', Number.isFinite(ms) ? format.time(ms, !narrow()) : '–'),
+      h('span.ts', Number.isFinite(ms) ? format.stamp(ms, !narrow()) : '–'),
       h('span.lv', { 'data-letter': line.level.charAt(0).toUpperCase() }, line.level),
       h('span.ap', line.service),
       h('span.ms', marked(line.line, q)),
@@ -175,15 +205,15 @@ export class LogList {
     if (next?.classList.contains('lgx')) {
       next.remove();
       row.setAttribute('aria-expanded', 'false');
-      return this.actions.opened('');
+      return this.#actions.opened('');
     }
     const line = this.#lines.get(row);
     if (!line) return;
-    this.actions.pause();
+    this.#actions.pause();
     row.setAttribute('aria-expanded', 'true');
     row.after(this.#details(line));
     row.nextElementSibling?.firstElementChild?.scrollIntoView({ block: 'nearest' });
-    this.actions.opened(line.id);
+    this.#actions.opened(line.id);
   }
 
   #details(line: LogLine): HTMLElement {
@@ -212,18 +242,20 @@ export class LogList {
     const part = (ofResource: boolean) =>
       Object.fromEntries(Object.entries(others).filter(([name]) => RESOURCE.test(name) === ofResource));
     const fields = jsonFields(line.line);
+    const pod = this.#actions.pod(line);
     const ids = {
       ...(line.trace_id ? { trace_id: line.trace_id } : {}),
       ...(line.span_id ? { span_id: line.span_id } : {}),
     };
     return h(
       'div.lgx',
-      { 'data-testid': 'log-details' },
+      { testid: 'log-details' },
       h(
         'div.acts',
         trace,
-        h('a.btn', { href: this.actions.around(line.id) }, 'Lines around this one'),
-        line.service ? button(`Only ${line.service}`, () => this.actions.only(line.service)) : null,
+        h('a.btn', { href: this.#actions.around(line) }, 'Lines around this one'),
+        pod && h('a.btn', { href: pod }, 'Pod logs at this time'),
+        line.service ? button(`Only ${line.service}`, () => this.#actions.only(line.service)) : null,
         button('Copy line', () => copy(line.line)),
       ),
       type || message || stack
@@ -243,7 +275,7 @@ export class LogList {
       event.key === 'ArrowDown' || event.key === 'j' ? 1 : event.key === 'ArrowUp' || event.key === 'k' ? -1 : 0;
     if (by) {
       event.preventDefault();
-      this.actions.pause();
+      this.#actions.pause();
       rows[at < 0 ? rows.length - 1 : Math.max(0, Math.min(rows.length - 1, at + by))]?.focus();
     } else if ((event.key === 'Enter' || event.key === ' ') && at >= 0 && event.target === rows[at]) {
       event.preventDefault();
@@ -253,14 +285,12 @@ export class LogList {
   }
 }
 
-/** Sorts by timestamp, then by arrival. Timestamps are decimal strings, so a shorter one is earlier. */
-export function ordered(lines: LogLine[]): LogLine[] {
-  return [...lines].sort(byTime);
-}
+/** Takes lines newest first, and sorts them by timestamp. Those with equal timestamps end up in order of arrival. */
+export const ordered = (lines: LogLine[]): LogLine[] => [...lines].reverse().sort(byTime);
 
 const byText = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
-const byTime = (a: LogLine, b: LogLine) =>
-  a.ts_ns.length - b.ts_ns.length || byText(a.ts_ns, b.ts_ns) || byText(a.id, b.id);
+/** Timestamps are decimal strings, so a shorter one is earlier. */
+const byTime = (a: LogLine, b: LogLine) => a.ts_ns.length - b.ts_ns.length || byText(a.ts_ns, b.ts_ns);
 
 /** Highlights the words and phrases of the search. */
 function marked(line: string, q: string): Child {

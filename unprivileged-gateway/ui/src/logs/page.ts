@@ -2,30 +2,52 @@
 //
 // One query (filter, facets and range) drives the list, the facets with the histogram, and the tail. Scrolling up,
 // expanding a line or selecting a range pauses the tail, which then counts new lines instead of showing them.
+//
+// If the local view is enough, it gives the lines, exact counts and the tail, and the list continues on disk where the
+// local view ends. Otherwise a search gives the lines, only those are counted, and the tail polls the search.
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
-import type { AroundResponse, LogLine, LogsResponse, LogsEvent, PatternsResponse } from '../api/types';
+import { saved } from '../api/saved';
+import type {
+  AroundResponse,
+  CoveredRange,
+  LogLine,
+  LogsResponse,
+  LogsEvent,
+  PatternsResponse,
+  Searched,
+} from '../api/types';
 import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon } from '../dom/icon';
-import { button, chip, segments, debounce, field, announce, setMark, stateMark, toast } from '../dom/parts';
-import { narrow } from '../theme';
+import { chip, segments, debounce, field, setMark, sidePanel, stateMark, toast } from '../dom/parts';
+import { refill } from '../dom/table';
 import { dimmed, errorNotice } from '../placeholders';
+import { releaseButton } from '../search/release';
+import { Search } from '../search/search';
+import { Sources } from '../search/sources';
+import { SearchStatus, heldSince, shadeOf } from '../search/status';
+import { isUserActive } from '../user_activity';
+import { originOf, searchAround } from './around';
 import { noLines, noMatch } from './empty';
 import { Facets, emptyChoice, type Choice } from './facets';
-import { histogram, type Histogram } from './histogram';
-import { LogList, ordered } from './list';
-import { withView } from '../local_view_guard';
-import { routeOf } from '../shell/router';
-import { save } from '../shell/save';
-import { rangeFromArg, rangeToArg } from '../timewindow';
+import { FoundLines, countLines } from './found';
+import { patternsOf } from './found_patterns';
+import { firstColumn, histogram, type Histogram } from './histogram';
+import { identifier, isMemoryId, timeOfId } from './identity';
+import { LogList } from './list';
+import { withStatus } from '../local_view_guard';
+import { routeOf, routeOfPodLines } from '../shell/router';
+import { rangeFromArg, rangeToArg, type Range } from '../timewindow';
 import { patternTable } from './patterns';
+import { saveButtons } from './save';
 
 const LINES_MAX = 200; // per request
-const SAVED_MAX = 20_000;
 const AROUND_LINES = 20;
 const AROUND_LINES_MAX = 500;
 const FACETS_MS = 5_000;
+const POLL_MS = 2_000;
+const IDLE_POLL_FACTOR = 5;
 const TYPING_MS = 200;
 const FLUSH_MS = 250;
 
@@ -34,7 +56,7 @@ export const logs: Page = {
   icon: 'logs',
   key: 'l',
   fill: true,
-  mount: (context) => withView(context, [45, 88, 400], () => void new LogsPage(context)),
+  mount: (context) => withStatus(context, [45, 88, 400], () => void new LogsPage(context)),
 };
 
 class LogsPage {
@@ -44,30 +66,60 @@ class LogsPage {
   /** The ID of the line whose neighbours are shown in place of the matches, and their number on each side. */
   #around: string;
   #aroundLines = AROUND_LINES;
+  /** The query string of that line's file or stream, if the line was found on disk. */
+  readonly #origin: string;
   #choice: Choice;
-  #range: [number, number] | null = null;
+  #range: Range | null;
+  #timeChoices: number;
   #following = true;
   #missed = 0;
-  #requestId = 0;
+  readonly #sources: Sources;
+  readonly #nextSignal: () => AbortSignal;
+  /** The signal of the current query. */
+  #signal: AbortSignal;
+  #isSearched = false;
+  #found: FoundLines | null = null;
+  /** The time that the local view holds. */
+  #covers: CoveredRange | undefined;
+  /** Adds a page of lines from disk before the displayed ones. */
+  #searchOlder: (() => Promise<void>) | undefined;
   #buffered: LogLine[] = [];
   #bufferedSkipped = 0;
-  #cancelFlush: (() => void) | undefined;
+  #isFlushDue = false;
   readonly #list: LogList;
   readonly #facets: Facets;
   readonly #chart: Histogram;
   readonly #input: ReturnType<typeof field>;
+  readonly #status = new SearchStatus();
+  readonly #release: HTMLElement | null;
   readonly #chips = h('span.chips');
   readonly #mark = stateMark('ok');
-  readonly #state = h('span', { 'data-testid': 'tail-state' });
+  readonly #state = h('span', { testid: 'tail-state' });
   readonly #count = h('span.hide-s');
-  readonly #resume = h('button.btn', { type: 'button', 'data-testid': 'resume', onclick: () => this.#follow() });
+  readonly #resume = h('button.btn', { testid: 'resume', onclick: () => this.#follow() });
+  readonly #context: PageContext;
 
-  constructor(private readonly context: PageContext) {
+  constructor(context: PageContext) {
+    this.#context = context;
     const { app, args, main, scope } = context;
     this.#choice = emptyChoice(args);
     this.#range = rangeFromArg(args.get('time'));
-    const idOf = (name: string) => /^[0-9a-f]{24}$/.exec(args.get(name) ?? '')?.[0] ?? '';
-    [this.#line, this.#around] = [idOf('line'), idOf('around')];
+    const idOf = (id: string | null) => (id && (isMemoryId(id) || timeOfId(id) >= 0) ? id : '');
+    [this.#line, this.#around, this.#origin] = [
+      idOf(args.get('line')),
+      idOf(args.get('around')),
+      args.get('origin') ?? '',
+    ];
+    this.#timeChoices = app.time.choices;
+    this.#sources = new Sources(context, 'logs', () => void this.#reload());
+    this.#nextSignal = scope.successiveSignals();
+    this.#signal = scope.signal;
+    this.#release = releaseButton(context, () => {
+      const { namespace, pod } = this.#choice;
+      const range = this.#range ?? app.time.bounds();
+      const what = `all log lines and spans of the pod ${format.shown(pod)} from ${format.interval(range)}`;
+      return [what, { namespace, pod, ...app.time.toQuery(range) }];
+    });
     this.#view = args.get('view') === 'patterns' ? 'patterns' : 'lines';
     this.#list = new LogList({
       scope,
@@ -75,7 +127,12 @@ class LogsPage {
       follow: () => this.#follow(),
       older: (before) => void this.#older(before),
       only: (service) => this.#choose({ service: new Set([service]) }),
-      around: (id) => routeOf('logs', { ...this.#args(), around: id }),
+      around: (line) =>
+        routeOf('logs', { ...this.#args(), around: line.id, origin: isMemoryId(line.id) ? '' : originOf(line) }),
+      pod: ({ labels, metadata, ts_ns }) => {
+        const [{ namespace, pod }, ms] = [{ ...labels, ...metadata }, format.nanosToMs(ts_ns)];
+        return namespace && pod ? routeOfPodLines(namespace, pod, [ms, ms]) : null;
+      },
       opened: (id) => {
         this.#line = id;
         this.#keep();
@@ -87,7 +144,7 @@ class LogsPage {
     );
     this.#input = field('Words, "a phrase", -exclude, key=value, /regex/', this.#choice.q, () => typed(), 'log-filter');
     const typed = debounce(TYPING_MS, () => this.#choose({ q: this.#input.input.value }));
-    const chartHost = h('div.chart', { 'data-testid': 'chart' });
+    const chartHost = h('div.chart', { testid: 'chart' });
     main.append(this.#layout(chartHost));
     this.#chart = histogram(
       chartHost,
@@ -99,27 +156,14 @@ class LogsPage {
     scope.add(app.stream.logs.on((event) => this.#onLines(event)));
     scope.add(app.time.changed.on(() => this.#timeChanged()));
     scope.add(() => app.stream.follow(null));
-    scope.every(FACETS_MS, () => void this.#reloadFacets());
+    let ticks = 0;
+    scope.every(POLL_MS, () => (ticks++ % IDLE_POLL_FACTOR === 0 || isUserActive()) && void this.#poll());
     scope.add(app.stream.changed.on((link) => link === 'live' && this.#following && void this.#reload()));
     this.#refresh();
+    scope.every(FACETS_MS, () => void this.#reloadFacets());
   }
 
   #layout(chartHost: HTMLElement): HTMLElement {
-    const side = h(
-      'aside.side',
-      { id: 'facets', class: narrow() ? 'shut' : '', 'aria-label': 'Facets' },
-      this.#facets.el,
-    );
-    const open = h(
-      'button.btn.sideb',
-      {
-        type: 'button',
-        'aria-expanded': 'false',
-        'aria-controls': 'facets',
-        onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))),
-      },
-      'Facets',
-    );
     const views = segments(
       'View',
       [
@@ -132,57 +176,52 @@ class LogsPage {
         this.#choose({});
       },
     );
-    const text = (line: LogLine) =>
-      `${new Date(format.nanosToMs(line.ts_ns)).toISOString()} ${line.level} ${line.service}: ${line.line}`;
-    const saves = [
-      button('Save text', () => save('lines.log', this.#allLines(text)), 'hide-s'),
-      button('Save JSON', () => save('lines.jsonl', this.#allLines(JSON.stringify)), 'hide-s'),
-    ];
-    const bar = h('div.toolbar', h('div.grow', this.#input.el), this.#chips, views.el, saves);
+    const saves = saveButtons(async () => {
+      const [query, signal] = [{ ...this.#query(), ...this.#bounds() }, this.#signal];
+      const isOnDisk = this.#isSearched || (await this.#sources.lacks(query.from_ms, signal, this.#covers));
+      return [isOnDisk ? query : this.#memoryQuery(query), isOnDisk, this.#context.scope.signal];
+    });
+    const bar = h('div.toolbar', h('div.grow', this.#input.el), this.#chips, views.el, this.#release, saves);
     const tail = h('div.tailbar', h('span.state', this.#mark, this.#state), this.#count, h('span.push'), this.#resume);
-    return h('div.split', open, side, h('div.pane', bar, h('div.hist', chartHost), this.#list.el, tail));
-  }
-
-  /** Returns the newest SAVED_MAX matching lines as the content of a file. */
-  async #allLines(write: (line: LogLine) => string): Promise<string> {
-    const [query, all] = [{ ...this.#query(), ...this.#bounds(), limit: SAVED_MAX }, [] as LogLine[]];
-    while (all.length < SAVED_MAX) {
-      const { lines } = await getJson<LogsResponse>('logs', { ...query, before: all.at(-1)?.id });
-      if (!lines.length) break;
-      all.push(...lines);
-    }
-    if (all.length >= SAVED_MAX)
-      toast(`Saved the newest ${format.int(all.length)} lines. Run "gateway logs" to get all of them.`);
-    return ordered(all)
-      .map((line) => `${write(line)}\n`)
-      .join('');
+    const pane = h('div.pane', bar, h('div.hist', chartHost), this.#status.el, this.#list.el, tail);
+    return h('div.split', sidePanel('Facets', this.#facets.el), pane);
   }
 
   #keep(): void {
-    this.context.keep({
+    this.#context.keep({
       ...this.#args(),
       line: this.#line,
       around: this.#around,
+      origin: this.#around && this.#origin,
       view: this.#view === 'lines' ? '' : this.#view,
     });
   }
 
   /** Returns the filters as they appear in the URL. */
   #args(): Record<string, string> {
-    return { ...this.#query(), pattern_text: this.#choice.pattern_text, time: rangeToArg(this.#range) };
+    const { level, service, ...others } = this.#choice;
+    return { ...others, level: [...level].join(','), service: [...service].join(','), time: rangeToArg(this.#range) };
   }
 
-  #query(): Record<string, string> {
-    const { q, level, service, trace_id, pattern } = this.#choice;
-    return { q, level: [...level].join(','), service: [...service].join(','), trace_id, pattern };
+  #query(): Query {
+    const { q, level, service, trace_id, namespace, pod, pattern = '' } = this.#args();
+    // The filter of a pattern of found lines is a term.
+    const text = pattern.startsWith('/') ? { q: `${pattern} ${q}` } : { q, pattern };
+    return { ...text, level, service, trace_id, namespace, pod };
   }
 
-  #bounds(): Query {
-    if (this.#range) return { from_ms: Math.round(this.#range[0]), to_ms: Math.round(this.#range[1]) };
-    const [from, to] = this.context.app.time.bounds();
-    return this.context.app.time.live
-      ? { from_ms: Math.round(from) }
-      : { from_ms: Math.round(from), to_ms: Math.round(to) };
+  /** The local view knows a pod only by its labels. */
+  #memoryQuery(more: Query): Query {
+    const { namespace, pod, ...others } = { ...this.#query(), ...more };
+    return { ...others, 'label.namespace': namespace, 'label.pod': pod };
+  }
+
+  #bounds(): { from_ms: number; to_ms: number | undefined } {
+    return this.#context.app.time.toQuery(this.#range);
+  }
+
+  #fromMemory<T>(path: string, query: Query): Promise<T> {
+    return dimmed(this.#list.el, getJson<T>(path, query, this.#signal));
   }
 
   #choose(change: Partial<Choice>): void {
@@ -204,129 +243,271 @@ class LogsPage {
     this.#drawChips();
     this.#facets.draw();
     this.#following =
-      !this.#range && !this.#line && !this.#around && this.#view === 'lines' && this.context.app.time.live;
+      !this.#range && !this.#line && !this.#around && this.#view === 'lines' && this.#context.app.time.live;
     this.#missed = 0;
     this.#buffered = [];
     this.#bufferedSkipped = 0;
-    this.context.app.stream.follow(this.#query());
-    void this.#reload();
-    void this.#reloadFacets();
+    void this.#reload(true);
   }
 
-  async #reload(): Promise<void> {
-    const requestId = ++this.#requestId;
-    // If the URL names a line, load that line and the ones before it.
-    const before = this.#line && (BigInt(`0x${this.#line}`) + 1n).toString(16).padStart(24, '0');
+  async #reload(withFacets = false): Promise<void> {
+    const signal = (this.#signal = this.#nextSignal());
+    const { stream, time } = this.#context.app;
+    this.#found = null;
+    this.#searchOlder = undefined;
+    this.#status.hide();
     this.#keep();
+    await this.#guarded(async () => {
+      const isRecent = time.isRecent && !this.#range && !timeOfId(this.#line);
+      const wasSearched = this.#isSearched;
+      this.#isSearched = isRecent
+        ? this.#sources.isAlwaysSearched
+        : (await this.#sources.isSearched(this.#bounds().from_ms, signal)) || timeOfId(this.#line) > 0;
+      signal.throwIfAborted();
+      stream.follow(this.#isSearched ? null : this.#memoryQuery({}));
+      if (withFacets || wasSearched) void this.#reloadFacets();
+      this.#drawState();
+      await (this.#around ? this.#loadAround() : this.#isSearched ? this.#search() : this.#loadFromMemory());
+    });
+  }
+
+  /** Reports an error in place of the list, or beside it if the query has results that are worth keeping. */
+  async #guarded(load: () => Promise<void>, keepsLines = () => this.#found?.lines.length): Promise<void> {
+    const signal = this.#signal;
     try {
-      if (this.#around) return await this.#loadAround(requestId);
-      if (this.#view === 'patterns') {
-        const patterns = await dimmed(
-          this.#list.el,
-          getJson<PatternsResponse>('patterns', { ...this.#query(), ...this.#bounds() }, this.context.scope.signal),
-        );
-        if (requestId === this.#requestId) this.#list.showMessage(patternTable(patterns, this.#args()));
-        return this.#drawState();
-      }
-      const response = await dimmed(
-        this.#list.el,
-        getJson<LogsResponse>(
-          'logs',
-          { ...this.#query(), ...this.#bounds(), before, limit: LINES_MAX },
-          this.context.scope.signal,
-        ),
-      );
-      if (requestId !== this.#requestId) return;
-      const { lines, covers } = response;
-      const isPartlyHeld = covers.from_ms > (this.#range ?? this.context.app.time.bounds())[0];
-      if (lines.length) this.#list.show(lines, this.#choice.q, this.#line);
-      else if (!covers.to_ms) this.#list.showMessage(noLines());
-      else this.#list.showMessage(noMatch(this.#choice.q, isPartlyHeld ? covers.from_ms : 0, () => this.#clear()));
-      this.#showResponse(response);
+      await load();
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && requestId === this.#requestId)
-        this.#list.showMessage(errorNotice(cause, () => void this.#reload()));
+      if (signal.aborted) return;
+      if (keepsLines()) toast(`Request failed: ${format.messageOf(cause)}`);
+      else this.#list.showMessage(errorNotice(cause, () => void this.#reload()));
     }
     this.#drawState();
   }
 
-  async #loadAround(requestId: number): Promise<void> {
-    const query = { id: this.#around, lines: this.#aroundLines };
-    const response = await dimmed(
-      this.#list.el,
-      getJson<AroundResponse>('logs/around', query, this.context.scope.signal),
+  async #loadFromMemory(): Promise<void> {
+    const bounds = this.#bounds();
+    if (this.#view === 'patterns') {
+      const patterns = await this.#fromMemory<PatternsResponse>('patterns', this.#memoryQuery(bounds));
+      return this.#list.showMessage(patternTable(patterns, this.#args()));
+    }
+    // If the URL names a line, load that line and the ones before it.
+    const before = isMemoryId(this.#line) ? (BigInt(`0x${this.#line}`) + 1n).toString(16).padStart(24, '0') : '';
+    const response = await this.#fromMemory<LogsResponse>(
+      'logs',
+      this.#memoryQuery({ ...bounds, before, limit: LINES_MAX }),
     );
-    if (requestId !== this.#requestId) return;
+    const { lines, covers, matched } = response;
+    this.#list.show(lines, this.#choice.q, this.#line);
+    this.#showResponse(response);
+    if (matched > lines.length) return;
+    const isOnDisk = await this.#sources.lacks(bounds.from_ms, this.#signal, covers);
+    if (isOnDisk)
+      await this.#guarded(
+        () => this.#olderOnDisk(covers.from_ms),
+        () => lines.length,
+      );
+    else if (!lines.length) this.#showEmpty(covers.from_ms || Infinity);
+  }
+
+  /** `held_ms` is Infinity if no line is held at all. A line may have arrived in the meantime. */
+  #showEmpty(held_ms: number): void {
+    if (this.#list.lines.length) return;
+    const unheld_ms = held_ms > this.#bounds().from_ms ? held_ms : 0;
+    this.#list.showMessage(held_ms < Infinity ? noMatch(this.#choice.q, unheld_ms, () => this.#clear()) : noLines());
+  }
+
+  async #search(): Promise<void> {
+    const query = { ...this.#query(), ...this.#bounds() };
+    const found = (this.#found = new FoundLines(query, this.#context.app.time.now(), this.#signal));
+    this.#list.showMessage(null);
+    // If the URL names a line, the list ends with that line.
+    const line_ms = timeOfId(this.#line);
+    await Promise.all([line_ms > 0 && this.#olderOnDisk(line_ms), this.#searchOn(found)]);
+  }
+
+  #searchOn(found: FoundLines): Promise<void> {
+    const { search } = found;
+    const take = (lines: LogLine[]) => {
+      if (this.#view === 'patterns') {
+        const patterns = patternsOf(found.lines, this.#range ?? this.#context.app.time.bounds());
+        return refill(
+          this.#list.el,
+          (found.lines.length || !search.searched.has_more) && patternTable(patterns, this.#args()),
+        );
+      }
+      // Once the list is full, or has loaded older lines itself, the search only counts.
+      const room = this.#searchOlder ? 0 : LINES_MAX - this.#list.lines.length;
+      if (room > 0) this.#list.prepend(lines.slice(0, room), this.#choice.q);
+      if (search.searched.has_more || this.#searchOlder) return;
+      if (lines.length <= room) this.#list.endOlder();
+      this.#showEmpty(heldSince(search.searched));
+    };
+    return found.searchOn(take, () => this.#showFound(found));
+  }
+
+  #showFound(found: FoundLines): void {
+    const { search } = found;
+    const total = this.#showCounts(found.lines, search.searched);
+    const toggle = () => {
+      if (!search.isRunning) return void this.#guarded(() => this.#searchOn(found));
+      search.stop();
+      this.#showFound(found);
+    };
+    this.#status.show(search, `Found ${format.counted(total, 'line')}.`, found.isFull || saved ? undefined : toggle);
+  }
+
+  /** Shows the facets and the histogram of lines from disk, and returns their number. */
+  #showCounts(lines: LogLine[], searched: Searched): number {
+    const { facets, histogram, total, oldest_ms } = countLines(lines, this.#context.app.time.bounds());
+    this.#facets.setData(facets, true);
+    this.#chart.setData(histogram, shadeOf(searched, oldest_ms), this.#choice.level);
+    this.#context.summary('');
+    text(this.#count, '');
+    return total;
+  }
+
+  async #poll(): Promise<void> {
+    const [found, { time }] = [this.#found, this.#context.app];
+    if (!found || !time.live || this.#range || this.#view !== 'lines' || saved) return;
+    const [lines, hasHole] = await found.poll(time.now());
+    if (found !== this.#found) return;
+    this.#showFound(found);
+    if (!lines.length) return;
+    if (!this.#following) this.#missed += lines.length;
+    else this.#append(lines.slice(0, LINES_MAX).reverse(), hasHole ? Infinity : Math.max(0, lines.length - LINES_MAX));
+    this.#drawState();
+  }
+
+  async #loadAround(): Promise<void> {
     const widen = () => {
       this.#aroundLines = Math.min(5 * this.#aroundLines, AROUND_LINES_MAX);
       void this.#reload();
     };
-    this.#list.showAround(response, this.#choice.q, this.#aroundLines < AROUND_LINES_MAX ? widen : null);
-    this.#drawState();
+    const show = (response: AroundResponse) =>
+      this.#list.showAround(response, this.#choice.q, this.#aroundLines < AROUND_LINES_MAX ? widen : null);
+    if (isMemoryId(this.#around))
+      return show(await this.#fromMemory('logs/around', { id: this.#around, lines: this.#aroundLines }));
+    let drawn = '';
+    await searchAround(this.#around, this.#origin, this.#aroundLines, this.#signal, (response, progress) => {
+      const { lines, has_earlier, has_later } = response;
+      this.#status.show({ ...progress, searched: { ...progress.searched, reached_ms: 0 } });
+      if (this.#isSearched)
+        this.#showCounts(lines, { ...progress.searched, has_more: true, reached_ms: timeOfId(lines[0]?.id ?? '') });
+      // Drawing moves the focus, so it is done only if something has changed.
+      const state = [lines.length, has_earlier, has_later].join();
+      if (state !== drawn) show(response);
+      drawn = state;
+      if (!lines.length && !progress.isRunning)
+        this.#list.showMessage(h('p.empty', 'This line was not found on disk.'));
+    });
   }
 
   /** Reloads only the facets and the histogram. Errors are ignored here, because the list reports them. */
   async #reloadFacets(): Promise<void> {
-    const [from, to] = this.context.app.time.bounds();
-    try {
-      const wide = { from_ms: Math.round(from), ...(this.context.app.time.live ? {} : { to_ms: Math.round(to) }) };
-      this.#showResponse(
-        await getJson<LogsResponse>('logs', { ...this.#query(), ...wide, limit: 1 }, this.context.scope.signal),
-      );
-    } catch {
-      return;
-    }
+    if (this.#isSearched) return;
+    const query = this.#memoryQuery({ ...this.#context.app.time.toQuery(null), limit: 1 });
+    await getJson<LogsResponse>('logs', query, this.#signal).then(
+      (response) => this.#isSearched || this.#showResponse(response),
+      () => null,
+    );
   }
 
   #showResponse(response: LogsResponse): void {
+    const { covers, histogram } = response;
+    this.#covers = covers;
     this.#facets.setData(response.facets);
-    this.#chart.setData(response, this.#choice.level);
-    const { covers } = response;
+    // A line may be older than the time at which it was received.
+    this.#chart.setData(histogram, [Math.min(covers.from_ms, firstColumn(histogram))], this.#choice.level);
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
-    this.context.summary(
+    this.#context.summary(
       response.total
         ? `covers ${format.hourMinute(covers.from_ms)} to ` +
-            `${this.context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}`
+            `${this.#context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}`
         : 'no data yet',
     );
     text(this.#count, `${format.int(response.matched)} of ${format.counted(response.total, 'line')} matched`);
   }
 
-  async #older(before: string): Promise<void> {
-    try {
-      const response = await dimmed(
-        this.#list.el,
-        getJson<LogsResponse>(
-          'logs',
-          { ...this.#query(), ...this.#bounds(), before, limit: LINES_MAX },
-          this.context.scope.signal,
-        ),
-      );
-      this.#list.prepend(response.lines, this.#choice.q);
-    } catch (cause) {
-      if (!this.context.scope.signal.aborted) announce(cause instanceof Error ? cause.message : String(cause));
-    }
+  #older(before: string): Promise<void> {
+    const load = async () => {
+      if (!before) return this.#olderOnDisk(Math.floor(format.nanosToMs(this.#list.lines[0]?.ts_ns ?? '')));
+      const query = this.#memoryQuery({ ...this.#bounds(), before, limit: LINES_MAX });
+      const { lines, covers } = await this.#fromMemory<LogsResponse>('logs', query);
+      if (lines.length) this.#list.prepend(lines, this.#choice.q);
+      else if (await this.#sources.lacks(this.#bounds().from_ms, this.#signal, covers))
+        await this.#olderOnDisk(covers.from_ms);
+      else this.#list.endOlder();
+    };
+    return this.#guarded(load, () => 1);
+  }
+
+  /** The first call starts a search that ends at `to_ms`, and each later one continues it. */
+  #olderOnDisk(to_ms: number): Promise<void> {
+    if (this.#searchOlder) return this.#searchOlder();
+    const bounds = this.#bounds();
+    const end = to_ms ? Math.min(to_ms, bounds.to_ms ?? Infinity) : bounds.to_ms;
+    const search = new Search<LogLine>(
+      'logs',
+      { ...this.#query(), ...bounds, to_ms: end, limit: LINES_MAX },
+      this.#signal,
+    );
+    const identify = identifier();
+    let total = 0;
+    const changed = () => {
+      const { has_more, nodes } = search.searched;
+      // The usual empty result of a short search below the local view needs no words.
+      const isNotable = has_more ? nodes.length : total || nodes.some((node) => node.error !== null);
+      if (this.#found) this.#found.search.include(search);
+      else if (isNotable)
+        this.#status.show(
+          search,
+          `Found ${format.counted(total, 'older line')} on disk, which the chart does not count.`,
+        );
+      else this.#status.hide();
+      if (has_more) return;
+      this.#list.endOlder();
+      this.#showEmpty(heldSince(search.searched));
+    };
+    this.#searchOlder = async () => {
+      const wanted = total + LINES_MAX / 2;
+      const take = (records: LogLine[]) => {
+        total += this.#list.prepend(identify(records), this.#choice.q);
+        this.#list.expand(this.#line);
+        return total >= wanted;
+      };
+      await search.run(take, changed);
+      if (this.#found) this.#showFound(this.#found);
+    };
+    return this.#searchOlder();
+  }
+
+  #append(lines: LogLine[], skipped: number): void {
+    const oldest = this.#list.lines[0];
+    this.#list.append(lines, this.#choice.q, skipped);
+    // If the oldest lines were removed, a search for older ones must start again.
+    if (oldest !== this.#list.lines[0]) this.#searchOlder = undefined;
   }
 
   #onLines(event: LogsEvent): void {
-    if (this.#range) return;
+    if (this.#range || this.#isSearched) return;
     if (!this.#following) {
       this.#missed += event.lines.length + event.skipped;
       return this.#drawState();
     }
     this.#buffered.push(...event.lines);
     this.#bufferedSkipped += event.skipped;
-    this.#cancelFlush ??= this.context.scope.after(FLUSH_MS, () => this.#flush());
+    if (!this.#isFlushDue) this.#context.scope.after(FLUSH_MS, () => this.#flush());
+    this.#isFlushDue = true;
   }
 
   /** Adds the buffered lines. Events arrive up to ten times per second, but the DOM is updated only four times. */
   #flush(): void {
-    this.#cancelFlush = undefined;
+    this.#isFlushDue = false;
     const lines = this.#buffered.splice(0);
     const surplus = Math.max(0, lines.length - LINES_MAX);
     const skipped = this.#bufferedSkipped + surplus;
     this.#bufferedSkipped = 0;
-    if (this.#following) return this.#list.append(lines.slice(surplus), this.#choice.q, skipped);
+    if (this.#following) return this.#append(lines.slice(surplus), skipped);
     this.#missed += lines.length + skipped - surplus;
     this.#drawState();
   }
@@ -345,19 +526,22 @@ class LogsPage {
     this.#following = this.#view === 'lines';
     this.#drawState();
     this.#drawChips();
-    if (!this.context.app.time.live) return this.context.app.time.setLive(true);
+    if (!this.#context.app.time.live) return this.#context.app.time.setLive(true);
     void this.#reload();
     this.#chart.draw();
   }
 
   #timeChanged(): void {
-    if (this.context.app.time.live) {
-      if (!this.#range) return this.#refresh();
-    } else this.#pause();
+    const { live, choices } = this.#context.app.time;
+    const isNewRange = choices !== this.#timeChoices;
+    this.#timeChoices = choices;
+    if (isNewRange) this.#range = null;
+    if (isNewRange || (live && !this.#range)) return this.#choose({});
+    if (!live) this.#pause();
     void this.#reloadFacets();
   }
 
-  #brush(range: [number, number] | null, done: boolean): void {
+  #brush(range: Range | null, done: boolean): void {
     this.#range = range;
     if (range) this.#pause();
     if (!done) return;
@@ -367,19 +551,28 @@ class LogsPage {
     void this.#reload();
   }
 
+  /** Returns to the tail, unless the window was moved to an earlier time on purpose. */
+  #unselect(): void {
+    const { time } = this.#context.app;
+    this.#range = null;
+    if (time.isPast) this.#choose({});
+    else this.#follow();
+  }
+
   #drawChips(): void {
     const without = (set: Set<string>, value: string) => new Set([...set].filter((v) => v !== value));
-    const { level, service, trace_id, pattern, pattern_text } = this.#choice;
+    const { level, service, trace_id, namespace, pod, pattern, pattern_text } = this.#choice;
+    if (this.#release) this.#release.hidden = !namespace || !pod;
     fill(
       this.#chips,
       [...level].map((v) => chip('level', v, () => this.#choose({ level: without(level, v) }))),
       [...service].map((v) => chip('service', v, () => this.#choose({ service: without(service, v) }))),
       trace_id ? chip('trace', trace_id.slice(0, 8) + '…', () => this.#choose({ trace_id: '' })) : null,
+      namespace && chip('namespace', namespace, () => this.#choose({ namespace: '' })),
+      pod && chip('pod', pod, () => this.#choose({ pod: '' })),
       pattern && chip('pattern', pattern_text, () => this.#choose({ pattern: '', pattern_text: '' })),
       this.#around && chip('', 'lines around one line, unfiltered', () => this.#choose({})),
-      this.#range
-        ? chip('', `${format.time(this.#range[0])} to ${format.time(this.#range[1])}`, () => this.#follow())
-        : null,
+      this.#range ? chip('', format.interval(this.#range), () => this.#unselect()) : null,
     );
   }
 
@@ -387,7 +580,11 @@ class LogsPage {
     setMark(this.#mark, this.#following ? 'ok' : 'off');
     text(
       this.#state,
-      this.#following ? 'Live' : this.#range ? 'Paused on the selected range' : 'Paused, still receiving',
+      this.#following
+        ? 'Live'
+        : this.#range || this.#context.app.time.isPast
+          ? 'Paused on the selected range'
+          : 'Paused, still receiving',
     );
     setClass(this.#resume, this.#following ? 'btn away' : 'btn');
     this.#resume.disabled = this.#following;

@@ -25,11 +25,14 @@ const columns = (args: Record<string, string>): Column<PatternsResponse['pattern
   ['Level', (p) => p.level],
   ['Lines', (p) => format.int(p.count), 'r'],
   ['Trend', (p) => trend(p.trend, p.level === 'error' ? 'risk' : '')],
-  ['First seen', (p) => format.time(p.first_ms), 'r'],
+  ['First seen', (p) => format.stamp(p.first_ms), 'r'],
 ];
 
 /** `args` are the filters with which the patterns were counted. */
-export function patternTable({ patterns, sampled, other }: PatternsResponse, args: Record<string, string>): Child {
+export function patternTable(
+  { patterns, sampled, other }: Pick<PatternsResponse, 'patterns' | 'sampled' | 'other'>,
+  args: Record<string, string>,
+): Child {
   const notes = [
     !patterns.length && 'No log lines match.',
     sampled && 'Counts for frequent levels are estimated from a sample. ',

@@ -52,10 +52,10 @@ export class MetricChart {
     const name = first?.name ?? '';
     const bucket = BUCKET.test(name);
     this.#unit = unitOf(name, !bucket && this.#rate(name));
-    const host = h('div.chart', { 'data-testid': 'chart', 'data-name': name });
+    const host = h('div.chart', { testid: 'chart', 'data-name': name });
     this.#note = h('div.k', { title: plan.note }, plan.note);
     const heading: Child = open
-      ? h('button.open', { type: 'button', title: name, onclick: open }, plan.title)
+      ? h('button.open', { title: name, onclick: open }, plan.title)
       : h('span', { title: name }, plan.title);
     this.el = h(
       'div.mini',

@@ -2,7 +2,7 @@
 import type { PageContext } from '../app';
 import type { SeriesName } from '../api/types';
 import { last, type Line } from '../chart/lines';
-import { fill, h } from '../dom/element';
+import { fill, h, region } from '../dom/element';
 import * as format from '../dom/format';
 import { button, copy, segments } from '../dom/parts';
 import { MetricChart, type View } from './chart';
@@ -96,7 +96,7 @@ export function detail(
     .map(([label, v]) => h('span.chip', h('span.dim', label), v[0]));
   const el = h(
     'div.metric',
-    { 'data-testid': 'metric-detail' },
+    { testid: 'metric-detail' },
     h(
       'div.row',
       button('All metrics', () => open('')),
@@ -109,7 +109,7 @@ export function detail(
     chart.el,
     h(
       'div.tw',
-      { tabindex: '0', role: 'region', 'aria-label': 'Values of the chart' },
+      region('Values of the chart'),
       h(
         'table',
         h(

@@ -3,7 +3,7 @@ import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { SeriesResponse, SeriesName } from '../api/types';
-import { fill, h, text } from '../dom/element';
+import { fill, h, region, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, chip, debounce, field, head, link } from '../dom/parts';
 import { routeOf } from '../shell/router';
@@ -50,11 +50,13 @@ class MetricsPage {
   #requestId = 0;
   #drawnKey = '';
   readonly #list = h('div.pins', { role: 'group', 'aria-label': 'Metric names' });
-  readonly #pane = h('div.pane.scroll.pad', { tabindex: '0', role: 'region', 'aria-label': 'Charts' });
+  readonly #pane = h('div.pane.scroll.pad', region('Charts'));
   readonly #found = h('p.dim.none', { role: 'status' });
   readonly #visibilityObserver: IntersectionObserver;
+  readonly #context: PageContext;
 
-  constructor(private readonly context: PageContext) {
+  constructor(context: PageContext) {
+    this.#context = context;
     const { app, args, main, scope } = context;
     this.#q = args.get('q') ?? '';
     this.#name = args.get('name') ?? '';
@@ -68,7 +70,6 @@ class MetricsPage {
     const open = h(
       'button.btn.sideb',
       {
-        type: 'button',
         'aria-expanded': 'false',
         'aria-controls': 'names',
         onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))),
@@ -98,7 +99,7 @@ class MetricsPage {
   }
 
   #keep(): void {
-    this.context.keep({
+    this.#context.keep({
       q: this.#q,
       name: this.#name,
       service: this.#service,
@@ -115,7 +116,7 @@ class MetricsPage {
         getJson<SeriesResponse>(
           'series',
           { q: this.#q, service: this.#service, limit: NAMES_LOADED_MAX },
-          this.context.scope.signal,
+          this.#context.scope.signal,
         ),
       );
       if (requestId !== this.#requestId) return;
@@ -123,7 +124,7 @@ class MetricsPage {
       const names = response.names.sort((a, b) => rank(a) - rank(b));
       this.#rows = new Map(names.map((row) => [row.name, row]));
       const evicted = response.covers.evicted ? `, ${format.int(response.covers.evicted)} older evicted` : '';
-      this.context.summary(
+      this.#context.summary(
         response.names.length
           ? `${format.counted(response.total, 'metric')}, ${format.int(response.series)} series, ` +
               `covers ${format.hourMinute(response.covers.from_ms)} to now${evicted}`
@@ -141,7 +142,7 @@ class MetricsPage {
       const key = JSON.stringify([this.#q, this.#name, this.#count, response.names.map((row) => row.name)]);
       if (key !== this.#drawnKey) this.#drawCharts(key);
     } catch (cause) {
-      if (this.context.scope.signal.aborted || requestId !== this.#requestId) return;
+      if (this.#context.scope.signal.aborted || requestId !== this.#requestId) return;
       this.#drawnKey = '';
       fill(
         this.#pane,
@@ -159,7 +160,6 @@ class MetricsPage {
       h(
         'button.pick',
         {
-          type: 'button',
           'aria-pressed': String(this.#entryOf(this.#name) === key),
           'data-key': key,
           title,
@@ -218,7 +218,7 @@ class MetricsPage {
     this.#visibilityObserver.disconnect();
     const row = this.#rows.get(this.#name);
     if (row) {
-      const context = { ...this.context, scope: this.#inner };
+      const context = { ...this.#context, scope: this.#inner };
       const shown = detail(
         context,
         row,
@@ -244,7 +244,7 @@ class MetricsPage {
       );
     if (!this.#rows.size) return fill(this.#pane, this.#q ? noMatch(() => this.#clear()) : noMetrics());
     const sections =
-      this.#q || this.#service ? [] : curated([...this.#rows.values()], this.context.app.status()?.node.name ?? '');
+      this.#q || this.#service ? [] : curated([...this.#rows.values()], this.#context.app.status()?.node.name ?? '');
     const all = [...this.#rows.values()].filter(({ name }) => this.#entryOf(name) === name || name.endsWith('_count'));
     const rest = all.length - this.#count;
     fill(
@@ -281,7 +281,7 @@ class MetricsPage {
   }
 
   #grid(plans: readonly Plan[]): HTMLElement {
-    const context = { ...this.context, scope: this.#inner };
+    const context = { ...this.#context, scope: this.#inner };
     const charts = plans.map((plan) => {
       const name = plan.of.length === 1 ? plan.of[0]?.name : undefined;
       return new MetricChart(
@@ -310,7 +310,7 @@ class MetricsPage {
   }
 
   #tick(): void {
-    if (!this.context.app.time.live) return;
+    if (!this.#context.app.time.live) return;
     const every = isUserActive() ? CHART_REFRESH_MS : CHART_IDLE_REFRESH_MS;
     for (const chart of this.#charts) {
       if (chart.due(Date.now(), every)) void chart.load();
@@ -328,23 +328,19 @@ const unknownMetric = (name: string, back: () => void) =>
   h(
     'div.empty',
     h('p', h('b', 'The local view has no metric with this name: '), h('span.mono', name)),
-    h('p', h('button.linklike', { type: 'button', onclick: back }, 'All metrics')),
+    h('p', h('button.linklike', { onclick: back }, 'All metrics')),
   );
 
 const noMatch = (clear: () => void) =>
   h(
     'div.empty',
-    h(
-      'p',
-      'No metric name or help text matches. ',
-      h('button.linklike', { type: 'button', onclick: clear }, 'Clear filter'),
-    ),
+    h('p', 'No metric name or help text matches. ', h('button.linklike', { onclick: clear }, 'Clear filter')),
   );
 
 const noMetrics = () =>
   h(
     'div.empty',
-    { 'data-testid': 'no-metrics' },
+    { testid: 'no-metrics' },
     h(
       'p',
       h('b', 'No metrics have been received yet. '),

@@ -81,7 +81,7 @@ export function sendSomething(status: StatusResponse): Part {
   return {
     el: h(
       'section.sec.first',
-      { 'data-testid': 'first-run' },
+      { testid: 'first-run' },
       head(
         'Nothing received over OTLP yet',
         'start your application with these settings; its data will appear automatically',
@@ -120,7 +120,7 @@ export function firstRun(context: PageContext, status: StatusResponse): Part {
   const here = h('tbody');
   const el = h(
     'div.first',
-    { 'data-testid': 'first-run' },
+    { testid: 'first-run' },
     lead,
     h('p.t2', `${kept} Point an application at one of these addresses.`),
     h(

@@ -1,7 +1,7 @@
 // The ledger checks accepted = sent + waiting + quarantined + dropped + damaged + unwanted for each destination.
 // It shows the exact counters of /api/v1/status and /metrics, without rounding.
 import type { DestinationStatus, SignalName, StatusResponse } from '../api/types';
-import { h, text, setClass } from '../dom/element';
+import { h, region, text, setClass } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
 import { isStalled, isView, nameOf, titleOf } from '../health';
@@ -35,7 +35,7 @@ const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | n
 
 export function ledger(): Part {
   const body = h('tbody');
-  const rules = h('p.dim.gap', { 'data-testid': 'dropped-by' });
+  const rules = h('p.dim.gap', { testid: 'dropped-by' });
   const rows = new Map<string, { el: HTMLElement; cells: HTMLElement[] }>();
   const table = h(
     'table.ledger',
@@ -57,7 +57,7 @@ export function ledger(): Part {
         'Ledger since startup',
         'accepted = sent + waiting + quarantined + dropped + damaged + unwanted, per destination, as in /metrics',
       ),
-      h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Ledger' }, table),
+      h('div.tw', region('Ledger'), table),
       rules,
     ),
     update(status) {
@@ -94,7 +94,7 @@ function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] }
   );
   const name = [titleOf(d), ' ', h('span.dim.hide-s', isView(d) ? 'web UI' : `send.${d.kind}.${d.name}`)];
   return {
-    el: h('tr', { 'data-testid': 'ledger-row', 'data-name': nameOf(d) }, h('td.sigs', titles), h('td', name), cells),
+    el: h('tr', { testid: 'ledger-row', 'data-name': nameOf(d) }, h('td.sigs', titles), h('td', name), cells),
     cells,
   };
 }

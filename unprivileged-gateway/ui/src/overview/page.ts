@@ -32,7 +32,7 @@ export const overview: Page = {
     const down = h('span');
     const targets = h(
       'div.banner',
-      { hidden: true, 'data-testid': 'targets-down' },
+      { hidden: true, testid: 'targets-down' },
       down,
       link('Show them', '#/targets?show=down'),
     );
@@ -116,7 +116,7 @@ function drawBanner(el: HTMLElement, status: StatusResponse, context: PageContex
     el,
     h(
       'div.banner',
-      { class: health.state === 'risk' ? 'risk' : '', 'data-testid': 'banner' },
+      { class: health.state === 'risk' ? 'risk' : '', testid: 'banner' },
       h('b', health.lead),
       ' ',
       h('span', health.detail),

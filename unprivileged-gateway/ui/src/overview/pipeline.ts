@@ -168,7 +168,7 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
   const key = isView(first) ? 'web UI' : `send.${first.kind}.${first.name}`;
   const el = h(
     'div.dst',
-    { 'data-testid': 'destination', 'data-name': nameOf(first) },
+    { testid: 'destination', 'data-name': nameOf(first) },
     h('div.top', mark, h('b', title), h('span.dim', key)),
     rate,
     sub,

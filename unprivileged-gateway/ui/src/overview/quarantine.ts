@@ -5,7 +5,7 @@
 import { getJson, postJson } from '../api/client';
 import type { QuarantineResponse, QuarantineItem, QuarantineReplayResponse } from '../api/types';
 import type { PageContext } from '../app';
-import { fill, h, text } from '../dom/element';
+import { fill, h, region, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head } from '../dom/parts';
 import { errorNotice } from '../placeholders';
@@ -15,7 +15,7 @@ const ROWS = 20;
 const COLUMNS = ['Rejected at', 'Destination', 'Reason', 'Message', 'Labels'];
 
 export function quarantine({ scope }: PageContext): Part {
-  const el = h('section.sec', { 'data-testid': 'quarantine' });
+  const el = h('section.sec', { testid: 'quarantine' });
   const note = h('span');
   const reported = h('div.said', { role: 'status' });
   const rows = h('tbody');
@@ -32,11 +32,7 @@ export function quarantine({ scope }: PageContext): Part {
     ),
     rows,
   );
-  const inside = [
-    head('Quarantine', note, replayButton),
-    reported,
-    h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Quarantine' }, table),
-  ];
+  const inside = [head('Quarantine', note, replayButton), reported, h('div.tw', region('Quarantine'), table)];
   let lastCount = 0;
 
   const load = async () => {
@@ -88,7 +84,7 @@ export function quarantine({ scope }: PageContext): Part {
 function row(item: QuarantineItem): HTMLElement {
   return h(
     'tr',
-    { 'data-testid': 'quarantined' },
+    { testid: 'quarantined' },
     h('td', format.time(item.at_ms)),
     h('td', item.destination),
     h('td', item.reason),

@@ -13,7 +13,7 @@ export function setAside(
   { scope }: PageContext,
   first: DestinationStatus,
 ): { el: HTMLElement; update(d: DestinationStatus): void } {
-  const el = h('div.aside', { 'data-testid': 'set-aside' });
+  const el = h('div.aside', { testid: 'set-aside' });
   let since: number | null = null;
 
   const offer = () => fill(el, button('Set aside\u2026', confirm));

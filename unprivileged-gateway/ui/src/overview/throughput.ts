@@ -41,7 +41,7 @@ export function strips(context: PageContext, first: StatusResponse): Part {
     });
     return h(
       'div.strip',
-      { class: signal.name, 'data-testid': 'chart' },
+      { class: signal.name, testid: 'chart' },
       h('div.lbl', h('span', h('span.sw'), signal.title), value),
       host,
     );

@@ -5,7 +5,7 @@
 // web UI was opened is not coloured by signal.
 import type { StatusResponse } from '../api/types';
 import type { PageContext } from '../app';
-import { canvas, font } from '../chart/canvas';
+import { canvas, setText } from '../chart/canvas';
 import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { keyValues } from '../dom/parts';
@@ -26,7 +26,7 @@ export function walGauge(context: PageContext): Part {
   const share = h('span');
   const forecast = h('span');
   const plot = h('canvas');
-  const el = h('div.gauge', { role: 'img', 'data-testid': 'gauge' }, plot, h('div.read', big, share, forecast));
+  const el = h('div.gauge', { role: 'img', testid: 'gauge' }, plot, h('div.read', big, share, forecast));
   const drawing = canvas(plot, scope, (g, w, hgt) => {
     const status = app.status();
     if (status) draw(g, w, hgt, status, context);
@@ -167,16 +167,12 @@ function label(
 ): void {
   if (!(Y(low) - Y(high) > LABEL_PX)) return;
   g.fillStyle = token('--t1');
-  g.font = font(12);
-  g.textAlign = 'right';
-  g.textBaseline = 'middle';
+  setText(g, 'right', 'middle', 12);
   g.fillText(words, w - 12, Math.min(Y((low + high) / 2) + 6, (low ? Y(low) : hgt) - 10));
 }
 
 function marks(g: CanvasRenderingContext2D, w: number, hgt: number, status: StatusResponse, level: number): void {
-  g.font = font();
-  g.textAlign = 'right';
-  g.textBaseline = 'bottom';
+  setText(g, 'right', 'bottom');
   status.storage.thresholds.forEach((share, i) => {
     const y = Math.round(hgt - share * hgt) + 0.5;
     const over = level > share;

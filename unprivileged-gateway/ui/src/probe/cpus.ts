@@ -37,13 +37,8 @@ export function cpuStrips(context: PageContext, cpus: readonly number[]): Strips
   const last = (): [number, number] => [context.app.time.now() - SHOWN_MS, context.app.time.now()];
   const rows = cpus.map((cpu) => {
     const value = h('span');
-    const host = h('div.chart', { 'data-testid': 'chart' });
-    const el = h(
-      'div',
-      { 'data-testid': 'cpu', 'data-cpu': cpu },
-      h('div.t', h('span.dim', `cpu ${cpu}`), value),
-      host,
-    );
+    const host = h('div.chart', { testid: 'chart' });
+    const el = h('div', { testid: 'cpu', 'data-cpu': cpu }, h('div.t', h('span.dim', `cpu ${cpu}`), value), host);
     let lines: Lines | null = null;
     return {
       el,

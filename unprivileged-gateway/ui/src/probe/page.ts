@@ -3,7 +3,7 @@ import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
 import type { ProbeResponse, ProbeHello, ProbeStatus } from '../api/types';
-import { fill, h, text } from '../dom/element';
+import { fill, h, region, text } from '../dom/element';
 import * as format from '../dom/format';
 import { head, keyValues, stateMark } from '../dom/parts';
 import { PageLifecycle } from '../page_lifecycle';
@@ -22,7 +22,7 @@ export const probe: Page = {
   key: 'b',
   timeless: true,
   mount(context) {
-    const body = h('div', { 'data-testid': 'probe' });
+    const body = h('div', { testid: 'probe' });
     context.main.append(body);
     body.append(skeleton([60, 220, 220]));
     const view = new ProbeView(context, body);
@@ -112,7 +112,7 @@ class ProbeView {
     const table = (heads: string[], body: HTMLElement, label: string) =>
       h(
         'div.tw',
-        { tabindex: '0', role: 'region', 'aria-label': label },
+        region(label),
         h(
           'table',
           h(
@@ -233,7 +233,7 @@ function endRows(status: ProbeStatus): HTMLElement[] {
     const share = total ? value / total : 0;
     return h(
       'div',
-      { 'data-testid': 'end-row', 'data-name': name, class: value ? '' : 'zero' },
+      { testid: 'end-row', 'data-name': name, class: value ? '' : 'zero' },
       h('span', { title: name }, endTitle(name)),
       h(
         'div.meter',
@@ -329,7 +329,7 @@ function featureRows(hello: ProbeHello | null, status: ProbeStatus): HTMLElement
   return rows.map((f) =>
     h(
       'tr',
-      { 'data-testid': 'feature', 'data-name': f.name },
+      { testid: 'feature', 'data-name': f.name },
       h('td', stateMark(f.on ? 'ok' : 'off'), f.name.replace(/_/g, ' ')),
       h('td.wrap', f.on ? 'on' : 'off', f.reason ? `: ${f.reason}` : ''),
     ),
@@ -342,7 +342,7 @@ function capRows(status: ProbeStatus): HTMLElement[] {
     const names = capabilities(status.caps[set]);
     return h(
       'tr',
-      { 'data-testid': 'caps', 'data-name': set },
+      { testid: 'caps', 'data-name': set },
       h('td', set.charAt(0).toUpperCase() + set.slice(1)),
       h('td.mono', mask(status.caps[set])),
       h(
@@ -382,7 +382,7 @@ function proofRows(status: ProbeStatus): HTMLElement[] {
   return status.dropped_proof.map(([what, refused]) =>
     h(
       'tr',
-      { 'data-testid': 'proof' },
+      { testid: 'proof' },
       h('td.wrap.mono', what),
       h('td', stateMark(refused ? 'ok' : 'risk'), refused ? 'denied, as expected' : 'allowed, but should be denied'),
     ),

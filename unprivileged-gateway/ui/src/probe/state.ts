@@ -16,7 +16,7 @@ export function probeMissingNotice(response: ProbeResponse): string | null {
 export function closedPathNotice({ path, is_directory, container, fix }: ClosedPath): HTMLElement {
   return h(
     'div.banner.closed',
-    { 'data-testid': 'closed-path' },
+    { testid: 'closed-path' },
     h(
       'span',
       h('b', `The probe cannot ${is_directory ? 'enter' : 'read'} `, h('bdi', format.shown(path))),
@@ -50,7 +50,7 @@ export function disconnected(response: ProbeResponse): HTMLElement {
       ];
   return h(
     'div.empty',
-    { 'data-testid': 'no-probe' },
+    { testid: 'no-probe' },
     h('p.big', 'No probe connected.'),
     h(
       'p',

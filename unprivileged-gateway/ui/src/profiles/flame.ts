@@ -4,7 +4,7 @@
 // than half a pixel or out of view. A frame's origin is shown by colour and pattern: kernel frames have a bar at the
 // bottom, runtime frames have dots, and truncated frames are hatched. The arrow keys move between frames and announce
 // them to screen readers.
-import { canvas, font, type Canvas } from '../chart/canvas';
+import { canvas, setText, type Canvas } from '../chart/canvas';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
 import { keyValues, announce } from '../dom/parts';
@@ -45,7 +45,7 @@ export class Flame {
   drawn = 0;
 
   constructor(private readonly o: FlameOptions) {
-    const el = h('canvas', { 'data-testid': 'flamegraph', tabindex: '0' });
+    const el = h('canvas', { testid: 'flamegraph', tabindex: '0' });
     this.#paper.append(el);
     this.el = h('div.flame.scroll', this.#paper);
     this.#surface = canvas(
@@ -113,9 +113,7 @@ export class Flame {
     if (!tree) return;
     const top = this.el.scrollTop;
     const lowest = Math.ceil((top + hgt) / ROW_PX);
-    g.font = font(LABEL_PX);
-    g.textBaseline = 'middle';
-    g.textAlign = 'left';
+    setText(g, 'left', 'middle', LABEL_PX);
     g.direction = 'ltr';
     for (const node of pathTo(tree, this.#zoom)) this.#drawBox(g, tree, node, 0, w, top, hgt);
     const minSamples = (MIN_WIDTH_PX / w) * (tree.total[this.#zoom] || 1);

@@ -16,11 +16,11 @@ export function notices(probe: ProbeResponse | null, profile: ProfileResponse, s
     missing &&
       h(
         'div.banner',
-        { 'data-testid': 'probe-gone' },
+        { testid: 'probe-gone' },
         h('b', 'No probe connected: '),
         h('span', `${missing} The profiles below were received earlier. `, link('How to start the probe', '#/probe')),
       ),
-    isUnmatched && !missing && h('div.banner', { 'data-testid': 'no-process' }, h('span', NO_PROCESS)),
+    isUnmatched && !missing && h('div.banner', { testid: 'no-process' }, h('span', NO_PROCESS)),
     probe?.status?.closed_paths
       ?.filter(({ path }) => profile.files.some((file) => `${file}/`.startsWith(`${path}/`)))
       .map(closedPathNotice),

@@ -2,17 +2,28 @@
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { ProbeResponse, ProcessesResponse, ProfileResponse } from '../api/types';
+import type {
+  CpuTimeline,
+  ProbeResponse,
+  ProcessesResponse,
+  ProfileResponse,
+  ProfileSearch,
+  Searched,
+} from '../api/types';
+import type { Shade } from '../chart/axis';
 import { Strip } from '../chart/strip';
-import { fill, h, text, type Child } from '../dom/element';
+import { fill, h, region, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { button, debounce, field, link, segments, toast } from '../dom/parts';
+import { button, debounce, field, link, segments, sidePanel, toast } from '../dom/parts';
 import { endTitle, isComplete } from '../probe/caps';
 import { disconnected } from '../probe/state';
-import { narrow } from '../theme';
-import { withView } from '../local_view_guard';
+import { withStatus } from '../local_view_guard';
 import { dimmed, errorNotice } from '../placeholders';
+import { NOT_SEARCHED } from '../search/search';
+import { Sources } from '../search/sources';
+import { SearchStatus, heldSince, shadeOf, type Progress } from '../search/status';
 import { Flame } from './flame';
+import { WAITS_MS, profilesInMemory, searchProfiles, type ProfileQueries, type Profiles } from './found';
 import { notices } from './notices';
 import { ProcessList, type Picked } from './processes';
 import { legend, ranked, callersAndCallees, topTable, type Order } from './tables';
@@ -38,6 +49,8 @@ const TYPING_MS = 200;
 /** The probe sends a profile every 15 s, so more frequent requests would return nothing new. */
 const REFRESH_MS = 15_000;
 const EMPTY_REFRESH_MS = 3_000;
+/** A search is repeated only after this multiple of the time that it took, so that a long range costs little. */
+const SEARCH_PAUSE_FACTOR = 20;
 const LEFT_PX = 48;
 const EDGE_MS = 1_000;
 const CRUMBS_SHOWN = 4;
@@ -52,7 +65,7 @@ export const profiles: Page = {
   key: 'p',
   fill: true,
   mount(context) {
-    withView(context, [72, 45, 400], () => void new ProfilesPage(context));
+    withStatus(context, [72, 45, 400], () => void new ProfilesPage(context));
   },
 };
 
@@ -76,7 +89,7 @@ class ProfilesPage {
   });
   /** The first names of the collapsed runs that the user has opened. */
   readonly #opened = new Set<string>();
-  readonly #unit = h('span.dim.unit', { 'data-testid': 'unit' });
+  readonly #unit = h('span.dim.unit', { testid: 'unit' });
   #order: Order = 'self';
   #view: View = 'all';
   #range: [number, number] | null = null;
@@ -86,26 +99,44 @@ class ProfilesPage {
   #fns: Fn[] = [];
   #key = -1;
   #path: string[] = [];
-  #requestId = 0;
-  #requested_ms = 0;
+  readonly #sources: Sources;
+  readonly #nextSignal: () => AbortSignal;
+  readonly #status = new SearchStatus();
+  /** The progress of the search, or null if the local view is used. */
+  #progress: Progress | null = null;
+  #timeline: CpuTimeline | null | undefined;
+  /** The selection and the window of a timeline from a search, which stays while ranges are selected in it. */
+  #timelineKey = '';
+  /** The end of the newest profile in the timeline. */
+  #newest_ms = 0;
+  #shade: Shade = [0];
+  #timeChoices: number;
+  /** The time at which the latest load ended, or Infinity while it runs, and how long it took. */
+  #loaded_ms = Infinity;
+  #took_ms = 0;
   #processes: ProcessesResponse | null = null;
   #probe: ProbeResponse | null = null;
   readonly #flame: Flame;
   readonly #strip: Strip;
   readonly #list: ProcessList;
   readonly #views: ReturnType<typeof segments<View>>;
-  readonly #share = h('span.dim.share', { role: 'status', 'data-testid': 'match-share' });
-  readonly #cover = h('span.dim.cover', { 'data-testid': 'covers' });
-  readonly #cut = h('span.dim', { 'data-testid': 'truncated' });
+  readonly #share = h('span.dim.share', { role: 'status', testid: 'match-share' });
+  readonly #cover = h('span.dim.cover', { testid: 'covers' });
+  readonly #cut = h('span.dim', { testid: 'truncated' });
   readonly #crumbs = h('nav.crumbs', { 'aria-label': 'Zoomed to', hidden: true });
-  readonly #table = h('div.ftable.scroll', { tabindex: '0', role: 'region', 'aria-label': 'Functions' });
+  readonly #table = h('div.ftable.scroll', region('Functions'));
   readonly #notice = h('div.fnotice');
   readonly #empty = h('div.pane.pad', { hidden: true });
   readonly #pane: HTMLElement;
+  readonly #context: PageContext;
 
-  constructor(private readonly context: PageContext) {
+  constructor(context: PageContext) {
+    this.#context = context;
     const { app, args, main, scope } = context;
     this.#picked = { service: args.get('service') ?? '', pid: args.get('pid') ?? '' };
+    this.#sources = new Sources(context, 'processes', () => void this.#load());
+    this.#nextSignal = scope.successiveSignals();
+    this.#timeChoices = app.time.choices;
     this.#q = args.get('q') ?? '';
     this.#pod = args.get('pod') ?? '';
     this.#kind = args.get('kind') === 'off_cpu' ? 'off_cpu' : '';
@@ -127,7 +158,16 @@ class ProfilesPage {
     const saving = (format: string, name: string) =>
       button(
         `Save ${format}`,
-        () => save(name, bodyOf('profile', { ...this.#bounds(), ...this.#selection(), format })),
+        () =>
+          save(
+            name,
+            bodyOf(this.#progress ? 'search/profile' : 'profile', {
+              ...app.time.toQuery(this.#range),
+              ...this.#filter(),
+              format,
+              wait_ms: WAITS_MS.at(-1),
+            }),
+          ),
         'hide-s',
       );
     this.#list = new ProcessList(
@@ -156,7 +196,7 @@ class ProfilesPage {
     const search = field('Search functions', this.#q, () => typed(), 'frame-search');
     const typed = debounce(TYPING_MS, () => this.#search(search.input.value));
     context.filter(search.input);
-    const chart = h('div.chart', { 'data-testid': 'chart' });
+    const chart = h('div.chart', { testid: 'chart' });
     this.#pane = h(
       'div.pane',
       this.#notice,
@@ -178,7 +218,9 @@ class ProfilesPage {
       this.#flame.el,
       this.#table,
     );
-    main.append(this.#layout());
+    const filter = field('Process, pod, namespace', '', (v) => this.#list.narrow(v), 'process-filter');
+    const side = sidePanel('Processes', h('div.within', filter.el), this.#list.el);
+    main.append(this.#status.el, h('div.split.tallpage', side, this.#pane, this.#empty));
     const line = { name: 'in use', color: '--profiles', at: (ms: number) => this.#coresAt(ms) };
     this.#strip = new Strip(chart, {
       scope,
@@ -189,8 +231,9 @@ class ProfilesPage {
       label: 'Usage of the selected processes. Drag to select a range',
       format: (n) => `${format.num(n)} ${this.#kind ? 'threads' : 'cores'}`,
       brush: { get: () => this.#range, set: (range, done) => this.#brush(range, done) },
-      column_ms: () => Math.max(1000, this.#response?.timeline?.step_ms ?? 0),
-      phase_ms: () => this.#response?.timeline?.t0_ms ?? 0,
+      column_ms: () => Math.max(1000, this.#timeline?.step_ms ?? 0),
+      phase_ms: () => this.#timeline?.t0_ms ?? 0,
+      shade: () => this.#shade,
     });
     scope.add(app.time.changed.on(() => this.#timeChanged()));
     scope.add(app.stream.changed.on((state) => state === 'live' && void this.#load()));
@@ -198,39 +241,11 @@ class ProfilesPage {
     scope.every(1_000, () => this.#tick());
   }
 
-  #layout(): HTMLElement {
-    const filter = field('Process, pod, namespace', '', (v) => this.#list.narrow(v), 'process-filter');
-    const side = h(
-      'aside.side',
-      { id: 'processes', class: narrow() ? 'shut' : '', 'aria-label': 'Processes' },
-      h('div.within', filter.el),
-      this.#list.el,
-    );
-    const open = h(
-      'button.btn.sideb',
-      {
-        type: 'button',
-        'aria-expanded': 'false',
-        'aria-controls': 'processes',
-        onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))),
-      },
-      'Processes',
-    );
-    return h('div.split.tallpage', open, side, this.#pane, this.#empty);
-  }
-
   #coresAt(ms: number): number {
-    const t = this.#response?.timeline;
+    const t = this.#timeline;
     // A column that starts at the end of the newest profile has no data yet, which is not the same as zero.
-    if (ms > (this.#processes?.covers.to_ms ?? 0) - EDGE_MS) return NaN;
+    if (ms > this.#newest_ms - EDGE_MS || (this.#progress && ms + (t?.step_ms ?? 0) < this.#shade[0])) return NaN;
     return t?.step_ms ? (t.cores[Math.floor((ms - t.t0_ms) / t.step_ms)] ?? NaN) : NaN;
-  }
-
-  #bounds(range = this.#range): Query {
-    const [from, to] = range ?? this.context.app.time.bounds();
-    return range || !this.context.app.time.live
-      ? { from_ms: Math.round(from), to_ms: Math.round(to) }
-      : { from_ms: Math.round(from) };
   }
 
   /** Returns the query parameters that select the process, pod and kind. */
@@ -238,9 +253,15 @@ class ProfilesPage {
     return { ...this.#picked, pod: this.#pod, kind: this.#kind };
   }
 
+  /** Nodes know the service of a pod or process only for their own recent senders, so a search omits it. */
+  #filter(): Query {
+    const isPlaced = this.#pod || (this.#picked.pid && !this.#sources.hasOthers);
+    return { ...this.#selection(), ...(this.#progress && isPlaced ? { service: '' } : {}) };
+  }
+
   /** Makes the displayed range the baseline, or clears the baseline. */
   #toggleBaseline(): void {
-    this.#baseline = this.#baseline ? null : (this.#range ?? this.context.app.time.bounds());
+    this.#baseline = this.#baseline ? null : (this.#range ?? this.#context.app.time.bounds());
     if (this.#baseline) toast('This range is now the baseline. Drag in the chart to select a range to compare.');
     void this.#load();
   }
@@ -253,61 +274,104 @@ class ProfilesPage {
     );
     const [service = this.#picked.service] = names.size > 1 ? [''] : names;
     this.#traces.href = routeOf('traces', { service, time: rangeToArg(this.#range), order: 'slow' });
-    this.#kinds.hidden = !this.#kind && !this.#probe?.hello?.features.some((f) => f.name === 'off_cpu' && f.on);
+    this.#kinds.hidden =
+      !this.#kind &&
+      !this.#sources.hasOthers &&
+      !this.#probe?.hello?.features.some((f) => f.name === 'off_cpu' && f.on);
     const { service: chosen, pid } = this.#picked;
     const who = [chosen.replace(/^ebpf\//, ''), this.#pod, pid && `pid ${pid}`].filter(Boolean).join(', ');
-    text(this.#unit, `${this.#kind ? 'Sleeping threads' : 'CPU cores'} of ${format.shown(who) || 'all processes'}`);
+    text(this.#unit, `${this.#kind ? 'Sleeping threads' : 'CPU cores'} of ${format.shown(who || 'all processes')}`);
     this.#allFrames.setAttribute('aria-pressed', String(this.#hasAllFrames));
     this.#compare.setAttribute('aria-pressed', String(this.#baseline !== null));
-    text(
-      this.#compare,
-      this.#baseline ? `Baseline ${this.#baseline.map((ms) => format.time(ms)).join(' to ')}` : 'Compare',
+    text(this.#compare, this.#baseline ? `Baseline ${format.interval(this.#baseline)}` : 'Compare');
+  }
+
+  /** A refresh keeps the graph until all of the new one is read. */
+  async #load(isRefresh = false): Promise<void> {
+    const [signal, started_ms, { time }] = [this.#nextSignal(), Date.now(), this.#context.app];
+    this.#loaded_ms = Infinity;
+    this.#keep();
+    try {
+      const [range, baseline] = [this.#range, this.#baseline];
+      const from_ms = Math.min(time.toQuery(range).from_ms, baseline?.[0] ?? Infinity, time.bounds()[0]);
+      const [isSearched, probe] = await Promise.all([
+        this.#sources.isSearched(from_ms, signal),
+        // The probe's status only explains missing data, so its failure must not hide the profiles.
+        getJson<ProbeResponse>('probe', {}, signal).catch(() => null),
+      ]);
+      signal.throwIfAborted();
+      // The profiles of a cluster come from the probes of other nodes.
+      this.#probe = this.#sources.hasOthers ? null : probe;
+      if (!isSearched) this.#showProgress(null);
+      else if (!isRefresh || !this.#progress) this.#showProgress({ searched: NOT_SEARCHED, isRunning: true });
+      const selection = { ...this.#filter(), condensed: this.#hasAllFrames ? '' : 1 };
+      const queries = {
+        processes: { ...time.toQuery(baseline ? null : range), kind: this.#kind },
+        // The timeline of a search covers only the range of its profile.
+        profile: { ...time.toQuery(range), ...selection, timeline: isSearched && range ? '' : 1 },
+        baseline: baseline && { ...time.toQuery(baseline), ...selection, baseline: 1 },
+      };
+      if (isSearched) await this.#searchDisks(queries, isRefresh, signal);
+      else this.#showResponse(await dimmed(this.#flame.el, profilesInMemory(queries, signal)));
+    } catch (cause) {
+      if (signal.aborted) return;
+      this.#response = null;
+      this.#status.hide();
+      this.#swap(errorNotice(cause, () => void this.#load()));
+    }
+    [this.#loaded_ms, this.#took_ms] = [Date.now(), Date.now() - started_ms];
+  }
+
+  async #searchDisks(queries: ProfileQueries, isRefresh: boolean, signal: AbortSignal): Promise<void> {
+    const { time } = this.#context.app;
+    const key = JSON.stringify([this.#filter(), time.choices]);
+    if (key !== this.#timelineKey) [this.#timeline, this.#timelineKey] = [null, ''];
+    const setTimeline = ({ timeline, covers }: ProfileResponse, searched: Searched) => {
+      [this.#timeline, this.#newest_ms, this.#timelineKey] = [timeline, covers.to_ms, searched.has_more ? '' : key];
+      this.#shade = shadeOf(searched, covers.from_ms || Infinity);
+      this.#strip.update();
+    };
+    this.#flame.el.classList.toggle('dimmed', !isRefresh);
+    await searchProfiles(queries, WAITS_MS.slice(isRefresh ? -1 : 0), signal, (profiles, progress) => {
+      this.#flame.el.classList.remove('dimmed');
+      this.#showProgress(progress);
+      if (queries.profile['timeline']) setTimeline(profiles[1], progress.searched);
+      this.#showResponse(profiles);
+    });
+    if (queries.profile['timeline'] || this.#timelineKey) return;
+    // The flame graph is shown without its chart if this fails.
+    const query = { ...time.toQuery(null), ...this.#filter(), timeline: 1, wait_ms: WAITS_MS.at(-1) };
+    const whole = await getJson<ProfileSearch>('search/profile', query, signal).catch(() => signal.throwIfAborted());
+    if (whole) setTimeline(whole.profile, whole.searched);
+  }
+
+  #showProgress(progress: Progress | null): void {
+    this.#progress = progress;
+    // The usual search of a single gateway's last minutes needs no words.
+    const isUsual = !this.#sources.hasOthers && this.#context.app.time.isRecent && !progress?.searched.reached_ms;
+    if (!progress || (isUsual && !progress.searched.unreadable)) return this.#status.hide();
+    this.#status.show(
+      progress,
+      progress.searched.has_more && !progress.isRunning ? 'Choose a shorter range for the rest.' : '',
     );
   }
 
-  async #load(): Promise<void> {
-    const requestId = ++this.#requestId;
-    this.#requested_ms = Date.now();
-    this.#keep();
-    const [from_ms, to_ms] = this.#baseline?.map(Math.round) ?? [];
-    const { signal } = this.context.scope;
-    const selection = { ...this.#selection(), condensed: this.#hasAllFrames ? '' : 1 };
-    try {
-      const [processes, profile, probe, baseline] = await dimmed(
-        this.#flame.el,
-        Promise.all([
-          getJson<ProcessesResponse>(
-            'processes',
-            { ...this.#bounds(this.#baseline ? null : this.#range), kind: this.#kind },
-            signal,
-          ),
-          getJson<ProfileResponse>('profile', { ...this.#bounds(), ...selection, timeline: 1 }, signal),
-          // The probe's status only explains missing data, so its failure must not hide the profiles.
-          getJson<ProbeResponse>('probe', {}, signal).catch(() => null),
-          this.#baseline && getJson<ProfileResponse>('profile', { from_ms, to_ms, ...selection, baseline: 1 }, signal),
-        ]),
-      );
-      if (requestId !== this.#requestId) return;
-      this.#baselineTree = baseline && buildTree(baseline);
-      this.#showResponse(processes, profile, probe);
-    } catch (cause) {
-      if (signal.aborted || requestId !== this.#requestId) return;
-      this.#response = null;
-      this.#swap(errorNotice(cause, () => void this.#load()));
-    }
-  }
-
-  #showResponse(processes: ProcessesResponse, profile: ProfileResponse, probe: ProbeResponse | null): void {
-    [this.#processes, this.#probe, this.#response] = [processes, probe, profile];
+  #showResponse([processes, profile, baseline]: Profiles): void {
+    [this.#processes, this.#response, this.#baselineTree] = [processes, profile, baseline && buildTree(baseline)];
+    const searched = this.#progress?.searched;
+    const { covers } = processes;
+    if (!searched)
+      [this.#timeline, this.#newest_ms, this.#shade, this.#timelineKey] = [profile.timeline, covers.to_ms, [0], ''];
     this.#list.setData(processes);
-    const hasProfiles = processes.covers.to_ms > 0;
+    const hasProfiles = searched ? heldSince(searched) < Infinity : covers.to_ms > 0;
     if (!hasProfiles) return this.#swap(this.#noProfiles());
     this.#swap(null);
-    const { covers } = processes;
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
-    this.context.summary(
-      `${format.counted(processes.groups.length, 'service')}, ` +
-        `covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`,
+    this.#context.summary(
+      format.counted(processes.groups.length, 'service') +
+        (searched
+          ? ''
+          : `, covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`),
     );
     this.#tree = buildTree(profile);
     fill(this.#legend, legend(this.#tree));
@@ -315,30 +379,30 @@ class ProfilesPage {
     this.#fns = ranked(this.#tree);
     if (this.#key >= 0 && !this.#fns.some((fn) => fn.key === this.#key)) this.#key = -1;
     this.#strip.update();
-    const latest = this.#coresAt(covers.to_ms - (profile.timeline?.step_ms ?? 0));
+    const latest = this.#coresAt(this.#newest_ms - (this.#timeline?.step_ms ?? 0));
     this.#strip.relabel(`${this.#unit.textContent}: ${format.num(latest)} in the latest profile`);
-    fill(this.#notice, notices(probe, profile, this.#picked.service));
+    fill(this.#notice, notices(this.#probe, profile, searched ? '' : this.#picked.service));
     this.#drawCovers(profile);
     this.#drawGraph(true);
   }
 
   #noProfiles(): Child {
-    this.context.summary('no data yet');
+    this.#context.summary('no data yet');
     const probe = this.#probe;
     if (probe && !probe.connected) return disconnected(probe);
     const off = probe?.hello?.features.find((f) => f.name === 'cpu' && !f.on);
     if (off)
       return h(
         'div.empty',
-        { 'data-testid': 'no-cpu' },
+        { testid: 'no-cpu' },
         h('p.big', 'The probe is connected but is not sampling.'),
         h('p', `Its feature "cpu" is off: ${off.reason || 'no reason given'}.`),
         h('p', link('Show probe status', '#/probe')),
       );
     return h(
       'div.empty',
-      { 'data-testid': 'no-profile' },
-      h('p.big', 'No profiles have been received yet.'),
+      { testid: 'no-profile' },
+      h('p.big', this.#progress ? 'No profiles are held.' : 'No profiles have been received yet.'),
       h('p.t2', 'The probe sends a profile every 15 s. The first one will appear here automatically.'),
     );
   }
@@ -351,15 +415,13 @@ class ProfilesPage {
   }
 
   #drawCovers(profile: ProfileResponse): void {
-    const [from, to] = this.#range ?? [
-      Math.max(profile.covers.from_ms, this.context.app.time.bounds()[0]),
-      profile.covers.to_ms,
-    ];
+    const [from, to] = this.#context.app.time.bounds();
+    const range = this.#range ?? [Math.max(profile.covers.from_ms, from), Math.min(profile.covers.to_ms || to, to)];
     const small = profile.cut ? `, ${format.counted(profile.cut, 'small frame')} omitted` : '';
     fill(
       this.#cover,
       this.#range && 'profiles that overlap ',
-      `${format.time(from)} to ${format.time(to)}, ${format.counted(profile.samples, 'sample')}, ` +
+      `${format.interval(range)}, ${format.counted(profile.samples, 'sample')}, ` +
         `${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.#kind ? 'asleep' : 'of CPU'}${small}`,
       this.#range ? [' ', button('Clear selection', () => this.#brush(null, true), 'ghost')] : null,
     );
@@ -438,7 +500,7 @@ class ProfilesPage {
       const label = h('bdi', name.length > CRUMB_LETTERS ? '…' + name.slice(-CRUMB_LETTERS) : name);
       return node === last
         ? h('span', { 'aria-current': 'true' }, label)
-        : h('button.linklike', { type: 'button', onclick: () => this.#flame.zoomTo(node) }, label);
+        : h('button.linklike', { onclick: () => this.#flame.zoomTo(node) }, label);
     };
     fill(
       this.#crumbs,
@@ -490,7 +552,7 @@ class ProfilesPage {
   }
 
   #keep(): void {
-    this.context.keep({
+    this.#context.keep({
       ...this.#selection(),
       q: this.#q,
       frames: this.#hasAllFrames ? 'all' : '',
@@ -508,17 +570,20 @@ class ProfilesPage {
   }
 
   #timeChanged(): void {
-    if (this.context.app.time.live) this.#range = null;
+    const { live, choices } = this.#context.app.time;
+    if (live || choices !== this.#timeChoices) this.#range = null;
+    this.#timeChoices = choices;
     this.#strip.update();
     void this.#load();
   }
 
   #tick(): void {
-    const { live } = this.context.app.time;
+    const { live } = this.#context.app.time;
     if (!live) return;
     this.#strip.update();
-    const age_ms = Date.now() - this.#requested_ms;
+    const age_ms = Date.now() - this.#loaded_ms;
+    if (this.#progress && age_ms < SEARCH_PAUSE_FACTOR * this.#took_ms) return;
     if (age_ms < (this.#empty.hidden ? REFRESH_MS : EMPTY_REFRESH_MS)) return;
-    if (!this.#flame.busy && (isUserActive() || age_ms > 2 * REFRESH_MS || !this.#empty.hidden)) void this.#load();
+    if (!this.#flame.busy && (isUserActive() || age_ms > 2 * REFRESH_MS || !this.#empty.hidden)) void this.#load(true);
   }
 }

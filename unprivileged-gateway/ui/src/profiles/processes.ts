@@ -119,11 +119,10 @@ export class ProcessList {
     return h(
       'button.pick.profiles',
       {
-        type: 'button',
         class: inner ? 'inner' : '',
         'aria-pressed': String(on),
         'data-key': key,
-        'data-testid': 'process',
+        testid: 'process',
         title: format.shown(key || title),
         onclick: () => this.pick(next),
       },

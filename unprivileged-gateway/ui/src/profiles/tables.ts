@@ -28,17 +28,17 @@ export function topTable(
     h(
       'th.r',
       by === order ? { 'aria-sort': 'descending' } : null,
-      h('button.open', { type: 'button', onclick: () => sort(by) }, title),
+      h('button.open', { onclick: () => sort(by) }, title),
     );
   if (!rows.length) return h('p.dim.pad', q ? 'No functions match.' : 'No samples in this time range.');
   const row = (fn: Fn) =>
     h(
       'tr',
-      { 'data-testid': 'function-row' },
+      { testid: 'function-row' },
       h(
         'td.clip.mono',
         { title: fn.file ? `${fn.name}\n${fn.file}` : fn.name },
-        h('button.open', { type: 'button', onclick: () => choose(fn.key) }, h('bdi', fn.name)),
+        h('button.open', { onclick: () => choose(fn.key) }, h('bdi', fn.name)),
       ),
       h('td.dim', swatch(fn.kind), h('span.hide-s', { 'aria-hidden': 'true' }, KINDS[fn.kind])),
       h('td.r', format.percent(fn.self / totalSamples, 2)),
@@ -88,7 +88,7 @@ export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => v
     const rows: [Child, number, number][] = kids.map((kid) => {
       const key = (near.name[kid] ?? 0) * KINDS.length + (near.kind[kid] ?? 0);
       return [
-        h('button.open', { type: 'button', onclick: () => choose(key) }, h('bdi', nameAt(near, kid))),
+        h('button.open', { onclick: () => choose(key) }, h('bdi', nameAt(near, kid))),
         near.kind[kid] ?? 0,
         near.total[kid] ?? 0,
       ];
@@ -130,7 +130,7 @@ export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => v
     ),
     h(
       'div.cols',
-      { 'data-testid': 'sandwich' },
+      { testid: 'sandwich' },
       side('Called by', 'callers', fn.kind === TRUNCATED ? '(stack truncated)' : '(root of the stack)'),
       side('Calls', 'callees', '(self)'),
     ),

@@ -27,7 +27,7 @@ export function helpDialog(): HTMLDialogElement {
         keys.split(' ').map((key) => h('kbd', key)),
       ),
     );
-  const close = h('button.btn', { type: 'button', onclick: () => dialog.close() }, 'Close');
+  const close = h('button.btn', { onclick: () => dialog.close() }, 'Close');
   const dialog = h(
     'dialog',
     { id: 'help', 'aria-label': 'Keyboard shortcuts' },

@@ -7,6 +7,7 @@ export interface KeyActions {
   filter(): void;
   pause(): void;
   range(by: 1 | -1): void;
+  typeRange(): void;
   /** Handles the letter pressed after `g`. Returns false if no page has that letter. */
   go(letter: string): boolean;
   escape(): void;
@@ -18,6 +19,7 @@ export const KEYS: readonly (readonly [string, string])[] = [
   ['f', 'focus the filter'],
   ['Space', 'pause or resume'],
   ['[ ]', 'shorter or longer time range'],
+  ['r', 'type a time range'],
   ['t', 'switch theme'],
   ['↑ ↓', 'previous or next row'],
   ['Enter', 'expand'],
@@ -37,6 +39,7 @@ export function listenKeys(actions: KeyActions): void {
     '?': actions.help,
     t: actions.theme,
     f: actions.filter,
+    r: actions.typeRange,
     '[': () => actions.range(-1),
     ']': () => actions.range(1),
     ' ': actions.pause,

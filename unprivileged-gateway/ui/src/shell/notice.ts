@@ -8,17 +8,12 @@ export function linkNotice(stream: Stream, status: StatusResponse | null): Child
   const retry = `The web UI retries every ${RETRY_MS / 1000} s and reconnects automatically.`;
   if (stream.link === 'gone') {
     const old = status ? `The data below was last updated at ${time(status.now_ms)}. ` : '';
-    return h(
-      'div.banner.lost',
-      { 'data-testid': 'gone' },
-      h('b', 'The gateway is not responding.'),
-      h('span', old, retry),
-    );
+    return h('div.banner.lost', { testid: 'gone' }, h('b', 'The gateway is not responding.'), h('span', old, retry));
   }
   if (stream.link === 'unauthorised') {
     return h(
       'div.banner.lost',
-      { 'data-testid': 'unauthorised' },
+      { testid: 'unauthorised' },
       h('b', 'Authentication required.'),
       h(
         'span',

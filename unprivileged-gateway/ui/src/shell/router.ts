@@ -1,5 +1,9 @@
 // Routes of the form `#/logs?q=…`. The path selects a page, and the query holds that page's state.
 import { PAGES, type PageName } from '../app';
+import { rangeToArg, type Range } from '../timewindow';
+
+/** The lines of a pod are shown for this time before and after a span or a line. */
+const POD_MARGIN_MS = 30_000;
 
 export interface Route {
   page: PageName;
@@ -17,6 +21,9 @@ export function routeOf(page: PageName, args: Record<string, string> = {}): stri
   const text = params.toString();
   return `#/${page}${text ? `?${text}` : ''}`;
 }
+
+export const routeOfPodLines = (namespace: string, pod: string, [from, to]: Range): string =>
+  routeOf('logs', { namespace, pod, time: rangeToArg([Math.max(0, from - POD_MARGIN_MS), to + POD_MARGIN_MS]) });
 
 /** Changes the URL without navigating or adding a history entry. */
 export function rewrite(page: PageName, args: Record<string, string>): void {

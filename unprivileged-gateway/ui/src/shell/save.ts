@@ -2,6 +2,7 @@
 import type { App } from '../app';
 import { address, request, type Query } from '../api/client';
 import { keyOf, requests, type SavedView } from '../api/saved';
+import type { Searched } from '../api/types';
 import { h } from '../dom/element';
 import { toast } from '../dom/parts';
 
@@ -20,8 +21,13 @@ export const bodyOf = async (path: string, query: Query): Promise<Blob> => (awai
 
 export async function viewAsHtml(app: App): Promise<string> {
   const view: SavedView = { route: location.hash, now_ms: app.time.now(), answers: {} };
-  for (const one of [address('status'), address('history', { window_s: app.time.range_s }), ...requests.values()]) {
-    view.answers[keyOf(one)] = await (await request(one)).json();
+  const store = async (url: string) => (view.answers[keyOf(url)] = await (await request(url)).json());
+  await store(address('status'));
+  await store(address('history', { window_s: app.time.range_s }));
+  for (const one of [...requests.values()].filter(({ signal }) => !signal.aborted)) {
+    let page = (await store(one.address)) as { next?: string; searched?: Searched };
+    for (let i = 1; i < one.pages && page.next && page.searched?.has_more; i++)
+      page = await store(`${one.address}&${new URLSearchParams({ cursor: page.next })}`);
   }
   const read = async (url = '') => (await request(url)).text();
   const style = await read(document.querySelector<HTMLLinkElement>('link[rel=stylesheet]')?.href);

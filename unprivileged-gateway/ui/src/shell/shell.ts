@@ -3,17 +3,17 @@ import { PAGES, type App, type Page, type PageName } from '../app';
 import { setClass, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon, mark } from '../dom/icon';
-import { segments, setMark, stateMark } from '../dom/parts';
+import { setMark, stateMark } from '../dom/parts';
 import { hideTip } from '../dom/tip';
 import { assessHealth, catchingUp, fullest, isStalled, nameOf, type Health } from '../health';
 import { walRatesOf } from '../fill_rate';
 import { PageLifecycle } from '../page_lifecycle';
 import { prefersReducedMotion, flipTheme } from '../theme';
-import { RANGES } from '../timewindow';
 import { helpDialog } from './help';
 import { listenKeys } from './keyboard';
 import { Palette, type Entry } from './palette';
 import { linkNotice } from './notice';
+import { RangePicker } from './range_picker';
 import { readRoute, rewrite, routeOf } from './router';
 import { requests, saved } from '../api/saved';
 import { lookUp } from './lookup';
@@ -29,22 +29,17 @@ export class Shell {
   readonly #sum = h('span.sum');
   readonly #mark = stateMark('off');
   readonly #word = h('span', 'Connecting');
-  readonly #pill = h(
-    'a.pill',
-    { href: '#/overview', 'aria-live': 'polite', 'data-testid': 'state' },
-    this.#mark,
-    this.#word,
-  );
+  readonly #pill = h('a.pill', { href: '#/overview', 'aria-live': 'polite', testid: 'state' }, this.#mark, this.#word);
   /** The dot blinks on each status event instead of on a timer, so it shows that the stream works. */
   readonly #dot = h('span.d');
-  readonly #live = h('button.btn.live', { type: 'button', onclick: () => this.#pause() }, this.#dot, h('span', 'Live'));
-  readonly #range = segments('Time range', RANGES, 900, (s) => this.app.time.setRange(s));
-  readonly #times = h('div.tools.time', this.#range.el, this.#live);
+  readonly #live = h('button.btn.live', { onclick: () => this.#pause() }, this.#dot, h('span', 'Live'));
+  readonly #range: RangePicker;
+  readonly #times = h('div.tools.time');
   readonly #nodeInfo = h('div.me');
   readonly #notice = h('div.notice', { role: 'alert' });
   readonly #menu = h(
     'button.btn.icon.menu',
-    { type: 'button', 'aria-label': 'Pages', 'aria-expanded': 'false', onclick: () => this.#drawer() },
+    { 'aria-label': 'Pages', 'aria-expanded': 'false', onclick: () => this.#drawer() },
     icon('menu'),
   );
   readonly #links = new Map<PageName, { a: HTMLElement; n: HTMLElement }>();
@@ -53,13 +48,17 @@ export class Shell {
   readonly #help = helpDialog();
   readonly #palette = new Palette(
     () => this.#entries(),
-    (text) => lookUp(text, this.app.status()?.view.enabled === true),
+    (text) => lookUp(text, this.#app.status()?.view.enabled === true),
   );
+  readonly #app: App;
 
   constructor(
-    private readonly app: App,
+    app: App,
     private readonly pages: Record<PageName, Page>,
   ) {
+    this.#app = app;
+    this.#range = new RangePicker(app.time);
+    fill(this.#times, this.#range.elements, this.#live);
     this.#rail = this.#buildRail();
     this.#frame = h('div.app', this.#rail, this.#buildBar(), h('div.body', this.#notice, this.#main));
     const skip = h('a.skip', { href: '#main', onclick: (e: Event) => this.#skip(e) }, 'Skip to content');
@@ -91,13 +90,7 @@ export class Shell {
     const tool = (name: 'search' | 'theme' | 'save' | 'help', label: string, run: () => void) =>
       h(
         'button.btn.icon',
-        {
-          type: 'button',
-          class: name === 'help' || name === 'save' ? 'wide' : '',
-          'aria-label': label,
-          title: label,
-          onclick: run,
-        },
+        { class: name === 'help' || name === 'save' ? 'wide' : '', 'aria-label': label, title: label, onclick: run },
         icon(name),
       );
     const right = h(
@@ -116,16 +109,16 @@ export class Shell {
       this.#enter();
       this.#main.focus({ preventScroll: true });
     });
-    this.app.time.changed.on(() => {
+    this.#app.time.changed.on(() => {
       this.#drawTools();
       this.#keep(this.#args);
     });
-    this.app.stream.status.on(() => {
+    this.#app.stream.status.on(() => {
       if (document.hidden) return;
       if (!prefersReducedMotion()) this.#dot.classList.toggle('beat');
       this.#drawStatus();
     });
-    this.app.stream.changed.on(() => this.#drawStatus());
+    this.#app.stream.changed.on(() => this.#drawStatus());
     listenKeys({
       palette: () => this.#palette.open(),
       help: () => this.#help.showModal(),
@@ -133,6 +126,7 @@ export class Shell {
       filter: () => this.#filter?.focus(),
       pause: () => this.#pause(),
       range: (by) => this.#range.step(by),
+      typeRange: () => this.#range.focus(),
       go: (letter) => this.#jump(letter),
       escape: () => this.#drawer(false),
     });
@@ -146,11 +140,11 @@ export class Shell {
     this.#scope = new PageLifecycle();
     this.#current = name;
     this.#args = Object.fromEntries(args);
-    this.app.time.fromArgs(args);
+    this.#app.time.fromArgs(args);
     this.#keep(this.#args);
     requests.clear();
     this.#filter = null;
-    this.app.time.setCross(null);
+    this.#app.time.setCross(null);
     hideTip();
     this.#drawer(false);
     this.#main.replaceChildren();
@@ -163,7 +157,7 @@ export class Shell {
       key === name ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current');
     this.#drawTools();
     page.mount({
-      app: this.app,
+      app: this.#app,
       main: this.#main,
       scope: this.#scope,
       args,
@@ -175,11 +169,11 @@ export class Shell {
   }
 
   #drawStatus(): void {
-    const { link } = this.app.stream;
-    const status = this.app.status();
+    const { link } = this.#app.stream;
+    const status = this.#app.status();
     this.#frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
     this.#drawNotice();
-    const health = status ? assessHealth(status, walRatesOf(status, this.app.history)) : null;
+    const health = status ? assessHealth(status, walRatesOf(status, this.#app.history)) : null;
     this.#drawPill(health);
     // The badge is shown only while data accumulates or is refused, because other problems do not concern the WAL.
     const isFilling = health?.state === 'risk' || status?.destinations.some((d) => isStalled(d) || catchingUp(d));
@@ -209,7 +203,7 @@ export class Shell {
 
   /** Redraws the notice only when it changes, because screen readers announce an alert on every update. */
   #drawNotice(): void {
-    const { link, why } = this.app.stream;
+    const { link, why } = this.#app.stream;
     const key = `${link} ${why}`;
     if (this.#notice.dataset['key'] === key) return;
     this.#notice.dataset['key'] = key;
@@ -217,12 +211,12 @@ export class Shell {
       this.#notice,
       saved
         ? h('div.banner', `Saved at ${new Date(saved.now_ms).toISOString()}. This file contains only one view.`)
-        : linkNotice(this.app.stream, this.app.status()),
+        : linkNotice(this.#app.stream, this.#app.status()),
     );
   }
 
   #drawPill(health: Health | null): void {
-    const { link } = this.app.stream;
+    const { link } = this.#app.stream;
     const [state, word] =
       link === 'gone'
         ? (['off', 'No response'] as const)
@@ -237,23 +231,23 @@ export class Shell {
   }
 
   #drawTools(): void {
-    this.#range.set(this.app.time.range_s);
-    this.#live.setAttribute('aria-pressed', String(this.app.time.live));
+    this.#range.draw();
+    this.#live.setAttribute('aria-pressed', String(this.#app.time.live));
     const label = this.#live.lastElementChild;
-    if (label) text(label, this.app.time.live ? 'Live' : 'Paused');
+    if (label) text(label, this.#app.time.live ? 'Live' : 'Paused');
   }
 
   #keep(args: Record<string, string>): void {
     this.#args = args;
-    rewrite(this.#current, { ...args, ...this.app.time.toArgs() });
+    rewrite(this.#current, { ...args, ...this.#app.time.toArgs() });
   }
 
   #save(): void {
-    save(`bulkhead-${this.#current}.html`, viewAsHtml(this.app));
+    save(`bulkhead-${this.#current}.html`, viewAsHtml(this.#app));
   }
 
   #pause(): void {
-    if (!this.#times.hidden) this.app.time.setLive(!this.app.time.live);
+    if (!this.#times.hidden) this.#app.time.setLive(!this.#app.time.live);
   }
 
   #drawer(open = !this.#rail.classList.contains('open')): void {
@@ -274,7 +268,7 @@ export class Shell {
 
   #entries(): Entry[] {
     const go = (hash: string) => () => void (location.hash = hash);
-    const status = this.app.status();
+    const status = this.#app.status();
     return [
       ...PAGES.map((name) => ({
         group: 'Go to',
@@ -292,7 +286,7 @@ export class Shell {
       { group: 'Traces', name: 'Failed traces', hint: 'status error', run: go(routeOf('traces', { show: 'error' })) },
       { group: 'Action', name: 'Save this view', hint: 'as one HTML file', run: () => this.#save() },
       { group: 'Action', name: 'Switch theme', hint: 't', run: flipTheme },
-      { group: 'Action', name: this.app.time.live ? 'Pause' : 'Resume', hint: 'space', run: () => this.#pause() },
+      { group: 'Action', name: this.#app.time.live ? 'Pause' : 'Resume', hint: 'space', run: () => this.#pause() },
       { group: 'Action', name: 'Keyboard shortcuts', hint: '?', run: () => this.#help.showModal() },
     ];
   }

@@ -4,8 +4,6 @@ import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark } from '../dom/parts';
 
-const SHOWN = 200;
-
 /** Returns the duration of the chosen service's span, or that of the whole trace if no service is chosen. */
 export const durationOf = (t: TraceSummary): number => t.service_ms ?? t.duration_ms;
 
@@ -23,14 +21,14 @@ export class TraceList {
     });
   }
 
-  show(rows: TraceSummary[], selected: string, isViewEmpty: boolean): void {
+  /** `why` explains an empty list. */
+  show(rows: TraceSummary[], selected: string, why: 'searching' | 'nothing held' | 'no match'): void {
     const top = this.el.scrollTop;
-    const shown = rows.slice(0, SHOWN);
-    const longest = Math.max(0.001, ...shown.map(durationOf));
-    this.#ids = shown.map((t) => t.trace_id);
+    const longest = Math.max(0.001, ...rows.map(durationOf));
+    this.#ids = rows.map((t) => t.trace_id);
     this.el.setAttribute('role', 'listbox');
     const next = new Map<string, HTMLElement>();
-    for (const t of shown) {
+    for (const t of rows) {
       const key = `${t.trace_id} ${t.spans} ${t.errors} ${durationOf(t)} ${t.name}`;
       const el = this.#rows.get(key) ?? row(t);
       el.querySelector<HTMLElement>('.d i')?.style.setProperty(
@@ -41,8 +39,12 @@ export class TraceList {
     }
     this.#rows = next;
     this.el.replaceChildren(...next.values());
-    if (!shown.length)
-      this.showMessage(isViewEmpty ? empty() : h('p.dim.pad', 'No traces match. Clear the filter, or select All.'));
+    if (!rows.length)
+      this.showMessage(
+        why === 'no match'
+          ? h('p.dim.pad', 'No traces match in this time range. Clear the filter, or select All.')
+          : why === 'nothing held' && empty(),
+      );
     this.mark(selected);
     this.el.scrollTop = top;
   }
@@ -86,9 +88,9 @@ function row(t: TraceSummary): HTMLElement {
       id: `trace-${t.trace_id}`,
       'aria-selected': 'false',
       'data-id': t.trace_id,
-      'data-testid': 'trace-row',
+      testid: 'trace-row',
     },
-    h('span.mono.dim.ts', format.time(t.start_ms)),
+    h('span.mono.dim.ts', format.stamp(t.start_ms)),
     stateMark(failed ? 'risk' : 'ok'),
     h('span', failed ? h('span.vh', 'failed ') : null, t.name, ' ', h('span.dim', t.service)),
     h('span.d', h('i')),
@@ -100,6 +102,6 @@ function row(t: TraceSummary): HTMLElement {
 const empty = () =>
   h(
     'div.empty',
-    h('p', 'No spans have been received yet. Traces will appear here automatically.'),
+    h('p', 'No spans are held. New traces will appear here automatically.'),
     h('p.dim', 'See ', h('a.linklike', { href: '#/overview' }, 'Overview'), ' for how to send data.'),
   );

@@ -1,16 +1,24 @@
 // The Traces page lists slow and failed traces, and shows which spans took the time.
+//
+// The list has the traces of the local view, and those that a search finds in the part of the range that the local view
+// lacks. With other nodes that part is the whole range.
 import type { Page, PageContext } from '../app';
-import { ApiError, getJson, type Query } from '../api/client';
+import { getJson, type Query } from '../api/client';
+import { saved } from '../api/saved';
 import { isUserActive } from '../user_activity';
-import type { TraceResponse, TraceSummary, TracesResponse } from '../api/types';
+import type { TraceSummary, TracesResponse } from '../api/types';
+import type { Shade } from '../chart/axis';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
-import { button, debounce, field, segments } from '../dom/parts';
+import { button, debounce, field, segments, toast } from '../dom/parts';
 import { dimmed, errorNotice } from '../placeholders';
+import { Sources } from '../search/sources';
+import { SearchStatus, heldSince, shadeOf } from '../search/status';
+import { TraceDetail } from './detail';
+import { FoundTraces, addTraces, newestFirst, slowestFirst } from './found';
 import { scatter } from './scatter';
-import { TraceList, durationOf } from './list';
-import { waterfall } from './waterfall';
-import { withView } from '../local_view_guard';
+import { TraceList } from './list';
+import { withStatus } from '../local_view_guard';
 import { rangeFromArg, rangeToArg, type Range } from '../timewindow';
 
 const TRACES_MAX = 200;
@@ -28,49 +36,64 @@ export const traces: Page = {
   icon: 'traces',
   key: 't',
   fill: true,
-  mount: (context) => withView(context, [45, 116, 400], () => void new TracesPage(context)),
+  mount: (context) => withStatus(context, [45, 116, 400], () => void new TracesPage(context)),
 };
 
 class TracesPage {
   #range: Range | null;
   #arrived = 0;
-  readonly #showNewButton = button('Show new', () => void this.#load(), 'away');
+  readonly #showNewButton = button('Show new', () => void this.#update(), 'away');
   #q: string;
   #show: Show;
   #order: Order;
   #service: string;
   #selected: string;
-  #span: string;
+  #local: TracesResponse | null = null;
+  #found: FoundTraces | null = null;
   #rows: TraceSummary[] = [];
   /** The listed traces and a sample of the others, so that the chart covers its whole range. */
   #plotted: TraceSummary[] = [];
-  #held_ms = 0;
-  #requestId = 0;
-  /** The number of spans in the displayed trace. */
-  #openSpanCount = Infinity;
+  #shade: Shade = [0];
+  readonly #sources: Sources;
+  readonly #nextSignal: () => AbortSignal;
+  /** The signal of the current query. */
+  #signal: AbortSignal;
+  #isLoading = false;
+  readonly #status = new SearchStatus();
   readonly #list: TraceList;
-  readonly #detail = h('div.detail', { role: 'region', 'aria-label': 'Selected trace', tabindex: '0' });
+  readonly #detail: TraceDetail;
+  /** The services that have occurred in any result, so that a filter does not remove them from the choice. */
+  readonly #serviceNames = new Set<string>();
   readonly #dots: { update(): void };
   readonly #services = h('select', {
     'aria-label': 'Service',
     onchange: () => this.#request({ service: this.#services.value }),
   });
+  readonly #context: PageContext;
 
-  constructor(private readonly context: PageContext) {
+  constructor(context: PageContext) {
+    this.#context = context;
     const { app, args, main, scope } = context;
     this.#q = args.get('q') ?? '';
     this.#service = args.get('service') ?? '';
     const show = args.get('show');
     this.#show = show === 'error' || show === 'slow' ? show : 'all';
     this.#selected = args.get('id') ?? '';
-    this.#span = args.get('span') ?? '';
+    this.#sources = new Sources(context, 'traces', () => {
+      void this.#load();
+      if (this.#selected) this.#open();
+    });
+    this.#nextSignal = scope.successiveSignals();
+    this.#signal = scope.signal;
+    this.#detail = new TraceDetail(context, this.#sources, () => this.#keep());
+    this.#detail.span = args.get('span') ?? '';
     this.#order = args.get('order') === 'slow' ? 'slow' : 'new';
     this.#range = rangeFromArg(args.get('time'));
     this.#list = new TraceList((id) => this.#select(id));
     const input = field('Name, trace ID, key=value', this.#q, () => typed(), 'trace-filter');
     const typed = debounce(TYPING_MS, () => this.#request({ q: input.input.value }));
     context.filter(input.input);
-    const host = h('div.chart', { 'data-testid': 'chart' });
+    const host = h('div.chart', { testid: 'chart' });
     const shows = segments<Show>(
       'Show',
       [
@@ -93,13 +116,12 @@ class TracesPage {
         this.#request({});
       },
     );
-    const narrowed =
-      this.#range &&
-      button(`${this.#range.map((ms) => format.time(ms)).join(' to ')} ×`, () => {
-        this.#range = null;
-        narrowed?.remove();
-        this.#request({});
-      });
+    const widen = () => {
+      this.#range = null;
+      narrowed?.remove();
+      this.#request({});
+    };
+    const narrowed = this.#range && button(`${format.interval(this.#range)} ×`, widen);
     main.append(
       h(
         'div.toolbar',
@@ -111,29 +133,42 @@ class TracesPage {
         this.#showNewButton,
       ),
       h('div.hist.tall', host),
-      h('div.two', this.#list.el, this.#detail),
+      this.#status.el,
+      h('div.two', this.#list.el, this.#detail.el),
     );
     this.#dots = scatter(
       host,
       context,
       () => this.#plotted,
-      () => this.#held_ms,
+      () => this.#shade,
       () => this.#selected,
       (id) => this.#select(id),
     );
-    scope.add(app.time.changed.on(() => void this.#load()));
+    let { choices } = app.time;
+    scope.add(
+      app.time.changed.on(() => {
+        if (choices !== app.time.choices) widen();
+        else void this.#load();
+        choices = app.time.choices;
+      }),
+    );
     scope.add(app.stream.traces.on((event) => (this.#arrived += event.new)));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.#load()));
     let ticks = 0;
     scope.every(REFRESH_MS, () => {
+      const isDue =
+        app.time.live &&
+        app.stream.link === 'live' &&
+        !this.#isLoading &&
+        !saved &&
+        (ticks++ % IDLE_REFRESH_FACTOR === 0 || isUserActive());
       // Rows must not move under the pointer, or while the user reads further down.
-      if (this.#list.el.scrollTop > SCROLLED_PX || this.#list.el.querySelector('.tl:hover'))
-        return this.#drawShowNewButton();
-      if (this.#arrived && app.time.live && (ticks++ % IDLE_REFRESH_FACTOR === 0 || isUserActive())) void this.#load();
+      const isHeld = this.#list.el.scrollTop > SCROLLED_PX || this.#list.el.querySelector('.tl:hover');
+      if (isHeld) this.#drawShowNewButton();
+      if (isDue && (this.#isPolled() || (this.#arrived && !isHeld))) void this.#update(!isHeld);
     });
-    this.#drawServices([]);
-    if (this.#selected) void this.#open();
-    else fill(this.#detail, h('p.dim.pad', 'Select a trace.'));
+    this.#drawServices();
+    if (this.#selected) this.#open();
     void this.#load();
   }
 
@@ -150,9 +185,9 @@ class TracesPage {
   }
 
   #keep(): void {
-    this.context.keep({
+    this.#context.keep({
       id: this.#selected,
-      span: this.#span,
+      span: this.#detail.span,
       q: this.#q,
       service: this.#service,
       show: this.#show === 'all' ? '' : this.#show,
@@ -162,129 +197,190 @@ class TracesPage {
   }
 
   #query(): Query {
-    // The gateway's own traces are listed only in search results.
-    const filter = {
-      own: this.#service || this.#q ? '' : 0,
-      from_ms: this.#range?.[0],
-      to_ms: this.#range?.[1],
+    const { time } = this.#context.app;
+    return {
+      ...time.toQuery(this.#range),
       q: this.#q,
       service: this.#service,
       status: this.#show === 'error' ? 'error' : '',
-    };
-    return {
-      ...filter,
       min_ms: this.#show === 'slow' ? SLOW_MS : undefined,
+    };
+  }
+
+  /** Whether new traces can arrive that the local view does not announce. */
+  #isPolled(): boolean {
+    return this.#sources.isAlwaysSearched && !this.#range;
+  }
+
+  /** Starts a new query. */
+  async #load(): Promise<void> {
+    const signal = (this.#signal = this.#nextSignal());
+    const { time } = this.#context.app;
+    const [query, sources] = [this.#query(), this.#sources];
+    this.#found = null;
+    this.#status.hide();
+    this.#isLoading = true;
+    await this.#guarded(async () => {
+      const local = await this.#loadLocal();
+      if (local && !sources.hasOthers) {
+        this.#draw();
+        const isEnough = time.isRecent && !this.#range && this.#order === 'new' && local.traces.length >= TRACES_MAX;
+        if (isEnough || !(await sources.lacks(Number(query['from_ms']), signal, local.covers))) return;
+        if (local.covers.from_ms) query['to_ms'] = Math.min(local.covers.from_ms, Number(query['to_ms'] ?? Infinity));
+      }
+      this.#found = new FoundTraces(query, this.#order === 'slow' ? TRACES_MAX : 0, time.now(), signal);
+      this.#searchOn(this.#found);
+    });
+    if (!signal.aborted) this.#isLoading = false;
+  }
+
+  async #loadLocal(): Promise<TracesResponse | null> {
+    this.#arrived = 0;
+    this.#drawShowNewButton();
+    if (!this.#sources.hasView) return null;
+    const { isChosen, live } = this.#context.app.time;
+    const query = {
+      ...this.#query(),
+      // Until a range is chosen, all traces of the local view are listed, whatever the clocks of their senders say.
+      ...(isChosen || !live || this.#range ? {} : { from_ms: undefined }),
+      // The gateway's own traces are listed only in search results.
+      own: this.#service || this.#q ? '' : 0,
       sort: this.#order === 'slow' ? 'slowest' : '',
       limit: TRACES_MAX,
       overview: 1,
     };
+    this.#local = await dimmed(this.#list.el, getJson<TracesResponse>('traces', query, this.#signal));
+    // These stay in the list when the local view evicts them.
+    this.#found?.add(this.#local.traces);
+    return this.#local;
   }
 
-  async #load(): Promise<void> {
-    const requestId = ++this.#requestId;
-    this.#arrived = 0;
-    this.#drawShowNewButton();
+  /** Adds the traces that have arrived. Unless they are drawn, they are only announced. */
+  async #update(draws = true): Promise<void> {
+    const signal = this.#signal;
+    this.#isLoading = true;
+    await this.#guarded(async () => {
+      if (this.#found && this.#isPolled()) this.#arrived += await this.#found.poll(this.#context.app.time.now());
+      if (signal.aborted) return;
+      if (!draws) return this.#drawShowNewButton();
+      await this.#loadLocal();
+      this.#draw();
+    });
+    if (!signal.aborted) this.#isLoading = false;
+  }
+
+  #searchOn(found: FoundTraces): void {
+    void this.#guarded(() => found.searchOn(() => this.#draw()));
+  }
+
+  /** Reports an error in place of the list, or beside it if a search has results that are worth keeping. */
+  async #guarded(load: () => Promise<void>): Promise<void> {
+    const signal = this.#signal;
     try {
-      const response = await dimmed(
-        this.#list.el,
-        getJson<TracesResponse>('traces', this.#query(), this.context.scope.signal),
-      );
-      if (requestId !== this.#requestId) return;
-      this.#rows = response.traces;
-      this.#plotted = [...new Map([...response.overview, ...this.#rows].map((t) => [t.trace_id, t])).values()];
-      this.#held_ms = Math.min(response.covers.from_ms, ...this.#plotted.map((t) => t.start_ms));
-      this.#drawServices(response.services);
-      this.context.summary(
-        response.total
-          ? (this.#service ? `durations of the span of ${format.shown(this.#service)}, ` : '') +
-              (response.traces.length < TRACES_MAX
-                ? ''
-                : `${this.#order === 'slow' ? 'slowest' : 'newest'} ${TRACES_MAX} shown, `) +
-              `${format.int(response.total)} stored, covers ${format.hourMinute(response.covers.from_ms)} to now`
-          : 'no data yet',
-      );
-      this.#draw(response.total === 0);
-      if (!this.#selected) this.#selectFirst();
-      const row = this.#rows.find((t) => t.trace_id === this.#selected);
-      if (row && row.spans > this.#openSpanCount) void this.#open(); // more spans have arrived
+      await load();
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && requestId === this.#requestId)
-        this.#list.showMessage(errorNotice(cause, () => void this.#load()));
+      if (signal.aborted) return;
+      if (this.#found?.traces.size) toast(`Request failed: ${format.messageOf(cause)}`);
+      else this.#list.showMessage(errorNotice(cause, () => void this.#load()));
     }
   }
 
+  #draw(): void {
+    const [local, found] = [this.#local, this.#found];
+    const searched = found?.search.searched;
+    const from_ms = Number(this.#query()['from_ms']);
+    const all = new Map<string, TraceSummary>();
+    addTraces(
+      all,
+      [...(found?.traces.values() ?? [])].filter((t) => t.start_ms + t.duration_ms >= from_ms),
+    );
+    addTraces(all, local?.traces ?? []);
+    const total = all.size;
+    // There is room for the traces of the local view, and for a last page that has more traces than were wanted.
+    const listed = found && this.#order === 'new' ? found.wanted + 2 * TRACES_MAX : TRACES_MAX;
+    this.#rows = [...all.values()].sort(this.#order === 'new' ? newestFirst : slowestFirst).slice(0, listed);
+    addTraces(all, local?.overview ?? []);
+    this.#plotted = [...all.values()];
+    const oldest_ms = this.#plotted.reduce((oldest, t) => Math.min(oldest, t.start_ms), Infinity);
+    const local_ms = Math.min(local?.covers.from_ms ?? 0, oldest_ms);
+    const isSearchShown = searched && (this.#sources.isAlwaysSearched || searched.nodes.length > 0);
+    this.#shade = isSearchShown ? shadeOf(searched, oldest_ms) : [local_ms];
+    const isEmpty = !local?.total && (!searched || heldSince(searched) === Infinity);
+    this.#list.show(
+      this.#rows,
+      this.#selected,
+      searched?.has_more ? 'searching' : isEmpty ? 'nothing held' : 'no match',
+    );
+    this.#dots.update();
+    this.#drawServices();
+    this.#drawSummary(total, isEmpty);
+    if (!this.#selected && (!this.#sources.isAlwaysSearched || searched?.nodes.length)) this.#selectFirst();
+    if (this.#spansOfSelected() > this.#detail.spanCount) this.#open(); // more spans have arrived
+  }
+
+  #drawSummary(total: number, isEmpty: boolean): void {
+    const [local, found] = [this.#local, this.#found];
+    // The usual short search below the local view needs no words.
+    const isUsual = !this.#sources.isAlwaysSearched && this.#context.app.time.isRecent && !this.#range;
+    const parts = [
+      this.#service && `durations of the span of ${format.shown(this.#service)}`,
+      total >= TRACES_MAX && `${this.#order === 'slow' ? 'slowest' : 'newest'} ${this.#rows.length} shown`,
+      local &&
+        (isUsual || !found) &&
+        `${format.int(local.total)} stored, covers ${format.hourMinute(local.covers.from_ms)} to now`,
+    ];
+    this.#context.summary(isEmpty && !total ? 'no data yet' : parts.filter(Boolean).join(', '));
+    if (!found) return;
+    const { search } = found;
+    if (isUsual && !(search.searched.has_more && search.searched.nodes.length)) return this.#status.hide();
+    const toggle = () => {
+      if (!search.isRunning) return this.#searchOn(found);
+      search.stop();
+      this.#draw();
+    };
+    const words =
+      this.#order === 'slow'
+        ? 'The list has the slowest traces of the searched time.'
+        : `Found ${format.counted(total, 'trace')}.`;
+    this.#status.show(
+      search,
+      words + (found.hasHoles ? ' New traces arrive too fast to list them all; pause to see all.' : ''),
+      found.isFull || saved ? undefined : toggle,
+    );
+  }
+
   #selectFirst(): void {
-    const first = this.#rows.find((t) => this.#order === 'new' && t.errors > 0) ?? this.#rows[0];
+    const first = this.#rows.slice(0, TRACES_MAX).find((t) => this.#order === 'new' && t.errors > 0) ?? this.#rows[0];
     if (first) this.#select(first.trace_id, false);
   }
 
-  #draw(isViewEmpty = false): void {
-    const sorted = [...this.#rows].sort(
-      this.#order === 'new' ? (a, b) => b.start_ms - a.start_ms : (a, b) => durationOf(b) - durationOf(a),
-    );
-    this.#list.show(sorted, this.#selected, isViewEmpty);
-    this.#dots.update();
-  }
-
   #select(id: string, byUser = true): void {
-    if (id !== this.#selected) this.#span = '';
-    this.#openSpanCount = Infinity; // until the trace is loaded
+    if (id !== this.#selected) this.#detail.span = '';
     this.#selected = id;
     if (byUser) this.#keep();
     this.#list.mark(id);
     this.#dots.update();
-    void this.#open();
+    this.#open();
   }
 
-  async #open(): Promise<void> {
-    const id = this.#selected;
-    try {
-      const response = await dimmed(
-        this.#detail,
-        getJson<TraceResponse>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal),
-      );
-      if (id !== this.#selected) return;
-      this.#openSpanCount = response.spans.length;
-      fill(
-        this.#detail,
-        waterfall(response, this.#span, (span) => {
-          this.#span = span;
-          this.#keep();
-        }),
-      );
-    } catch (cause) {
-      if (this.context.scope.signal.aborted || id !== this.#selected) return;
-      fill(
-        this.#detail,
-        cause instanceof ApiError && cause.kind === 'missing'
-          ? notFound(id)
-          : errorNotice(cause, () => void this.#open()),
-      );
-    }
+  #spansOfSelected(): number {
+    return this.#rows.find((t) => t.trace_id === this.#selected)?.spans ?? 0;
   }
 
-  #drawServices(names: string[]): void {
-    const all = [...new Set([...names, ...(this.#service ? [this.#service] : [])])].sort();
-    const key = all.join('\n');
-    if (this.#services.dataset['key'] === key && this.#services.options.length) return;
-    this.#services.dataset['key'] = key;
+  #open(): void {
+    void this.#detail.open(this.#selected, this.#spansOfSelected());
+  }
+
+  #drawServices(): void {
+    const names = this.#serviceNames;
+    const before = names.size;
+    for (const name of [this.#service, ...(this.#local?.services ?? []), ...this.#rows.flatMap((t) => t.services)])
+      if (name) names.add(name);
+    if (names.size === before && this.#services.options.length) return;
     fill(
       this.#services,
       h('option', { value: '' }, 'All services'),
-      all.map((name) => h('option', { value: name, selected: name === this.#service }, name)),
+      [...names].sort().map((name) => h('option', { value: name, selected: name === this.#service }, name)),
     );
   }
-}
-
-function notFound(id: string): HTMLElement {
-  return h(
-    'div.empty',
-    h(
-      'p',
-      h('b', 'This trace is not in the local view. '),
-      'Only the newest traces are kept. It may have been evicted, or its spans may not have arrived yet.',
-    ),
-    h('p', h('code', id)),
-    h('p', h('a.linklike', { href: `#/logs?trace_id=${encodeURIComponent(id)}` }, 'Logs of this trace')),
-  );
 }

@@ -1,8 +1,8 @@
 // A scatter plot of trace durations on a logarithmic axis. The list of traces is its text alternative.
 import type { TraceSummary } from '../api/types';
 import type { PageContext } from '../app';
-import { drawTimeAxis, shadeUnheld } from '../chart/axis';
-import { canvas, font } from '../chart/canvas';
+import { drawTimeAxis, shadeUnheld, type Shade } from '../chart/axis';
+import { canvas, rule, setText } from '../chart/canvas';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
 import { keyValues } from '../dom/parts';
@@ -31,7 +31,7 @@ export function scatter(
   host: HTMLElement,
   context: PageContext,
   rows: () => readonly TraceSummary[],
-  held_ms: () => number,
+  shade: () => Shade,
   selected: () => string,
   select: (id: string) => void,
 ): { update(): void } {
@@ -51,7 +51,8 @@ export function scatter(
       const scale = scaleOf(rows());
       drawGrid(g, w, hgt, scale, (ms) => Y(ms, hgt, scale));
       drawTimeAxis(g, w, hgt, LEFT_PX, ...time.bounds());
-      shadeUnheld(g, LEFT_PX, X(held_ms(), w), hgt - AXIS_PX);
+      const [until_ms, why] = shade();
+      shadeUnheld(g, LEFT_PX, X(until_ms, w), hgt - AXIS_PX, why);
       for (const t of rows())
         drawTrace(g, X(t.start_ms, w), Y(durationOf(t), hgt, scale), t, t.trace_id === selected());
     },
@@ -85,7 +86,7 @@ export function scatter(
       e.clientX,
       e.clientY,
       keyValues([
-        [format.time(t.start_ms), t.name],
+        [format.stamp(t.start_ms), t.name],
         ['Service', t.service],
         ['Duration', format.dur(durationOf(t) / 1000)],
         ['Spans', `${t.spans}, ${t.errors} failed`],
@@ -100,18 +101,12 @@ export function scatter(
 }
 
 function drawGrid(g: CanvasRenderingContext2D, w: number, hgt: number, scale: Scale, Y: (ms: number) => number): void {
-  g.font = font();
-  g.textAlign = 'right';
-  g.textBaseline = 'middle';
+  setText(g, 'right');
   const step = Math.max(1, Math.ceil(scale.decades / ((hgt - AXIS_PX) / 22)));
   for (let d = 0; d <= scale.decades; d += step) {
     const ms = 10 ** (scale.low + d);
     const y = Math.round(Y(ms)) + 0.5;
-    g.strokeStyle = token('--line');
-    g.beginPath();
-    g.moveTo(LEFT_PX, y);
-    g.lineTo(w, y);
-    g.stroke();
+    rule(g, '--line', LEFT_PX, y, w, y);
     g.fillStyle = token('--t3');
     g.fillText(format.dur(ms / 1000).replace(/\.0+(?=\D)/, ''), LEFT_PX - 7, y);
   }

@@ -1,12 +1,12 @@
 // The waterfall of one trace, with one row per span and the details of the selected span.
 import type { Span, TraceResponse } from '../api/types';
-import { fill, h, type Child } from '../dom/element';
+import { fill, h, region, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, copy, field, keyValues } from '../dom/parts';
 import { buildSpanTree, type Placed } from './tree';
-import { routeOf } from '../shell/router';
+import { routeOf, routeOfPodLines } from '../shell/router';
 import { save } from '../shell/save';
-import { rangeToArg } from '../timewindow';
+import { rangeToArg, type Range } from '../timewindow';
 import { asOtlp } from './otlp';
 import { SpanList } from './span_list';
 import { selfTimeByService, timeSpans, type Timed } from './timing';
@@ -14,24 +14,26 @@ import { selfTimeByService, timeSpans, type Timed } from './timing';
 const INDENT_PX = 13;
 const DEPTH_SHOWN = 12;
 const HUES = 8;
+/** The lines of a trace may be a little earlier or later than its spans. */
+const EDGE_MS = 1_000;
 
 interface Axis {
   start_ns: string;
   length_s: number;
 }
 
-export function waterfall(response: TraceResponse, wanted: string, chosen: (span: string) => void): HTMLElement {
+export function waterfall(
+  response: TraceResponse,
+  wanted: string,
+  chosen: (span: string) => void,
+  release: Child,
+): HTMLElement {
   const axis = axisOf(response.spans);
   const spans = timeSpans(buildSpanTree(response.spans), axis.start_ns);
   const hue = hues(spans);
   const failed = spans.filter(hasFailed).length;
   const services = selfTimeByService(spans);
-  const details = h('div.spand', {
-    'data-testid': 'span-details',
-    tabindex: '0',
-    role: 'region',
-    'aria-label': 'Selected span',
-  });
+  const details = h('div.spand', { testid: 'span-details', ...region('Selected span') });
   const open = (p: Timed) => {
     fill(details, spanDetails(p, axis));
     list.mark(p);
@@ -49,7 +51,7 @@ export function waterfall(response: TraceResponse, wanted: string, chosen: (span
   if (first) queueMicrotask(() => open(first));
   const logs = h(
     'a.btn',
-    { href: routeOf('logs', { trace_id: response.trace_id }) },
+    { href: routeOf('logs', { trace_id: response.trace_id, at: timeOf(axis) }) },
     response.logs ? `Logs of this trace (${format.int(response.logs)})` : 'Logs of this trace',
   );
   return h(
@@ -70,11 +72,12 @@ export function waterfall(response: TraceResponse, wanted: string, chosen: (span
       button('Copy', () => copy(response.trace_id), 'ghost'),
       logs,
       button('Save OTLP', () => save(`trace-${response.trace_id}.json`, asOtlp(response))),
+      release,
     ),
     tools(spans, list),
     h(
       'div.legend',
-      { 'data-testid': 'time-by-service' },
+      { testid: 'time-by-service' },
       h('span.dim', 'Self time'),
       services
         .slice(0, HUES)
@@ -82,10 +85,18 @@ export function waterfall(response: TraceResponse, wanted: string, chosen: (span
           h('span', h('span.sw.cat', { style: { '--cat': hue(name) } }), `${format.shown(name)} ${format.dur(s)}`),
         ),
     ),
-    h('div.waterfall', { 'data-testid': 'waterfall' }, header(axis), list.el),
+    h('div.waterfall', { testid: 'waterfall' }, header(axis), list.el),
     details,
   );
 }
+
+/** Returns the time of the trace, to which a link must move the time window if that does not contain it. */
+function timeOf({ start_ns, length_s }: Axis): string {
+  const start_ms = format.nanosToMs(start_ns);
+  return rangeToArg([start_ms - EDGE_MS, start_ms + length_s * 1000 + EDGE_MS]);
+}
+
+const rangeOf = (span: Span): Range => [format.nanosToMs(span.start_ns), format.nanosToMs(span.end_ns) + 1];
 
 const hasFailed = (p: Timed) => p.span.status === 'error';
 
@@ -127,19 +138,14 @@ function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
 }
 
 /** Returns a link to the profiles of the span's process or pod that overlap the span. */
-function stacksLink({ instance, has_profiles, service, start_ns, end_ns }: Span): Child {
+function stacksLink(span: Span): Child {
+  const { instance, has_profiles, service } = span;
   if (!instance && !has_profiles) return null;
   const instanceFilter =
     instance && ('pid' in instance ? { pid: String(instance.pid) } : { pod: `${instance.namespace}/${instance.pod}` });
   return h(
     'a.btn',
-    {
-      href: routeOf('profiles', {
-        service,
-        ...instanceFilter,
-        time: rangeToArg([format.nanosToMs(start_ns), format.nanosToMs(end_ns) + 1]),
-      }),
-    },
+    { href: routeOf('profiles', { service, ...instanceFilter, time: rangeToArg(rangeOf(span)) }) },
     'Stacks at this time',
   );
 }
@@ -176,7 +182,6 @@ function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
   return h(
     'button.wf',
     {
-      type: 'button',
       tabindex: '-1',
       class: failed ? 'err' : '',
       'aria-pressed': 'false',
@@ -208,6 +213,7 @@ function barLabel(words: string, left: number, wide: number, failed: boolean): H
 
 function spanDetails(p: Timed, axis: Axis): Child {
   const { span } = p;
+  const { instance } = span;
   const length_s = format.nanosBetween(span.start_ns, span.end_ns);
   const failed = span.status === 'error';
   const facts: [string, Child, string?][] = [
@@ -226,7 +232,10 @@ function spanDetails(p: Timed, axis: Axis): Child {
       h('h2', span.name),
       h('span.note', span.service),
       failed && span.status_message ? h('span.risk', span.status_message) : null,
-      h('a.btn.push', { href: `#/logs?q=${encodeURIComponent(span.span_id)}` }, 'Logs of this span'),
+      h('a.btn.push', { href: routeOf('logs', { q: span.span_id, at: timeOf(axis) }) }, 'Logs of this span'),
+      instance &&
+        'pod' in instance &&
+        h('a.btn', { href: routeOfPodLines(instance.namespace, instance.pod, rangeOf(span)) }, 'Pod logs at this time'),
       stacksLink(span),
     ),
     h(

@@ -1,0 +1,77 @@
+// Shows how far a search has come, since when the nodes hold records, and which nodes did not respond.
+import type { Searched } from '../api/types';
+import type { Shade } from '../chart/axis';
+import { fill, h, text } from '../dom/element';
+import * as format from '../dom/format';
+import { button } from '../dom/parts';
+import { nodesNotice } from '../shell/nodes';
+
+/** Nodes whose oldest records are closer together than this are said to hold the same time. */
+const SAME_START_MS = 60_000;
+
+export interface Progress {
+  searched: Searched;
+  isRunning: boolean;
+  followError?: string;
+}
+
+const startsOf = ({ nodes }: Searched) => nodes.flatMap((node) => node.held_since_ms ?? []);
+
+/** Returns the time at which the oldest record of any node arrived, or Infinity if they hold none. */
+export const heldSince = (searched: Searched): number => Math.min(...startsOf(searched));
+
+/** Returns the part of a chart for which there are no results. A record may be older than its arrival. */
+export const shadeOf = (searched: Searched, oldest_ms: number): Shade =>
+  searched.has_more
+    ? [searched.reached_ms || Infinity, 'not searched yet']
+    : [Math.min(heldSince(searched), oldest_ms), 'not held'];
+
+export class SearchStatus {
+  readonly #missing = h('div', { role: 'status' });
+  readonly #words = h('span');
+  #act: (() => void) | undefined;
+  readonly #button = button('', () => this.#act?.(), 'ghost');
+  readonly el = h(
+    'div.searched',
+    { hidden: true, testid: 'searched' },
+    this.#missing,
+    h('p.dim', this.#words, this.#button),
+  );
+
+  hide(): void {
+    this.el.hidden = true;
+  }
+
+  /** `toggle` stops a search that is running, and continues one that is not. */
+  show({ searched, isRunning, followError }: Progress, found = '', toggle?: () => void): void {
+    const { has_more, reached_ms, unreadable, nodes } = searched;
+    this.el.hidden = false;
+    const notice = nodesNotice(nodes);
+    // A screen reader announces every change of the notice.
+    if ((notice?.textContent ?? '') !== this.#missing.textContent) fill(this.#missing, notice);
+    const reached = reached_ms ? ` back to ${format.stamp(reached_ms)}` : '';
+    const sentences = [
+      isRunning
+        ? `Searching${reached}…`
+        : has_more
+          ? `Searched${reached || ' nothing yet'}.`
+          : 'Searched the whole range.',
+      found,
+      nodes.length && heldText(searched),
+      followError && `New records are not shown: ${followError}.`,
+      unreadable && `Skipped ${format.counted(unreadable, 'damaged record')}.`,
+    ];
+    text(this.#words, sentences.filter(Boolean).join(' '));
+    this.#act = toggle;
+    this.#button.hidden = !toggle || !has_more;
+    text(this.#button, isRunning ? 'Stop' : 'Search further');
+  }
+}
+
+function heldText(searched: Searched): string {
+  const starts = startsOf(searched);
+  if (!starts.length) return 'Nothing is held on disk.';
+  const [first, last] = [Math.min(...starts), Math.max(...starts)];
+  const onAll = last - first > SAME_START_MS ? `, on all of them since ${format.stamp(last)}` : '';
+  return `Held on ${format.counted(starts.length, 'node')} since ${format.stamp(first)}${onAll}.`;
+}

@@ -1,0 +1,125 @@
+// Loads and shows the selected trace. Its spans come from the local view, and from the WALs if any may be missing.
+import { ApiError, getJson } from '../api/client';
+import type { Span, TraceResponse } from '../api/types';
+import type { PageContext } from '../app';
+import { fill, h, region } from '../dom/element';
+import * as format from '../dom/format';
+import { link } from '../dom/parts';
+import { dimmed, errorNotice } from '../placeholders';
+import { releaseButton } from '../search/release';
+import { Search } from '../search/search';
+import type { Sources } from '../search/sources';
+import { missingOf, namesOf } from '../shell/nodes';
+import { routeOf } from '../shell/router';
+import { waterfall } from './waterfall';
+
+const PAGE_SPANS = 5_000;
+const SPANS_MAX = 50_000;
+/** A trace that begins this soon after the start of the local view may have lost spans there. */
+const EDGE_MS = 60_000;
+
+export class TraceDetail {
+  readonly #status = h('div', { role: 'status' });
+  readonly #body = h('div.shown', h('p.dim.pad', 'Select a trace.'));
+  readonly el = h('div.detail', region('Selected trace'), this.#status, this.#body);
+  /** The ID of the selected span. */
+  span = '';
+  /** The number of spans that are known to be shown, or Infinity while they are loaded. */
+  spanCount = Infinity;
+  readonly #context: PageContext;
+  readonly #sources: Sources;
+  readonly #spanChosen: () => void;
+  readonly #nextSignal: () => AbortSignal;
+
+  constructor(context: PageContext, sources: Sources, spanChosen: () => void) {
+    [this.#context, this.#sources, this.#spanChosen] = [context, sources, spanChosen];
+    this.#nextSignal = context.scope.successiveSignals();
+  }
+
+  /** `listed` is the number of spans in the trace's row. */
+  async open(id: string, listed = 0): Promise<void> {
+    const signal = this.#nextSignal();
+    this.spanCount = Infinity;
+    fill(this.#status);
+    try {
+      const count = await dimmed(this.#body, this.#load(id, signal));
+      this.spanCount = Math.max(listed, count);
+      if (!count) fill(this.#body, notFound(id));
+    } catch (cause) {
+      if (signal.aborted) return;
+      fill(
+        this.#body,
+        errorNotice(cause, () => void this.open(id)),
+      );
+    }
+  }
+
+  /** Returns the number of spans. */
+  async #load(id: string, signal: AbortSignal): Promise<number> {
+    const sources = this.#sources;
+    const local = sources.hasView
+      ? await getJson<TraceResponse>(`traces/${encodeURIComponent(id)}`, {}, signal).catch(nullIfMissing)
+      : null;
+    const spans = new Map<string, Span>();
+    let drawn = 0;
+    const add = (records: Span[]) => {
+      for (const span of records) {
+        const key = `${span.span_id} ${span.start_ns} ${span.service}`;
+        if (!spans.has(key)) spans.set(key, span);
+      }
+      return spans.size >= SPANS_MAX;
+    };
+    const draw = () => {
+      if (spans.size === drawn) return;
+      drawn = spans.size;
+      // The local view counts only this gateway's lines.
+      this.#draw({ trace_id: id, spans: [...spans.values()], logs: sources.hasOthers ? 0 : (local?.logs ?? 0) });
+    };
+    add(local?.spans ?? []);
+    if (local && !sources.hasOthers) {
+      draw();
+      const start_ms = format.nanosToMs(local.spans[0]?.start_ns ?? '');
+      if (!(await sources.lacks(start_ms - EDGE_MS, signal))) return drawn;
+    }
+    const search = new Search<Span>('spans', { trace_id: id, limit: PAGE_SPANS }, signal);
+    await search.run(add, () => {
+      const { has_more, unreadable, nodes } = search.searched;
+      // One replica's part of the trace is not shown before the others have been asked.
+      if (!nodes.length) return;
+      draw();
+      const missing = missingOf(nodes);
+      const why = missing.length
+        ? `${namesOf(missing)} did not respond`
+        : search.isRunning
+          ? 'the search is still running'
+          : has_more
+            ? 'the trace is too large'
+            : unreadable > 0 && 'records on disk are damaged';
+      fill(this.#status, why && h('p.pad.wait', `Spans may be missing, because ${why}.`));
+    });
+    return drawn;
+  }
+
+  #draw(trace: TraceResponse): void {
+    const { trace_id } = trace;
+    const release = releaseButton(this.#context, () => ['the spans and log lines of this trace', { trace_id }]);
+    const choose = (span: string) => {
+      this.span = span;
+      this.#spanChosen();
+    };
+    fill(this.#body, waterfall(trace, this.span, choose, release));
+  }
+}
+
+function nullIfMissing(cause: unknown): null {
+  if (cause instanceof ApiError && cause.kind === 'missing') return null;
+  throw cause;
+}
+
+const notFound = (trace_id: string) =>
+  h(
+    'div.empty',
+    h('p', h('b', 'This trace was not found. '), 'It may have been deleted, or its spans may not have arrived yet.'),
+    h('p', h('code', trace_id)),
+    h('p', link('Logs of this trace', routeOf('logs', { trace_id }))),
+  );
