@@ -5,12 +5,30 @@
 // Usage: node build.mjs [OUT_DIR]
 import { build } from 'esbuild';
 import { mkdir, readFile, readdir, rm, writeFile } from 'node:fs/promises';
+import { minify } from 'terser';
 import { gzipSync } from 'node:zlib';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const here = path.dirname(fileURLToPath(import.meta.url));
+const BYTES_MAX = 300_000;
 const COMPRESSED_BYTES_MAX = 200_000;
+
+/** The exports of graphlib that neither dagre's layout nor the web UI uses. */
+const UNUSED_EXPORTS = [
+  ...['CycleException', 'bellmanFord', 'components', 'dijkstra', 'dijkstraAll', 'findCycles', 'floydWarshall'],
+  ...['isAcyclic', 'prim', 'shortestPaths', 'tarjan', 'topsort', 'read', 'write'],
+];
+
+/** dagre is published with all of graphlib in namespace objects, which hide from the bundler what is unused. */
+const withoutUnusedExports = {
+  name: 'without-unused-exports',
+  setup: (bundler) =>
+    bundler.onLoad({ filter: /dagre\.esm\.js$/ }, async ({ path: file }) => {
+      const getters = new RegExp(`\\b(${UNUSED_EXPORTS.join('|')}):\\(\\)=>[\\w$]+,?`, 'g');
+      return { contents: (await readFile(file, 'utf8')).replace(getters, '') };
+    }),
+};
 
 /** Returns a comment with the licences of the bundled libraries, which require their notice in every copy. */
 async function licences() {
@@ -24,6 +42,9 @@ async function licences() {
   return [...names].map(([text, libraries]) => `/*! ${libraries.join(', ')}\n${text} */`).join('\n');
 }
 
+/** Terser inlines constants and functions that are used once, which esbuild does not do. */
+const shortened = async (code) => (await minify(code, { module: true, ecma: 2022 })).code;
+
 export async function buildPage(out = path.join(here, 'dist')) {
   const result = await build({
     absWorkingDir: here,
@@ -35,8 +56,10 @@ export async function buildPage(out = path.join(here, 'dist')) {
     charset: 'utf8',
     format: 'esm',
     target: ['es2022', 'chrome111', 'firefox113', 'safari16.2'],
+    // Only graphlib and dagre have such properties, and they are private there.
+    mangleProps: /^_[a-z]/,
+    plugins: [withoutUnusedExports],
     legalComments: 'none',
-    footer: { js: await licences() },
     metafile: true,
     write: false,
     logLevel: 'warning',
@@ -50,7 +73,8 @@ export async function buildPage(out = path.join(here, 'dist')) {
   const html = template.replace('{{style}}', name('.css')).replace('{{script}}', name('.js'));
   await rm(out, { recursive: true, force: true });
   await mkdir(path.join(out, 'assets'), { recursive: true });
-  for (const file of result.outputFiles) await writeFile(file.path, file.contents);
+  for (const { path: file, text } of result.outputFiles)
+    await writeFile(file, file.endsWith('.js') ? `${await shortened(text)}\n${await licences()}\n` : text);
   await writeFile(path.join(out, 'index.html'), html);
   return measure(out);
 }
@@ -65,6 +89,8 @@ async function measure(out) {
   const compressed = rows.reduce((sum, row) => sum + row.compressed, 0);
   if (compressed > COMPRESSED_BYTES_MAX)
     throw new Error(`the build is ${compressed} bytes compressed; the maximum is ${COMPRESSED_BYTES_MAX}`);
+  const bytes = rows.reduce((sum, row) => sum + row.bytes, 0);
+  if (bytes > BYTES_MAX) throw new Error(`the build is ${bytes} bytes; the maximum is ${BYTES_MAX}`);
   return { rows, compressed };
 }
 
