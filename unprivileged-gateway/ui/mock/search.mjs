@@ -18,6 +18,7 @@ export class Disks {
     this.nodes = [{ name: 'n1', held_since_ms: scenario.silent ? null : this.now, error: null }];
     this.lines = Array.from({ length: scenario.silent ? 0 : 10 }, (_, i) => this.line(`recent ${i}`, this.now - i));
     this.traces = [];
+    this.deleted_before_ms = null;
     /** If set, a request for which it returns true waits until `resume` is called. */
     this.holds = null;
     this.held = [];
@@ -76,7 +77,13 @@ export class Disks {
       response.on('close', () => (this.cancelled += Number(!response.writableEnded)));
       await new Promise((go) => this.held.push(go));
     }
-    const searched = { has_more: false, reached_ms: 0, unreadable: 0, nodes: this.nodes };
+    const searched = {
+      has_more: false,
+      reached_ms: 0,
+      unreadable: 0,
+      deleted_before_ms: this.deleted_before_ms,
+      nodes: this.nodes,
+    };
     const [from, to] = [Number(params.get('from_ms') ?? 0), Number(params.get('to_ms') ?? Date.now())];
     if (kind === 'profile' || kind === 'processes') {
       // The shortest wait is enough for one hour.

@@ -46,19 +46,24 @@ export async function until(what, condition) {
   assert.fail(`timed out after 90 s waiting for: ${what}`);
 }
 
-export async function startIncident() {
+/** Without a local view, the records wait in the WALs for a backend that is down. */
+export async function startIncident({ hasView = true } = {}) {
   const directory = await mkdtemp('/var/tmp/bulkhead-');
   const target = createServer((request, response) =>
-    request.url === '/broken'
-      ? response.writeHead(500).end('pool exhausted')
-      : response.writeHead(200, { 'content-type': 'text/plain' }).end('queue_length 3\ndebug_calls 4\n'),
+    request.method === 'POST'
+      ? response.writeHead(503).end()
+      : request.url === '/broken'
+        ? response.writeHead(500).end('pool exhausted')
+        : response.writeHead(200, { 'content-type': 'text/plain' }).end('queue_length 3\ndebug_calls 4\n'),
   );
   await once(target.listen(0, '127.0.0.1'), 'listening');
   const job = { targets: [`127.0.0.1:${target.address().port}`], interval: '2s', timeout: '2s' };
   const config = {
     storage: { path: path.join(directory, 'data') },
     receive: { otlp: { http: '127.0.0.1:0', grpc: '127.0.0.1:0' } },
-    local_view: { max: '256MiB' },
+    ...(hasView
+      ? { local_view: { max: '256MiB' } }
+      : { send: { otlp: { down: { endpoint: `http://${job.targets[0]}`, protocol: 'http', series: true } } } }),
     usage: { price_per_gb: 0.5 },
     scrape: {
       static: {
@@ -137,11 +142,12 @@ export async function startIncident() {
     span(FAILED, 3, 1, 'audit', 10_200, 10_300),
   ]);
   await spans('payment', [span(FAILED, 2, 1, 'charge', 10_100, 10_900, { kind: 2, ...failure })]);
-  await until('the local view has all records', async () =>
-    JSON.parse((await run('services', '--format=json')).out).services.some(
-      (s) => s.errors_per_s && s.error_lines_per_s,
-    ),
-  );
+  if (hasView)
+    await until('the local view has all records', async () =>
+      JSON.parse((await run('services', '--format=json')).out).services.some(
+        (s) => s.errors_per_s && s.error_lines_per_s,
+      ),
+    );
   const stop = async () => {
     child.kill();
     await once(child, 'exit');

@@ -94,7 +94,7 @@ test('the lines around a match are those of its own stream, and Back returns to 
   });
 });
 
-test('an empty list names the time that the local view does not hold', { skip }, () =>
+test('an empty list names the time that is not held', { skip }, () =>
   visit('#/logs?q=refund&range=3600', (page, _, see) => see(/The time before \d\d:\d\d was not searched/)),
 );
 

@@ -95,8 +95,13 @@ test('a cluster is searched by default, names a missing node, and follows new li
 });
 
 test('collectors, which the status does not list, also make a page search', () => {
-  const prepare = ({ disks }) => disks.nodes.push({ name: 'collector', held_since_ms: disks.now, error: null });
-  return on('well', 'logs', { prepare }, (page) => says(page, /Found 10 lines\. Held on 2 nodes/));
+  const prepare = ({ disks }) => {
+    disks.nodes.push({ name: 'collector', held_since_ms: disks.now - 60_000, error: null });
+    disks.deleted_before_ms = disks.now;
+  };
+  return on('well', 'logs', { prepare }, (page) =>
+    says(page, /Found 10 lines\. Held on 2 nodes since .*, but completely only since/),
+  );
 });
 
 test('lines from disk have older lines, neighbours and patterns, and Back returns to the expanded one', () =>

@@ -12,13 +12,24 @@ interface SearchPage<T> {
   searched: Searched;
 }
 
-export const NOT_SEARCHED: Searched = { has_more: true, reached_ms: 0, unreadable: 0, nodes: [] };
+export const NOT_SEARCHED: Searched = {
+  has_more: true,
+  reached_ms: 0,
+  unreadable: 0,
+  deleted_before_ms: null,
+  nodes: [],
+};
 
 /** Adds a later page to the earlier ones. A node that has failed once keeps its error, because records are missing. */
 export function continued(earlier: Searched, later: Searched): Searched {
   const nodes = new Map(later.nodes.map((node) => [node.name, node]));
   for (const node of earlier.nodes) if (node.error !== null || !nodes.has(node.name)) nodes.set(node.name, node);
-  return { ...later, unreadable: earlier.unreadable + later.unreadable, nodes: [...nodes.values()] };
+  return {
+    ...later,
+    unreadable: earlier.unreadable + later.unreadable,
+    deleted_before_ms: later.deleted_before_ms ?? earlier.deleted_before_ms,
+    nodes: [...nodes.values()],
+  };
 }
 
 export class Search<T> {
@@ -37,7 +48,7 @@ export class Search<T> {
   /** Identifies the latest `run`. The response that an earlier one waits for is ignored. */
   #runId = 0;
 
-  /** `isSaved` says whether the records belong to a saved view of the page. */
+  /** `isSaved` says whether the records belong to a saved view. */
   constructor(kind: Kind, query: Query, signal: AbortSignal, isSaved = true) {
     [this.#kind, this.#query, this.#signal, this.#isSaved] = [kind, query, signal, isSaved];
   }

@@ -6,9 +6,6 @@ import * as format from '../dom/format';
 import { button } from '../dom/parts';
 import { nodesNotice } from '../shell/nodes';
 
-/** Nodes whose oldest records are closer together than this are said to hold the same time. */
-const SAME_START_MS = 60_000;
-
 export interface Progress {
   searched: Searched;
   isRunning: boolean;
@@ -71,7 +68,7 @@ export class SearchStatus {
 function heldText(searched: Searched): string {
   const starts = startsOf(searched);
   if (!starts.length) return 'Nothing is held on disk.';
-  const [first, last] = [Math.min(...starts), Math.max(...starts)];
-  const onAll = last - first > SAME_START_MS ? `, on all of them since ${format.stamp(last)}` : '';
+  const [first, whole] = [heldSince(searched), searched.deleted_before_ms ?? 0];
+  const onAll = whole > first ? `, but completely only since ${format.stamp(whole)}` : '';
   return `Held on ${format.counted(starts.length, 'node')} since ${format.stamp(first)}${onAll}.`;
 }
