@@ -86,6 +86,7 @@ export class Disks {
     };
     const [from, to] = [Number(params.get('from_ms') ?? 0), Number(params.get('to_ms') ?? Date.now())];
     if (kind === 'profile' || kind === 'processes') {
+      if (this.four.silent) searched.nodes = this.nodes.map((node) => ({ ...node, held_since_ms: null }));
       // The shortest wait is enough for one hour.
       if (params.get('wait_ms') === '1000' && to - from > PAGE_MS)
         Object.assign(searched, { has_more: true, reached_ms: to - PAGE_MS });
@@ -112,6 +113,15 @@ export class Disks {
     const [logs, spans] = this.released++ ? [0, 0] : [12, 1];
     const destinations = [{ destination: 'otlp/tempo', logs, spans }];
     const released_earlier = 13 - logs - spans;
-    return { logs, spans, released_earlier, destinations, is_cut: false, is_running: false, nodes: this.nodes };
+    return {
+      logs,
+      spans,
+      released_earlier,
+      unreadable: 0,
+      destinations,
+      is_cut: false,
+      is_running: false,
+      nodes: this.nodes,
+    };
   }
 }

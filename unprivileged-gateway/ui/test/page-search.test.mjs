@@ -191,7 +191,7 @@ test('a release is explained before it is sent, and its result afterwards', () =
   }));
 
 test('the lines of a search can be saved, and so can the view with all its pages', () =>
-  on('well', 'logs?range=21600', { prepare: inCluster }, async (page) => {
+  on('well', 'logs?range=21600', { prepare: inCluster, expect: /404/ }, async (page, mock) => {
     const download = async (name) => {
       const [file] = await Promise.all([page.waitForEvent('download'), press(page, name)]);
       await file.saveAs(`${await file.path()}.html`);
@@ -201,6 +201,10 @@ test('the lines of a search can be saved, and so can the view with all its pages
     assert.equal((await readFile(await download('Save text'), 'utf8')).match(/minutes ago\n/g).length, 285);
     await page.goto(`file://${await download('Save this view as one HTML file')}`);
     await says(page, 'Searched the whole range. Found 285 lines.');
+    await page.goto(`${mock.url}/#/traces?id=${OLD_TRACE}`);
+    await page.locator(id('waterfall')).waitFor();
+    await page.goto(`file://${await download('Save this view as one HTML file')}`);
+    await page.locator(id('waterfall')).waitFor();
   }));
 
 for (const look of [

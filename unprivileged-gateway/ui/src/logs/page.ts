@@ -404,7 +404,7 @@ class LogsPage {
 
   /** Reloads only the facets and the histogram. Errors are ignored here, because the list reports them. */
   async #reloadFacets(): Promise<void> {
-    if (this.#isSearched) return;
+    if (this.#isSearched || this.#sources.isAlwaysSearched) return;
     const query = this.#memoryQuery({ ...this.#context.app.time.toQuery(null), limit: 1 });
     await getJson<LogsResponse>('logs', query, this.#signal).then(
       (response) => this.#isSearched || this.#showResponse(response),

@@ -93,6 +93,8 @@ class ProfilesPage {
   #order: Order = 'self';
   #view: View = 'all';
   #range: [number, number] | null = null;
+  /** The range of the latest request, which differs from `#range` while the user drags. */
+  #requested: Range | null = null;
   #response: ProfileResponse | null = null;
   #tree: Tree | null = null;
   #shown: Tree | null = null;
@@ -292,7 +294,7 @@ class ProfilesPage {
     this.#loaded_ms = Infinity;
     this.#keep();
     try {
-      const [range, baseline] = [this.#range, this.#baseline];
+      const [range, baseline] = [(this.#requested = this.#range), this.#baseline];
       const from_ms = Math.min(time.toQuery(range).from_ms, baseline?.[0] ?? Infinity, time.bounds()[0]);
       const [isSearched, probe] = await Promise.all([
         this.#sources.isSearched(from_ms, signal),
@@ -416,14 +418,14 @@ class ProfilesPage {
 
   #drawCovers(profile: ProfileResponse): void {
     const [from, to] = this.#context.app.time.bounds();
-    const range = this.#range ?? [Math.max(profile.covers.from_ms, from), Math.min(profile.covers.to_ms || to, to)];
+    const range = this.#requested ?? [Math.max(profile.covers.from_ms, from), Math.min(profile.covers.to_ms || to, to)];
     const small = profile.cut ? `, ${format.counted(profile.cut, 'small frame')} omitted` : '';
     fill(
       this.#cover,
-      this.#range && 'profiles that overlap ',
+      this.#requested && 'profiles that overlap ',
       `${format.interval(range)}, ${format.counted(profile.samples, 'sample')}, ` +
         `${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.#kind ? 'asleep' : 'of CPU'}${small}`,
-      this.#range ? [' ', button('Clear selection', () => this.#brush(null, true), 'ghost')] : null,
+      this.#requested ? [' ', button('Clear selection', () => this.#brush(null, true), 'ghost')] : null,
     );
     const reasons = Object.entries(profile.ends)
       .filter(([name, n]) => !isComplete(name) && n > 0)

@@ -54,8 +54,10 @@ export class Sources {
 
   /** Whether the WAL holds records after `from_ms` that are older than the local view. */
   async lacks(from_ms: number, signal: AbortSignal, known?: CoveredRange): Promise<boolean> {
-    const covers = known ?? (await getJson<{ covers: CoveredRange }>(this.#kind, NOTHING, signal)).covers;
-    if (covers.to_ms && covers.from_ms <= from_ms) return false;
+    const request = () => getJson<{ covers: CoveredRange }>(this.#kind, NOTHING, signal).catch(() => null);
+    const covers = known ?? (await request())?.covers;
+    signal.throwIfAborted();
+    if (!covers || (covers.to_ms && covers.from_ms <= from_ms)) return false;
     const held_ms = (await this.#askNodes())[0]?.held_since_ms ?? Infinity;
     signal.throwIfAborted();
     return held_ms < (covers.from_ms || Infinity);

@@ -1,5 +1,5 @@
 // Loads and shows the selected trace. Its spans come from the local view, and from the WALs if any may be missing.
-import { ApiError, getJson } from '../api/client';
+import { getJson } from '../api/client';
 import type { Span, TraceResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h, region } from '../dom/element';
@@ -40,26 +40,44 @@ export class TraceDetail {
   async open(id: string, listed = 0): Promise<void> {
     const signal = this.#nextSignal();
     this.spanCount = Infinity;
-    fill(this.#status);
+    this.#warn(false);
+    // The previous trace is dimmed only until the first spans of this one are drawn.
+    let undim = () => {};
+    void dimmed(this.#body, new Promise<void>((resolve) => (undim = resolve)));
+    let isDrawn = false;
     try {
-      const count = await dimmed(this.#body, this.#load(id, signal));
+      const count = await this.#load(id, signal, (trace) => {
+        isDrawn = true;
+        undim();
+        this.#draw(trace);
+      });
       this.spanCount = Math.max(listed, count);
       if (!count) fill(this.#body, notFound(id));
     } catch (cause) {
       if (signal.aborted) return;
-      fill(
-        this.#body,
-        errorNotice(cause, () => void this.open(id)),
-      );
+      if (isDrawn) this.#warn(`the search has failed: ${format.messageOf(cause)}`);
+      else
+        fill(
+          this.#body,
+          errorNotice(cause, () => void this.open(id)),
+        );
+    } finally {
+      undim();
     }
   }
 
+  #warn(why: string | false): void {
+    fill(this.#status, why && h('p.pad.wait', `Spans may be missing, because ${why}.`));
+  }
+
   /** Returns the number of spans. */
-  async #load(id: string, signal: AbortSignal): Promise<number> {
+  async #load(id: string, signal: AbortSignal, show: (trace: TraceResponse) => void): Promise<number> {
     const sources = this.#sources;
+    // If the local view lacks the trace or fails, the search gives the result or the error.
     const local = sources.hasView
-      ? await getJson<TraceResponse>(`traces/${encodeURIComponent(id)}`, {}, signal).catch(nullIfMissing)
+      ? await getJson<TraceResponse>(`traces/${encodeURIComponent(id)}`, {}, signal).catch(() => null)
       : null;
+    signal.throwIfAborted();
     const spans = new Map<string, Span>();
     let drawn = 0;
     const add = (records: Span[]) => {
@@ -73,7 +91,7 @@ export class TraceDetail {
       if (spans.size === drawn) return;
       drawn = spans.size;
       // The local view counts only this gateway's lines.
-      this.#draw({ trace_id: id, spans: [...spans.values()], logs: sources.hasOthers ? 0 : (local?.logs ?? 0) });
+      show({ trace_id: id, spans: [...spans.values()], logs: sources.hasOthers ? 0 : (local?.logs ?? 0) });
     };
     add(local?.spans ?? []);
     if (local && !sources.hasOthers) {
@@ -95,7 +113,7 @@ export class TraceDetail {
           : has_more
             ? 'the trace is too large'
             : unreadable > 0 && 'records on disk are damaged';
-      fill(this.#status, why && h('p.pad.wait', `Spans may be missing, because ${why}.`));
+      this.#warn(why);
     });
     return drawn;
   }
@@ -109,11 +127,6 @@ export class TraceDetail {
     };
     fill(this.#body, waterfall(trace, this.span, choose, release));
   }
-}
-
-function nullIfMissing(cause: unknown): null {
-  if (cause instanceof ApiError && cause.kind === 'missing') return null;
-  throw cause;
 }
 
 const notFound = (trace_id: string) =>
