@@ -12,6 +12,7 @@ interface ReleaseResponse {
   logs: number;
   spans: number;
   released_earlier: number;
+  unreadable: number;
   destinations: { destination: string; logs: number; spans: number }[];
   is_cut: boolean;
   is_running: boolean;
@@ -68,6 +69,7 @@ function outcome(response: ReleaseResponse): Child {
     !released.length && 'Nothing new was sent.',
     !destinations.length && 'No destination has the setting release_ignores, which permits a release.',
     released_earlier > 0 && `An earlier release has covered ${format.counted(released_earlier, 'record')}.`,
+    response.unreadable > 0 && `Skipped ${format.counted(response.unreadable, 'damaged record')}.`,
     response.is_running && 'A node is still searching, and sends what else it finds.',
     response.is_cut && 'A node has reached its limit. Send again for the rest.',
   ];
