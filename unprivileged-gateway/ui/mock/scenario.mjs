@@ -392,7 +392,7 @@ export class Scenario {
     const service = SERVICES[Math.floor(noise(i * 3 + 1) * SERVICES.length)];
     const trace = i % 3 === 0 ? this.traceId(Math.floor(i / 18)) : '';
     return {
-      id: String(i).padStart(9, '0'),
+      id: String(i).padStart(24, '0'),
       ts_ns: `${Math.floor(at)}${String(Math.floor(noise(i * 5) * 1e6)).padStart(6, '0')}`,
       level,
       service,

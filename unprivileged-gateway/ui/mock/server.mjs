@@ -79,7 +79,7 @@ export class Mock {
     const last = this.scenario.lastLine(now);
     const lines = Array.from({ length: count }, (_, i) => ({
       ...this.scenario.line(last - count + 1 + i),
-      id: `x${now}${String(i).padStart(6, '0')}`,
+      id: `f${now}${String(i).padStart(10, '0')}`,
       ts_ns: `${now}${String(i).padStart(6, '0')}`,
     }));
     for (const s of this.streams)

@@ -241,8 +241,8 @@ class TracesPage {
     const { isChosen, live } = this.#context.app.time;
     const query = {
       ...this.#query(),
-      // Until a range is chosen, all traces of the local view are listed, whatever the clocks of their senders say.
-      ...(isChosen || !live || this.#range ? {} : { from_ms: undefined }),
+      // Until a range is chosen, a single gateway lists all its traces, whatever the clocks of their senders say.
+      ...(isChosen || !live || this.#range || this.#sources.hasOthers ? {} : { from_ms: undefined }),
       // The gateway's own traces are listed only in search results.
       own: this.#service || this.#q ? '' : 0,
       sort: this.#order === 'slow' ? 'slowest' : '',
