@@ -36,7 +36,9 @@ test('a typed range is searched on disk and fills in, newest first, and a change
     assert.match(page.url(), /range=172800/);
     assert.equal((await texts(page)).at(-1), 'order 15 minutes ago');
     await page.locator('#log-filter').fill('order 2');
-    await until('the first search is cancelled', () => mock.disks.cancelled === 1);
+    // Waiting for the cancellation would also accept the timeout of the request.
+    await until('the second search has begun', () => mock.disks.held.length === 2);
+    assert.equal(mock.disks.cancelled, 1);
     mock.disks.resume();
     await says(page, 'Searched the whole range. Found 110 lines.');
     assert.deepEqual((await texts(page)).slice(0, 2), ['order 299 minutes ago', 'order 298 minutes ago']);
@@ -52,7 +54,8 @@ test('a search can be stopped and continued, and ends when the user leaves', () 
     await press(page, 'Search further');
     await until('the next page is requested again', () => mock.disks.held.length === 2);
     await press(page, 'Config', 'link');
-    await until('both requests are cancelled', () => mock.disks.cancelled === 2);
+    await page.locator(id('config')).waitFor();
+    assert.equal(mock.disks.cancelled, 2);
   });
 });
 
