@@ -67,7 +67,9 @@ def template(variant: int, errors: int, has_rare_word: bool) -> bytes:
         turn, position = divmod(index, PER_BATCH)
         level = "error" if position == 1 and turn < errors else "warn" if turn == 200 else "info"
         start = RARE_WORD if has_rare_word and index == 0 else ""
-        body = f"order-{BLANK_ORDER.decode()}{index:03} {start} {' '.join(rng.choices(words, cum_weights=weights, k=40))}"
+        body = (
+            f"order-{BLANK_ORDER.decode()}{index:03} {start} {' '.join(rng.choices(words, cum_weights=weights, k=40))}"
+        )
         header = b"\x09" + (index * 64).to_bytes(2, "little") + BLANK_TIME + uint(2, SEVERITIES[level][1])
         ids = blob(9, BLANK_TRACE + b"trace%03d" % turn) + blob(10, rng.randbytes(8))
         return blob(2, header + text(3, level.upper()) + blob(5, text(1, body[:200])) + ids)
@@ -143,7 +145,9 @@ def pages(gateway: Server, query: Query) -> Iterator[int]:
     """Yields the number of lines of each page."""
     cursor, wanted = "", query.limit or 2**62
     while wanted:
-        page = gateway.get("/api/v1/search/logs", query.parameters | {"limit": min(wanted, 5000), "cursor": cursor}).json()
+        page = gateway.get(
+            "/api/v1/search/logs", query.parameters | {"limit": min(wanted, 5000), "cursor": cursor}
+        ).json()
         yield len(page["records"])
         cursor, wanted = page["next"], wanted - len(page["records"]) if page["searched"]["has_more"] else 0
 
@@ -165,7 +169,9 @@ def index_cost(stage: Stage, load: Callable[[], object]) -> float:
 
     def wait_for_index() -> None:
         def is_done() -> bool:
-            names = {(task / "comm").read_text().strip() for task in Path(f"/proc/{stage.sut.child.pid}/task").iterdir()}
+            names = {
+                (task / "comm").read_text().strip() for task in Path(f"/proc/{stage.sut.child.pid}/task").iterdir()
+            }
             sealed = files(stage.data / "gateway" / "logs", "*.seg")[:-1]
             newest = [path for path in sealed if path.stat().st_size > 2**20][-1:]
             return "search" not in names and all(files(stage.data, f"logs-{path.stem}.index") for path in newest)

@@ -1,4 +1,4 @@
-//! `/api/v1/search/*`: searches the WALs of this node and of the nodes for which it answers, and merges the results.
+//! `/api/v1/search/*`: searches the WALs of this node and of the other nodes, and merges the results.
 //!
 //! Nodes ask each other for `/api/v1/search/part` with the client's own parameters. A node that fails is named in the
 //! response, and does not fail the search. When the client disconnects, the search stops on all nodes.
@@ -105,7 +105,7 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
     while let Some(part) = parts.next().await {
         merged.merge(part?, &paging);
     }
-    // The answers arrive in any order.
+    // The parts arrive in any order.
     merged.nodes.sort_by_cached_key(|node| (node.name != app.parts.node.name, node.name.clone()));
     Ok((merged, paging.order))
 }

@@ -33,7 +33,7 @@ deserializable!(
         pub name: String,
         /// The time at which the node's oldest record of the signal arrived, or null if it has none.
         pub held_since_ms: Option<u64>,
-        /// Why the node's records are missing from the result, or null if it has answered.
+        /// Why the node's records are missing from the result, or null if it has responded.
         pub error: Option<String>,
     }
 
@@ -51,7 +51,7 @@ serializable!(
 );
 
 impl Searched {
-    /// Names the nodes that did not answer for another page, since the sum of both pages lacks their records.
+    /// Names the nodes that did not respond for another page, since the sum of both pages lacks their records.
     pub fn add_failures(&mut self, other: &Searched) {
         for failed in other.nodes.iter().filter(|node| node.error.is_some()) {
             match self.nodes.iter_mut().find(|node| node.name == failed.name) {

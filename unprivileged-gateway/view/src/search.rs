@@ -35,7 +35,8 @@ struct Term {
     may_be_id: bool,
     /// Whether a record that matches has the term in its encoded bytes.
     is_stored: bool,
-    /// The longest part of a literal term that has no letters. It is found much faster than a pattern that ignores case.
+    /// The longest part of a literal term that has no letters. It is found much faster than a pattern that ignores
+    /// case.
     exact: Option<Finder<'static>>,
     /// This is `None` if the term is too long to compile, and so longer than any stored text.
     pattern: Option<Regex>,

@@ -1,9 +1,9 @@
 //! Paginated queries of this node's WAL in order of arrival, by which a client can follow new records.
 //!
-//! Unlike [`crate::disk`], they use no index: the start is found by binary search, and a frame is decoded only if its bytes can match. A query
-//! keeps one batch and one page in memory. It never holds back deletion, and counts the records that are deleted or
-//! damaged. Limitation: only frames received from [`EARLY_MS`] before the requested range to [`LATE_MS`] after it are
-//! searched.
+//! Unlike [`crate::disk`], they use no index: the start is found by binary search, and a frame is decoded only if its
+//! bytes can match. A query keeps one batch and one page in memory. It never holds back deletion, and counts the
+//! records that are deleted or damaged. Limitation: only frames received from [`EARLY_MS`] before the requested range
+//! to [`LATE_MS`] after it are searched.
 
 use crate::logs::{self, CompiledFilter};
 use crate::profiles::Window;

@@ -80,7 +80,7 @@ export interface DestinationRelease {
   spans: number;
 }
 export interface NodeAnswer {
-  /** Why the node's records are missing from the result, or null if it has answered. */
+  /** Why the node's records are missing from the result, or null if it has responded. */
   error: string | null;
   /** The time at which the node's oldest record of the signal arrived, or null if it has none. */
   held_since_ms: number | null;

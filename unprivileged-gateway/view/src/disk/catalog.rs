@@ -61,7 +61,7 @@ pub(super) struct Entry {
     pub(super) table: Table,
     /// The filters, with the stamp of the storage for which they were made.
     filters: Option<(Filters, u64)>,
-    /// Whether the filters could not be written. That is not tried again, since it would fail on a full disk each time.
+    /// Whether the filters could not be written. That is not retried, since it would fail on a full disk each time.
     is_unwritable: bool,
 }
 
@@ -180,7 +180,7 @@ impl Catalog {
         self.0.lock().retain(|name, _| names.contains(name));
         for file in std::fs::read_dir(&storage.directory).into_iter().flatten().flatten() {
             if file.file_name().to_str().is_some_and(|name| name.ends_with(".index") && !names.contains(name)) {
-                // A file that cannot be removed is tried again with the next update.
+                // A file that cannot be removed is retried with the next update.
                 let _ = std::fs::remove_file(file.path());
             }
         }

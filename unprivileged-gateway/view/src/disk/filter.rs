@@ -1,6 +1,6 @@
 //! The Bloom filters of the blocks of one segment: one of keys, such as services and trace IDs, and one of words.
 //!
-//! The filters are bit-sliced. A row holds the same bit of every block, so one small read answers for the whole
+//! The filters are bit-sliced. A row holds the same bit of every block, so one small read covers the whole
 //! segment. A word is entered as its runs of four letters at even offsets, ignoring case. A search term is in a block
 //! only if all its runs at even offsets are, or all those at odd offsets. Limitation: digits are not indexed, because
 //! IDs would set every bit, so a term needs five letters in a row to exclude any block.

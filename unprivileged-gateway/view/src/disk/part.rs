@@ -1,8 +1,8 @@
 //! One page of a search as a node has found it, and how the parts of several nodes become one.
 //!
 //! Every record has a key that begins with its time, and that does not depend on the node that holds it. A part has all
-//! matches from the cursor up to its `next` key. Merging keeps that true, so it can be done in any order and at every
-//! level of a tree of nodes, and a cursor is only a key: no node remembers a search.
+//! matches from the cursor up to its `next` key. Merging keeps that true, so it can be done in any order,
+//! and a cursor is only a key: no node remembers a search.
 //!
 //! Records with the same time and content are shown as often as the node with the most copies has them. Limitation: if
 //! one timestamp has more records than fit into a page, a request that was retried to another node may be shown twice.
@@ -137,7 +137,7 @@ mod as_list {
 }
 
 impl Part {
-    /// Returns the part of a node that has not answered.
+    /// Returns the part of a node that has not responded.
     pub fn missing(name: String, error: String) -> Part {
         Part { nodes: vec![NodeAnswer { name, held_since_ms: None, error: Some(error) }], ..Part::default() }
     }
@@ -202,7 +202,7 @@ impl Part {
         self.nodes.extend(other.nodes);
     }
 
-    /// Returns the page, with each record as JSON.
+    /// Returns the result, with each record as JSON.
     pub fn into_page(self, order: Order) -> SearchPage<Box<RawValue>> {
         let unreadable = self.unreadable.iter().filter(|(time, _)| self.admits(Key::first_of(*time)));
         let unreadable = unreadable.fold(0, |sum: u64, (_, records)| sum.saturating_add(*records));

@@ -1,7 +1,7 @@
 //! What a search asks for, and how a record is compared with it.
 //!
-//! A record passes three tests of increasing cost: the filters of its block, its undecoded head and bytes, and the whole
-//! filter of the local view. Invariant: the first test excludes only what the second would exclude too.
+//! A record passes three tests of increasing cost: the filters of its block, its undecoded head and bytes, and the
+//! whole filter of the local view. Invariant: the first test excludes only what the second would exclude too.
 
 use super::filter::{self, Wanted};
 use super::part::{Key, Paging};

@@ -1,8 +1,8 @@
 //! Finds this node's part of one page.
 //!
-//! Blocks are read in the order of their first time at or after the cursor, until the page is full and no other block
+//! Blocks are read in the order of their first time at or after the cursor, until the part is full and no other block
 //! can have an earlier record, or until the time for a page is up. Matches are decoded in order too, so a block with
-//! thousands of them costs little more than those that the page has room for.
+//! thousands of them costs little more than those that the part has room for.
 //!
 //! Limitation: a page reads every block that has the cursor's time, so records whose times are spread at random over
 //! the whole WAL make every page a full scan.

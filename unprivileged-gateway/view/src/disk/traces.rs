@@ -1,7 +1,7 @@
 //! Sums up the traces of a page of spans.
 //!
 //! A list of traces takes two searches: one for the matching spans, and one for all spans of their traces, which may
-//! lie on other nodes. Limitation: a summary omits spans that are more than [`MARGIN_MS`] from the page's matches.
+//! lie on other nodes. Limitation: a summary omits spans that are more than [`MARGIN_MS`] from the matching ones.
 
 use crate::traces::SERVICES_MAX;
 use api::{Span, TraceSummary};

@@ -1,7 +1,7 @@
 //! Carries the windows that a search has found from the node that holds them to the one that sums them up.
 //!
-//! Windows travel instead of sums, so that one that lies on two nodes is counted once. The holder selects the processes,
-//! because only it knows their services.
+//! Windows travel instead of sums, so that one that lies on two nodes is counted once. The holder selects the
+//! processes, because only it knows their services.
 
 use super::{MergedProfile, ProfileLabels, ProfileQuery, Window, processes, timeline};
 use api::{CoveredRange, Instance, ProcessSamples, ProcessesResponse};

@@ -89,7 +89,7 @@ fn fetch(
         let path = format!("/api/v1/{route}?{selection}&{form}&wait_ms={}", wait.as_millis());
         client.fetch(http::Method::GET, &path, String::new(), TIMEOUT)
     };
-    // Only JSON can name the nodes that did not answer, so the other formats need a request for them.
+    // Only JSON can name the nodes that did not respond, so the other formats need a request for them.
     let first = if is_json { get("search/profile", WAIT) } else { get("search/processes", Duration::ZERO) };
     let Found { profile, searched } = match first {
         Err(error) if has_no_search(&error) => return Ok(get("stored/profile", WAIT)?),
