@@ -1,23 +1,12 @@
 // The button that sends debug data from the disks of all nodes to the backends. Its dialog explains that first.
 import { postJson, type Query } from '../api/client';
 import { saved } from '../api/saved';
-import type { NodeAnswer } from '../api/types';
+import type { ReleaseResponse } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head } from '../dom/parts';
 import { nodesNotice } from '../shell/nodes';
-
-interface ReleaseResponse {
-  logs: number;
-  spans: number;
-  released_earlier: number;
-  unreadable: number;
-  destinations: { destination: string; logs: number; spans: number }[];
-  is_cut: boolean;
-  is_running: boolean;
-  nodes: NodeAnswer[];
-}
 
 const TITLE = 'Send to backends';
 
