@@ -158,7 +158,7 @@ def grep(directory: Path, word: str) -> int:
 
 
 def cpu_of_searches(gateway: Server) -> tuple[float, float]:
-    """Returns the CPU seconds of the threads that have ended, which searches and the index run on, and of the others."""
+    """Returns the CPU seconds of the threads that have ended, which are those of searches, and of the others."""
     # This is the ID of the clock that counts the CPU time of a process.
     total, others = time.clock_gettime(~gateway.child.pid << 3 | 2), scheduled_seconds(gateway)
     return total - others, others

@@ -172,8 +172,8 @@ class TargetsPage {
     const down = of('down');
     this.context.summary(
       jobs.length
-        ? `${format.int(all)} scraped by ${nodes ? 'all nodes' : 'this node'}, ${down ? `${format.int(down)} down` : 'none down'}, ` +
-            `${format.int(of('dropped'))} dropped by rules`
+        ? `${format.int(all)} scraped by ${nodes ? 'all nodes' : 'this node'}, ` +
+            `${down ? `${format.int(down)} down` : 'none down'}, ${format.int(of('dropped'))} dropped by rules`
         : 'no targets configured',
     );
     const pick = (job: ScrapeJob) => {
