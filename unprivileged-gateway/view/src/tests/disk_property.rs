@@ -146,7 +146,7 @@ impl World {
         let [by_service, by_error, by_word] = [2, 3, 2].map(|one_in| pick(one_in) && may_filter);
         let by_time = by_time || !(by_trace || by_error || by_word);
         let word = if by_word { WORDS[rng.usize(..WORDS.len())].to_lowercase() } else { String::new() };
-        let (from_ms, to_ms) = (by_time.then(|| like.at / MS), by_time.then(|| like.at / MS + rng.u64(..300)));
+        let (from_ms, to_ms) = (by_time.then_some(like.at / MS), by_time.then(|| like.at / MS + rng.u64(..300)));
         let is_match = |fact: &&Fact| {
             fact.is_span == like.is_span
                 && (!by_trace || fact.trace == like.trace)
