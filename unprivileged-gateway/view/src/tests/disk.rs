@@ -158,7 +158,7 @@ async fn a_summary_counts_the_spans_of_all_nodes() {
         nodes[node].store(&Frame { kind: FrameKind::OtlpTraces, intake_meta: intake_meta(T0), raw, items });
     }
     let search =
-        |query, trace_ids| first_page(Records::Spans { query, trace_ids, detail: SpanDetail::Brief }, Order::Newest, 9);
+        |query, trace_ids| first_page(Records::Spans { query, trace_ids, detail: SpanDetail::Brief }, Order::Oldest, 9);
     let (matches, _) =
         all_pages(&nodes, search(TraceQuery { failed: true, ..TraceQuery::default() }, Vec::new())).await;
     let mut summaries = TraceSummaries::new(&matches, "bank");
