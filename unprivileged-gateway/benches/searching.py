@@ -26,7 +26,7 @@ from prepared import BATCH, SEVERITIES, Sender
 from reading import memory, reset_peak, scheduled_seconds
 from stage import SUT_CORE, Row, Stage, System, installed
 from testkit.checks import expect_equal, wait_for
-from testkit.net import free_address, free_port, request
+from testkit.net import Json, free_address, free_port, request
 from testkit.process import Server, run
 from testkit.wire import blob, text, uint
 
@@ -209,7 +209,7 @@ def under_load(stage: Stage, settings: Namespace, query: Query, searches: int) -
 
 def measure_gateway(stage: Stage, settings: Namespace, lines: Lines) -> Row:
     port, queries = free_port(), lines.queries()
-    sections = {
+    sections: Json = {
         "storage": {"path": stage.data / "gateway", "max": "16GiB", "retain": {"logs": "1d"}},
         "receive": {"otlp": {"grpc": stage.grpc, "http": f"127.0.0.1:{port}"}},
         # The backlog of a backend that is down keeps the lines, even where the disk is too full for `retain`.
