@@ -70,7 +70,7 @@ def template(variant: int, errors: int, has_rare_word: bool) -> bytes:
         body = (
             f"order-{BLANK_ORDER.decode()}{index:03} {start} {' '.join(rng.choices(words, cum_weights=weights, k=40))}"
         )
-        header = b"\x09" + (index * 64).to_bytes(2, "little") + BLANK_TIME + uint(2, SEVERITIES[level][1])
+        header = b"\x09" + (index * 32).to_bytes(2, "little") + BLANK_TIME + uint(2, SEVERITIES[level][1])
         ids = blob(9, BLANK_TRACE + b"trace%03d" % turn) + blob(10, rng.randbytes(8))
         return blob(2, header + text(3, level.upper()) + blob(5, text(1, body[:200])) + ids)
 
