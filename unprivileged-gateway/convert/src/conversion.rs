@@ -19,6 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The directory in which files with secrets are expected.
 const SECRETS: &str = "/etc/bulkhead/secrets";
 
+/// Settings that many components have, and that do not affect the data.
+pub(crate) const WITHOUT_EFFECT: [(&str, &str); 4] = [
+    ("debug_metrics", "is not needed"),
+    ("max_cache_size", "is not needed"),
+    ("sync_period", "is not needed, because the probe notices new files itself"),
+    ("error_mode", "is not needed, because a stage leaves a record unchanged if it does not apply"),
+];
+
 /// A component or section of the old configuration.
 #[derive(Clone, Copy)]
 pub(crate) struct SourceSection<'a> {
@@ -31,19 +39,21 @@ pub(crate) struct SourceSection<'a> {
 impl<'a> SourceSection<'a> {
     /// Returns the settings below a name, which are reported under the same ID.
     pub(crate) fn below(self, name: &str) -> Option<SourceSection<'a>> {
-        let entry = self.body.take(name)?;
-        entry.body().map(|body| SourceSection { at: entry.at, body, ..self })
+        Some(SourceSection { body: self.body.below(name)?, at: self.body.peek(name)?.at, ..self })
     }
 
-    /// Returns each block of this name, or each map in the list of this name.
+    /// Returns each block of this name, or each map in the list of this name. Any other value stays unread.
     pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = SourceSection<'a>> {
-        self.body.all(name).flat_map(move |entry| {
-            let items: Vec<(Position, &Body)> = match &entry.value {
-                Value::Map(body) => vec![(entry.at, body)],
-                Value::List(items) => items.iter().filter_map(|item| Some((item.at, item.value.body()?))).collect(),
-                _ => Vec::new(),
+        self.body.0.iter().filter(move |entry| entry.name == name).flat_map(move |entry| {
+            let values: Vec<(Position, &Value)> = match &entry.value {
+                Value::List(items) => items.iter().map(|item| (item.at, &item.value)).collect(),
+                value => vec![(entry.at, value)],
             };
-            items.into_iter().map(move |(at, body)| SourceSection { at, body, ..self })
+            if values.iter().all(|(_, value)| matches!(value, Value::Map(_) | Value::Null)) {
+                entry.mark_used();
+            }
+            let items = values.into_iter().filter_map(|(at, value)| Some((at, value.body()?)));
+            items.map(move |(at, body)| SourceSection { at, body, ..self })
         })
     }
 }
@@ -87,6 +97,10 @@ pub(crate) struct Conversion {
     pub(crate) log_sources: Vec<Source>,
     pub(crate) routes: Routes,
     pub(crate) tenants: Tenants,
+    /// The flags with which the probe has to be started.
+    pub(crate) probe_flags: Vec<String>,
+    /// The `job` that rules give to the series of `scrape.host` or `scrape.self`, or `None` if it is unknown.
+    pub(crate) renamed_jobs: BTreeMap<String, Option<String>>,
     /// The Secret that holds the secret files, if the output is for our Helm chart.
     chart: Option<&'static str>,
 }
@@ -108,6 +122,12 @@ impl Conversion {
         self.stages.len()
     }
 
+    /// Returns the stages that have been written, in order.
+    pub(crate) fn stages(&self) -> impl Iterator<Item = &Map> + Clone {
+        let stages = if let Some(Yaml::List(stages)) = self.out.get("process") { &stages[..] } else { &[] };
+        stages.iter().filter_map(Yaml::map)
+    }
+
     /// Reserves and returns a unique stage name.
     pub(crate) fn stage_name(&mut self, stem: &str) -> String {
         let short: String = stem.chars().take(56).collect();
@@ -126,6 +146,33 @@ impl Conversion {
         fix: impl Into<String>,
     ) {
         self.report.add(ItemStatus::Lost, at, part.id, what, fix);
+    }
+
+    /// Reports a whole section as lost, with all its settings.
+    pub(crate) fn lose(&mut self, part: SourceSection<'_>, what: impl Into<String>, fix: impl Into<String>) {
+        part.body.mark_all_read();
+        self.lost(part, part.at, what, fix);
+    }
+
+    /// Reports a whole section that had no effect in the old program.
+    pub(crate) fn unconnected(&mut self, part: SourceSection<'_>, why: &str) {
+        part.body.mark_all_read();
+        self.report.add(ItemStatus::Unconnected, part.at, part.id, why, "");
+    }
+
+    /// Makes sure that the report accounts for these components: their unread settings are lost, and so is a
+    /// component that nothing has reported. Call it last.
+    pub(crate) fn account_for<'a>(&mut self, parts: impl IntoIterator<Item = SourceSection<'a>>) {
+        let mut reported = self.report.parts();
+        reported.extend(self.routes.filter_ids());
+        for part in parts {
+            match reported.contains(part.id) {
+                true => self.finish(part, &WITHOUT_EFFECT),
+                false => {
+                    self.lose(part, "nothing in the new configuration does its work", "check whether it is needed")
+                }
+            }
+        }
     }
 
     pub(crate) fn changed(&mut self, part: SourceSection<'_>, what: impl Into<String>, fix: impl Into<String>) {
@@ -357,6 +404,11 @@ impl Conversion {
     /// Reports every unread setting as lost, except those that `irrelevant` lists with the reason why they are not
     /// needed.
     pub(crate) fn finish(&mut self, part: SourceSection<'_>, irrelevant: &[(&str, &str)]) {
+        self.finish_with(part, irrelevant, "");
+    }
+
+    /// Works like [`Conversion::finish`], and suggests a fix for the losses.
+    pub(crate) fn finish_with(&mut self, part: SourceSection<'_>, irrelevant: &[(&str, &str)], fix: &str) {
         let is_below =
             |path: &str, name: &str| path == name || path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
         for (path, at) in part.body.unused_settings() {
@@ -364,7 +416,7 @@ impl Conversion {
                 Some((_, why)) => {
                     self.report.add(ItemStatus::NotNeeded, part.at, part.id, format!("`{path}` {why}"), "")
                 }
-                None => self.lost(part, at, format!("`{path}` is not supported"), ""),
+                None => self.lost(part, at, format!("`{path}` is not supported"), fix),
             }
         }
         part.body.mark_all_read();

@@ -1,8 +1,9 @@
-//! Sections that are derived from the others, and settings that the WAL makes unnecessary.
+//! Sections and commands that are derived from the others, and settings that the WAL makes unnecessary.
 
 use crate::conversion::Conversion;
 use crate::value::{Piece, Text};
 use crate::yaml_output::{Map, Yaml};
+use std::collections::BTreeSet;
 
 /// Settings of destinations that sending from the WAL makes unnecessary.
 pub(crate) const SENDING: [(&str, &str); 23] = [
@@ -86,4 +87,52 @@ pub(crate) fn sections(conversion: &mut Conversion) {
         "local_view",
     ];
     conversion.out.order(&ORDER);
+    commands(conversion);
+}
+
+/// Adds the commands that start the converted configuration to the report.
+fn commands(conversion: &mut Conversion) {
+    let mut variables = BTreeSet::new();
+    conversion.out.entries().for_each(|(_, value)| required_variables(value, &mut variables));
+    // The gateway knows the host name without the variable.
+    variables.remove("HOSTNAME");
+    let (is_in_chart, flags) = (conversion.is_in_chart(), conversion.probe_flags.join(" "));
+    let report = &mut conversion.report;
+    if !variables.is_empty() {
+        let about = "Give the gateway these variables, with the values that the old program had:";
+        report.command(about, variables.iter().map(|name| format!("{name}=...")));
+    }
+    if is_in_chart {
+        if !flags.is_empty() {
+            report.command(
+                "Set the equivalents of these flags in `collector.probe.files` and `collector.probe.pods`:",
+                [flags],
+            );
+        }
+        let install = "helm install bulkhead helm/bulkhead -f values.yaml";
+        return report.command("Save the result as `values.yaml`, and install the chart:", [install]);
+    }
+    if conversion.out.has("probe") {
+        let no_cpu = if conversion.out.map(&["profiles", "cpu"]).is_some() { "" } else { " --no-cpu" };
+        let about = "Start the probe as root. GATEWAY_UID is the ID of the gateway's user.";
+        report.command(about, [format!("probe --peer-uid GATEWAY_UID{no_cpu} {flags}")]);
+    }
+    report.command("Save the result as `gateway.yaml`, and check it:", ["gateway check -c gateway.yaml"]);
+    report.command(
+        "Start the gateway, after the old program has released any ports that both use:",
+        ["gateway run -c gateway.yaml"],
+    );
+}
+
+/// Collects the variables that have no default.
+fn required_variables<'y>(value: &'y Yaml, found: &mut BTreeSet<&'y str>) {
+    match value {
+        Yaml::Word(_) => {}
+        Yaml::Text(text) => found.extend(text.0.iter().filter_map(|piece| match piece {
+            Piece::Variable { name, default: None } => Some(name.as_str()),
+            _ => None,
+        })),
+        Yaml::List(items) => items.iter().for_each(|item| required_variables(item, found)),
+        Yaml::Map(map) => map.entries().for_each(|(_, value)| required_variables(value, found)),
+    }
 }

@@ -9,6 +9,7 @@ mod access;
 mod agent;
 mod alloy;
 mod azure;
+mod beside;
 mod chart;
 mod connectors;
 mod conversion;

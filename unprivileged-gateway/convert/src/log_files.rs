@@ -5,7 +5,6 @@
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::kubernetes::pod_selection::{self, POD_LOGS};
 use crate::log_sources::{self, Kind, Source, Sources};
-use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -24,17 +23,14 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Tells the operator the flags of the probe that select these files for a set.
-    pub(crate) fn report(&self, conversion: &mut Conversion, part: SourceSection<'_>, at: Position, set: &str) {
+    /// Adds the flags of the probe that select these files for a set.
+    pub(crate) fn add_flags(&self, conversion: &mut Conversion, set: &str) {
         let quoted = |flag: &str, pattern: &String| format!("--{flag} '{set}={}'", pattern.replace('\'', r"'\''"));
         let mut flags: Vec<String> = self.include.iter().map(|pattern| quoted("files", pattern)).collect();
         flags.extend(self.exclude.iter().map(|pattern| quoted("exclude", pattern)));
         flags.extend(self.from_end.then(|| format!("--start-at {set}=end")));
         flags.extend(self.max_age.iter().map(|age| format!("--max-age {set}={age}")));
-        if !flags.is_empty() {
-            let fix = format!("start the probe with `{}`", flags.join(" "));
-            conversion.report.add(ItemStatus::Changed, at, part.id, "the probe selects and reads its files", fix);
-        }
+        conversion.probe_flags.extend(flags);
     }
 }
 
@@ -121,7 +117,7 @@ pub(crate) fn add(
     let name = job.unwrap_or_else(|| stem.to_owned());
     let set = conversion.out.at(&["logs", "files"]).free(if name == "pods" { "pods-files" } else { &name });
     let exclude = if sources.has_pods() { exclude } else { selection.exclude };
-    Selection { include, exclude, ..selection }.report(conversion, part, at, &set);
+    Selection { include, exclude, ..selection }.add_flags(conversion, &set);
     let encoding =
         conversion.text(part, "encoding").filter(|name| !matches!(name.plain(), Some("" | "nop" | "utf-8-raw")));
     let mut out = Map::default();
@@ -159,7 +155,7 @@ fn pods(conversion: &mut Conversion, part: SourceSection<'_>, at: Position, mut 
         let what = "lines of pods also get the built-in labels, such as `namespace`, `pod` and `container`";
         conversion.changed(part, what, "list only the labels that you want in `logs.pods.labels`");
     }
-    selection.report(conversion, part, at, "pods");
+    selection.add_flags(conversion, "pods");
     conversion.pod_selection.0.push(pod_selection::Selection {
         id: part.id.to_owned(),
         at,

@@ -106,7 +106,8 @@ pub(crate) fn server_auth(
             basic.put("user", Yaml::word("otlp"));
             basic.put("password_file", conversion.new_secret(part, "password"));
         }
-        if part.body.peek("htpasswd").is_some() {
+        if part.body.take("htpasswd").is_some() {
+            part.each("htpasswd").for_each(|users| users.body.mark_all_read());
             let fix = format!("set one user and password in `{section}.auth.basic`; until then no client may send");
             conversion.lost(listener, listener.at, "the users of `htpasswd` are not read", fix);
         }
@@ -114,6 +115,7 @@ pub(crate) fn server_auth(
         access::put_bearer(conversion, part, &mut out);
     }
     if out.is_empty() {
+        found.iter().for_each(|(_, part)| part.body.mark_all_read());
         out.put("bearer_file", conversion.new_secret(part, "token"));
         let fix = format!(
             "write a token to `{section}.auth.bearer_file` and give it to the senders; until then no client may send"

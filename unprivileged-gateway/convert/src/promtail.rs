@@ -13,7 +13,7 @@ use crate::process::lines::{StageContext, stage};
 use crate::process::pipeline::Pipeline;
 use crate::source::{Files, Position, SyntaxError};
 use crate::yaml_output::Map;
-use crate::{access, external_labels, yaml_input};
+use crate::{access, beside, external_labels, yaml_input};
 use std::collections::BTreeSet;
 
 pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
@@ -37,16 +37,22 @@ pub(crate) fn clients(part: SourceSection<'_>) -> impl Iterator<Item = SourceSec
 pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], global: Option<SourceSection<'_>>) {
     global.iter().chain(all).flat_map(|part| clients(*part)).for_each(|client| send(conversion, client));
     let has_other_sources = !conversion.log_sources.is_empty();
-    let mut jobs = Vec::new();
+    let (mut jobs, mut others) = (Vec::new(), Vec::new());
     for part in all {
         let to = destinations(*part, all, global);
-        jobs.extend(part.each("scrape_configs").map(|config| job(conversion, config, to.clone())));
+        for config in part.each("scrape_configs") {
+            match OTHER_INPUTS.into_iter().find(|key| config.body.peek(key).is_some()) {
+                Some(key) => others.push((config, key, to.clone())),
+                None => jobs.push(job(conversion, config, to.clone())),
+            }
+        }
     }
+    beside(conversion, &others);
     crate::kubernetes::pod_selection::write(conversion);
     // The condition for one set of files depends on the labels of all others, which the stages may set.
     let pipelines: Vec<Pipeline> = jobs.iter().map(|job| pipeline(conversion, job, &jobs)).collect();
     for (job, pipeline) in jobs.iter().zip(pipelines).filter(|(_, pipeline)| !pipeline.is_empty()) {
-        let is_all = jobs.len() == 1 && !has_other_sources;
+        let is_all = jobs.len() == 1 && !has_other_sources && others.is_empty();
         let scope = if is_all { Some(Tests::new()) } else { job.sources.mark(conversion) };
         pipeline.write(conversion, job.part(), &scope.ok_or_else(|| INDISTINCT.to_owned()));
         conversion.tenants.bind(&job.to.iter().map(|to| (job.config.at, *to)).collect());
@@ -55,12 +61,45 @@ pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], 
         ("server", "is replaced by `http`, on port 12345"),
         ("positions", log_files::POSITIONS),
         ("target_config", "is not needed"),
-        ("limits_config", "is not needed, because the backlog is on disk"),
         ("options", "is not needed"),
         ("global", "is not needed"),
         ("tracing", "is not needed, because the gateway's own spans are shown in the web UI"),
     ];
-    global.iter().chain(all).for_each(|part| conversion.finish(*part, &irrelevant));
+    for part in global.iter().chain(all) {
+        if let Some(limits) = part.below("limits_config") {
+            conversion.finish_with(
+                limits,
+                &[("max_streams", "is not needed")],
+                "add a `quota` or a `drop` stage to `process`",
+            );
+        }
+        conversion.finish(*part, &irrelevant);
+    }
+}
+
+/// The inputs that are not built in.
+const OTHER_INPUTS: [&str; 7] =
+    ["kafka", "azure_event_hubs", "gelf", "gcplog", "cloudflare", "heroku_drain", "windows_events"];
+
+/// Connects a Promtail that keeps running these whole jobs. Each has the key of its input, and its clients.
+fn beside(conversion: &mut Conversion, jobs: &[(SourceSection<'_>, &str, BTreeSet<Position>)]) {
+    let mut connected: Vec<String> = Vec::new();
+    for (config, key, to) in jobs {
+        let name = conversion.plain(*config, "job_name").unwrap_or_else(|| "default".to_owned());
+        let part = SourceSection { id: &format!("job {name}"), ..*config };
+        if let Some(sources) = connected.is_empty().then(|| beside::push_listener(conversion, part)).flatten() {
+            conversion.routes.add_logs(part, &sources, to);
+        } else if connected.is_empty() || *to != jobs[0].2 {
+            conversion.lose(part, format!("`{key}` is not built in"), "keep this job in Promtail, with its clients");
+            continue;
+        }
+        beside::report(conversion, part, key, "Promtail");
+        connected.push(name);
+    }
+    if !connected.is_empty() {
+        let about = format!("Restart Promtail with only the jobs `{}`, and with this client:", connected.join("`, `"));
+        conversion.report.command(about, [format!("clients: [ {{ url: \"{}\" }} ]", beside::PUSH_URL)]);
+    }
 }
 
 /// Returns the positions of the clients that one of the configurations sends to.

@@ -29,6 +29,13 @@ pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Opti
     (conversion.report.losses_reported == losses).then_some(out.into())
 }
 
+/// Marks the keys that [`Rule`] has as read.
+pub(crate) fn mark_read(rule: SourceSection<'_>) {
+    for key in ["source_labels", "separator", "regex", "target_label", "replacement", "action", "modulus"] {
+        rule.body.take(key);
+    }
+}
+
 /// Returns whether one of these converted rules may change or remove a label.
 pub(crate) fn may_write(rules: Option<&Yaml>, label: &str) -> bool {
     let Some(Yaml::List(rules)) = rules else { return false };

@@ -1,14 +1,17 @@
 //! The report of a conversion.
 //!
-//! Losses come first, each with its line and a fix. Values that may be secret are never quoted.
+//! It follows the order of a move: what to check, the commands to run, and a table of all parts. Values that may be
+//! secret are never quoted.
 
 use crate::source::{Files, Position};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ItemStatus {
     Lost,
+    /// A part whose work another program does beside the gateway. This only sets its result in the table.
+    Beside,
     /// A file that has to be created before the first start.
     Secret,
     Changed,
@@ -16,6 +19,17 @@ pub(crate) enum ItemStatus {
     NotNeeded,
     Unconnected,
     Kept,
+}
+
+impl ItemStatus {
+    const NAMES: [(ItemStatus, &str); 6] = [
+        (ItemStatus::Lost, "lost"),
+        (ItemStatus::Secret, "files to write"),
+        (ItemStatus::Changed, "changed"),
+        (ItemStatus::NotNeeded, "not needed"),
+        (ItemStatus::Unconnected, "not connected"),
+        (ItemStatus::Kept, "kept"),
+    ];
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +46,8 @@ pub(crate) struct Item {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     items: BTreeSet<Item>,
+    /// The commands and files of the move in order, each with the sentence that introduces it.
+    commands: Vec<(String, Vec<String>)>,
     pub(crate) losses_reported: usize,
 }
 
@@ -48,8 +64,18 @@ impl Report {
         self.items.insert(Item { status, at, part: part.to_owned(), what: what.into(), fix: fix.into() });
     }
 
+    /// Appends the lines of a command, or of a file that a command needs.
+    pub(crate) fn command(&mut self, about: impl Into<String>, lines: impl IntoIterator<Item = impl Into<String>>) {
+        self.commands.push((about.into(), lines.into_iter().map(Into::into).collect()));
+    }
+
     pub(crate) fn of(&self, status: ItemStatus) -> impl Iterator<Item = &Item> {
         self.items.iter().filter(move |item| item.status == status)
+    }
+
+    /// Returns the IDs of the parts that have an item.
+    pub(crate) fn parts(&self) -> BTreeSet<String> {
+        self.items.iter().map(|item| item.part.clone()).collect()
     }
 
     /// Returns one line per loss, for a terminal.
@@ -62,49 +88,57 @@ impl Report {
     }
 
     pub(crate) fn markdown(&self, files: &Files, title: &str) -> String {
-        let sections = [
-            (ItemStatus::Lost, "Lost", "These features were not converted. Review each of them before you switch."),
-            (
-                ItemStatus::Secret,
-                "Files to write",
-                "Secrets were not copied. Create each of these files before the first start, readable only by the \
-                 gateway.",
-            ),
-            (ItemStatus::Changed, "Changed", "These features work, but differently than before."),
-            (
-                ItemStatus::NotNeeded,
-                "Not needed",
-                "These settings were omitted, because the gateway does not need them.",
-            ),
-            (
-                ItemStatus::Unconnected,
-                "Not connected",
-                "These components had no input or no output, and therefore no effect. They were skipped.",
-            ),
-            (ItemStatus::Kept, "Kept", ""),
-        ];
-        let mut out = format!("# {title}\n\n");
-        let counts: Vec<String> = sections
-            .iter()
-            .map(|(status, name, _)| format!("{}: {}", name.to_lowercase(), self.of(*status).count()))
-            .collect();
-        let _ = writeln!(out, "{}.", counts.join(", "));
-        for (status, name, about) in sections {
-            let items: Vec<&Item> = self.of(status).collect();
-            if items.is_empty() {
-                continue;
-            }
-            let _ = writeln!(out, "\n## {name}\n");
-            if !about.is_empty() {
-                let _ = writeln!(out, "{about}\n");
-            }
-            for item in items {
-                let _ = write!(out, "- `{}` ({}): {}", clean(&item.part), files.place(item.at), clean(&item.what));
-                let _ =
-                    if item.fix.is_empty() { writeln!(out) } else { writeln!(out, "\n  *Do:* {}", clean(&item.fix)) };
-            }
+        let counts = ItemStatus::NAMES.map(|(status, name)| format!("{name}: {}", self.of(status).count()));
+        let mut out = format!("# {}\n\n{}.\n\n## Check first\n", clean(title), counts.join(", "));
+        let list = |status, heading: &str, about: &str| {
+            let item = |item: &Item| {
+                let fix = if item.fix.is_empty() { String::new() } else { format!("  *Do:* {}\n", clean(&item.fix)) };
+                format!("- `{}` ({}): {}\n{fix}", clean(&item.part), files.place(item.at), clean(&item.what))
+            };
+            let items: String = self.of(status).map(item).collect();
+            if items.is_empty() { items } else { format!("\n{heading}{about}\n\n{items}") }
+        };
+        let lost = "The gateway does not do these things. Decide on each of them before you switch.";
+        let checks = list(ItemStatus::Lost, "### Lost\n\n", lost)
+            + &list(ItemStatus::Changed, "### Changed\n\n", "These features work, but differently than before.");
+        out += if checks.is_empty() { "\nNothing was lost or changed.\n" } else { &checks };
+        out += "\n## Commands\n";
+        out +=
+            &list(ItemStatus::Secret, "", "Secrets were not copied. Create these files, readable only by their users.");
+        for (about, lines) in &self.commands {
+            let _ = writeln!(out, "\n{}\n", clean(about));
+            lines.iter().for_each(|line| out += &format!("{}\n", format!("    {}", clean(line)).trim_end()));
         }
-        out
+        out + "\n## All parts\n\n| part | line | result | details |\n|---|---|---|---|\n" + &self.rows(files)
+    }
+
+    /// Returns one row for each part, in the order of the input. Its details omit what the lists above have.
+    fn rows(&self, files: &Files) -> String {
+        let mut parts: BTreeMap<&str, Vec<&Item>> = BTreeMap::new();
+        self.items.iter().for_each(|item| parts.entry(&item.part).or_default().push(item));
+        let mut rows = BTreeSet::new();
+        for (part, items) in parts {
+            let has = |status| items.iter().any(|item| item.status == status);
+            let result = match () {
+                () if has(ItemStatus::Beside) => "runs beside",
+                () if has(ItemStatus::Lost) && has(ItemStatus::Kept) => "partly lost",
+                () if has(ItemStatus::Lost) => "lost",
+                () if has(ItemStatus::Changed) => "changed",
+                () if has(ItemStatus::Unconnected) => "not connected",
+                () => "kept",
+            };
+            let mut seen = BTreeSet::new();
+            let details: Vec<&str> = [ItemStatus::Kept, ItemStatus::Unconnected, ItemStatus::NotNeeded]
+                .iter()
+                .flat_map(|status| items.iter().filter(move |item| item.status == *status))
+                .map(|item| item.what.as_str())
+                .filter(|what| seen.insert(*what))
+                .collect();
+            let at = items.iter().map(|item| item.at).min().unwrap_or_default();
+            let cells = [&format!("`{part}`"), &files.place(at), result, &details.join("; ")];
+            rows.insert((at, format!("| {} |\n", cells.map(|cell| clean(cell).replace('|', "\\|")).join(" | "))));
+        }
+        rows.into_iter().map(|(_, row)| row).collect()
     }
 }
 

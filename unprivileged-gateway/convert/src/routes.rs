@@ -3,9 +3,10 @@
 //! The converters record a [`Flow`] for each source and signal, and name components by their positions. Scrape jobs
 //! share one name of a source, and so do pods; they are told apart by `job` and by the pods that a source selected.
 
+use crate::beside::LISTENER;
 use crate::conversion::{Conversion, SourceSection};
 use crate::log_sources::{Source, Sources};
-use crate::process::{Test, Tests, any_of, are_disjoint, conditions, exactly, may_change};
+use crate::process::{Action, Test, Tests, any_of, are_disjoint, conditions, exactly, may_change};
 use crate::source::Position;
 use crate::value::Body;
 use crate::yaml_output::{Map, Yaml};
@@ -13,6 +14,8 @@ use std::collections::BTreeSet;
 
 /// The maximum product of the numbers of sources and destinations, which bounds the size of the output.
 const PAIRS_MAX: usize = 1_000_000;
+/// The maximum number of conditions that filters give to one destination.
+const CONDITIONS_MAX: usize = 100;
 
 /// The signals that `receive.otlp` accepts, whatever the old receiver did.
 pub(crate) const OTLP_SIGNALS: [&str; 3] = ["logs", "traces", "metrics"];
@@ -59,15 +62,70 @@ pub(crate) struct Destination {
     pub(crate) is_open: bool,
 }
 
+/// The place of a step that all records of some destinations passed, and no others.
+#[derive(Clone)]
+pub(crate) struct Branch {
+    pub(crate) to: BTreeSet<Position>,
+    /// The number of stages before it.
+    pub(crate) stage: usize,
+}
+
+/// A filter on a branch.
+struct Filter {
+    id: String,
+    at: Position,
+    signal: String,
+    branch: Branch,
+    kept: Kept,
+}
+
+/// The records that a filter lets pass.
+enum Kept {
+    Matching(Test),
+    /// This percentage of the traces.
+    Traces(String),
+}
+
 #[derive(Default)]
 pub(crate) struct Routes {
     pub(crate) flows: Vec<Flow>,
     pub(crate) destinations: Vec<Destination>,
+    filters: Vec<Filter>,
 }
 
 impl Routes {
     pub(crate) fn add_destination(&mut self, at: Position, kind: &str, name: &str) {
         self.destinations.push(Destination { at, path: [kind, name].map(str::to_owned), is_open: false });
+    }
+
+    /// Records an action on a branch. Returns false if a `where` cannot express it.
+    pub(crate) fn add_filter(
+        &mut self,
+        part: SourceSection<'_>,
+        signal: &str,
+        branch: &Branch,
+        chosen: &[Test],
+        action: &Action,
+    ) -> bool {
+        let kept = match (action, chosen) {
+            (Action::Sample(share), []) if signal == "traces" => Kept::Traces(share.replace('%', "")),
+            // All conditions of a `where` must hold, so it can negate only a single one.
+            (Action::Drop(own), _) => match &[chosen, own].concat()[..] {
+                [test] if !["source", "sender_tenant", "trace_percent"].contains(&&*test.field) => {
+                    Kept::Matching(test.clone().negated(!test.is_negated))
+                }
+                _ => return false,
+            },
+            _ => return false,
+        };
+        let (id, signal, branch) = (part.id.to_owned(), signal.to_owned(), branch.clone());
+        self.filters.push(Filter { id, at: part.at, signal, branch, kept });
+        true
+    }
+
+    /// Returns the IDs of the filters, which are reported when the destinations are written.
+    pub(crate) fn filter_ids(&self) -> impl Iterator<Item = String> {
+        self.filters.iter().map(|filter| filter.id.clone())
     }
 
     pub(crate) fn add_logs(&mut self, part: SourceSection<'_>, sources: &Sources, to: &BTreeSet<Position>) {
@@ -94,15 +152,17 @@ pub(crate) fn scrape_jobs(conversion: &Conversion) -> BTreeSet<Vec<String>> {
     paths
 }
 
-/// Records the flow of the scrape jobs that have been written since `before`.
+/// Records the flow of the scrape jobs that have been written since `before`, and returns their mark.
 pub(crate) fn add_scrapes(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     before: &BTreeSet<Vec<String>>,
     to: BTreeSet<Position>,
-) {
-    let mark = job_mark(conversion, scrape_jobs(conversion).difference(before)).map(|test| vec![test]);
+) -> Option<Test> {
+    let test = job_mark(conversion, scrape_jobs(conversion).difference(before));
+    let mark = test.clone().map(|test| vec![test]);
     conversion.routes.flows.push(Flow { mark, ..Flow::new(part, "metrics", "scrape", to) });
+    test
 }
 
 /// Returns the condition on `job` that all series of these scrape jobs meet, if it is known.
@@ -113,6 +173,7 @@ pub(crate) fn job_mark<'p>(conversion: &Conversion, paths: impl IntoIterator<Ite
         let is_changed = ["relabel", "metric_relabel"].iter().any(|key| crate::relabel::may_write(job.get(key), "job"));
         let is_sure = !is_changed && job.get("honor_labels") != Some(&Yaml::word(true));
         match path[1].as_str() {
+            section if conversion.renamed_jobs.contains_key(section) => conversion.renamed_jobs[section].clone(),
             "host" => Some("host".to_owned()),
             "self" => Some("bulkhead".to_owned()),
             _ => job.map(&["labels"]).filter(|_| is_sure)?.get("job")?.plain().map(exactly),
@@ -124,28 +185,26 @@ pub(crate) fn job_mark<'p>(conversion: &Conversion, paths: impl IntoIterator<Ite
 
 /// Writes the `where` and the tenants of all destinations.
 pub(crate) fn write(conversion: &mut Conversion) {
-    let Routes { mut flows, destinations } = std::mem::take(&mut conversion.routes);
+    let Routes { mut flows, destinations, filters } = std::mem::take(&mut conversion.routes);
     if flows.is_empty() {
         return;
     }
     let body = Body::default();
-    if flows.iter().map(|flow| flow.names.len()).sum::<usize>() * destinations.len() > PAIRS_MAX {
+    if (flows.iter().map(|flow| flow.names.len()).sum::<usize>() + filters.len()) * destinations.len() > PAIRS_MAX {
         let part = SourceSection { id: "send", at: destinations[0].at, body: &body };
         let what = "there are too many sources and destinations, so every destination gets all records in one tenant";
         return conversion.lost(part, part.at, what, "add `where` and `tenant` to the destinations manually");
     }
     // A destination sees the labels as the last stage has left them.
-    let stages = if let Some(Yaml::List(stages)) = conversion.out.get("process") { &stages[..] } else { &[] };
     for flow in &mut flows {
-        let own =
-            stages.iter().filter_map(Yaml::map).filter(|stage| stage.get("signal") == Some(&Yaml::word(flow.signal)));
+        let own = conversion.stages().filter(|stage| stage.get("signal") == Some(&Yaml::word(flow.signal)));
         flow.mark.take_if(|mark| own.clone().any(|stage| mark.iter().any(|test| may_change(stage, &test.field))));
     }
     crate::tenants::write(conversion, &flows, &destinations);
     for destination in &destinations {
-        limit(conversion, &flows, destination);
+        limit(conversion, &flows, &filters, destination);
     }
-    for flow in flows.iter().filter(|flow| flow.to.is_empty() && flow.names == ["otlp"]) {
+    for flow in flows.iter().filter(|flow| flow.to.is_empty() && flow.names == ["otlp"] && flow.id != LISTENER) {
         if flows.iter().any(|other| other.signal == flow.signal && !other.to.is_empty()) {
             let what = format!("it refused {}; they are now accepted, but reach no destination", flow.signal);
             let fix = format!("set OTEL_{}_EXPORTER=none in senders that export them", flow.signal.to_uppercase());
@@ -154,7 +213,7 @@ pub(crate) fn write(conversion: &mut Conversion) {
     }
 }
 
-fn limit(conversion: &mut Conversion, flows: &[Flow], destination: &Destination) {
+fn limit(conversion: &mut Conversion, flows: &[Flow], filters: &[Filter], destination: &Destination) {
     let [kind, name] = &destination.path;
     let Some(section) = conversion.out.map(&["send", kind, name]).cloned() else { return };
     let signals: Vec<&str> = match (kind.as_str(), section.get("signals")) {
@@ -173,20 +232,24 @@ fn limit(conversion: &mut Conversion, flows: &[Flow], destination: &Destination)
     };
     // One `where` applies to all signals, so a source that is wanted for only some of them needs two destinations.
     let (wanted, unwanted) = of(&signals);
-    let mut groups: Vec<(Tests, Vec<&str>)> = Vec::new();
-    if unwanted.iter().any(|flow| wanted.iter().any(|other| other.names == flow.names)) {
+    let filters: Vec<&Filter> = filters.iter().filter(|filter| filter.branch.to.contains(&destination.at)).collect();
+    let mut groups: Vec<(Map, Vec<&str>)> = Vec::new();
+    if !filters.is_empty() || unwanted.iter().any(|flow| wanted.iter().any(|other| other.names == flow.names)) {
         for signal in &signals {
             let (wanted, unwanted) = of(&[signal]);
             let tests = selector(conversion, destination, &wanted, &unwanted);
-            match groups.iter_mut().find(|(other, _)| *other == tests) {
+            let own = filters.iter().copied().filter(|filter| filter.signal == *signal);
+            let selection = filtered(conversion, destination, tests, own);
+            match groups.iter_mut().find(|(other, _)| *other == selection) {
                 Some((_, signals)) => signals.push(signal),
-                None => groups.push((tests, vec![signal])),
+                None => groups.push((selection, vec![signal])),
             }
         }
     } else {
-        groups.push((selector(conversion, destination, &wanted, &unwanted), signals.clone()));
+        let tests = selector(conversion, destination, &wanted, &unwanted);
+        groups.push((filtered(conversion, destination, tests, []), signals.clone()));
     }
-    for (at, (tests, own)) in groups.iter().enumerate() {
+    for (at, (selection, own)) in groups.iter().enumerate() {
         let (all, mut out) = (conversion.out.at(&["send", kind]), section.clone());
         if groups.len() > 1 {
             out.put("signals", Yaml::List(own.iter().map(Yaml::word).collect()));
@@ -194,13 +257,52 @@ fn limit(conversion: &mut Conversion, flows: &[Flow], destination: &Destination)
                 out.remove("series");
             }
         }
-        out.put_if_set("where", conditions(tests).filter(|map| !map.is_empty()).map(Yaml::Map));
+        out.put_if_set("where", (!selection.is_empty()).then(|| selection.clone().into()));
         let key = if at == 0 { name.clone() } else { all.free(&format!("{}-{}", &name[..name.len().min(50)], own[0])) };
         all.put(&key, out);
         if at > 0 {
-            all.note(&key, format!("the same backend as `{name}`, for signals from other sources"));
+            all.note(&key, format!("the same backend as `{name}`, for signals that need another `where`"));
         }
     }
+}
+
+/// Returns the `where` of a destination, from the conditions for its sources and from the filters before it.
+fn filtered<'f>(
+    conversion: &mut Conversion,
+    destination: &Destination,
+    mut tests: Tests,
+    filters: impl IntoIterator<Item = &'f Filter>,
+) -> Map {
+    let (body, path) = (Body::default(), format!("send.{}.where", destination.path.join(".")));
+    let fix = format!("select the wanted records in `{path}`");
+    let mut percent = None;
+    for filter in filters {
+        let part = SourceSection { id: &filter.id, at: filter.at, body: &body };
+        let is_converted = match &filter.kept {
+            Kept::Traces(share) => percent.is_none() && percent.replace(share).is_none(),
+            Kept::Matching(test) => {
+                // The destination sees the field as the last stage has left it.
+                let is_changed = conversion.stages().skip(filter.branch.stage).any(|stage| {
+                    stage.get("signal") == Some(&Yaml::word(&filter.signal)) && may_change(stage, &test.field)
+                });
+                tests.push(test.clone());
+                let fits = !is_changed && tests.len() <= CONDITIONS_MAX && conditions(&tests).is_some();
+                tests.truncate(tests.len() - usize::from(!fits));
+                fits
+            }
+        };
+        match is_converted {
+            true => conversion.kept(part, &path),
+            false => conversion.lose(part, "a later stage or another filter uses the same field", &fix),
+        }
+    }
+    let mut out = conditions(&tests).unwrap_or_else(|| {
+        let part = SourceSection { id: &path, at: destination.at, body: &body };
+        conversion.lose(part, "its sources need several conditions on one field, so it gets all records", &fix);
+        Map::default()
+    });
+    percent.into_iter().for_each(|share| out.at(&["trace_percent"]).put("lt", Yaml::word(share)));
+    out
 }
 
 /// Returns the conditions that hold for the wanted flows, and reports the other flows that meet them too.

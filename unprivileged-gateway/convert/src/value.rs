@@ -132,6 +132,10 @@ impl Setting {
     pub(crate) fn mark_used(&self) {
         self.used.set(true);
     }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.used.get()
+    }
 }
 
 impl Body {
@@ -140,12 +144,11 @@ impl Body {
         self.all(name).next()
     }
 
-    /// Returns the settings below this name, or `None` if it is missing or not a map.
+    /// Returns the settings below this name, or `None` if it is missing or not a map. Any other value stays unread.
     pub(crate) fn below(&self, name: &str) -> Option<&Body> {
-        match &self.take(name)?.value {
-            Value::Map(body) => Some(body),
-            _ => None,
-        }
+        let entry = self.peek(name).filter(|entry| matches!(entry.value, Value::Map(_) | Value::Null))?;
+        entry.mark_used();
+        entry.value.body()
     }
 
     /// Returns every entry of this name, and marks them as read.
@@ -179,7 +182,7 @@ impl Body {
         }
     }
 
-    /// Marks all settings below as read, so that none is reported.
+    /// Marks all settings below as read, so that none is reported. The caller must report them as a whole.
     pub(crate) fn mark_all_read(&self) {
         for entry in &self.0 {
             entry.mark_used();

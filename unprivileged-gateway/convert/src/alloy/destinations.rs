@@ -1,7 +1,7 @@
 //! Converts the components that become destinations.
 
 use super::graph::{Component, Graph};
-use super::{AlloyConversion, settings};
+use super::{AlloyConversion, beside, settings};
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
 use crate::value::{Setting, Value};
@@ -16,6 +16,7 @@ fn kind_of(kind: &str) -> Option<&'static str> {
         "prometheus.remote_write" => "remote_write",
         "pyroscope.write" => "pyroscope",
         "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => "otlp",
+        _ if beside::is_output(kind) => "otlp",
         _ => return None,
     })
 }
@@ -66,15 +67,15 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     let places = alloy.places[at].clone();
     let Some([_, kind, _]) = places.first() else { return };
-    if !alloy.graph.has_source(at) {
+    if !alloy.graph.has_source(at) || alloy.beside.components.contains(&at) && alloy.graph.arriving(at).next().is_none()
+    {
         return;
     }
     alloy.done.insert(at);
     if kind == "otlp" && alloy.graph.arriving(at).next().is_none() {
         let fix = "add it below `send.otlp` if another source should send to it";
-        return alloy.conversion.lost(
+        return alloy.conversion.lose(
             part,
-            part.at,
             "it only received data from unsupported components, so it was not converted",
             fix,
         );
@@ -181,6 +182,9 @@ fn exporter(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
     let signals = alloy.graph.arriving(at).map(|signal| Yaml::word(signal.word())).collect();
     out.put("signals", Yaml::List(signals));
     out.put_if_set("series", alloy.graph.gets_series(at).then(|| Yaml::word(true)));
+    if beside::is_output(&alloy.graph.components[at].kind) {
+        return beside::output(alloy, at, out);
+    }
     let conversion = &mut alloy.conversion;
     let Some(client) = part.below("client") else {
         return conversion.lost(part, part.at, "it has no `client`", "set `endpoint` to the address of the backend");

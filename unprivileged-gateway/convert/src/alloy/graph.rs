@@ -37,7 +37,7 @@ pub(super) fn is_step(kind: &str) -> bool {
             | "prometheus.relabel"
             | "otelcol.exporter.loki"
             | "otelcol.exporter.prometheus"
-    ) || kind.starts_with("otelcol.processor.")
+    ) || kind.starts_with("otelcol.processor.") && !super::beside::is_output(kind)
         || matches!(kind, "otelcol.receiver.loki" | "otelcol.receiver.prometheus")
 }
 
@@ -87,7 +87,10 @@ impl Graph {
     }
 
     fn connect(&mut self, from: usize) {
-        let body = &self.components[from].body;
+        let Component { kind, body, .. } = &self.components[from];
+        if super::beside::is_output(kind) {
+            return;
+        }
         let mut edges = Vec::new();
         if let Some(entry) = body.take("forward_to") {
             edges.push((None, entry.at, &entry.value));
@@ -219,6 +222,10 @@ impl Graph {
     /// Returns whether `to` is the only successor of a component.
     pub(super) fn only_after(&self, at: usize, to: usize) -> bool {
         self.next[at].iter().all(|(_, next)| *next == to)
+    }
+
+    pub(super) fn have_same_successors(&self, one: usize, other: usize) -> bool {
+        self.next[one] == self.next[other]
     }
 
     /// Returns the components in topological order.

@@ -49,7 +49,7 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
             }
             Origin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
                 sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules));
-                selection.report(conversion, part, part.at, "pods");
+                selection.add_flags(conversion, "pods");
             }
             Origin::Part(_) => {
                 feed.part.body.mark_all_read();
@@ -133,7 +133,11 @@ fn rules<'a>(alloy: &mut AlloyConversion<'a>, part: SourceSection<'a>) -> Vec<So
         return Vec::new();
     };
     alloy.tracker.used.insert(found);
-    alloy.graph.part(found).each("rule").collect()
+    let owner = alloy.graph.part(found);
+    // The exported rules do not depend on the targets.
+    owner.body.take("targets");
+    owner.each("targets").for_each(|target| target.body.mark_all_read());
+    owner.each("rule").collect()
 }
 
 pub(super) fn journal(alloy: &mut AlloyConversion<'_>, at: usize) {

@@ -3,8 +3,10 @@
 //! It builds the [`graph`], then converts sources, processors and destinations. The paths through the graph
 //! become the `where` of the destinations.
 
+mod beside;
 mod destinations;
 mod evaluate;
+mod exporters;
 mod graph;
 mod lex;
 mod log_inputs;
@@ -20,7 +22,6 @@ mod targets;
 use crate::connectors;
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::log_sources::Sources;
-use crate::report::ItemStatus;
 use crate::routes::{self, Flow};
 use crate::source::{Files, Position, SyntaxError};
 use crate::value::Value;
@@ -53,6 +54,9 @@ struct AlloyConversion<'a> {
     late: Vec<usize>,
     /// The components that have been handled.
     done: BTreeSet<usize>,
+    beside: beside::Beside,
+    /// The targets of the exporters that have been replaced, by their index in the graph.
+    exporters: BTreeMap<usize, Option<exporters::Targets>>,
     /// The first component with clustered targets.
     clustered: Option<SourceSection<'a>>,
 }
@@ -115,6 +119,8 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
         fixed: BTreeSet::new(),
         late: Vec::new(),
         done: BTreeSet::new(),
+        beside: Default::default(),
+        exporters: BTreeMap::new(),
         clustered: None,
     };
     alloy.run();
@@ -133,6 +139,7 @@ impl<'a> AlloyConversion<'a> {
         for at in 0..self.graph.components.len() {
             self.source(at);
         }
+        beside::inputs(self);
         crate::kubernetes::pod_selection::write(&mut self.conversion);
         log_inputs::operators(self);
         processors::convert(self);
@@ -141,6 +148,7 @@ impl<'a> AlloyConversion<'a> {
         }
         self.routes();
         self.rest();
+        beside::write(self);
         if let Some(part) = self.clustered.filter(|_| !self.conversion.is_in_chart()) {
             settings::cluster(&mut self.conversion, part);
         }
@@ -176,9 +184,7 @@ impl<'a> AlloyConversion<'a> {
             kind if graph::connector_section(kind).is_some() && self.graph.has_source(at) => connector,
             _ => return,
         };
-        // The components that provide its targets count as used, even if the source itself is not connected.
         if self.ends(at, None).is_empty() {
-            self.tracker.feeds(self.part(at), "targets");
             return;
         }
         self.done.insert(at);
@@ -212,24 +218,30 @@ impl<'a> AlloyConversion<'a> {
         for at in self.graph.sources().filter(|at| self.done.contains(at)) {
             let (part, kind) = (self.part(at), self.graph.components[at].kind.as_str());
             let (name, signals): (&str, &[Signal]) = match kind {
-                "otelcol.receiver.otlp" => ("otlp", &[Signal::Logs, Signal::Metrics, Signal::Traces]),
                 "prometheus.receive_http" => ("remote_write", &[Signal::Metrics]),
                 "pyroscope.receive_http" => ("otlp", &[Signal::Profiles]),
                 "pyroscope.scrape" => ("pull", &[Signal::Profiles]),
                 "pyroscope.ebpf" => ("probe", &[Signal::Profiles]),
+                _ if kind.starts_with("otelcol.receiver.") && !self.log_sources.contains_key(&at) => {
+                    ("otlp", &[Signal::Logs, Signal::Metrics, Signal::Traces])
+                }
                 _ if graph::connector_section(kind).is_some() => (connectors::SOURCE, &[Signal::Metrics]),
                 _ if kind.starts_with("prometheus.") => ("scrape", &[Signal::Metrics]),
                 _ => ("", &[]),
             };
             for signal in signals {
                 let flow = Flow::new(part, signal.word(), name, self.end_positions(at, *signal));
+                // A source that stays in Alloy still sends only the signals that were connected.
+                if flow.to.is_empty() && self.beside.components.contains(&at) {
+                    continue;
+                }
                 let mark = self.job_mark(at).map(|test| vec![test]);
                 self.conversion.routes.flows.push(Flow { mark, ..flow });
             }
             let Some(sources) = self.log_sources.get(&at) else { continue };
             let to = self.end_positions(at, Signal::Logs);
             self.conversion.routes.add_logs(part, sources, &to);
-            if sources.has(crate::log_sources::Kind::Push) {
+            if kind == "loki.source.api" && sources.has(crate::log_sources::Kind::Push) {
                 self.conversion.tenants.of_senders.extend(to.into_iter().map(|to| (part.at, to)));
             }
         }
@@ -242,48 +254,49 @@ impl<'a> AlloyConversion<'a> {
         routes::job_mark(&self.conversion, jobs.into_iter().flatten().chain(built_in))
     }
 
-    /// Reports the components that were not converted because they are unconnected or unsupported.
+    /// Reports the components that were not converted, and the settings that nothing has read.
     fn rest(&mut self) {
-        for at in 0..self.graph.components.len() {
-            let part = self.part(at);
-            let kind = self.graph.components[at].kind.as_str();
-            if self.tracker.used.contains(&at) {
-                self.conversion.not_needed(part, "was merged into the component that uses it");
-            }
-            if self.done.contains(&at) || self.tracker.used.contains(&at) || self.conversion.kept.contains_key(part.id)
-            {
-                continue;
-            }
-            let known_source = [
-                "otelcol.receiver.otlp",
-                "otelcol.receiver.filelog",
-                "otelcol.receiver.syslog",
-                "loki.source.",
-                "prometheus.scrape",
-                "prometheus.operator.",
-                "pyroscope.scrape",
-                "pyroscope.ebpf",
-            ];
-            let is_unconnected = match kind {
-                _ if destinations::is_destination(kind) || graph::is_step(kind) => !self.graph.has_source(at),
-                _ if kind.starts_with("discovery.")
-                    || kind == "local.file_match"
-                    || kind.starts_with("prometheus.exporter.") =>
-                {
-                    true
-                }
-                _ if graph::connector_section(kind).is_some() => true,
-                _ if known_source.iter().any(|known| kind.starts_with(known)) => self.ends(at, None).is_empty(),
-                _ => false,
+        const SKIPPED: &str = "it was skipped, because it is connected to nothing that was converted";
+        let (graph, conversion) = (self.graph, &mut self.conversion);
+        for at in (0..graph.components.len()).filter(|at| !self.done.contains(at)) {
+            let (part, kind) = (graph.part(at), graph.components[at].kind.as_str());
+            let is = |prefixes: &[&str]| prefixes.iter().any(|prefix| kind.starts_with(prefix));
+            let is_secret = conversion.kept.contains_key(part.id);
+            let is_read = is_secret && part.body.0.iter().any(|entry| entry.is_used());
+            let is_unconnected = match () {
+                () if destinations::is_destination(kind) || graph::is_step(kind) => !graph.has_source(at),
+                () if is(&SOURCES) => !graph
+                    .reached(&[at], None)
+                    .iter()
+                    .any(|end| destinations::is_destination(&graph.components[*end].kind)),
+                () => is_secret || is(&HELPERS) || graph::connector_section(kind).is_some(),
             };
-            if is_unconnected {
-                self.conversion.report.add(ItemStatus::Unconnected, part.at, part.id, "it was skipped", "");
-            } else {
-                self.conversion.lost(part, part.at, format!("`{kind}` is not supported"), processors::advice(kind));
+            if self.tracker.used.contains(&at) || is_read && is(&["otelcol.auth."]) {
+                conversion.not_needed(part, "was merged into the component that uses it");
+            } else if self.beside.components.contains(&at) {
+                crate::beside::follows(conversion, part);
+            } else if is_unconnected && !is_read {
+                conversion.unconnected(part, SKIPPED);
+            } else if !is_read {
+                conversion.lose(part, format!("`{kind}` is not supported"), processors::advice(kind));
             }
         }
+        conversion.account_for((0..graph.components.len()).map(|at| graph.part(at)));
     }
 }
+
+/// The prefixes of the components that produce data, and of those that only provide targets to others.
+const SOURCES: [&str; 8] = [
+    "otelcol.receiver.",
+    "loki.source.",
+    "prometheus.scrape",
+    "prometheus.operator.",
+    "prometheus.receive_http",
+    "pyroscope.scrape",
+    "pyroscope.ebpf",
+    "pyroscope.receive_http",
+];
+const HELPERS: [&str; 3] = ["discovery.", "local.file_match", "prometheus.exporter."];
 
 fn connector(alloy: &mut AlloyConversion<'_>, at: usize) {
     let graph = alloy.graph;

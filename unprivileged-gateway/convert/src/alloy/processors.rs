@@ -9,6 +9,7 @@ use super::graph::{Signal, is_step};
 use super::stages::{in_process, processed, scope, stamped};
 use crate::conversion::SourceSection;
 use crate::kubernetes::{attributes, metadata};
+use crate::process::scope::APPLIES_TO_SUBSET;
 use crate::process::{Action, otel, put};
 use crate::relabel;
 use crate::value::Text;
@@ -42,7 +43,12 @@ pub(crate) fn advice(kind: &str) -> &'static str {
              the gateway"
         }
         _ if kind.starts_with("otelcol.processor.") => "do this in the application that produces the data",
-        _ if kind.starts_with("loki.source.") => "send these logs as OTLP, as syslog or to Loki's push API",
+        _ if kind.starts_with("loki.source.") || kind.starts_with("otelcol.receiver.") => {
+            "keep it in Alloy, with the components that follow it"
+        }
+        "otelcol.exporter.debug" | "otelcol.exporter.logging" | "loki.echo" => {
+            "add `local_view: {}` to see recent records in the web UI"
+        }
         _ if kind.starts_with("faro.") => "send to the backend directly, or as OTLP",
         _ => "check whether it is still needed",
     }
@@ -59,14 +65,7 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
         let reaches_destination = !alloy.ends(at, None).is_empty();
         alloy.done.insert(at);
         if !reaches_destination {
-            part.body.mark_all_read();
-            alloy.conversion.report.add(
-                crate::report::ItemStatus::Unconnected,
-                part.at,
-                part.id,
-                "its output reaches no destination",
-                "",
-            );
+            alloy.conversion.unconnected(part, "its output reaches no destination");
             continue;
         }
         match kind {
@@ -97,6 +96,8 @@ fn place(alloy: &AlloyConversion<'_>, at: usize) -> Placement {
         return Placement::Destinations(places.map(|place| place.to_vec()).collect());
     }
     let source = alloy.graph.only_before(at).filter(|source| alloy.graph.only_after(*source, at));
+    // The built-in jobs have no rules.
+    let source = source.filter(|source| alloy.built_in_jobs.iter().all(|(at, _)| at != source));
     match source.and_then(|source| alloy.jobs.get(&source)) {
         Some(jobs) => Placement::Jobs(jobs.clone()),
         None => Placement::Nowhere,
@@ -106,8 +107,6 @@ fn place(alloy: &AlloyConversion<'_>, at: usize) -> Placement {
 fn at<'m>(alloy: &'m mut AlloyConversion<'_>, path: &[String]) -> &'m mut Map {
     alloy.conversion.out.at(&path.iter().map(String::as_str).collect::<Vec<_>>())
 }
-
-pub(super) const APPLIES_TO_SUBSET: &str = "it applies to only some of the data that the destinations get";
 
 fn relabelled(alloy: &mut AlloyConversion<'_>, step: usize, copies: &mut usize) {
     let part = alloy.part(step);
@@ -239,27 +238,13 @@ fn processor(alloy: &mut AlloyConversion<'_>, step: usize) {
     let part = alloy.part(step);
     let conversion = &mut alloy.conversion;
     match alloy.graph.components[step].kind.as_str() {
-        "otelcol.processor.batch" => {
-            part.body.mark_all_read();
-            conversion.not_needed(part, "is not needed, because records are batched automatically");
-        }
-        "otelcol.processor.memory_limiter" => {
-            part.body.mark_all_read();
-            conversion.changed(
-                part,
-                "the backlog is stored on disk and uses no memory",
-                "use `memory.budget` to limit the memory for requests in flight",
-            );
-        }
+        kind if otel::built_in(conversion, part, kind.trim_start_matches("otelcol.processor.")) => {}
         "otelcol.processor.k8sattributes" => {
             let to = metadata_targets(alloy, step);
             attributes::convert(&mut alloy.conversion, part, &to);
         }
         kind if kind.strip_prefix("otelcol.processor.").is_some_and(otel::is_known) => in_process(alloy, step),
-        kind => {
-            part.body.mark_all_read();
-            conversion.lost(part, part.at, format!("`{kind}` is not supported"), advice(kind));
-        }
+        kind => conversion.lose(part, format!("`{kind}` is not supported"), advice(kind)),
     }
 }
 
@@ -270,8 +255,10 @@ fn metadata_targets(alloy: &AlloyConversion<'_>, step: usize) -> metadata::Targe
     for signal in graph.arriving(step).filter(|signal| !alloy.ends(step, Some(*signal)).is_empty()) {
         for source in graph.sources().filter(|source| graph.reached(&[*source], Some(signal)).contains(&step)) {
             to.extend(match graph.components[source].kind.as_str() {
-                "otelcol.receiver.otlp" => Some(metadata::otlp_target(signal.word())),
                 "loki.source.file" | "loki.source.kubernetes" | "otelcol.receiver.filelog" => Some(metadata::POD_LOGS),
+                kind if kind.starts_with("otelcol.receiver.") && !alloy.log_sources.contains_key(&source) => {
+                    Some(metadata::otlp_target(signal.word()))
+                }
                 kind => kind.starts_with("prometheus.").then_some(metadata::SCRAPES),
             });
         }

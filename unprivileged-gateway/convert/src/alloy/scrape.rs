@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 /// Alloy's default interval, which is longer than the gateway's.
 pub(super) const INTERVAL: &str = "1m";
 
+/// The maximum number of targets of exporters in one job, where each copy of a rule counts as one.
+const TARGETS_MAX: usize = 1_000;
+
 pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
     let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
@@ -62,8 +65,9 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
             ),
             "discovery.file" => discovered(alloy, at, feed, ("files", in_files), &common, &job),
             "discovery.dns" => by_name(&mut alloy.conversion, feed, &mut groups),
+            _ if replaced(alloy, feed, &mut groups) => {}
             _ => {
-                feed.part.body.mark_all_read();
+                feed.rules.iter().chain([&feed.part]).for_each(|unused| unused.body.mark_all_read());
                 let fix = if kind.starts_with("prometheus.exporter.") {
                     super::processors::advice(kind)
                 } else {
@@ -140,6 +144,22 @@ fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap
     groups.entry(key).or_insert(group).addresses.push(address);
 }
 
+/// Adds the targets of an exporter that a program beside the gateway replaces. Returns false if there is none.
+fn replaced<'a>(alloy: &mut AlloyConversion<'a>, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) -> bool {
+    let Origin::Part(at) = feed.origin else { return false };
+    let found =
+        alloy.exporters.entry(at).or_insert_with(|| super::exporters::convert(&mut alloy.conversion, alloy.graph, at));
+    let Some((address, targets)) = found else { return false };
+    if targets.len() * (feed.rules.len() + 1) + groups.len() > TARGETS_MAX {
+        return false;
+    }
+    for (settings, labels) in targets.iter().cloned() {
+        let group = Group { addresses: vec![address.clone()], labels, settings, rules: feed.rules.clone() };
+        groups.insert(format!("exporter {:05}", groups.len()), group);
+    }
+    true
+}
+
 fn by_name<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) {
     let addresses = crate::prometheus::by_name(conversion, feed.part);
     if !addresses.is_empty() {
@@ -191,9 +211,16 @@ fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map
                 format!("a rule for the target of `scrape.{section}` is not applied"),
                 "add a stage to `process`",
             ),
-            false => rules.extend(relabel::rule(conversion, *rule)),
+            false => {
+                rules.extend(relabel::rule(conversion, *rule));
+                if relabel::may_write(Some(&super::list(rules.last().cloned())), "job") {
+                    let constant = Rule::read(rule.body).filter(|rule| rule.sources.is_empty() && rule.regex == "(.*)");
+                    let job = constant.map(|rule| rule.replacement).filter(|job| !job.contains('$'));
+                    conversion.renamed_jobs.insert(section.to_owned(), job.as_deref().map(crate::process::exactly));
+                }
+            }
         }
-        rule.body.mark_all_read();
+        relabel::mark_read(*rule);
     }
     if !rules.is_empty() {
         let job = if section == "self" { "bulkhead" } else { section };
@@ -206,7 +233,9 @@ fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map
             &Action::Relabel(rules),
         );
     }
-    conversion.finish(feed.part, &[]);
+    let fix = "if it matters, run node_exporter with this setting in place of `scrape.host`, and list it below \
+        `scrape.static`";
+    conversion.finish_with(feed.part, &[], if section == "host" { fix } else { "" });
     let mut out = Map::default();
     out.put_if_set("interval", common.get("interval").cloned());
     let scrape = alloy.conversion.out.at(&["scrape"]);

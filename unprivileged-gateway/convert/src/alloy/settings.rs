@@ -14,6 +14,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
     let part = SourceSection { id: &name, at: entry.at, body: entry.body().unwrap_or(&empty) };
     match entry.name.as_str() {
         "logging" => {
+            own_telemetry(conversion, part, "log", "collect its standard error with `logs.journal` or `logs.pods`");
             part.body.mark_all_read();
             conversion.changed(
                 part,
@@ -31,6 +32,7 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
         }
         "http" => http(conversion, part),
         "tracing" => {
+            own_telemetry(conversion, part, "spans", "check whether anything depends on them");
             part.body.mark_all_read();
             conversion.changed(part, "the gateway's own spans are shown in the web UI and are not exported", "");
         }
@@ -54,8 +56,19 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
 }
 
 fn lost(conversion: &mut Conversion, part: SourceSection<'_>, what: &str, fix: &str) {
-    part.body.mark_all_read();
-    conversion.lost(part, part.at, what, fix);
+    conversion.lose(part, what, fix);
+}
+
+/// Reports the connection by which Alloy sent its own log or spans to other components.
+fn own_telemetry(conversion: &mut Conversion, part: SourceSection<'_>, what: &str, fix: &str) {
+    if let Some(entry) = part.body.take("write_to").filter(|entry| entry.value != Value::List(Vec::new())) {
+        conversion.lost(
+            part,
+            entry.at,
+            format!("`write_to` is not supported, so the gateway does not send its own {what}"),
+            fix,
+        );
+    }
 }
 
 fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
@@ -130,16 +143,14 @@ pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out
         "otelcol.auth.oauth2" => out.put("oauth2", access::oauth2(conversion, part)),
         "otelcol.auth.headers" => part.each("header").for_each(|one| access::put_set_header(conversion, one, out)),
         kind => {
-            return conversion.lost(
+            return conversion.lose(
                 part,
-                part.at,
                 format!("`{kind}` is not supported"),
                 "use `basic`, `bearer_file`, `oauth2` or `headers`",
             );
         }
     }
     conversion.finish(part, &[]);
-    conversion.not_needed(part, "was merged into the destination that uses it");
 }
 
 /// Writes a disabled `cluster` section for clustered targets, and reports what the operator must fill in.

@@ -1,17 +1,19 @@
 //! Converts the steps that become stages of `process`.
 //!
 //! All records pass `process`, so a step for one branch needs a condition ([`scope`]), such as the `job` of files or
-//! series. Without one, the step is reported as lost.
+//! series. Without one, a filter can become the `where` of its destinations, and any other step is reported as lost.
 
 use super::AlloyConversion;
 use super::graph::Signal;
-use super::processors::{APPLIES_TO_SUBSET, fixed_labels, is_before_destinations};
+use super::processors::{fixed_labels, is_before_destinations};
 use crate::conversion::SourceSection;
-use crate::log_sources::{FILE_LABELS, JOURNAL_LABELS, Kind, POD_LABELS, Sources, marks};
+use crate::log_sources::{FILE_LABELS, JOURNAL_LABELS, Kind, POD_LABELS, Sources};
 use crate::process::lines::{StageContext, is_label, stage, stages};
 use crate::process::pipeline::Pipeline;
-use crate::process::{Action, Test, Tests, are_disjoint, otel, put};
+use crate::process::scope::{self, APPLIES_TO_SUBSET, Origin, Scope};
+use crate::process::{Action, Tests, otel, put};
 use crate::relabel::{self, Rule};
+use crate::routes::Branch;
 use crate::tenants;
 use crate::value::{Body, Setting, Value};
 use crate::yaml_output::Yaml;
@@ -32,42 +34,34 @@ pub(super) fn scope(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) ->
     }
     let (mine, others): (Vec<usize>, Vec<usize>) =
         sources.iter().partition(|at| graph.reached(&[**at], Some(signal)).contains(&step));
-    let all = graph.pass_all(step, signal, &mine, is_end);
-    let is = |at: &usize, kinds: &[&str]| kinds.iter().any(|kind| graph.components[*at].kind.starts_with(kind));
-    if all && mine.iter().all(|at| is(at, &["otelcol.receiver.otlp"])) {
-        // OTLP records lack the labels that every line of a file and every scraped series have.
-        if let Some(Sources { mut labelled, .. }) = alloy.sources_of(&others).filter(|_| signal == Signal::Logs) {
-            labelled.retain(|source| source.kind != Kind::Files);
-            let unmarked = (!labelled.is_empty()).then(|| marks::marker(&labelled).negated(true));
-            return Ok([Test::new("filename", "")].into_iter().chain(unmarked).collect());
-        }
-        if signal == Signal::Metrics && others.iter().all(|at| is(at, &["prometheus."])) {
-            return Ok(vec![Test::new("instance", "")]);
-        }
-    }
-    let mark = match signal {
-        Signal::Logs => alloy
-            .sources_of(&mine)
-            .filter(|sources| !alloy.shares_lines(sources, &mine))
-            .and_then(|sources| sources.mark(&alloy.conversion)),
-        _ => {
-            let jobs: Option<BTreeSet<String>> = mine.iter().map(|at| alloy.job(*at)).collect();
-            let theirs: BTreeSet<String> = others.iter().filter_map(|at| alloy.job(*at)).collect();
-            // A monitor's job is unknown here, but it is the name of a service and so cannot contain a dot.
-            let is_sure = theirs.len() == others.len();
-            let apart = |jobs: &BTreeSet<String>| {
-                !jobs.is_empty() && jobs.is_disjoint(&theirs) && (is_sure || jobs.iter().all(|job| job.contains('.')))
-            };
-            jobs.filter(apart).map(|jobs| vec![Test::new("job", Vec::from_iter(jobs).join("|"))])
-        }
-    };
-    mark.filter(|_| all).ok_or_else(|| APPLIES_TO_SUBSET.to_owned())
+    let origins = |all: &[usize]| all.iter().map(|at| alloy.origin(*at)).collect::<Vec<_>>();
+    let is_passed = graph.pass_all(step, signal, &mine, is_end);
+    let tests = scope::select(&alloy.conversion, signal.word(), &origins(&mine), &origins(&others));
+    tests.filter(|_| is_passed).ok_or_else(|| APPLIES_TO_SUBSET.to_owned())
+}
+
+/// Returns the destinations after a step, if no record of the signal reaches them without it.
+fn branch(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) -> Option<Branch> {
+    let graph = alloy.graph;
+    let bypassing = graph.reached_without(step, signal, &graph.sources().collect::<Vec<_>>());
+    let is_fed = |end: &usize| bypassing.contains(end) || alloy.fed_by_modules.contains(end);
+    let is_late = alloy.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step));
+    // Span metrics count all spans, so a filter before them has no branch.
+    let is_counted = |at: &usize| super::graph::connector_section(&graph.components[*at].kind).is_some();
+    let has_branch = !is_late
+        && !alloy.ends(step, Some(signal)).iter().any(is_fed)
+        && !graph.reached(&[step], Some(signal)).iter().any(is_counted);
+    has_branch.then(|| Branch { to: alloy.end_positions(step, signal), stage: alloy.conversion.stage_count() })
 }
 
 impl AlloyConversion<'_> {
-    /// Returns an expression for `job` that matches only the series of one source.
-    fn job(&self, source: usize) -> Option<String> {
-        self.job_mark(source).map(|test| test.regex).filter(|regex| !regex.contains('|'))
+    fn origin(&self, source: usize) -> Origin {
+        match (self.log_sources.get(&source), self.graph.components[source].kind.as_str()) {
+            (Some(sources), _) => Origin::Lines(sources.clone()),
+            (_, "prometheus.receive_http") => Origin::RemoteWrite,
+            (_, kind) if kind.starts_with("prometheus.") => Origin::Scrapes(self.job_mark(source).map(|job| job.regex)),
+            _ => Origin::Otlp,
+        }
     }
 
     /// Returns what these components became, if all of them are sources of logs other than OTLP.
@@ -77,12 +71,6 @@ impl AlloyConversion<'_> {
             all.add(self.log_sources.get(at)?);
         }
         Some(all)
-    }
-
-    /// Returns whether a component other than these may read the same lines.
-    fn shares_lines(&self, sources: &Sources, components: &[usize]) -> bool {
-        let mut theirs = self.log_sources.iter().filter(|(at, _)| !components.contains(at)).flat_map(|(_, s)| &s.pods);
-        theirs.any(|theirs| sources.pods.iter().any(|own| !are_disjoint(own, theirs)))
     }
 
     /// Returns whether a component other than these has the same section.
@@ -140,6 +128,8 @@ pub(super) fn processed(alloy: &mut AlloyConversion<'_>, step: usize) {
         return finish(alloy, part, alloy.conversion.stage_count());
     }
     let scope = scope(alloy, step, Signal::Logs);
+    // The gateway does not store the JSON that `otelcol.exporter.loki` made of a record.
+    context.pipeline.branch = branch(alloy, step, Signal::Logs).filter(|_| !context.wrapped);
     context.pipeline.write(&mut alloy.conversion, part, &scope);
     bind_tenants(alloy, step);
 }
@@ -183,7 +173,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
         let value = rule.body.peek("replacement").map(|entry| &entry.value);
         let read = Rule::read(rule.body);
         if rule.body.peek("target_label").is_some_and(|entry| entry.value == Value::Text(tenants::LABEL.into())) {
-            rule.body.mark_all_read();
+            relabel::mark_read(rule);
             // The rules before it form a stage of their own, so that the choice sees their result.
             put_rules(alloy, step, &scope, std::mem::take(&mut rules));
             tenants::of_rule(&mut alloy.conversion, rule, read, scope.clone());
@@ -196,7 +186,7 @@ pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
                     && !value.plain().is_some_and(|text| text.contains('$'))
                     && (are_plain || scope.is_err()) =>
             {
-                rule.body.mark_all_read();
+                relabel::mark_read(rule);
                 labels.push((read.target.clone(), value.clone()));
                 continue;
             }
@@ -265,22 +255,18 @@ fn for_each_signal(alloy: &mut AlloyConversion<'_>, step: usize, part: SourceSec
     let stem = alloy.name(step);
     let signals: Vec<Signal> =
         alloy.graph.arriving(step).filter(|signal| !alloy.ends(step, Some(*signal)).is_empty()).collect();
-    let acts = part.body.0.iter().any(|entry| entry.name != "output" && entry.name != "error_mode");
-    for signal in signals.into_iter().filter(|signal| acts && otel::is_for(part, kind, signal.word())) {
-        match scope(alloy, step, signal) {
-            Ok(chosen) => otel::processor(&mut alloy.conversion, part, kind, &stem, signal.word(), &chosen),
-            Err(why) => {
-                let what = format!("it was not converted for {}, because {why}", signal.word());
-                alloy.conversion.lost(
-                    part,
-                    part.at,
-                    what,
-                    "add a stage to `process` with a `where` that selects these records",
-                );
-            }
+    if part.body.0.iter().all(|entry| entry.name == "output" || entry.name == "error_mode")
+        && !kind.ends_with("detection")
+    {
+        alloy.conversion.not_needed(part, "has no effect on the records");
+    } else {
+        for signal in signals {
+            let scope = scope(alloy, step, signal).map(Scope::Records);
+            let scope = scope.or_else(|why| branch(alloy, step, signal).map(Scope::Branch).ok_or(why));
+            otel::processor(&mut alloy.conversion, part, kind, &stem, signal.word(), scope);
         }
     }
-    part.body.mark_all_read();
+    otel::finish(&mut alloy.conversion, part);
 }
 
 /// Reports the attributes that select Alloy's stream labels. If there are any, returns the other settings.
@@ -313,6 +299,8 @@ fn hints(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Bod
             );
         }
     }
-    part.body.mark_all_read();
-    found.then_some(Body(rest))
+    found.then(|| {
+        part.body.mark_all_read();
+        Body(rest)
+    })
 }

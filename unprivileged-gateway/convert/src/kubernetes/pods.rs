@@ -28,7 +28,7 @@ pub(crate) fn pick(
     let mut unset = vec!["namespace", "pod", "container", "app", "job"];
     discovery(conversion, found, purpose);
     for part in rules {
-        part.body.mark_all_read();
+        crate::relabel::mark_read(*part);
         let rule = Rule::read(part.body);
         unset.retain(|name| rule.as_ref().is_none_or(|rule| rule.target != *name));
         let is_converted = rule.as_ref().is_some_and(|rule| {

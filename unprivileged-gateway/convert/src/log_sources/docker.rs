@@ -38,7 +38,8 @@ pub(crate) fn convert(
     let flag = if host.opening().contains("podman") { " /var/lib/containers/storage/overlay-containers" } else { "" };
     let what =
         "the probe reads the containers' log files instead of the socket, which needs a log driver that writes files";
-    conversion.changed(part, what, format!("start the probe with `--containers{flag}`"));
+    conversion.changed(part, what, "check which log driver the containers use");
+    conversion.probe_flags.push(format!("--containers{flag}"));
     for filter in found.each("filter").chain(found.each("filters")) {
         put_filter(conversion, filter, &mut out);
     }
@@ -58,7 +59,7 @@ pub(crate) fn convert(
     out.order(&["labels"]);
     let sources = Source::new(Kind::Docker, None).write(conversion, part, out);
     for rule in copies {
-        rule.body.mark_all_read();
+        crate::relabel::mark_read(rule);
         if let Some(label) = stream_copy(&rule).filter(|label| label != "stream" && !sources.labelled.is_empty()) {
             let scope = vec![marks::marker(&sources.labelled)];
             put(conversion, rule, &label, "logs", &scope, &copy("stream", &Role::Label(label.clone())));

@@ -88,9 +88,14 @@ fn pairs(conversion: &mut Conversion, map: Option<SourceSection<'_>>) -> Vec<(St
     map.body.0.iter().map(pair).collect()
 }
 
-fn unwrap(_: &mut Conversion, part: SourceSection<'_>, kind: &str, context: &mut StageContext) -> Result<(), String> {
-    // Its only settings limit the joining of partial lines, which the gateway limits itself.
-    part.body.mark_all_read();
+fn unwrap(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    kind: &str,
+    context: &mut StageContext,
+) -> Result<(), String> {
+    let limits = ["max_partial_lines", "max_partial_line_size", "max_partial_line_size_truncate"];
+    conversion.skip(part, &limits.map(|key| (key, "is not needed, because the gateway limits partial lines itself")));
     context.pipeline.unwrap()?;
     let (line, time) = if kind == "cri" { ("content", "time") } else { ("output", "timestamp") };
     context.extracted.extend([(line.to_owned(), Extracted::Line), (time.to_owned(), Extracted::RuntimeTime)]);

@@ -59,6 +59,7 @@ pub(crate) fn stages(part: SourceSection<'_>) -> Vec<(&str, &Setting)> {
         match (&entry.value, entry.name.strip_prefix("stage.")) {
             (_, Some(kind)) => found.push((kind, entry)),
             (Value::List(items), None) if entry.name == "stages" => {
+                entry.mark_used();
                 let inner = items.iter().filter_map(|item| item.value.body());
                 found.extend(inner.flat_map(|body| &body.0).map(|entry| (entry.name.as_str(), entry)));
             }
@@ -83,7 +84,7 @@ pub(crate) fn stage(
     context.pipeline.old = old.clone();
     let before = (context.pipeline.step_count(), conversion.report.losses_reported);
     let done = match (kind, fields::converter(kind)) {
-        (_, Some(convert)) => convert(conversion, inner, kind, context).map(|()| conversion.finish(inner, &[])),
+        (_, Some(convert)) => convert(conversion, inner, kind, context),
         ("drop", _) => drop(conversion, inner, context),
         ("match", _) => chosen(conversion, inner, context),
         ("replace", _) => replace(conversion, inner, context),
@@ -110,8 +111,12 @@ pub(crate) fn stage(
         ("sampling", _) => sample(conversion, inner, context),
         _ => Err("it has no equivalent in the gateway".to_owned()),
     };
-    inner.body.mark_all_read();
+    if done.is_ok() {
+        let counted = "is not needed, because drops are counted under the name of the stage";
+        conversion.finish(inner, &[("drop_counter_reason", counted), ("pipeline_name", "is not needed")]);
+    }
     if let Err(why) = done {
+        inner.body.mark_all_read();
         if ["output", "pack", "multiline", "luhn", "decolorize", "truncate"].contains(&kind) {
             context.altered = Some(kind.to_owned());
         }

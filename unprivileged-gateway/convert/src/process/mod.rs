@@ -10,6 +10,7 @@ pub(crate) mod otel;
 pub(crate) mod ottl;
 pub(crate) mod parser;
 pub(crate) mod pipeline;
+pub(crate) mod scope;
 mod selector;
 
 use crate::conversion::{Conversion, SourceSection, slug};

@@ -3,6 +3,7 @@
 //! They write attributes of records, whereas our stages write those of the resource and override the record's. The
 //! report notes this.
 
+use super::scope::{APPLIES_TO_SUBSET, Scope};
 use super::{Action, Test, Tests, UNHIDDEN, exactly, ottl, percent, put, within};
 use crate::conversion::{Conversion, SourceSection};
 use crate::source::Position;
@@ -10,11 +11,41 @@ use crate::value::{Body, Node, Text, Value};
 
 /// Returns whether a processor becomes stages.
 pub(crate) fn is_known(kind: &str) -> bool {
-    matches!(kind, "attributes" | "resource" | "filter" | "probabilistic_sampler" | "transform")
+    matches!(kind, "attributes" | "resource" | "filter" | "probabilistic_sampler" | "transform") || is_detection(kind)
+}
+
+fn is_detection(kind: &str) -> bool {
+    matches!(kind, "resourcedetection" | "resource_detection")
+}
+
+/// Reports a processor whose work the gateway does anyway. Returns false for any other.
+pub(crate) fn built_in(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str) -> bool {
+    match kind {
+        "batch" => conversion.not_needed(part, "is not needed, because records are batched automatically"),
+        "memory_limiter" => conversion.changed(
+            part,
+            "the backlog is stored on disk and uses no memory",
+            "use `memory.budget` to limit the memory for requests in flight",
+        ),
+        _ => return false,
+    }
+    part.body.mark_all_read();
+    true
+}
+
+/// Reports the settings for signals that did not pass a processor. Call it after [`processor`] for all that did.
+pub(crate) fn finish(conversion: &mut Conversion, part: SourceSection<'_>) {
+    let keys = ["traces", "metrics", "logs", "trace_statements", "metric_statements", "log_statements"];
+    let later = ["statements.trace", "statements.metric", "statements.log"];
+    let mut irrelevant: Vec<_> =
+        keys.into_iter().chain(later).map(|key| (key, "is not needed, because no such records pass it")).collect();
+    irrelevant.extend(crate::conversion::WITHOUT_EFFECT);
+    irrelevant.push(("hash_seed", "is not needed"));
+    conversion.finish(part, &irrelevant);
 }
 
 /// Whether a processor does anything to records of this signal.
-pub(crate) fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool {
+fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool {
     let has = |name: &str| part.body.peek(name).is_some();
     match kind {
         "filter" => has(signal) || part.body.0.iter().any(|entry| !FILTER.contains(&entry.name.as_str())),
@@ -25,24 +56,32 @@ pub(crate) fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool 
 }
 
 /// The supported keys of a filter.
-const FILTER: [&str; 5] = ["traces", "metrics", "logs", "error_mode", "output"];
+const FILTER: [&str; 6] = ["traces", "metrics", "logs", "error_mode", "output", "debug_metrics"];
 
 /// Returns the singular of a signal, such as `trace` for `traces`.
 fn singular(signal: &str) -> &str {
     signal.strip_suffix('s').unwrap_or(signal)
 }
 
-/// Converts one processor for the records of one signal that match `chosen`.
+/// Converts one processor for one signal, or reports why it has no scope.
 pub(crate) fn processor(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
     kind: &str,
     stem: &str,
     signal: &str,
-    chosen: &Tests,
+    scope: Result<Scope, String>,
 ) {
-    let context = ProcessorContext { stem, signal, at: part.at, chosen };
+    if !is_for(part, kind, signal) {
+        return conversion.not_needed(part, &format!("does nothing to {signal}"));
+    }
+    let scope = match scope {
+        Ok(scope) => scope,
+        Err(why) => return conversion.lose(part, format!("it was not converted for {signal}, because {why}"), WHERE),
+    };
+    let context = ProcessorContext { stem, signal, at: part.at, scope: &scope };
     match kind {
+        _ if is_detection(kind) => context.detection(conversion, part),
         "filter" => context.filter(conversion, part),
         "transform" => context.transform(conversion, part),
         "probabilistic_sampler" => {
@@ -79,8 +118,10 @@ pub(crate) fn processor(
             }
         }
     }
-    part.body.mark_all_read();
 }
+
+/// The fix for a processor that has no scope.
+const WHERE: &str = "add a stage to `process` with a `where` that selects these records";
 
 /// Returns a setting's text, without marking it as read.
 fn word<'a>(part: SourceSection<'a>, name: &str) -> Option<&'a str> {
@@ -93,14 +134,21 @@ struct ProcessorContext<'a> {
     signal: &'a str,
     /// The position of the processor.
     at: Position,
-    /// The conditions of the records that reach it.
-    chosen: &'a Tests,
+    scope: &'a Scope,
 }
 
 impl ProcessorContext<'_> {
     fn write(self, conversion: &mut Conversion, part: SourceSection<'_>, chosen: &Tests, action: &Action) {
         let writes = matches!(action, Action::Set(..) | Action::Delete(_));
-        let chosen = [self.chosen.clone(), chosen.clone()].concat();
+        let chosen = match self.scope {
+            Scope::Records(scope) => [scope.clone(), chosen.clone()].concat(),
+            Scope::Branch(branch) if conversion.routes.add_filter(part, self.signal, branch, chosen, action) => return,
+            Scope::Branch(_) => {
+                let fix = if matches!(action, Action::Delete(_) | Action::Redact { .. }) { UNHIDDEN } else { WHERE };
+                let what = format!("it was not converted for {}, because {APPLIES_TO_SUBSET}", self.signal);
+                return conversion.lost(part, part.at, what, fix);
+            }
+        };
         if !put(conversion, part, self.stem, self.signal, &chosen, action) {
             let fix = "add several stages to `process` manually";
             return conversion.lost(part, part.at, "it has too many conditions on one attribute", fix);
@@ -113,6 +161,44 @@ impl ProcessorContext<'_> {
                 "check whether a query distinguishes resource attributes from record attributes",
             );
         }
+    }
+
+    /// Converts the detection of resource attributes, of which only those of the host are known to the gateway.
+    fn detection(self, conversion: &mut Conversion, part: SourceSection<'_>) {
+        let overrides = conversion.flag(part, "override") != Some(false);
+        let detectors = conversion.texts(part, "detectors");
+        let detectors = if detectors.is_empty() { vec![Text::from("env")] } else { detectors };
+        let fix = "add a stage to `process` that sets these attributes";
+        for detector in detectors.iter().map(|name| name.plain().unwrap_or("a variable")) {
+            if detector == "env" {
+                let what = "the attributes in the variable OTEL_RESOURCE_ATTRIBUTES are not added";
+                conversion.changed(part, what, format!("if the old program had that variable, {fix}"));
+                continue;
+            } else if detector != "system" {
+                part.below(detector).iter().for_each(|settings| settings.body.mark_all_read());
+                conversion.lost(
+                    part,
+                    part.at,
+                    format!("the attributes of the detector `{detector}` are not added"),
+                    fix,
+                );
+                continue;
+            }
+            let system = part.below("system");
+            let sources = system.map(|system| conversion.texts(system, "hostname_sources")).unwrap_or_default();
+            if sources.first().and_then(Text::plain) != Some("os") {
+                let what = "`host.name` is the host name of the kernel, which may lack the domain";
+                conversion.changed(part, what, "set the variable HOSTNAME if queries need the full name");
+            }
+            for (name, value) in [("host.name", Text::variable("HOSTNAME".to_owned())), ("os.type", "linux".into())] {
+                let setting = system.and_then(|system| system.below("resource_attributes")?.below(name));
+                if setting.and_then(|setting| conversion.flag(setting, "enabled")) != Some(false) {
+                    let missing = Tests::from_iter((!overrides).then(|| Test::new(name, "")));
+                    self.write(conversion, part, &missing, &Action::Set(name.to_owned(), value));
+                }
+            }
+        }
+        conversion.skip(part, &[("timeout", "is not needed")]);
     }
 
     fn action(
@@ -131,16 +217,23 @@ impl ProcessorContext<'_> {
                 "delete" | "hash" => UNHIDDEN,
                 _ => "set it in the application (OTEL_RESOURCE_ATTRIBUTES), or add a stage to `process`",
             };
-            conversion.lost(here, here.at, format!("the attribute `{key}` is not changed: {why}"), fix);
+            conversion.lose(action, format!("the attribute `{key}` is not changed: {why}"), fix);
         };
         let mut chosen = match chosen(conversion, part, self.signal) {
             Ok(chosen) => chosen,
-            Err(why) => return lost(conversion, &why),
+            Err(why) => {
+                ["include", "exclude"]
+                    .iter()
+                    .filter_map(|key| part.below(key))
+                    .for_each(|one| one.body.mark_all_read());
+                return lost(conversion, &why);
+            }
         };
         if key.is_empty() || ["line", "name", "level", "with", "key_file"].contains(&key.as_str()) {
             return lost(conversion, "it is selected by a pattern, or its name is reserved in `process`");
         }
         if let Some(from) = renamed {
+            action.body.take("from_attribute");
             chosen.extend((verb == "insert").then(|| Test::new(&*key, "")));
             return self.write(conversion, here, &chosen, &Action::Rename(from.to_owned(), key.clone()));
         }
@@ -171,11 +264,14 @@ impl ProcessorContext<'_> {
     fn filter(self, conversion: &mut Conversion, part: SourceSection<'_>) {
         for other in part.body.0.iter().filter(|entry| !FILTER.contains(&entry.name.as_str())) {
             let what = format!("conditions below `{}` are not supported", other.name);
+            other.mark_used();
+            part.each(&other.name).for_each(|inner| inner.body.mark_all_read());
             conversion.lost(part, other.at, what, "add them as stages to `process`");
         }
         let Some(own) = part.below(self.signal) else { return };
         for entry in &own.body.0 {
             let texts = conversion.texts(own, &entry.name);
+            own.each(&entry.name).for_each(|inner| inner.body.mark_all_read());
             let here = SourceSection { at: entry.at, ..part };
             let known = ["span", "log_record", "metric", "datapoint"].contains(&entry.name.as_str());
             let all = texts.iter().map(|text| text.plain().and_then(ottl::conditions).filter(|_| known));
@@ -201,17 +297,16 @@ impl ProcessorContext<'_> {
         let (mut failed, mut at, mut copies) = (0, part.at, false);
         let name = format!("{one}_statements");
         // A newer syntax has one `statements` block with a list for each signal.
-        let later =
-            part.below("statements").into_iter().flat_map(|block| &block.body.0).filter(|entry| entry.name == one);
-        for entry in part.body.0.iter().filter(|entry| entry.name == name).chain(later) {
-            for (place, text) in statements(entry.at, &entry.value) {
+        let later = part.each("statements").flat_map(|block| block.body.all(one));
+        for entry in part.body.all(&name).chain(later) {
+            for (place, text, conditions) in statements(entry.at, &entry.value, &Some(Tests::new())) {
                 let here = SourceSection { at: place, ..part };
                 let plain = text.plain();
                 if plain.is_some_and(copies_a_name) {
                     copies = true;
                     continue;
                 }
-                let Some((done, tests)) = plain.and_then(ottl::statement) else {
+                let Some(((done, tests), conditions)) = plain.and_then(ottl::statement).zip(conditions) else {
                     if ["replace_", "delete_", "keep_", "SHA", "MD5", "FNV"]
                         .iter()
                         .any(|hides| text.opening().contains(hides))
@@ -255,7 +350,7 @@ impl ProcessorContext<'_> {
                         Action::Redact { field, regex, with, hash: false }
                     }
                 };
-                self.write(conversion, here, &tests, &action);
+                self.write(conversion, here, &[conditions, tests].concat(), &action);
             }
         }
         if copies {
@@ -273,16 +368,30 @@ impl ProcessorContext<'_> {
     }
 }
 
-/// Returns the strings in `statements`, or in the list itself, with their positions.
-fn statements(at: Position, value: &Value) -> Vec<(Position, Text)> {
-    let inner =
-        |body: &Body| body.take("statements").map(|entry| statements(entry.at, &entry.value)).unwrap_or_default();
+/// Returns the strings in `statements`, or in the list itself, each with its position and the conditions of its group.
+/// These are `None` if the group cannot be converted.
+fn statements(at: Position, value: &Value, conditions: &Option<Tests>) -> Vec<(Position, Text, Option<Tests>)> {
     match value {
-        Value::Text(text) => vec![(at, text.clone())],
-        Value::List(items) => items.iter().flat_map(|Node { at, value }| statements(*at, value)).collect(),
-        Value::Map(body) => inner(body),
-        _ => vec![(at, Text(vec![]).join(Text::variable("COMPUTED".to_owned())))],
+        Value::Text(text) => vec![(at, text.clone(), conditions.clone())],
+        Value::List(items) => items.iter().flat_map(|Node { at, value }| statements(*at, value, conditions)).collect(),
+        Value::Map(group) => {
+            let conditions = group_conditions(group);
+            group.all("statements").flat_map(|entry| statements(entry.at, &entry.value, &conditions)).collect()
+        }
+        _ => vec![(at, Text::default(), None)],
     }
+}
+
+/// Returns the conditions of a group of statements, unless they are alternatives or its context is a part of a record.
+fn group_conditions(group: &Body) -> Option<Tests> {
+    let texts = |key| group.all(key).flat_map(|entry| statements(entry.at, &entry.value, &None)).map(|found| found.1);
+    let (contexts, conditions): (Vec<Text>, Vec<Text>) = (texts("context").collect(), texts("conditions").collect());
+    group.take("error_mode");
+    let is_record =
+        |context: &Text| matches!(context.plain(), Some("resource" | "span" | "log" | "metric" | "datapoint"));
+    let alternatives =
+        conditions.iter().map(|text| ottl::conditions(text.plain()?)).collect::<Option<Vec<_>>>()?.concat();
+    (contexts.iter().all(is_record) && alternatives.len() <= 1).then(|| alternatives.concat())
 }
 
 /// Returns whether a statement only copies a pod's name, as in `set(attributes["pod"],

@@ -129,6 +129,11 @@ fn test(tokens: &[Token]) -> Option<Test> {
     let is_equal = tokens[at] == Sign("==");
     let [Text(value) | Word(value)] = value else { return None };
     let is_nil = matches!(&tokens[at + 1], Word(word) if word == "nil");
+    // Any other word is a path, whose value is not known here.
+    let is_literal = is_nil || value.parse::<f64>().is_ok() || matches!(value.as_str(), "true" | "false");
+    if !is_literal && matches!(&tokens[at + 1], Word(_)) {
+        return None;
+    }
     let value = if is_nil { "" } else { value };
     let regex = if name == "line" { format!("^{}$", exactly(value)) } else { exactly(value) };
     Some(Test::new(name, regex).negated(!is_equal))
@@ -149,6 +154,7 @@ mod tests {
             (r#"name == "a" or attributes["code"] == 200"#, Some("name=a | code=200")),
             (r#"body == "a.b""#, Some(r"line=^a\.b$")),
             (r#"severity_number < 9"#, None),
+            (r#"attributes["a"] == name"#, None),
             (r#"attributes["a"] == "b" and kind == 3"#, None),
             (r#"not IsMatch(name, "a")"#, None),
             (r#"body != "a""#, Some("line!=^a$")),

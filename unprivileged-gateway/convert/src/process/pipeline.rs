@@ -9,6 +9,7 @@ use super::{Action, Test, Tests, is_identifier, narrowed, put, words};
 use crate::conversion::{Conversion, SourceSection};
 use crate::log_sources::marks::{JOURNAL_JOB, MARKER};
 use crate::log_sources::{Kind, Sources};
+use crate::routes::Branch;
 use crate::source::Position;
 use crate::tenants::{self, Choice};
 use crate::unit;
@@ -138,6 +139,8 @@ pub(crate) struct Pipeline {
     pub(crate) chosen: Tests,
     /// The part of the old pipeline that the next step comes from.
     pub(crate) old: OldStage,
+    /// The destinations after it, if they get no other lines. Its filters can become their `where`.
+    pub(crate) branch: Option<Branch>,
     /// The stage that decodes the format of a container runtime.
     unwrap: Option<OldStage>,
     steps: Vec<Step>,
@@ -148,7 +151,17 @@ impl Pipeline {
         let has_parse = ![Kind::Events, Kind::Push, Kind::Syslog].into_iter().any(|kind| sources.has(kind));
         let is_own = is_own && has_parse && !sources.paths().is_empty();
         let (labels, old) = (sources.labels(conversion), OldStage::default());
-        Pipeline { stem, sources, is_own, labels, chosen: Tests::new(), old, unwrap: None, steps: Vec::new() }
+        Pipeline {
+            stem,
+            sources,
+            is_own,
+            labels,
+            chosen: Tests::new(),
+            old,
+            branch: None,
+            unwrap: None,
+            steps: Vec::new(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -361,6 +374,8 @@ impl Pipeline {
         for (index, step) in self.steps.iter().enumerate() {
             self.report_differences(conversion, SourceSection { at: step.old.at, ..part }, index, step);
         }
+        // A destination does not see the fields of a parser.
+        self.branch.take_if(|_| self.steps.iter().any(|step| step.parser().is_some()));
         let mut scope = scope.clone();
         if let Some(parser) = self.write_sources(conversion, part) {
             scope = scope.and_then(|scope| parser.remaining(scope));
@@ -377,7 +392,15 @@ impl Pipeline {
             let mut scope = match std::mem::replace(&mut scope, after) {
                 Ok(scope) => scope,
                 Err(why) => {
-                    old.lost(conversion, part, &why);
+                    let here = SourceSection { at: old.at, ..part };
+                    // A later filter may depend on what a lost step did.
+                    self.branch.take_if(|branch| {
+                        !matches!(&work, Work::Act(action)
+                            if conversion.routes.add_filter(here, "logs", branch, &chosen, action))
+                    });
+                    if self.branch.is_none() {
+                        old.lost(conversion, part, &why);
+                    }
                     continue;
                 }
             };

@@ -14,8 +14,8 @@ fn operated(include: &str, operators: &str, yaml: &[&str], losses: &[&str]) -> S
 #[test]
 fn files_are_read_from_their_end_unless_the_receiver_says_otherwise() {
     let report = |settings: &str| alloy(&collector(&format!("filelog: {{ {settings} }}"), "", OUT, "")).report;
-    assert_in(&report("include: [ /a, /b ]"), &["`--files 'filelog=/a' --files 'filelog=/b' --start-at filelog=end`"]);
-    assert_in(&report("include: [ /a ], start_at: beginning"), &["`--files 'filelog=/a'`"]);
+    assert_in(&report("include: [ /a, /b ]"), &["--files 'filelog=/a' --files 'filelog=/b' --start-at filelog=end\n"]);
+    assert_in(&report("include: [ /a ], start_at: beginning"), &["--files 'filelog=/a'\n"]);
 }
 
 #[test]

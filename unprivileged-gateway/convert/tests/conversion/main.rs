@@ -3,7 +3,9 @@
 //!
 //! Expected results are next to their inputs; run with `BULKHEAD_REGENERATE=1` after a change and review the diff.
 
+mod accounting;
 mod azure;
+mod beside;
 mod connections;
 mod connectors;
 mod filelog;
@@ -13,6 +15,7 @@ mod meaning;
 mod metrics;
 mod parsing;
 mod parts;
+mod pipelines;
 mod routes;
 mod scraping;
 mod sources;

@@ -217,7 +217,7 @@ fn the_report_has_the_flags_that_select_the_same_files() {
          forward_to = [loki.write.l.receiver]\n}}\n{LOKI}"
     ));
     assert_eq!(done.losses, [""; 0]);
-    let flags = "`--files 'app=/srv/**/{it'\\''s,*.log}' --exclude 'app=/srv/{debug,trace}*.log' --start-at app=end \
-        --max-age app=7d`";
+    let flags = "--files 'app=/srv/**/{it'\\''s,*.log}' --exclude 'app=/srv/{debug,trace}*.log' --start-at app=end \
+        --max-age app=7d\n";
     assert_in(&done.report, &[flags]);
 }

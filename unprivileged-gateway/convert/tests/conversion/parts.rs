@@ -175,10 +175,16 @@ fn unconnected_components_are_skipped_and_unknown_ones_are_lost() {
          forward_to = [loki.write.used.receiver]\n}\n",
     );
     assert!(!done.yaml.contains("alone"), "{}", done.yaml);
-    assert_in(&done.report, &["## Not connected", "`loki.write.alone`", "`discovery.kubernetes.k`"]);
+    assert_in(
+        &done.report,
+        &[
+            "`loki.write.alone` | config.alloy:10 | not connected",
+            "`discovery.kubernetes.k` | config.alloy:15 | not connected",
+        ],
+    );
     assert_eq!(done.losses.len(), 2, "{:#?}", done.losses);
     assert_in(&done.losses[0], &["config.alloy:3", "the function `some.new_function`"]);
-    assert_in(&done.losses[1], &["`loki.source.gelf` is not supported"]);
+    assert_in(&done.losses[1], &["`loki.source.gelf` is not built in"]);
 }
 
 #[test]
@@ -234,8 +240,13 @@ fn a_step_without_input_creates_no_destination() {
          loki.write \"dry\" {\nendpoint {\nurl = \"http://l/loki/api/v1/push\"\n}\n}\n",
     );
     assert!(!done.yaml.contains("send:"), "{}", done.yaml);
-    let (_, idle) = done.report.split_once("## Not connected").expect("the report should list unconnected components");
-    assert_in(idle, &["`otelcol.exporter.loki.dry`", "`loki.write.dry`"]);
+    assert_in(
+        &done.report,
+        &[
+            "`otelcol.exporter.loki.dry` | config.alloy:1 | not connected",
+            "`loki.write.dry` | config.alloy:4 | not connected",
+        ],
+    );
 }
 
 #[test]

@@ -1,0 +1,127 @@
+//! Connects an Alloy that keeps running beside the gateway with the components that are not built in.
+//!
+//! Its sources send to the gateway, which then processes their records like all others. Tail sampling and unknown
+//! exporters get their records from a destination, and everything after them stays in Alloy too.
+
+use super::AlloyConversion;
+use super::graph::{Graph, Signal};
+use crate::beside;
+use crate::log_sources::Sources;
+use crate::yaml_output::Map;
+use std::collections::BTreeSet;
+
+#[derive(Default)]
+pub(super) struct Beside {
+    /// The components that stay in Alloy.
+    pub(super) components: BTreeSet<usize>,
+    /// The lines of its file.
+    lines: Vec<String>,
+    outputs: usize,
+    exports_otlp: bool,
+}
+
+/// Returns whether a component gets its records from the gateway.
+pub(super) fn is_output(kind: &str) -> bool {
+    let known = ["otlp", "otlphttp", "loki", "prometheus", "debug", "logging"];
+    kind == "otelcol.processor.tail_sampling"
+        || kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !known.contains(&name))
+}
+
+impl Beside {
+    /// Adds a component and all that it refers to. `is_input` says that the gateway takes over its output.
+    fn keep(&mut self, graph: &Graph, at: usize, is_input: bool) {
+        let mut open = vec![at];
+        while let Some(next) = open.pop() {
+            if self.components.insert(next) {
+                let is_output = |name: &str| is_input && ["forward_to", "output"].contains(&name);
+                let settings = graph.components[next].body.0.iter().filter(|entry| !is_output(&entry.name));
+                open.extend(settings.flat_map(|entry| graph.named_in(&entry.value)));
+            }
+        }
+    }
+}
+
+/// Connects the sources that are not built in, and marks what follows an output. Call it after all other sources.
+pub(super) fn inputs(alloy: &mut AlloyConversion<'_>) {
+    let graph = alloy.graph;
+    for at in (0..graph.components.len()).filter(|at| is_output(&graph.components[*at].kind) && graph.has_source(*at)) {
+        alloy.beside.keep(graph, at, false);
+    }
+    let mut pushing: Option<(usize, Sources)> = None;
+    for at in graph.sources() {
+        let (part, kind) = (graph.part(at), graph.components[at].kind.as_str());
+        if alloy.done.contains(&at) || alloy.ends(at, None).is_empty() {
+            continue;
+        }
+        let to = if kind.starts_with("otelcol.receiver.") {
+            let ends = |at: usize| Signal::ALL.map(|signal| alloy.ends(at, Some(signal)));
+            let is_otlp = |at: &&usize| {
+                graph.components[**at].kind.starts_with("otelcol.receiver.") && !alloy.log_sources.contains_key(at)
+            };
+            let (own, mut others) = (ends(at), alloy.done.iter().filter(is_otlp).map(|other| ends(*other)));
+            if !others.all(|other| own.iter().zip(&other).all(|(own, other)| beside::can_share(own, other))) {
+                continue;
+            }
+            alloy.beside.exports_otlp = true;
+            "the exporter below"
+        } else if kind.starts_with("loki.source.") {
+            // Sources can share the listener only if their lines took the same way.
+            let sources = match &pushing {
+                Some((first, sources)) => graph.have_same_successors(*first, at).then(|| sources.clone()),
+                None => beside::push_listener(&mut alloy.conversion, part),
+            };
+            let Some(sources) = sources else { continue };
+            pushing.get_or_insert((at, sources.clone()));
+            alloy.log_sources.insert(at, sources);
+            "loki.write.bulkhead.receiver"
+        } else {
+            continue;
+        };
+        alloy.done.insert(at);
+        alloy.beside.keep(graph, at, true);
+        alloy.beside.lines.push(format!("// Let {} send only to {to}.", part.id));
+        beside::report(&mut alloy.conversion, part, kind, "Alloy");
+    }
+    if pushing.is_some() {
+        let url = format!("  endpoint {{ url = {:?} }}", beside::PUSH_URL);
+        alloy.beside.lines.extend(["loki.write \"bulkhead\" {".to_owned(), url, "}".to_owned()]);
+    }
+}
+
+/// Completes the destination that a component becomes.
+pub(super) fn output(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
+    let (part, graph) = (alloy.part(at), alloy.graph);
+    let address = beside::destination(alloy.beside.outputs, out);
+    alloy.beside.outputs += 1;
+    let lines = &mut alloy.beside.lines;
+    lines.push(format!("otelcol.receiver.otlp \"from_bulkhead_{}\" {{", alloy.beside.outputs));
+    lines.extend([format!("  http {{ endpoint = {address:?} }}"), "  output {".to_owned()]);
+    lines.extend(graph.arriving(at).map(|signal| format!("    {} = [{}.input]", signal.word(), part.id)));
+    lines.extend(["  }", "}"].map(str::to_owned));
+    beside::report(&mut alloy.conversion, part, &graph.components[at].kind, "Alloy");
+    beside::report_handover(&mut alloy.conversion, part);
+}
+
+/// Adds its file and its command to the report. Call it after the flows of all sources have been recorded.
+pub(super) fn write(alloy: &mut AlloyConversion<'_>) {
+    let Beside { components, mut lines, exports_otlp, .. } = std::mem::take(&mut alloy.beside);
+    if exports_otlp {
+        let listener = beside::otlp_listener(&mut alloy.conversion);
+        lines.extend(listener.missing.map(|missing| format!("// To do: {missing}.")));
+        lines.push(format!("otelcol.exporter.{} \"bulkhead\" {{", if listener.is_http { "otlphttp" } else { "otlp" }));
+        lines.extend(["  client {".to_owned(), format!("    endpoint = {:?}", listener.url)]);
+        lines.extend(listener.url.starts_with("http:").then(|| "    tls { insecure = true }".to_owned()));
+        lines.extend(["  }", "}"].map(str::to_owned));
+    }
+    if lines.is_empty() {
+        return;
+    }
+    let names: Vec<&str> = components.iter().map(|at| alloy.graph.components[*at].id.as_str()).collect();
+    let report = &mut alloy.conversion.report;
+    let about = format!("Copy `{}` from the old configuration to `beside.alloy`, and add this:", names.join("`, `"));
+    report.command(about, lines);
+    report.command(
+        "Restart Alloy with that file. The gateway has taken over the port 12345.",
+        ["alloy run --server.http.listen-addr=127.0.0.1:12346 beside.alloy"],
+    );
+}

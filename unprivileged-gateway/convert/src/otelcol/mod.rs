@@ -1,0 +1,474 @@
+//! Converts the configuration of the OpenTelemetry Collector.
+//!
+//! A component that no pipeline uses is skipped. Each exporter gets only the receivers of its pipelines. Receivers and
+//! exporters that are not built in, and tail sampling, stay in a Collector [`beside`] the gateway.
+
+mod beside;
+mod pipelines;
+
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::derived_sections::SENDING;
+use crate::kubernetes::{attributes, metadata};
+use crate::log_sources::marks::INDISTINCT;
+use crate::log_sources::{self, Sources};
+use crate::process::scope::Origin;
+use crate::process::{Tests, otel};
+use crate::routes::{self, Flow, OTLP_SIGNALS};
+use crate::source::{Files, Position, SyntaxError};
+use crate::value::{Body, Setting, Value};
+use crate::yaml_output::{Map, Yaml};
+use crate::{access, connectors, external_labels, filelog, otlp, prometheus, yaml_input};
+use beside::Collector;
+use pipelines::{Path, Pipeline, SAMPLER, Sampled};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The receivers whose metrics are series in the gateway.
+const SERIES_RECEIVERS: [&str; 4] = ["prometheus", "hostmetrics", "prometheusremotewrite", "prometheus_remote_write"];
+
+/// Exporters that send nothing.
+const LOCAL: [&str; 3] = ["debug", "logging", "nop"];
+
+/// The maximum number of components in one file.
+const COMPONENTS_MAX: usize = 1_000;
+
+/// The extensions whose work the gateway does itself.
+const EXTENSIONS: [(&str, &str); 5] = [
+    ("health_check", "is replaced by `/-/healthy` and `/-/ready` on the port 12345"),
+    ("file_storage", "is replaced by `storage`, and by the state directory of the probe"),
+    ("memory_ballast", "is not needed"),
+    ("pprof", "is not needed"),
+    ("zpages", "is replaced by the web UI"),
+];
+
+pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
+    let mut conversion = Conversion::default();
+    for (at, input) in files.iter().enumerate() {
+        let body = yaml_input::parse(&input.text, at, yaml_input::of_otelcol).map_err(|error| vec![error])?;
+        whole(&mut conversion, SourceSection { id: "collector", at: Position { file: at, byte: 0 }, body: &body });
+    }
+    crate::derived_sections::sections(&mut conversion);
+    Ok(conversion)
+}
+
+/// An entry of `receivers`, `processors`, `exporters`, `connectors` or `extensions`.
+struct Component<'a> {
+    id: String,
+    entry: &'a Setting,
+    body: &'a Body,
+}
+
+impl Component<'_> {
+    fn part(&self) -> SourceSection<'_> {
+        SourceSection { id: &self.id, at: self.entry.at, body: self.body }
+    }
+}
+
+fn components<'a>(root: SourceSection<'a>, list: &str, empty: &'a Body) -> Vec<Component<'a>> {
+    let one = |entry: &'a Setting| Component {
+        id: format!("{list}.{}", entry.name),
+        entry,
+        body: entry.body().unwrap_or(empty),
+    };
+    root.below(list).into_iter().flat_map(|all| &all.body.0).map(one).collect()
+}
+
+fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
+    let empty = Body::default();
+    let all = ["receivers", "processors", "exporters", "connectors", "extensions"];
+    let all = all.map(|list| components(root, list, &empty));
+    if all.iter().map(Vec::len).sum::<usize>() > COMPONENTS_MAX {
+        let what = format!("there are more than {COMPONENTS_MAX} components");
+        return conversion.lose(root, what, "check that this is the right file");
+    }
+    let [receivers, processors, exporters, connectors, extensions] = &all;
+    let pipelines = &pipelines::read(conversion, root);
+    let paths = &pipelines::paths(conversion, root, pipelines);
+    let (origins, file_logs, collector) = Default::default();
+    let mut service = Service { root, pipelines, paths, origins, file_logs, collector };
+    receivers.iter().for_each(|one| service.receiver(conversion, one));
+    let is_only_receiver = service.origins.len() == 1;
+    processors.iter().for_each(|one| service.processor(conversion, one));
+    exporters.iter().for_each(|one| service.exporter(conversion, one));
+    pipelines.iter().for_each(|pipeline| service.sampler(conversion, pipeline));
+    connectors.iter().for_each(|one| service.connector(conversion, one));
+    crate::kubernetes::pod_selection::write(conversion);
+    operators(conversion, &service.file_logs, is_only_receiver);
+    pipelines::processors(conversion, processors, paths, &service.origins);
+    service.collector.write(conversion, root);
+    extensions.iter().for_each(|one| extension(conversion, one));
+    all.iter().flatten().for_each(|one| one.entry.mark_used());
+    conversion.account_for(all.iter().flatten().map(Component::part));
+    if let Some(service) = root.below("service") {
+        service.body.take("extensions");
+        conversion.finish(service, &[("telemetry", "is replaced by `/metrics` and the process log")]);
+    }
+    conversion.finish(root, &[]);
+}
+
+/// The pipelines of one file, and what their components have become so far.
+struct Service<'a> {
+    root: SourceSection<'a>,
+    pipelines: &'a [Pipeline],
+    paths: &'a [Path],
+    origins: BTreeMap<&'a str, Origin>,
+    file_logs: Vec<(&'a Setting, Sources)>,
+    collector: Collector,
+}
+
+impl<'a> Service<'a> {
+    /// Returns the signals of the pipelines that have a component in this list. If there are none, it reports the
+    /// component.
+    fn signals(
+        &self,
+        conversion: &mut Conversion,
+        one: &Component<'_>,
+        list: fn(&Pipeline) -> &Vec<String>,
+        is_moved: fn(&Sampled, &String) -> bool,
+    ) -> Option<Vec<&'static str>> {
+        let (part, name) = (one.part(), &one.entry.name);
+        let has = |signal: &&str| self.pipelines.iter().any(|one| one.signal == *signal && list(one).contains(name));
+        let signals: Vec<_> = OTLP_SIGNALS.into_iter().filter(has).collect();
+        match self.pipelines.iter().filter_map(|one| one.sampled.as_ref()).any(|rest| is_moved(rest, name)) {
+            _ if !signals.is_empty() => return Some(signals),
+            true if kind(name) == SAMPLER => crate::beside::report(conversion, part, SAMPLER, beside::PROGRAM),
+            true => crate::beside::follows(conversion, part),
+            false => conversion.unconnected(part, "no pipeline uses it"),
+        }
+        None
+    }
+
+    /// Returns the positions of the exporters that a signal reaches from a receiver.
+    fn ends(&self, receiver: &str, signal: &str) -> BTreeSet<Position> {
+        let own = self.paths.iter().filter(|path| path.receiver == receiver && path.signal == signal);
+        own.filter(|path| !path.is_local()).map(|path| path.end_at).collect()
+    }
+
+    /// Returns whether a receiver can send to the gateway's OTLP listener without changing any route.
+    fn can_share(&self, receiver: &str) -> bool {
+        let is_otlp = |name: &&str| kind(name) == "otlp" || matches!(self.origins.get(name), Some(Origin::Otlp));
+        let others: BTreeSet<&str> = self.paths.iter().map(|path| &*path.receiver).filter(is_otlp).collect();
+        OTLP_SIGNALS.iter().all(|signal| {
+            let own = self.ends(receiver, signal);
+            others.iter().all(|other| crate::beside::can_share(&own, &self.ends(other, signal)))
+        })
+    }
+
+    fn receiver(&mut self, conversion: &mut Conversion, one: &Component<'a>) {
+        let Some(signals) = self.signals(conversion, one, |all| &all.receivers, |_, _| false) else { return };
+        let (part, name) = (one.part(), &one.entry.name);
+        let origin = if filelog::KINDS.contains(&kind(name)) {
+            let sources = filelog::files(conversion, part, &slug(name));
+            self.file_logs.push((one.entry, sources.clone()));
+            Some(Origin::Lines(sources))
+        } else {
+            receiver(conversion, part, name, self.root, self.ends(name, "metrics"))
+        };
+        let flow = |signal| Flow::new(part, signal, "otlp", self.ends(name, signal));
+        match &origin {
+            Some(Origin::Otlp) => conversion.routes.flows.extend(OTLP_SIGNALS.map(flow)),
+            Some(Origin::Lines(sources)) => conversion.routes.add_logs(part, sources, &self.ends(name, "logs")),
+            Some(_) => {}
+            None if !self.can_share(name) => {
+                let what = format!("`{}` is not built in, and has other exporters than the OTLP sources", kind(name));
+                return conversion.lose(part, what, "keep its pipelines in a Collector");
+            }
+            None => {
+                conversion.routes.flows.extend(signals.iter().copied().map(flow));
+                signals.into_iter().for_each(|signal| self.collector.add_input(signal, name));
+                crate::beside::report(conversion, part, kind(name), beside::PROGRAM);
+            }
+        }
+        self.origins.insert(name, origin.unwrap_or(Origin::Otlp));
+    }
+
+    /// Converts a processor, unless it becomes stages.
+    fn processor(&self, conversion: &mut Conversion, one: &Component<'_>) {
+        let (part, name) = (one.part(), &one.entry.name);
+        if self.signals(conversion, one, |all| &all.processors, |rest, name| rest.processors.contains(name)).is_none() {
+            return;
+        }
+        if matches!(kind(name), "k8sattributes" | "k8s_attributes") {
+            let target = |path: &Path| match self.origins.get(&*path.receiver)? {
+                Origin::Otlp => Some(metadata::otlp_target(path.signal)),
+                _ if filelog::KINDS.contains(&kind(&path.receiver)) => Some(metadata::POD_LOGS),
+                _ => (kind(&path.receiver) == "prometheus").then_some(metadata::SCRAPES),
+            };
+            let passing = self.paths.iter().filter(|path| path.processors.contains(name));
+            attributes::convert(conversion, part, &passing.filter_map(target).collect());
+        } else if !otel::is_known(kind(name)) && !otel::built_in(conversion, part, kind(name)) {
+            let fix = crate::alloy::advice(&format!("otelcol.processor.{}", kind(name)));
+            conversion.lose(part, format!("the processor `{}` is not supported", kind(name)), fix);
+        }
+    }
+
+    fn exporter(&mut self, conversion: &mut Conversion, one: &Component<'_>) {
+        let (part, name) = (one.part(), &one.entry.name);
+        let signals = self.signals(conversion, one, |all| &all.exporters, |rest, name| rest.exporters.contains(name));
+        let Some(signals) = signals else { return };
+        let is_series = |path: &Path| path.end_at == part.at && SERIES_RECEIVERS.contains(&kind(&path.receiver));
+        let mut out = otlp_destination(&signals, self.paths.iter().any(is_series));
+        if !exporter(conversion, part, name, out.clone(), self.root) {
+            self.collector.add_output(&signals, &[], std::slice::from_ref(name), &mut out);
+            destination(conversion, part, "otlp", &stem(name), out);
+            crate::beside::report(conversion, part, kind(name), beside::PROGRAM);
+        }
+    }
+
+    /// Writes the destination that sends the traces of a pipeline to its tail sampler, if it has one.
+    fn sampler(&mut self, conversion: &mut Conversion, pipeline: &Pipeline) {
+        let Some(Sampled { processors, exporters }) = &pipeline.sampled else { return };
+        let (id, mut out) = (format!("processors.{}", processors[0]), otlp_destination(&[pipeline.signal], false));
+        self.collector.add_output(&[pipeline.signal], processors, exporters, &mut out);
+        let part = SourceSection { id: &id, at: pipeline.at, body: &Body::default() };
+        destination(conversion, part, "otlp", "sampler", out);
+    }
+
+    fn connector(&mut self, conversion: &mut Conversion, one: &Component<'a>) {
+        let (part, name) = (one.part(), &one.entry.name);
+        if self.signals(conversion, one, |all| &all.exporters, |_, _| false).is_none() {
+            return;
+        }
+        match (connectors::section_of(kind(name)), kind(name)) {
+            (Some(section), _) => {
+                let drops = |path: &Path| path.processors.iter().any(|name| connectors::drops_spans(kind(name)));
+                let is_sampled = self.pipelines.iter().any(|one| one.sampled.is_some() && one.exporters.contains(name));
+                let follows_drops = is_sampled || self.paths.iter().any(|path| path.end == *name && drops(path));
+                connectors::convert(conversion, part, section, follows_drops);
+                let flow = Flow::new(part, "metrics", connectors::SOURCE, self.ends(name, "metrics"));
+                conversion.routes.flows.push(flow);
+                self.origins.insert(name, Origin::Otlp);
+            }
+            (_, "forward") => conversion.not_needed(part, "is not needed, because its data is routed automatically"),
+            (_, "routing" | "failover" | "roundrobin") => {
+                let what =
+                    format!("the connector `{}` is not supported, so all its pipelines get all records", kind(name));
+                conversion.lose(part, what, "select the records of each destination with `where`");
+            }
+            (_, other) => {
+                let fix = crate::alloy::advice("otelcol.connector.");
+                conversion.lose(part, format!("the connector `{other}` is not supported"), fix);
+            }
+        }
+    }
+}
+
+/// Reports an extension. One for authentication has been read if a converted component refers to it.
+fn extension(conversion: &mut Conversion, one: &Component<'_>) {
+    let (part, kind) = (one.part(), kind(&one.entry.name));
+    if let Some((_, why)) = EXTENSIONS.iter().find(|(name, _)| *name == kind) {
+        part.body.mark_all_read();
+        conversion.not_needed(part, why);
+    } else if one.entry.is_used() {
+        conversion.not_needed(part, "was merged into the components that use it");
+    } else if kind.contains("auth") || ["headers_setter", "oidc"].contains(&kind) {
+        conversion.unconnected(part, "no converted component uses it");
+    } else {
+        conversion.lose(part, format!("the extension `{kind}` is not supported"), "check whether it is still needed");
+    }
+}
+
+/// Converts the operators of the `filelog` receivers. `is_only` says that there is a single receiver of any kind.
+fn operators(conversion: &mut Conversion, receivers: &[(&Setting, Sources)], is_only: bool) {
+    for (entry, sources) in receivers {
+        let Some(body) = entry.body() else { continue };
+        let part = SourceSection { id: &format!("receivers.{}", entry.name), at: entry.at, body };
+        let is_own = receivers.iter().filter(|(_, other)| other.overlaps(sources)).nth(1).is_none();
+        let pipeline = filelog::pipeline(conversion, part, slug(&entry.name), sources.clone(), is_own);
+        let scope = if is_only { Some(Tests::new()) } else { sources.mark(conversion) };
+        pipeline.write(conversion, part, &scope.ok_or_else(|| INDISTINCT.to_owned()));
+    }
+}
+
+/// Returns the type of a component, such as `otlp` for `otlp/2`.
+fn kind(name: &str) -> &str {
+    name.split('/').next().unwrap_or_default()
+}
+
+/// Returns the name of a component without its type, or its type if it has no name.
+fn stem(name: &str) -> String {
+    slug(name.split_once('/').map_or(name, |(_, name)| name))
+}
+
+/// Converts a receiver whose metrics led to the exporters `to`. Returns `None` if it is not built in.
+fn receiver(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    name: &str,
+    root: SourceSection<'_>,
+    to: BTreeSet<Position>,
+) -> Option<Origin> {
+    let find = |auth: &Value| {
+        let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
+        let entry = root.body.below("extensions")?.take(name.plain()?)?;
+        Some((kind(&entry.name), SourceSection { id: &entry.name, at: entry.at, body: entry.body()? }))
+    };
+    if let Some(sources) = log_sources::receiver(conversion, part, kind(name), &stem(name), &find) {
+        return Some(Origin::Lines(sources));
+    }
+    let jobs = routes::scrape_jobs(conversion);
+    match kind(name) {
+        "otlp" => {
+            match part.below("protocols") {
+                Some(listeners) => otlp::receiver(conversion, part, listeners, "127.0.0.1", &find),
+                None => conversion.lose(part, "it has no listener", "add `grpc` or `http` below `receive.otlp`"),
+            }
+            return Some(Origin::Otlp);
+        }
+        "prometheus" => {
+            conversion.not_needed(part, "became the scrape jobs of its `config`");
+            if let Some(config) = part.below("config") {
+                let empty = Body::default();
+                let global = config.below("global").unwrap_or(SourceSection { body: &empty, ..config });
+                let common = prometheus::job_defaults(conversion, global);
+                prometheus::jobs(conversion, config, &common);
+            }
+            if let Some(allocator) = part.below("target_allocator") {
+                allocator.body.mark_all_read();
+                let fix = "add its jobs below `scrape.kubernetes`, and add `scrape.servicemonitors`";
+                conversion.lost(part, allocator.at, "the jobs of the target allocator are not scraped", fix);
+            }
+            conversion.finish(
+                part,
+                &[("config.global.evaluation_interval", "applies only to rules, which the gateway does not evaluate")],
+            );
+        }
+        "hostmetrics" => {
+            let mut out = Map::default();
+            conversion.put_duration(part, "collection_interval", &mut out, "interval");
+            if let Some(scrapers) = part.below("scrapers") {
+                scrapers.body.mark_all_read();
+                conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
+                if let Some(entry) = scrapers.body.peek("process") {
+                    let fix = "run process-exporter beside the gateway, and list it below `scrape.static`";
+                    conversion.lost(part, entry.at, "there are no metrics of single processes", fix);
+                }
+            }
+            conversion.finish(part, &[("initial_delay", "is not needed")]);
+            crate::scrape_job::section(conversion, part, "host", out);
+            conversion.changed(
+                part,
+                "host metrics use node-exporter's names",
+                "change queries for `system_...` accordingly",
+            );
+        }
+        "prometheusremotewrite" | "prometheus_remote_write" => {
+            crate::remote_write_receiver::collector(conversion, part, &find);
+            conversion.routes.flows.push(Flow::new(part, "metrics", "remote_write", to));
+            return Some(Origin::RemoteWrite);
+        }
+        _ => return None,
+    }
+    let mark = routes::add_scrapes(conversion, part, &jobs, to);
+    Some(Origin::Scrapes(mark.map(|test| test.regex)))
+}
+
+/// Returns the first keys of a destination below `send.otlp`.
+fn otlp_destination(signals: &[&str], has_series: bool) -> Map {
+    let mut out = Map::default();
+    out.put("signals", Yaml::List(signals.iter().map(Yaml::word).collect()));
+    out.put_if_set("series", has_series.then(|| Yaml::word(true)));
+    out
+}
+
+/// Converts an exporter. `of_otlp` is its destination so far if it sends OTLP. Returns false if it is not built in.
+fn exporter(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    name: &str,
+    of_otlp: Map,
+    root: SourceSection<'_>,
+) -> bool {
+    let mut out = Map::default();
+    let to = match kind(name) {
+        "otlp" | "otlp_grpc" | "otlphttp" | "otlp_http" => {
+            out = of_otlp;
+            otlp::client(conversion, part, part, kind(name).ends_with("http"), &mut out);
+            "otlp"
+        }
+        "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
+            access::put_address(conversion, part, "endpoint", &mut out, "url");
+            match kind(name) {
+                "loki" => external_labels::put(conversion, part, &mut out),
+                _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
+            }
+            access::put_headers(conversion, part, "headers", &mut out);
+            conversion.put_duration(part, "timeout", &mut out, "timeout");
+            if let Some(tls) = part.below("tls") {
+                tls.body.take("insecure");
+                access::put_tls(conversion, tls, &mut out);
+            }
+            access::put_proxy(conversion, part, &mut out);
+            let promotion = part.below("resource_to_telemetry_conversion");
+            if let Some(promotion) = promotion.filter(|promotion| conversion.flag(*promotion, "enabled") == Some(true))
+            {
+                otlp::promote_all(&mut out);
+                if conversion.flag(promotion, "exclude_service_attributes") == Some(true) {
+                    let service = ["service.name", "service.namespace", "service.instance.id"].map(Yaml::text);
+                    out.at(&["otlp"]).put("ignored_attributes", Yaml::List(service.into()));
+                }
+            }
+            if kind(name) == "loki" { "loki" } else { "remote_write" }
+        }
+        local if LOCAL.contains(&local) => {
+            part.body.mark_all_read();
+            conversion.out.at(&["local_view"]);
+            conversion.kept(part, "local_view");
+            return true;
+        }
+        _ => return false,
+    };
+    if let Some(auth) = part.below("auth") {
+        credentials(conversion, auth, root, &mut out);
+    }
+    let more = [("remote_write_queue", "is not needed"), ("target_info", "is always sent")];
+    conversion.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
+    destination(conversion, part, to, &stem(name), out);
+    true
+}
+
+fn destination(conversion: &mut Conversion, part: SourceSection<'_>, to: &str, stem: &str, out: Map) {
+    let all = conversion.out.at(&["send", to]);
+    let name = all.free(stem);
+    all.put(&name, out);
+    all.note(&name, part.id);
+    conversion.routes.add_destination(part.at, to, &name);
+    conversion.kept(part, &format!("send.{to}.{name}"));
+}
+
+/// Converts the extension that `auth.authenticator` refers to.
+fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: SourceSection<'_>, out: &mut Map) {
+    let Some(name) = conversion.plain(auth, "authenticator") else { return };
+    let Some(extension) = root.below("extensions").and_then(|all| all.below(&name)) else {
+        return conversion.lost(
+            auth,
+            auth.at,
+            format!("the extension `{name}` does not exist"),
+            "add the credentials manually",
+        );
+    };
+    let id = format!("extensions.{name}");
+    let extension = SourceSection { id: &id, ..extension };
+    match kind(&name) {
+        "basicauth" => {
+            if let Some(client) = extension.below("client_auth") {
+                conversion.put_text(client, "username", out.at(&["basic"]), "user");
+                conversion.put_secret(client, "password", out.at(&["basic"]), "password");
+            }
+        }
+        "bearertokenauth" => {
+            access::put_bearer(conversion, extension, out);
+            conversion.finish(extension, &[]);
+        }
+        "headers_setter" => extension.each("headers").for_each(|one| access::put_set_header(conversion, one, out)),
+        "azureauth" | "azure_auth" => crate::azure::put_extension(conversion, extension, out),
+        "oauth2client" => {
+            out.put("oauth2", access::oauth2(conversion, extension));
+            conversion.finish(extension, &[("timeout", "is not needed"), ("expiry_buffer", "is not needed")]);
+        }
+        other => conversion.lose(
+            extension,
+            format!("the authenticator `{other}` is not supported"),
+            "configure `oauth2`, `bearer_file` or `headers` manually",
+        ),
+    }
+}

@@ -1,0 +1,96 @@
+//! Decides how a step of one pipeline is kept away from the records of the others.
+//!
+//! All records pass `process`. A step that all records of some sources passed becomes stages with a condition that
+//! selects those sources. A filter that lay before only some destinations becomes their `where`.
+
+use super::{Test, Tests, may_change};
+use crate::conversion::Conversion;
+use crate::log_sources::{Kind, Sources, marks};
+use crate::routes::Branch;
+use crate::yaml_output::{Map, Yaml};
+use std::collections::BTreeSet;
+
+/// The reason why a step is lost if it has no scope.
+pub(crate) const APPLIES_TO_SUBSET: &str = "it applies to only some of the data that the destinations get";
+
+pub(crate) enum Scope {
+    /// The records that meet these conditions, whatever their destination.
+    Records(Tests),
+    Branch(Branch),
+}
+
+/// A source of the old configuration, as stages see its records.
+#[derive(Clone)]
+pub(crate) enum Origin {
+    /// Records in the form of OTLP, which include span metrics.
+    Otlp,
+    Lines(Sources),
+    /// Scraped series, with an expression for their `job` if it is known.
+    Scrapes(Option<String>),
+    RemoteWrite,
+}
+
+/// Returns conditions that hold for the records of `mine` and not for those of `others`, if there are such.
+pub(crate) fn select(conversion: &Conversion, signal: &str, mine: &[Origin], others: &[Origin]) -> Option<Tests> {
+    if others.is_empty() {
+        return Some(Tests::new());
+    }
+    let tests = if signal == "logs" { of_logs(conversion, mine, others) } else { of_metrics(mine, others) }?;
+    // A stage that has changed the field on these records would hide them from the condition.
+    let is_hidden = |stage: &Map, test: &Test| {
+        let own = stage.map(&["where"]).and_then(|conditions| conditions.get(&test.field));
+        let is_for_others = own.is_some_and(|own| own.plain().is_some_and(|regex| regex != test.regex));
+        stage.get("signal") == Some(&Yaml::word(signal)) && !is_for_others && may_change(stage, &test.field)
+    };
+    let is_intact = !conversion.stages().any(|stage| tests.iter().any(|test| is_hidden(stage, test)));
+    is_intact.then_some(tests)
+}
+
+fn is_otlp(origin: &Origin) -> bool {
+    matches!(origin, Origin::Otlp)
+}
+
+/// Returns the sources of these origins, if all of them read lines.
+fn lines(origins: &[Origin]) -> Option<Sources> {
+    let mut all = Sources::default();
+    for origin in origins {
+        let Origin::Lines(sources) = origin else { return None };
+        all.add(sources);
+    }
+    Some(all)
+}
+
+fn of_logs(conversion: &Conversion, mine: &[Origin], others: &[Origin]) -> Option<Tests> {
+    if mine.iter().all(is_otlp) {
+        // OTLP records lack the label that every line of a file has.
+        let mut labelled = lines(others)?.labelled;
+        labelled.retain(|source| source.kind != Kind::Files);
+        let unmarked = (!labelled.is_empty()).then(|| marks::marker(&labelled).negated(true));
+        return Some([Test::new("filename", "")].into_iter().chain(unmarked).collect());
+    }
+    let own = lines(mine)?;
+    let shares_pods = |other: &Origin| match other {
+        Origin::Lines(other) => other.pods.iter().any(|a| own.pods.iter().any(|b| !super::are_disjoint(a, b))),
+        _ => false,
+    };
+    own.mark(conversion).filter(|_| !others.iter().any(shares_pods))
+}
+
+fn of_metrics(mine: &[Origin], others: &[Origin]) -> Option<Tests> {
+    // OTLP metrics lack the labels `instance` and `job`, which every scraped series has.
+    if mine.iter().all(is_otlp) {
+        return (!others.iter().any(is_otlp)).then(|| vec![Test::new("instance", "")]);
+    }
+    let job = |origin: &Origin| if let Origin::Scrapes(job) = origin { job.clone() } else { None };
+    let names = |jobs: Vec<String>| jobs.iter().flat_map(|job| job.split('|')).map(str::to_owned).collect();
+    let theirs: BTreeSet<String> = names(others.iter().filter_map(job).collect());
+    let are_known = others.iter().all(|other| is_otlp(other) || job(other).is_some());
+    // A monitor's job is unknown here, but it is the name of a service and so cannot contain a dot.
+    let is_apart =
+        |jobs: &BTreeSet<String>| jobs.is_disjoint(&theirs) && (are_known || jobs.iter().all(|job| job.contains('.')));
+    match mine.iter().map(job).collect::<Option<_>>().map(names).filter(is_apart) {
+        Some(jobs) => Some(vec![Test::new("job", Vec::from_iter(jobs).join("|"))]),
+        None => (mine.iter().all(|origin| matches!(origin, Origin::Scrapes(_))) && others.iter().all(is_otlp))
+            .then(|| vec![Test::new("instance", ".+")]),
+    }
+}
