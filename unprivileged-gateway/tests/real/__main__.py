@@ -17,6 +17,7 @@ from pathlib import Path
 import journey  # noqa: F401 - registers its scenarios
 import log_events  # noqa: F401
 import loki  # noqa: F401
+import migration  # noqa: F401
 import misconfiguration  # noqa: F401
 import prometheus  # noqa: F401
 import push_senders  # noqa: F401
