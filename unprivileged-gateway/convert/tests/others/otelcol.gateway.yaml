@@ -31,11 +31,6 @@ process:
 
 send:
   otlp:
-    # exporters.otlp/tempo
-    tempo:
-      signals: [ traces ]
-      endpoint: ${TEMPO:-tempo:4317}
-      tls: "off"
     # exporters.otlphttp/loki
     loki:
       signals: [ logs ]
@@ -44,6 +39,11 @@ send:
       basic:
         user: demo
         password: ${LOKI_PASSWORD}
+    # processors.tail_sampling
+    sampler:
+      signals: [ traces ]
+      protocol: http
+      endpoint: "http://127.0.0.1:14318"
   remote_write:
     # exporters.prometheusremotewrite
     prometheusremotewrite:

@@ -75,7 +75,7 @@ send:
       tenant: audit
       where:
         source: "journal|otlp|syslog/syslog"
-    # the same backend as `teams`, for signals from other sources
+    # the same backend as `teams`, for signals that need another `where`
     teams-traces:
       signals: [ traces ]
       protocol: http
