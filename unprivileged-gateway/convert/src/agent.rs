@@ -4,26 +4,25 @@
 //! `eventhandler` are reported as lost.
 
 use crate::conversion::{Conversion, SourceSection};
-use crate::source::{Files, Position, SyntaxError};
+use crate::input::Document;
 use crate::value::Body;
 use crate::yaml_output::Map;
-use crate::{prometheus, promtail, routes, yaml_input};
+use crate::{prometheus, promtail, routes};
 
-pub(crate) fn is_static(file: &Body) -> bool {
-    ["metrics", "logs", "traces"]
-        .iter()
-        .any(|key| file.peek(key).and_then(|entry| entry.body()?.peek("configs")).is_some())
-}
-
-pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
-    let mut conversion = Conversion::default();
-    for (at, input) in files.iter().enumerate() {
-        let body = yaml_input::parse(&input.text, at, yaml_input::of_promtail).map_err(|error| vec![error])?;
-        let part = SourceSection { id: "agent", at: Position { file: at, byte: 0 }, body: &body };
-        part.below("metrics").into_iter().for_each(|section| metrics(&mut conversion, section));
+pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
+    for (at, body) in documents {
+        let part = SourceSection { id: "agent", at: *at, body };
+        // Early versions named the sections after the backends.
+        part.below("metrics")
+            .or_else(|| part.below("prometheus"))
+            .into_iter()
+            .for_each(|section| metrics(conversion, section));
         let events = part.below("integrations").and_then(|all| all.below("eventhandler"));
-        part.below("logs").into_iter().for_each(|section| logs(&mut conversion, section, events));
-        for name in ["traces", "integrations"] {
+        part.below("logs")
+            .or_else(|| part.below("loki"))
+            .into_iter()
+            .for_each(|section| logs(conversion, section, events));
+        for name in ["traces", "tempo", "integrations"] {
             let is_converted = |all: &SourceSection<'_>| all.body.0.len() == 1 && all.body.unused_settings().is_empty();
             if let Some(section) = part.below(name).filter(|all| !is_converted(all)) {
                 section.body.mark_all_read();
@@ -34,8 +33,6 @@ pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
         }
         conversion.finish(part, &[("server", "is replaced by `http`, on port 12345")]);
     }
-    crate::derived_sections::sections(&mut conversion);
-    Ok(conversion)
 }
 
 fn metrics(conversion: &mut Conversion, part: SourceSection<'_>) {

@@ -5,61 +5,72 @@
 
 use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::report::ItemStatus;
-use crate::source::{Files, Input, Position, SyntaxError};
+use crate::source::Position;
 use crate::value::{Body, Value};
+use crate::wrapped::is_unset;
 use crate::yaml_output::{Map, Yaml};
-use crate::{alloy, yaml_input};
 
 /// The Secret whose keys are the files that the report requests.
 const SECRET: &str = "from-alloy";
 
-/// Returns whether the input is a values file that contains Alloy's configuration.
-pub(crate) fn is_values(inputs: &[Input]) -> bool {
-    let [only] = inputs else { return false };
-    let is_yaml = only.name.ends_with(".yaml") || only.name.ends_with(".yml");
-    is_yaml && yaml_input::parse(&only.text, 0, yaml_input::typed).is_ok_and(|body| content(&body).is_some())
-}
-
 /// The Secret with the cluster key and the token of the web UI.
 const KEYS: &str = "bulkhead-keys";
 
-/// Adds Alloy's configuration as a separate input, padded so that its line numbers are those of the values.
-pub(crate) fn extract_config(inputs: &mut Vec<Input>) {
-    let [values] = inputs.as_slice() else { return };
-    let Ok(body) = yaml_input::parse(&values.text, 0, yaml_input::typed) else { return };
-    let Some(content) = content(&body) else { return };
-    let before = values.text.get(..content.1.byte).unwrap_or_default().matches('\n').count();
-    let is_block = values.text[content.1.byte..]
-        .lines()
-        .next()
-        .is_some_and(|line| line.trim_end().ends_with(['|', '-', '+', '>']));
-    let text = "\n".repeat(before + usize::from(is_block)) + &content.0;
-    let name = values.name.clone();
-    inputs.push(Input { name, text });
+/// The keys that only say how Alloy itself is run. The gateway's chart has its own.
+const UNNEEDED: [&str; 28] = [
+    "configMap",
+    "clustering",
+    "mounts",
+    "securityContext",
+    "livenessProbe",
+    "readinessProbe",
+    "lifecycle",
+    "mode",
+    "stabilityLevel",
+    "storagePath",
+    "listenAddr",
+    "listenPort",
+    "listenScheme",
+    "uiPathPrefix",
+    "enableReporting",
+    "enableHttpServerPort",
+    "updateStrategy",
+    "podDisruptionBudget",
+    "parallelRollout",
+    "minReadySeconds",
+    "volumeClaimTemplates",
+    "image",
+    "global",
+    "rbac",
+    "configReloader",
+    "crds",
+    "nameOverride",
+    "namespaceOverride",
+];
+
+/// The keys that have no effect on the data, and are reported as changed.
+const OF_THE_POD: [&str; 8] = [
+    "hostPID",
+    "dnsPolicy",
+    "extraAnnotations",
+    "extraLabels",
+    "replicas",
+    "service",
+    "fullnameOverride",
+    "terminationGracePeriodSeconds",
+];
+
+/// Returns a conversion whose result is for our chart.
+pub(crate) fn start() -> Conversion {
+    Conversion::in_chart(SECRET)
 }
 
-/// Returns `alloy.configMap.content` and its position.
-fn content(values: &Body) -> Option<(String, Position)> {
-    let entry = values.peek("alloy")?.body()?.peek("configMap")?.body()?.peek("content")?;
-    let text = as_text(&entry.value)?.plain()?.to_owned();
-    (!text.trim().is_empty()).then_some((text, entry.at))
-}
-
-pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
-    let first = files.iter().next().map_or("", |input| &input.text);
-    let values = yaml_input::parse(first, 0, yaml_input::typed).map_err(|error| vec![error])?;
-    let start = Position::default();
+/// Turns the converted configuration into values, and adds the other `values` of Alloy's chart.
+pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body) {
     let whole = SourceSection { id: "values", at: start, body: &values };
-    if files.iter().count() != 2 {
-        let help =
-            "pass one values file with `alloy.configMap.content`, or convert a separate ConfigMap with `--from alloy`";
-        return Err(vec![SyntaxError::new(start, "there is no Alloy configuration in these values", help)]);
-    }
-    let mut conversion = alloy::convert(files, 1, Conversion::in_chart(SECRET))
-        .map_err(|errors| errors.into_iter().map(with_template_hint).collect::<Vec<_>>())?;
     let empty = Body::default();
     let section = |name: &str| whole.below(name).unwrap_or(SourceSection { body: &empty, ..whole });
-    let (alloy, controller) = (section("alloy"), section("controller"));
+    let (alloy, controller) = (whole.below("alloy").unwrap_or_else(|| section("agent")), section("controller"));
     let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
     let is_collector = kind == "daemonset";
     let (ours, other) = if is_collector { ("collector", "gateway") } else { ("gateway", "collector") };
@@ -77,11 +88,11 @@ pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     if is_collector {
         out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
     } else {
-        size(&mut conversion, controller, &kind, &mut out);
-        service(&mut conversion, whole, alloy, &config, &mut out);
+        size(conversion, controller, &kind, &mut out);
+        service(conversion, whole, alloy, &config, &mut out);
         out.put("config", own_config(config, "receive", "otlp", &[]));
     }
-    pods(&mut conversion, whole, alloy, controller, is_collector, &mut out);
+    pods(conversion, whole, alloy, controller, is_collector, &mut out);
     if conversion.has_secrets() {
         out.put("secrets", Yaml::List(vec![Yaml::text(SECRET)]));
         let fix = format!(
@@ -94,13 +105,7 @@ pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     conversion
         .out
         .note(other, "the chart's other workload; convert the values of your other Alloy release to configure it");
-    rest(&mut conversion, whole, alloy, controller);
-    Ok(conversion)
-}
-
-fn with_template_hint(error: SyntaxError) -> SyntaxError {
-    let help = format!("{}; if this is a Helm template, render it first", error.help);
-    SyntaxError { help, ..error }
+    rest(conversion, whole, alloy, controller);
 }
 
 /// The chart's defaults apply to unset keys, so features that the old file did not use are explicitly set to `null`.
@@ -315,28 +320,19 @@ fn rest(
         }
         part.body.mark_all_read();
     }
-    // These keys only configure how Alloy itself is run.
-    let inner = [
-        (alloy, ["configMap", "clustering", "mounts", "securityContext", "livenessProbe", "lifecycle"]),
-        (
-            controller,
-            ["autoscaling", "volumes", "updateStrategy", "podDisruptionBudget", "initContainers", "extraContainers"],
-        ),
-    ];
-    for (part, names) in inner {
-        for name in names {
-            part.each(name).for_each(|inner| inner.body.mark_all_read());
-            part.body.all(name).for_each(|entry| entry.mark_used());
+    for part in [alloy, controller, whole] {
+        let unread: Vec<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
+        for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
+            let (name, fix) = (entry.name.as_str(), "set what is still needed in the new values");
+            let (status, what, fix) = match () {
+                () if UNNEEDED.contains(&name) => (ItemStatus::NotNeeded, "is replaced by the new chart's own", ""),
+                () if OF_THE_POD.contains(&name) => (ItemStatus::Changed, "is not converted", fix),
+                () => (ItemStatus::Lost, "is not converted", fix),
+            };
+            conversion.report.add(status, entry.at, part.id, format!("`{name}` {what}"), fix);
         }
         part.body.mark_all_read();
     }
-    for name in ["image", "global", "rbac", "configReloader", "crds", "nameOverride", "namespaceOverride"] {
-        whole.body.all(name).for_each(|entry| {
-            entry.mark_used();
-            entry.value.body().iter().for_each(|body| body.mark_all_read());
-        });
-    }
-    conversion.finish(whole, &[]);
 }
 
 /// Copies a setting, keeping its types.

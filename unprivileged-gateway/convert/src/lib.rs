@@ -1,8 +1,8 @@
 //! Converts configuration files of other collectors to ours, with a report.
 //!
-//! [`convert`] turns [`Input`]s into a [`Converted`] without any I/O. Supported settings become `gateway.yaml`. Every
-//! other setting becomes a line of the report, with its position and a fix. Secrets are never copied, and the flags of
-//! the old command line are not considered.
+//! [`convert_with`] turns [`Input`]s into a [`Converted`]. It does no I/O, and reads imported modules through its
+//! caller. Supported settings become `gateway.yaml`. Every other setting becomes a line of the report, with its
+//! position and a fix. Secrets are never copied, and the flags of the old command line are not considered.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -16,6 +16,7 @@ mod conversion;
 mod derived_sections;
 mod external_labels;
 mod filelog;
+mod input;
 mod kubernetes;
 mod listener;
 mod log_files;
@@ -38,16 +39,18 @@ mod wrapped;
 mod yaml_input;
 mod yaml_output;
 
+use conversion::Conversion;
 pub use scrape_job::{SCRAPE_INTERVAL_MAX, SCRAPE_INTERVAL_MIN};
-use source::Files;
-pub use source::{Input, Unreadable};
+use source::{Files, SyntaxError};
+pub use source::{Input, ReadFiles, Unreadable};
 use std::path::Path;
+use wrapped::Program;
 pub use yaml_input::{NO_BREAK_SPACE, no_break_space};
 
 /// The program that the files are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceFormat {
-    /// Grafana Alloy. Several files form one configuration. Values of its chart and the other formats are detected.
+    /// Grafana Alloy, or whichever program the content shows. Several files form one configuration.
     Alloy,
     /// Values of Grafana's `alloy` chart, which become values of our chart.
     AlloyChart,
@@ -75,7 +78,17 @@ pub fn convert(from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unre
 }
 
 /// Works like [`convert`], with paths relative to `dir`.
-pub fn convert_in(dir: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
+pub fn convert_in(dir: &Path, from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unreadable> {
+    convert_with(dir, from, inputs, &|_| None)
+}
+
+/// Works like [`convert_in`], and gets the files that Alloy's configuration imports from `read`.
+pub fn convert_with(
+    dir: &Path,
+    from: SourceFormat,
+    inputs: Vec<Input>,
+    read: ReadFiles<'_>,
+) -> Result<Converted, Unreadable> {
     if inputs.iter().map(|input| input.text.len()).sum::<usize>() > INPUT_BYTES_MAX {
         let mib = INPUT_BYTES_MAX >> 20;
         return Err(Unreadable(format!(
@@ -83,27 +96,8 @@ pub fn convert_in(dir: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> Res
         )));
     }
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
-    for input in inputs.iter_mut().filter(|input| !input.text.contains('\n')) {
-        // With carriage returns alone, a comment in the first line would hide the whole file.
-        input.text = input.text.replace('\r', "\n");
-    }
-    let first = match first_as_yaml(&inputs, from) {
-        Ok(first) => first,
-        Err(error) => return Err(Unreadable(Files::new(inputs).show(&error))),
-    };
-    let from = if from == SourceFormat::Alloy { kind_of(&inputs, &first) } else { from };
-    if from == SourceFormat::AlloyChart {
-        chart::extract_config(&mut inputs);
-    }
-    let files = Files::new(inputs);
-    let result = match from {
-        _ if agent::is_static(&first) => agent::convert(&files),
-        SourceFormat::Alloy => alloy::convert(&files, 0, conversion::Conversion::default()),
-        SourceFormat::AlloyChart => chart::convert(&files),
-        SourceFormat::Prometheus => prometheus::convert(&files, dir),
-        SourceFormat::Promtail => promtail::convert(&files),
-        SourceFormat::Otelcol => otelcol::convert(&files),
-    };
+    let mut files = Files::default();
+    let result = convert_files(&mut files, from, inputs, (dir, read));
     let conversion = result.map_err(|errors| Unreadable(errors.iter().map(|error| files.show(error)).collect()))?;
     let mut yaml = format!("# Converted from {}\n", names.replace(char::is_control, " "));
     conversion.out.write(0, &mut yaml);
@@ -111,27 +105,34 @@ pub fn convert_in(dir: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> Res
     Ok(Converted { yaml, report: conversion.report.markdown(&files, &title), losses: conversion.report.losses(&files) })
 }
 
-/// Parses the first file as YAML, or returns an empty body if it is not YAML. Fails if the file only wraps a
-/// configuration, or if it is invalid YAML that would otherwise be parsed as Alloy's syntax.
-fn first_as_yaml(inputs: &[Input], from: SourceFormat) -> Result<value::Body, source::SyntaxError> {
-    let Some(Input { name, text }) = inputs.first() else { return Ok(Default::default()) };
-    let seems_yaml =
-        (name.ends_with(".yaml") || name.ends_with(".yml")) && text.lines().any(|line| line.ends_with(':'));
-    match yaml_input::parse(text, 0, yaml_input::bare) {
-        Ok(body) => wrapped::detect(&body).map_or(Ok(body), Err),
-        Err(error) if from == SourceFormat::Alloy && seems_yaml => Err(error),
-        Err(_) => Ok(Default::default()),
+fn convert_files(
+    files: &mut Files,
+    from: SourceFormat,
+    inputs: Vec<Input>,
+    outside: (&Path, ReadFiles<'_>),
+) -> Result<Conversion, Vec<SyntaxError>> {
+    let chosen = input::choose(files, from, inputs).map_err(|error| vec![error])?;
+    let mut conversion = if chosen.values.is_some() { chart::start() } else { Conversion::default() };
+    for note in chosen.notes {
+        conversion.report.add(note.status, note.at, &note.part, note.what, note.fix);
     }
-}
-
-/// Detects the format from the keys of the first file, when none was named.
-fn kind_of(inputs: &[Input], first: &value::Body) -> SourceFormat {
-    let has = |keys: &[&str]| keys.iter().any(|key| first.peek(key).is_some());
-    match () {
-        () if chart::is_values(inputs) => SourceFormat::AlloyChart,
-        () if has(&["receivers", "exporters"]) => SourceFormat::Otelcol,
-        () if has(&["clients", "client", "positions"]) => SourceFormat::Promtail,
-        () if has(&["scrape_configs", "remote_write"]) => SourceFormat::Prometheus,
-        () => SourceFormat::Alloy,
-    }
+    let convert = match chosen.program {
+        Program::Agent => agent::convert,
+        Program::Prometheus => prometheus::convert,
+        Program::Promtail => promtail::convert,
+        Program::Otelcol => otelcol::convert,
+        Program::Alloy => {
+            let given: Vec<_> = chosen.parts.into_iter().map(|part| (part.name, part.at.file)).collect();
+            let flat = alloy::expand(files, &given, outside, &mut conversion.report);
+            let flat =
+                flat.map_err(|all| all.into_iter().map(|it| wrapped::with_hint(files, it)).collect::<Vec<_>>())?;
+            let mut conversion = alloy::convert(flat, conversion);
+            chosen.values.into_iter().for_each(|(at, values)| chart::convert(&mut conversion, at, values));
+            return Ok(conversion);
+        }
+    };
+    let documents = input::documents(&mut conversion, chosen.parts, outside.0);
+    convert(&mut conversion, &documents);
+    derived_sections::sections(&mut conversion);
+    Ok(conversion)
 }

@@ -4,8 +4,8 @@
 //! be evaluated by a program that stores them.
 
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::input::Document;
 use crate::kubernetes::discovery::role_job;
-use crate::source::{Files, Position, SyntaxError};
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, scrape_job, yaml_input};
@@ -14,19 +14,12 @@ use std::path::Path;
 /// Prometheus' default interval.
 const INTERVAL: &str = "1m";
 
-pub(crate) fn convert(files: &Files, dir: &Path) -> Result<Conversion, Vec<SyntaxError>> {
-    let mut conversion = Conversion::default();
-    for (at, input) in files.iter().enumerate() {
-        let mut body = yaml_input::parse(&input.text, at, yaml_input::bare).map_err(|error| vec![error])?;
-        resolve(&mut body, dir.join(&input.name).parent().unwrap_or(dir));
-        whole(&mut conversion, SourceSection { id: "prometheus.yml", at: Position { file: at, byte: 0 }, body: &body });
-    }
-    crate::derived_sections::sections(&mut conversion);
-    Ok(conversion)
+pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
+    documents.iter().for_each(|(at, body)| whole(conversion, SourceSection { id: "prometheus.yml", at: *at, body }));
 }
 
 /// Resolves paths relative to the file's directory, and parses variables in external labels, as Prometheus does.
-fn resolve(body: &mut Body, dir: &Path) {
+pub(crate) fn resolve(body: &mut Body, dir: &Path) {
     for entry in &mut body.0 {
         let name = entry.name.as_str();
         let values = match &mut entry.value {

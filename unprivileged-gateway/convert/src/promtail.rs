@@ -5,26 +5,21 @@
 //! `process`, which all logs pass. If there are several jobs, these get a condition that matches only the job's lines.
 
 use crate::conversion::{Conversion, SourceSection, slug};
+use crate::input::Document;
 use crate::log_files::{self, Selection};
 use crate::log_sources::marks::INDISTINCT;
 use crate::log_sources::{self, Sources, docker, journal, push, syslog};
 use crate::process::Tests;
 use crate::process::lines::{StageContext, stage};
 use crate::process::pipeline::Pipeline;
-use crate::source::{Files, Position, SyntaxError};
+use crate::source::Position;
 use crate::yaml_output::Map;
-use crate::{access, beside, external_labels, yaml_input};
+use crate::{access, beside, external_labels};
 use std::collections::BTreeSet;
 
-pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
-    let mut conversion = Conversion::default();
-    let parsed =
-        files.iter().enumerate().map(|(at, input)| yaml_input::parse(&input.text, at, yaml_input::of_promtail));
-    let bodies = parsed.collect::<Result<Vec<_>, _>>().map_err(|error| vec![error])?;
-    let part = |(file, body)| SourceSection { id: "promtail", at: Position { file, byte: 0 }, body };
-    instances(&mut conversion, &bodies.iter().enumerate().map(part).collect::<Vec<_>>(), None);
-    crate::derived_sections::sections(&mut conversion);
-    Ok(conversion)
+pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
+    let parts: Vec<_> = documents.iter().map(|(at, body)| SourceSection { id: "promtail", at: *at, body }).collect();
+    instances(conversion, &parts, None);
 }
 
 /// Returns the clients of a configuration.

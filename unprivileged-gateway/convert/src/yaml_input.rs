@@ -8,7 +8,7 @@ use crate::value::{Body, Node, Setting, Text, Value};
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use std::collections::BTreeSet;
 
-/// The maximum number of values in one file, counting each use of an alias.
+/// The maximum number of values in one file, counting each use of an alias, and a long string as several.
 const VALUES_MAX: usize = 50_000;
 const DEPTH_MAX: usize = 32;
 
@@ -41,8 +41,23 @@ pub(crate) fn flag(text: &str) -> Option<bool> {
     }
 }
 
-/// Reads a document. `scalar` finds the variables of that program in a text.
+/// Reads a file that has one map.
 pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, SyntaxError> {
+    let mut all = documents(text, file, scalar)?.into_iter();
+    match (all.next(), all.next()) {
+        (None, _) => Ok(Body::default()),
+        (_, Some(Node { at, .. })) => {
+            Err(SyntaxError::new(at, "a second YAML document starts here", "put each one into a file of its own"))
+        }
+        (Some(Node { value: Value::Map(body), .. }), _) => Ok(body),
+        (Some(Node { at, .. }), _) => {
+            Err(SyntaxError::new(at, "expected a map of settings", "check that this is the right file"))
+        }
+    }
+}
+
+/// Reads all documents that are not empty.
+pub(crate) fn documents(text: &str, file: usize, scalar: Scalar) -> Result<Vec<Node>, SyntaxError> {
     if let Some(byte) = no_break_space(text) {
         return Err(SyntaxError::new(Position { file, byte }, NO_BREAK_SPACE.0, NO_BREAK_SPACE.1));
     }
@@ -53,10 +68,9 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Syn
     // The parser counts characters; positions are in bytes.
     let bytes: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();
     let at = |index: usize| Position { file, byte: bytes.get(index).copied().unwrap_or(text.len()) };
-    let mut reader = Reader { scalar, open: Vec::new(), anchors: Vec::new(), root: None, values: 0 };
+    let mut reader = Reader { scalar, open: Vec::new(), anchors: Vec::new(), roots: Vec::new(), values: 0 };
     for event in Parser::new_from_str_with_options(text, options) {
         match event {
-            Ok((Event::DocumentStart(..), _)) if reader.root.is_some() => break,
             Ok((event, span)) => reader.take(event, at(span.start.index()))?,
             Err(error) => {
                 let message = format!("this is not valid YAML: {}", error.info());
@@ -68,10 +82,15 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Syn
             }
         }
     }
-    match reader.root.map(|node| (node.at, node.value)) {
-        None | Some((_, Value::Null)) => Ok(Body::default()),
-        Some((_, Value::Map(body))) => Ok(body),
-        Some((at, _)) => Err(SyntaxError::new(at, "expected a map of settings", "check that this is the right file")),
+    Ok(reader.roots)
+}
+
+/// Reads every scalar below `value` again with `scalar`, which finds the variables of one program.
+pub(crate) fn reread(value: &mut Value, scalar: Scalar) {
+    match value {
+        Value::Map(body) => body.0.iter_mut().for_each(|entry| reread(&mut entry.value, scalar)),
+        Value::List(items) => items.iter_mut().for_each(|item| reread(&mut item.value, scalar)),
+        _ => *value = crate::conversion::as_text(value).map_or(Value::Null, |text| scalar(text.opening(), false)),
     }
 }
 
@@ -84,7 +103,7 @@ struct Reader {
     scalar: Scalar,
     open: Vec<OpenCollection>,
     anchors: Vec<(usize, Node)>,
-    root: Option<Node>,
+    roots: Vec<Node>,
     values: usize,
 }
 
@@ -153,7 +172,7 @@ impl Reader {
             self.anchors.push((anchor, node.clone()));
         }
         match self.open.last_mut() {
-            None => self.root = Some(node),
+            None => self.roots.extend((node.value != Value::Null).then_some(node)),
             Some(OpenCollection::List(_, items, _)) => items.push(node),
             Some(OpenCollection::Map(_, entries, key, _)) => match key.take() {
                 Some((name, at)) => entries.push(Setting::new(name, String::new(), at, node.value)),
@@ -190,6 +209,7 @@ fn count(value: &Value) -> usize {
     match value {
         Value::Map(body) => 1 + body.0.iter().map(|entry| count(&entry.value)).sum::<usize>(),
         Value::List(items) => 1 + items.iter().map(|item| count(&item.value)).sum::<usize>(),
+        Value::Text(text) => 1 + text.opening().len() / 256,
         _ => 1,
     }
 }

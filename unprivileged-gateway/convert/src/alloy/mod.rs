@@ -9,7 +9,9 @@ mod evaluate;
 mod exporters;
 mod graph;
 mod lex;
+mod library;
 mod log_inputs;
+mod modules;
 mod operator;
 mod parse;
 mod processors;
@@ -23,10 +25,11 @@ use crate::connectors;
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::log_sources::Sources;
 use crate::routes::{self, Flow};
-use crate::source::{Files, Position, SyntaxError};
-use crate::value::Value;
+use crate::source::Position;
 use crate::yaml_output::Yaml;
 use graph::{Component, Graph, Signal};
+use modules::Flat;
+pub(crate) use modules::expand;
 pub(crate) use processors::advice;
 use std::collections::{BTreeMap, BTreeSet};
 use targets::Tracker;
@@ -46,7 +49,7 @@ struct AlloyConversion<'a> {
     log_sources: BTreeMap<usize, Sources>,
     /// The destinations that each component becomes.
     places: Vec<Vec<destinations::DestinationPath>>,
-    /// The components that also get data from modules and loops, which the graph does not show.
+    /// The components that also get data from modules and loops that were not expanded, which the graph does not show.
     fed_by_modules: BTreeSet<usize>,
     /// The labels of logs that are set at the destination.
     fixed: BTreeSet<String>,
@@ -61,41 +64,7 @@ struct AlloyConversion<'a> {
     clustered: Option<SourceSection<'a>>,
 }
 
-/// Reads the files from `first` on as one configuration, as Alloy reads a directory.
-pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -> Result<Conversion, Vec<SyntaxError>> {
-    let (mut entries, mut errors) = (Vec::new(), Vec::new());
-    for (at, input) in files.iter().enumerate().skip(first) {
-        match parse::parse(&input.text, at) {
-            Ok(body) => entries.extend(body.0),
-            Err(error) => errors.push(error),
-        }
-    }
-    if !errors.is_empty() {
-        return Err(errors);
-    }
-    let (mut components, mut globals) = (Vec::new(), Vec::new());
-    for entry in entries {
-        let is_component = entry.name.contains('.') && !entry.name.starts_with("import.");
-        match entry.value {
-            Value::Map(body) if is_component => {
-                let id =
-                    if entry.label.is_empty() { entry.name.clone() } else { format!("{}.{}", entry.name, entry.label) };
-                let twice = components.iter().find(|part: &&Component| part.id == id).map(|part| part.at);
-                if twice.is_some() || components.len() == COMPONENTS_MAX {
-                    let (what, help) = match twice {
-                        Some(_) => (format!("duplicate component `{id}`"), "convert one configuration at a time"),
-                        None => (
-                            format!("there are more than {COMPONENTS_MAX} components"),
-                            "check that this is the right file",
-                        ),
-                    };
-                    return Err(vec![SyntaxError::new(entry.at, what, help)]);
-                }
-                components.push(Component { kind: entry.name, label: entry.label, id, at: entry.at, body });
-            }
-            _ => globals.push(entry),
-        }
-    }
+pub(crate) fn convert(Flat { components, globals, unexpanded }: Flat, mut conversion: Conversion) -> Conversion {
     for entry in &globals {
         settings::top(&mut conversion, entry);
     }
@@ -108,14 +77,7 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
         built_in_jobs: Vec::new(),
         log_sources: BTreeMap::new(),
         places: destinations::places(&graph),
-        fed_by_modules: graph.reached(
-            &globals
-                .iter()
-                .filter(|entry| !entry.label.is_empty())
-                .flat_map(|entry| graph.named_in(&entry.value))
-                .collect::<Vec<_>>(),
-            None,
-        ),
+        fed_by_modules: graph.reached(&unexpanded.iter().flat_map(|it| graph.named_in(it)).collect::<Vec<_>>(), None),
         fixed: BTreeSet::new(),
         late: Vec::new(),
         done: BTreeSet::new(),
@@ -124,7 +86,7 @@ pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -
         clustered: None,
     };
     alloy.run();
-    Ok(alloy.conversion)
+    alloy.conversion
 }
 
 impl<'a> AlloyConversion<'a> {

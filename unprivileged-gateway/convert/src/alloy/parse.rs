@@ -1,12 +1,72 @@
 //! The parser of Alloy's syntax.
 //!
-//! Constant expressions are evaluated, variables stay variables, and other calls are kept by name. It accepts more line
-//! ends inside brackets than Alloy does. Limitation: after a syntax error nothing more of that file is read.
+//! It builds a syntax tree, which [`super::modules`] evaluates. It accepts more line ends inside brackets than Alloy
+//! does. Limitation: after a syntax error nothing more of that file is read.
 
 use super::evaluate;
 use super::lex::{Lexer, Token};
 use crate::source::{Position, SyntaxError};
-use crate::value::{Body, Node, Setting, Text, Value};
+use crate::value::{Text, Value};
+use std::rc::Rc;
+
+/// An attribute, a block, or a field of an object.
+#[derive(Debug)]
+pub(super) struct Statement {
+    pub(super) name: String,
+    pub(super) label: String,
+    pub(super) at: Position,
+    pub(super) value: Expression,
+}
+
+pub(super) type Statements = Vec<Rc<Statement>>;
+
+/// An operand and what is applied to it from left to right, so that a long sum is not a deep tree.
+#[derive(Debug)]
+pub(super) struct Expression {
+    pub(super) at: Position,
+    pub(super) operand: Operand,
+    pub(super) steps: Vec<Step>,
+}
+
+#[derive(Debug)]
+pub(super) enum Operand {
+    Literal(Value),
+    /// Names that are joined by dots.
+    Path(Vec<String>),
+    List(Vec<Expression>),
+    Object(Statements),
+    Block(Statements),
+}
+
+#[derive(Debug)]
+pub(super) enum Step {
+    Unary(&'static str),
+    Binary(&'static str, Expression),
+    Index(Expression),
+    Call(Vec<Expression>),
+}
+
+impl Statement {
+    /// Returns the name by which other blocks refer to it.
+    pub(super) fn id(&self) -> String {
+        if self.label.is_empty() { self.name.clone() } else { format!("{}.{}", self.name, self.label) }
+    }
+
+    /// Returns the content of a block.
+    pub(super) fn body(&self) -> &[Rc<Statement>] {
+        if let Operand::Block(body) = &self.value.operand { body } else { &[] }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Rc<Statement>> {
+        self.body().iter().find(|inner| inner.name == name)
+    }
+}
+
+impl Expression {
+    fn new(at: Position, operand: Operand) -> Expression {
+        Expression { at, operand, steps: Vec::new() }
+    }
+}
 
 /// The maximum nesting depth of blocks and brackets together.
 const DEPTH_MAX: usize = 64;
@@ -14,7 +74,7 @@ const DEPTH_MAX: usize = 64;
 /// The maximum number of settings and values in one file. The largest generated files have a few thousand.
 const VALUES_MAX: usize = 50_000;
 
-pub(super) fn parse(text: &str, file: usize) -> Result<Body, SyntaxError> {
+pub(super) fn parse(text: &str, file: usize) -> Result<Statements, SyntaxError> {
     let mut lexer = Lexer::new(text, file);
     let (at, word) = lexer.next()?;
     let mut parser = Parser { lexer, at, word, depth: 0, values: 0 };
@@ -95,14 +155,14 @@ impl Parser<'_> {
         result
     }
 
-    fn body(&mut self, end: Token) -> Parsed<Body> {
+    fn body(&mut self, end: Token) -> Parsed<Statements> {
         let mut entries = Vec::new();
         loop {
             self.lines()?;
             if self.word == end {
-                return Ok(Body(entries));
+                return Ok(entries);
             }
-            entries.push(self.entry()?);
+            entries.push(Rc::new(self.entry()?));
             if self.word != end && self.word != Token::LineEnd && self.word != Token::End {
                 return Err(
                     self.unexpected("the end of the line", "put each attribute and each block on a line of its own")
@@ -112,7 +172,7 @@ impl Parser<'_> {
     }
 
     /// Parses `name = value`, or `some.name "label" { ... }`.
-    fn entry(&mut self) -> Parsed<Setting> {
+    fn entry(&mut self) -> Parsed<Statement> {
         let at = self.at;
         let mut name = self.name("the name of an attribute or a block")?;
         while self.eat(".")? {
@@ -121,8 +181,7 @@ impl Parser<'_> {
         }
         if !name.contains('.') && self.eat("=")? {
             self.lines()?;
-            let value = self.expression()?.value;
-            return Ok(Setting::new(name, String::new(), at, value));
+            return Ok(Statement { name, label: String::new(), at, value: self.expression()? });
         }
         let label = match &self.word {
             Token::Text(label) => label.clone(),
@@ -134,7 +193,7 @@ impl Parser<'_> {
         self.expect("{", "write an attribute as `name = value`, and a block as `name \"label\" { ... }`")?;
         let body = self.nested(|parser| parser.body(Token::Sign("}")))?;
         self.advance()?;
-        Ok(Setting::new(name, label, at, Value::Map(body)))
+        Ok(Statement { name, label, at, value: Expression::new(at, Operand::Block(body)) })
     }
 
     fn name(&mut self, wanted: &str) -> Parsed<String> {
@@ -148,12 +207,12 @@ impl Parser<'_> {
         }
     }
 
-    fn expression(&mut self) -> Parsed<Node> {
+    fn expression(&mut self) -> Parsed<Expression> {
         self.nested(|parser| parser.binary(0))
     }
 
     /// Parses operators whose precedence is at least `level`.
-    fn binary(&mut self, level: u8) -> Parsed<Node> {
+    fn binary(&mut self, level: u8) -> Parsed<Expression> {
         let mut left = self.unary()?;
         while let Token::Sign(sign) = self.word {
             let Some(precedence) = evaluate::precedence(sign).filter(|precedence| *precedence >= level) else { break };
@@ -162,97 +221,75 @@ impl Parser<'_> {
             // `^` groups to the right, all others to the left.
             let next = if sign == "^" { precedence } else { precedence + 1 };
             let right = self.nested(|parser| parser.binary(next))?;
-            left = Node { at: left.at, value: evaluate::binary(sign, left.value, right.value) };
+            left.steps.push(Step::Binary(sign, right));
         }
         Ok(left)
     }
 
-    fn unary(&mut self) -> Parsed<Node> {
-        let at = self.at;
+    fn unary(&mut self) -> Parsed<Expression> {
         for sign in ["!", "-"] {
             if self.eat(sign)? {
-                let inner = self.nested(Self::unary)?;
-                return Ok(Node { at, value: evaluate::unary(sign, inner.value) });
+                let mut inner = self.nested(Self::unary)?;
+                inner.steps.push(Step::Unary(sign));
+                return Ok(inner);
             }
         }
-        self.primary()
+        let primary = self.primary()?;
+        self.accesses(primary)
     }
 
-    fn primary(&mut self) -> Parsed<Node> {
-        let (at, word) = (self.at, self.word.clone());
-        let mut value = match word {
-            Token::Number(number) => Value::Number(number),
-            Token::Text(text) => Value::Text(Text::from(text)),
-            Token::Name(name) => match name.as_str() {
-                "true" => Value::Bool(true),
-                "false" => Value::Bool(false),
-                "null" => Value::Null,
-                _ => Value::Reference(vec![name]),
-            },
-            Token::Sign("[") => {
-                self.advance()?;
-                let items = self.nested(|parser| parser.list("]"))?;
-                return self.accesses(at, Value::List(items));
-            }
-            Token::Sign("{") => {
-                self.advance()?;
-                let body = self.nested(Self::object)?;
-                return self.accesses(at, Value::Map(body));
-            }
-            Token::Sign("(") => {
-                self.advance()?;
-                self.lines()?;
-                let inner = self.expression()?;
-                self.lines()?;
-                self.expect(")", "close the bracket")?;
-                return self.accesses(at, inner.value);
-            }
-            _ => {
-                return Err(self.unexpected(
-                    "a value",
-                    "use a string, a number, true, false, a list or a reference to another component",
-                ));
-            }
-        };
-        self.advance()?;
-        if let Value::Reference(_) = value {
-            value = self.accesses(at, value)?.value;
+    fn primary(&mut self) -> Parsed<Expression> {
+        if !matches!(self.word, Token::Number(_) | Token::Text(_) | Token::Name(_) | Token::Sign("[" | "{" | "(")) {
+            let help = "use a string, a number, true, false, a list or a reference to another component";
+            return Err(self.unexpected("a value", help));
         }
-        Ok(Node { at, value })
+        let (at, word) = self.advance()?;
+        let operand = match word {
+            Token::Number(number) => Operand::Literal(Value::Number(number)),
+            Token::Text(text) => Operand::Literal(Value::Text(Text::from(text))),
+            Token::Name(name) => match name.as_str() {
+                "true" | "false" => Operand::Literal(Value::Bool(name == "true")),
+                "null" => Operand::Literal(Value::Null),
+                _ => Operand::Path(vec![name]),
+            },
+            Token::Sign("[") => Operand::List(self.nested(|parser| parser.list("]"))?),
+            Token::Sign("{") => Operand::Object(self.nested(Self::object)?),
+            _ => return self.enclosed(")"),
+        };
+        Ok(Expression::new(at, operand))
+    }
+
+    /// Parses an expression and the bracket that closes it.
+    fn enclosed(&mut self, end: &'static str) -> Parsed<Expression> {
+        self.lines()?;
+        let inner = self.expression()?;
+        self.lines()?;
+        self.expect(end, "close the bracket")?;
+        Ok(inner)
     }
 
     /// Parses any `.field`, `["key"]` and `(arguments)` after a value.
-    fn accesses(&mut self, at: Position, mut value: Value) -> Parsed<Node> {
+    fn accesses(&mut self, mut value: Expression) -> Parsed<Expression> {
         loop {
-            if self.eat(".")? {
-                let field = self.name("the name of a field")?;
-                value = evaluate::field(value, field);
+            let step = if self.eat(".")? {
+                let (at, field) = (self.at, self.name("the name of a field")?);
+                if let (Operand::Path(path), []) = (&mut value.operand, value.steps.as_slice()) {
+                    path.push(field);
+                    continue;
+                }
+                Step::Index(Expression::new(at, Operand::Literal(Value::Text(Text::from(field)))))
             } else if self.eat("[")? {
-                self.lines()?;
-                let key = self.expression()?;
-                self.lines()?;
-                self.expect("]", "close the bracket")?;
-                value = match key.value {
-                    Value::Text(text) if text.plain().is_some() => {
-                        evaluate::field(value, text.plain().unwrap_or_default().to_owned())
-                    }
-                    Value::Number(number) => evaluate::field(value, number.to_string()),
-                    _ => Value::Opaque("a computed index".to_owned()),
-                };
-            } else if self.is("(") {
-                self.advance()?;
-                let arguments = self.nested(|parser| parser.list(")"))?;
-                value = match value {
-                    Value::Reference(path) => evaluate::call(&path.join("."), arguments),
-                    _ => Value::Opaque("the call of a computed function".to_owned()),
-                };
+                Step::Index(self.enclosed("]")?)
+            } else if self.eat("(")? {
+                Step::Call(self.nested(|parser| parser.list(")"))?)
             } else {
-                return Ok(Node { at, value });
-            }
+                return Ok(value);
+            };
+            value.steps.push(step);
         }
     }
 
-    fn list(&mut self, end: &'static str) -> Parsed<Vec<Node>> {
+    fn list(&mut self, end: &'static str) -> Parsed<Vec<Expression>> {
         let mut items = Vec::new();
         loop {
             self.lines()?;
@@ -267,12 +304,12 @@ impl Parser<'_> {
         }
     }
 
-    fn object(&mut self) -> Parsed<Body> {
+    fn object(&mut self) -> Parsed<Statements> {
         let mut entries = Vec::new();
         loop {
             self.lines()?;
             if self.eat("}")? {
-                return Ok(Body(entries));
+                return Ok(entries);
             }
             let at = self.at;
             let key = match &self.word {
@@ -283,8 +320,7 @@ impl Parser<'_> {
             self.lines()?;
             self.expect("=", "write { key = value, ... }")?;
             self.lines()?;
-            let value = self.expression()?.value;
-            entries.push(Setting::new(key, String::new(), at, value));
+            entries.push(Rc::new(Statement { name: key, label: String::new(), at, value: self.expression()? }));
             self.lines()?;
             if !self.is("}") {
                 self.expect(",", "separate fields by commas, and close the brace")?;
@@ -296,51 +332,6 @@ impl Parser<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::value::Piece;
-
-    fn value(text: &str) -> Value {
-        let body = parse(&format!("a = {text}\n"), 0).unwrap_or_else(|error| panic!("{text}: {error:?}"));
-        body.0[0].value.clone()
-    }
-
-    fn text(words: &str) -> Value {
-        Value::Text(Text::from(words))
-    }
-
-    #[test]
-    fn constant_expressions_are_evaluated() {
-        let pairs = [
-            ("1 + 2 * 3 ^ 2 - -1", Value::Number(20.0)),
-            ("(1 + 2) * 3 % 4 == 1 && !false", Value::Bool(true)),
-            ("\"a\" + `b` == \"ab\" || false", Value::Bool(true)),
-            ("string.format(\"%s-%d%%\", \"x\", 5)", text("x-5%")),
-            ("string.join([\"a\", \"b\"], \".\")", text("a.b")),
-            ("coalesce(\"\", null, \"c\")", text("c")),
-            ("{ k = { \"x-y\" = 7 } }.k[\"x-y\"]", Value::Number(7.0)),
-            ("string.to_upper(\"a\")", text("A")),
-        ];
-        pairs.iter().for_each(|(from, wanted)| assert_eq!(value(from), *wanted, "{from}"));
-    }
-
-    #[test]
-    fn variables_and_references_are_kept_and_other_calls_are_opaque() {
-        let variable = |name: &str, default: Option<&str>| Piece::Variable {
-            name: name.into(),
-            default: default.map(str::to_owned),
-        };
-        assert_eq!(value("coalesce(env(\"A\"), \"b\")"), Value::Text(Text(vec![variable("A", Some("b"))])));
-        assert_eq!(
-            value("\"x\" + sys.env(\"A\")"),
-            Value::Text(Text(vec![Piece::Words("x".into()), variable("A", None)]))
-        );
-        assert_eq!(value("a.b[\"c\"].d"), Value::Reference(["a", "b", "c", "d"].map(str::to_owned).to_vec()));
-        let opaque = |what: &str| Value::Opaque(what.to_owned());
-        assert_eq!(value("json_path(local.file.x.content, \"$.a\")[0]"), opaque("the function `json_path`"));
-        assert_eq!(value("\"a\" + new_one(1)"), opaque("the function `new_one`"));
-        assert_eq!(value("sys.env(\"A B\")"), opaque("the function `sys.env`"));
-        let Value::List(items) = value("concat([1], x.y, [2,\n3,\n])") else { panic!("expected a list") };
-        assert_eq!(items.len(), 4);
-    }
 
     #[test]
     fn syntax_error_is_reported_at_its_position() {
@@ -355,7 +346,7 @@ mod tests {
             ("}", 0),
         ];
         for (text, byte) in cases {
-            assert_eq!(parse(text, 0).map_err(|error| error.at.byte), Err(byte), "{text}");
+            assert_eq!(parse(text, 0).err().map(|error| error.at.byte), Some(byte), "{text}");
         }
     }
 }

@@ -42,15 +42,6 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
             "remote configuration is not supported",
             "keep gateway.yaml in Git, a ConfigMap or NixOS",
         ),
-        "declare" | "argument" | "export" => {
-            lost(conversion, part, "modules are not supported", "inline the content of the module, and convert again")
-        }
-        "foreach" => {
-            lost(conversion, part, "loops are not supported", "write out the components of the loop, and convert again")
-        }
-        name if name.starts_with("import.") => {
-            lost(conversion, part, "imports are not supported", "convert the imported files together with this file")
-        }
         _ => lost(conversion, part, "this block is not supported", "check whether it is still needed"),
     }
 }

@@ -8,16 +8,17 @@ mod pipelines;
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
+use crate::input::Document;
 use crate::kubernetes::{attributes, metadata};
 use crate::log_sources::marks::INDISTINCT;
 use crate::log_sources::{self, Sources};
 use crate::process::scope::Origin;
 use crate::process::{Tests, otel};
 use crate::routes::{self, Flow, OTLP_SIGNALS};
-use crate::source::{Files, Position, SyntaxError};
+use crate::source::Position;
 use crate::value::{Body, Setting, Value};
 use crate::yaml_output::{Map, Yaml};
-use crate::{access, connectors, external_labels, filelog, otlp, prometheus, yaml_input};
+use crate::{access, connectors, external_labels, filelog, otlp, prometheus};
 use beside::Collector;
 use pipelines::{Path, Pipeline, SAMPLER, Sampled};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,14 +41,8 @@ const EXTENSIONS: [(&str, &str); 5] = [
     ("zpages", "is replaced by the web UI"),
 ];
 
-pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
-    let mut conversion = Conversion::default();
-    for (at, input) in files.iter().enumerate() {
-        let body = yaml_input::parse(&input.text, at, yaml_input::of_otelcol).map_err(|error| vec![error])?;
-        whole(&mut conversion, SourceSection { id: "collector", at: Position { file: at, byte: 0 }, body: &body });
-    }
-    crate::derived_sections::sections(&mut conversion);
-    Ok(conversion)
+pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
+    documents.iter().for_each(|(at, body)| whole(conversion, SourceSection { id: "collector", at: *at, body }));
 }
 
 /// An entry of `receivers`, `processors`, `exporters`, `connectors` or `extensions`.

@@ -175,20 +175,6 @@ fn rules_and_labels_of_alloy_apply_to_the_same_series() {
 }
 
 #[test]
-fn wrapped_configuration_is_refused_with_extraction_hint() {
-    for (text, remedy) in [
-        ("apiVersion: v1\ndata: { prometheus.yml: x }", r#"'.data."prometheus.yml"'"#),
-        ("spec: { values: {} }", "'.spec.values'"),
-        ("spec: { config: {} }", "'.spec.config'"),
-        ("alloy: { alloy: { configMap: {} } }", "'.alloy'"),
-        ("mode: daemonset\nconfig: {}", "helm template"),
-    ] {
-        let input = Input { name: "old.yaml".into(), text: text.into() };
-        assert_in(&convert::convert(SourceFormat::Prometheus, vec![input]).expect_err(text).to_string(), &[remedy]);
-    }
-}
-
-#[test]
 fn other_line_ends_are_read_and_broken_yaml_is_reported_as_yaml() {
     let text = format!("// journal\nloki.source.journal \"j\" {{ forward_to = [loki.write.l.receiver] }}\n{LOKI}");
     assert_in(&super::alloy(&text.replace('\n', "\r")).yaml, &["journal:", "http://l/push"]);

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub(super) struct ConvertArgs {
-    /// Format of the input files.
+    /// Format of the input files. By default it is recognised by their content.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FROM", hide_env_values = true, default_value = "alloy")]
     from: SourceFormat,
-    /// Input files, or a directory that contains *.alloy files.
+    /// Configurations, Helm values or Kubernetes manifests, or a directory that contains *.alloy files.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Write the configuration to this file [default: standard output].
@@ -26,7 +26,7 @@ pub(super) struct ConvertArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SourceFormat {
-    /// Grafana Alloy configuration.
+    /// Grafana Alloy configuration, or any other format that the content shows.
     Alloy,
     /// Values of Alloy's Helm chart, which are converted to values of Bulkhead's chart.
     AlloyChart,

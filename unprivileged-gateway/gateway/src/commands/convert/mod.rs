@@ -44,7 +44,10 @@ pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> i
             return Ok(Exit::Config);
         }
     };
-    let mut converted = match convert::convert_in(&std::env::current_dir().unwrap_or_default(), task.from, inputs) {
+    // A path in a configuration may name a pipe or a device, and reading that would never end.
+    let import = |path: &Path| (path.is_file() || path.is_dir()).then(|| read(path));
+    let dir = std::env::current_dir().unwrap_or_default();
+    let mut converted = match convert::convert_with(&dir, task.from, inputs, &import) {
         Ok(converted) => converted,
         Err(unreadable) => {
             write!(err, "{unreadable}")?;
@@ -121,16 +124,20 @@ fn read(path: &Path) -> Result<Vec<Input>, String> {
     }
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(read_error)?;
     let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "alloy"));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "alloy") && file.is_file());
     files.sort();
     if files.is_empty() {
         return Err(format!("the directory {} contains no *.alloy files", path.display()));
     }
-    files
-        .iter()
-        .map(|file| read(file))
-        .collect::<Result<Vec<_>, _>>()
-        .map(|inputs| inputs.into_iter().flatten().collect())
+    let mut inputs = Vec::new();
+    for file in files {
+        inputs.extend(read(&file)?);
+        if inputs.iter().map(|input| input.text.len()).sum::<usize>() > INPUT_BYTES_MAX {
+            let mib = INPUT_BYTES_MAX >> 20;
+            return Err(format!("the files in {} are larger than {mib} MiB in total; check the path", path.display()));
+        }
+    }
+    Ok(inputs)
 }
 
 #[cfg(test)]

@@ -43,6 +43,15 @@ fn a_directory_is_one_configuration_and_losses_have_their_own_exit_code() {
 }
 
 #[test]
+fn a_module_is_imported_from_beside_the_file() {
+    let main = "import.file \"lib\" { filename = \"lib.alloy\" }\nlib.all \"x\" { }\n";
+    let module = format!("declare \"all\" {{\n{LISTENER}{OUT}}}\n");
+    let (exit, yaml, err, _) = converted(&[("a.alloy", main), ("lib.alloy", &module)], "a.alloy");
+    assert_eq!((exit, err.as_str()), (Exit::Success, ""));
+    assert!(yaml.contains("127.0.0.1:9"), "{yaml}");
+}
+
+#[test]
 fn a_target_that_is_no_longer_scraped_is_a_loss() {
     let scrape = "prometheus.scrape \"s\" {\n  targets = [{ __address__ = \"a:1\" }]\n  forward_to = \
         [prometheus.remote_write.p.receiver]\n}\n\
