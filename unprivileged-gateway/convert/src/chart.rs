@@ -6,8 +6,8 @@
 use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::report::ItemStatus;
 use crate::source::Position;
-use crate::value::{Body, Value};
-use crate::wrapped::is_unset;
+use crate::value::{Body, Node, Value};
+use crate::wrapped::{is_unset, list};
 use crate::yaml_output::{Map, Yaml};
 
 /// The Secret whose keys are the files that the report requests.
@@ -254,9 +254,15 @@ fn pods(
         alloy.below("mounts").map(|mounts| (mounts, "extra", "extraVolumeMounts")),
         controller.below("volumes").map(|volumes| (volumes, "extra", "extraVolumes")),
     ];
+    // The volume of Alloy's own storage is replaced by that of the chart.
+    let text_of = |body: &Body, key: &str| body.peek(key).and_then(|entry| as_text(&entry.value));
+    let mut mounts = list(alloy.body, "mounts/extra").iter().filter_map(|mount| mount.value.body());
+    let storage = mounts.find(|mount| text_of(mount, "mountPath") == text_of(alloy.body, "storagePath"));
+    let storage = storage.and_then(|mount| text_of(mount, "name"));
     for (part, key, ours) in extra.into_iter().flatten() {
-        let wanted =
-            part.body.peek(key).is_some_and(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()));
+        let is_other =
+            |item: &Node| item.value.body().and_then(|body| text_of(body, "name")) != storage || storage.is_none();
+        let wanted = list(part.body, key).iter().any(is_other);
         if is_collector && wanted {
             conversion.lost(
                 part,
@@ -264,7 +270,7 @@ fn pods(
                 "the collector does not support extra volumes",
                 "check whether these volumes are still needed",
             );
-        } else {
+        } else if wanted {
             copy(part, key, out, ours);
         }
         part.body.mark_all_read();

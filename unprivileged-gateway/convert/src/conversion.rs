@@ -206,6 +206,17 @@ impl Conversion {
     /// Returns the text of an entry, or reports why it has none.
     pub(crate) fn read(&mut self, part: SourceSection<'_>, entry: &Setting) -> Option<Text> {
         entry.mark_used();
+        if let Value::Reference(path) = &entry.value
+            && let [.., label, data, key] = path.as_slice()
+            && data == "data"
+            && let Some(ExportedSecret::Elsewhere(source)) = self.kept.get(&path[..path.len() - 2].join("."))
+        {
+            let name = slug(&format!("{label}_{key}")).replace('-', "_").to_ascii_uppercase();
+            let what = format!("`{}` comes from the variable {name}", entry.name);
+            let fix = format!("set it from the key `{key}` of {source}, or remove the setting if there is no such key");
+            self.report.add(ItemStatus::Changed, entry.at, part.id, what, fix);
+            return Some(Text::variable(name));
+        }
         let text = as_text(&entry.value);
         if text.as_ref().is_none_or(|text| text.plain().is_none() && !can_be_unquoted(text)) {
             if entry.value != Value::Null {

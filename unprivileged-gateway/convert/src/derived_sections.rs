@@ -59,6 +59,13 @@ pub(crate) fn sections(conversion: &mut Conversion) {
             kubernetes.put("node", Yaml::Text(node));
         }
     }
+    let lacks_hostname = |(_, set): (&str, &Yaml)| {
+        !set.map().is_some_and(|set| set.map(&["labels"]).is_some_and(|all| all.has("hostname")))
+    };
+    if conversion.out.map(&["logs", "files"]).is_some_and(|sets| sets.entries().any(lacks_hostname)) {
+        let (what, fix) = ("lines of files also get the label `hostname`", "check queries that compare whole streams");
+        conversion.report.add(crate::report::ItemStatus::Changed, Default::default(), "logs.files", what, fix);
+    }
     conversion.pod_metadata.write(&mut conversion.out);
     if !conversion.out.has("http") && !conversion.out.is_empty() && !conversion.is_in_chart() {
         conversion.out.at(&["http"]).put("auth", Yaml::word("none"));

@@ -42,6 +42,10 @@ pub(crate) fn receiver(
             Some(_) => listeners.below(name).and_then(|listener| conversion.text(listener, "endpoint")),
             None => None,
         };
+        if listen.is_none() && host != "0.0.0.0" {
+            let what = "it listens on loopback only, which is the default of recent Collectors";
+            conversion.changed(part, what, "set `0.0.0.0` as the host if senders are in other containers or machines");
+        }
         out.put(name, Yaml::Text(address(listen.unwrap_or_else(|| Text::from(format!("{host}:{port}"))))));
         let mut security = Map::default();
         if let Some(tls) = listeners.below(name).and_then(|listener| listener.below("tls")) {

@@ -81,7 +81,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         ),
         ("remote_read", "remote read is not supported", "query that backend directly"),
     ] {
-        if let Some(entry) = part.body.take(name) {
+        if let Some(entry) = part.body.take(name).filter(|entry| !crate::wrapped::is_unset(&entry.value)) {
             part.each(name).for_each(|inner| inner.body.mark_all_read());
             conversion.lost(part, entry.at, what, fix);
         }
@@ -188,7 +188,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
         .collect();
     for entry in others {
         entry.mark_used();
-        part.each(&entry.name).for_each(|inner| inner.body.mark_all_read());
+        part.each(&entry.name).chain(relabel.iter().chain(&metric).copied()).for_each(|it| it.body.mark_all_read());
         let fix = "write the targets to a file with another program, and list that file below `scrape.files`";
         conversion.lost(part, entry.at, format!("discovery with `{}` is not supported", entry.name), fix);
     }

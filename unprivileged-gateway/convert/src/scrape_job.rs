@@ -28,6 +28,9 @@ pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, com
     let mut out = common.clone();
     conversion.put_duration(part, "scrape_interval", &mut out, "interval");
     conversion.put_duration(part, "scrape_timeout", &mut out, "timeout");
+    // Not converting histograms is what the gateway does.
+    let converts = part.body.peek("convert_classic_histograms_to_nhcb");
+    converts.filter(|entry| entry.value == crate::value::Value::Bool(false)).inspect(|entry| entry.mark_used());
     // Prometheus reads 0 as "not set".
     for key in ["interval", "timeout"] {
         if out.get(key) == Some(&Yaml::word("0s")) {

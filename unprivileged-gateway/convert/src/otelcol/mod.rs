@@ -383,7 +383,10 @@ fn exporter(
         "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
             access::put_address(conversion, part, "endpoint", &mut out, "url");
             match kind(name) {
-                "loki" => external_labels::put(conversion, part, &mut out),
+                "loki" => {
+                    out.put("line", Yaml::word("alloy_json"));
+                    external_labels::put(conversion, part, &mut out)
+                }
                 _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
             }
             access::put_headers(conversion, part, "headers", &mut out);

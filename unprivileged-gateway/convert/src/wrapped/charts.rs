@@ -205,7 +205,7 @@ impl Search<'_> {
                 }
             }
         }
-        listen_on_all_addresses(&mut body);
+        listen_on_all_addresses(&mut body, start);
         Ok(Found { notes, ..Found::new(Program::Otelcol, "values", start, body, Some(at)) })
     }
 
@@ -315,13 +315,21 @@ fn entry(name: &str, at: Position, value: Value) -> Setting {
     Setting::new(name.to_owned(), String::new(), at, value)
 }
 
-/// Replaces the pod's address in the OTLP receiver, because only the old deployment sets that variable.
-pub(super) fn listen_on_all_addresses(config: &mut Body) {
-    for protocol in ["grpc", "http"] {
-        if let Some(Value::Text(address)) = find_mut(config, &format!("receivers/otlp/protocols/{protocol}/endpoint"))
-            && let Some((_, port)) = address.opening().split_once("POD_IP}")
-        {
-            *address = Text::from(format!("0.0.0.0{port}"));
+/// Lets OTLP receivers listen on all addresses if they name none, as the operator does, or if they name the pod's,
+/// because only the old deployment sets that variable.
+pub(super) fn listen_on_all_addresses(config: &mut Body, at: Position) {
+    let Some(Value::Map(receivers)) = find_mut(config, "receivers") else { return };
+    for receiver in receivers.0.iter_mut().filter(|it| it.name.split('/').next() == Some("otlp")) {
+        let Value::Map(receiver) = &mut receiver.value else { continue };
+        for (protocol, default) in [("protocols/grpc", ":4317"), ("protocols/http", ":4318")] {
+            let Some(listener) = find_mut(receiver, protocol) else { continue };
+            let mut settings = listener.body().cloned().unwrap_or_default();
+            let given = settings.peek("endpoint").and_then(text);
+            if let Some(port) = given.map_or(Some(default), |given| Some(given.split_once("POD_IP}")?.1)) {
+                let address = Value::Text(Text::from(format!("0.0.0.0{port}")));
+                merge(&mut settings, Body(vec![entry("endpoint", at, address)]), false);
+                *listener = Value::Map(settings);
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::source::{Files, Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Value};
 use crate::yaml_input::{self, bare, typed};
 use base64::Engine;
-pub(crate) use tree::{find, is_unset, merge, remove};
+pub(crate) use tree::{find, is_unset, list, merge, remove};
 use tree::{items, text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ const LOSSES: [(&[&str], &str, &str); 4] = [
 const HARMLESS_FLAGS: [&str; 3] = ["config.expand-env", "web.enable-lifecycle", "log.level"];
 
 /// Files that describe a collection but contain no configuration: a key that shows it, what they are, and what to do.
-const UNSUITABLE: [(&[&str], &str, &str); 3] = [
+const UNSUITABLE: [(&[&str], &str, &str); 4] = [
     (
         &["cluster/name", "externalServices"],
         "values of the k8s-monitoring chart, from which Helm generates Alloy's configuration",
@@ -107,6 +107,7 @@ const UNSUITABLE: [(&[&str], &str, &str); 3] = [
         "values of Alloy's chart, but no configuration in `alloy.configMap.content`",
         "also pass the ConfigMap or the file that has the configuration",
     ),
+    (&["spec/valuesFrom"], "a release whose values are elsewhere", "pass the values that `valuesFrom` names"),
 ];
 
 /// The result of the search so far.
@@ -134,7 +135,7 @@ fn is_yaml(text: &str) -> bool {
 /// Adds what to do about templates to an error in a file that has some.
 pub(crate) fn with_hint(files: &Files, error: SyntaxError) -> SyntaxError {
     let hint = "; if this is a template of Helm or another tool, render it first";
-    let hint = if files.text(error.at.file).contains("{{") { hint } else { "" };
+    let hint = if ["{{", "%{", "{%"].iter().any(|sign| files.text(error.at.file).contains(sign)) { hint } else { "" };
     SyntaxError { help: error.help + hint, ..error }
 }
 
@@ -248,7 +249,7 @@ impl Search<'_> {
             ("ConfigMap" | "Secret", _) => self.data(at, &id, object, kind == "Secret")?,
             ("OpenTelemetryCollector", Some(config)) => {
                 let mut found = Found::new(Program::Otelcol, &id, config.at, self.settings(config, bare)?, Some(at));
-                charts::listen_on_all_addresses(&mut found.body);
+                charts::listen_on_all_addresses(&mut found.body, config.at);
                 found.notes = rest(&id, find(object, "spec").and_then(Setting::body), &["config"]);
                 self.found.push(found);
             }

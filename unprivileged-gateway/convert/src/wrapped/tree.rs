@@ -27,7 +27,7 @@ pub(super) fn text(entry: &Setting) -> Option<&str> {
     if let Value::Text(text) = &entry.value { text.plain() } else { None }
 }
 
-pub(super) fn list<'a>(body: &'a Body, path: &str) -> &'a [Node] {
+pub(crate) fn list<'a>(body: &'a Body, path: &str) -> &'a [Node] {
     if let Some(Value::List(items)) = find(body, path).map(|entry| &entry.value) { items } else { &[] }
 }
 

@@ -57,6 +57,8 @@ fn a_configuration_converts_alike_in_every_wrapper() {
     for path in ["spec/config", "spec/config: |"] {
         assert_same(&object("OpenTelemetryCollector", path, &COLLECTOR.replace("0.0.0.0", "${env:POD_IP}")), COLLECTOR);
     }
+    let unnamed = COLLECTOR.replace("{ endpoint: '0.0.0.0:4317' }", "null");
+    assert_same(&object("OpenTelemetryCollector", "spec/config", &unnamed), COLLECTOR);
     assert_same(&below("alternateConfig", COLLECTOR), COLLECTOR);
     assert_same(&below("config/file: |", PROMTAIL), PROMTAIL);
     assert_same(&below("serverFiles/prometheus.yml", PROMETHEUS), PROMETHEUS);
@@ -72,6 +74,9 @@ fn values_convert_alike_in_every_release() {
         object("HelmChart", "spec/valuesContent: |", &values),
         object("Application", "spec/source/helm/valuesObject", &values),
         object("Alloy", "spec", &values),
+        values.clone()
+            + "  storagePath: /d\n  mounts: { extra: [{ name: d, mountPath: /d }] }\n\
+               controller: { volumes: { extra: [{ name: d }] } }",
         format!("grafana: {{ enabled: true }}\n{}", below("monitoring/alloy", &values)),
         format!("alloy: {{ configMap: {{ create: false }} }}\n---\n{}", object("ConfigMap", "data/a.alloy: |", ALLOY)),
     ] {
@@ -167,6 +172,15 @@ fn prometheus_chart_has_jobs_in_three_places_and_defaults_that_are_lost() {
 }
 
 #[test]
+fn the_agents_integrations_are_built_in_or_lost_by_name() {
+    let text = "metrics: { global: { scrape_interval: 7s, remote_write: [{ url: 'http://m/push' }] } }\n\
+        integrations:\n  node_exporter: { enabled: true }\n  agent: { enabled: false }\n  \
+        redis_exporter: { enabled: true }\n";
+    let result = check(text, &["host: interval: 7s", "http://m/push"], &["file:5: integrations.redis_exporter"]);
+    assert!(!result.contains("self:"), "{result}");
+}
+
+#[test]
 fn a_file_without_a_configuration_is_refused_with_what_to_pass() {
     for (text, error) in [
         ("services: { loki: { image: x } }".to_owned(), "has no configuration of Alloy, Grafana Agent"),
@@ -181,4 +195,12 @@ fn a_file_without_a_configuration_is_refused_with_what_to_pass() {
     ] {
         assert_in(&converted(SourceFormat::Alloy, &[&text]).expect_err(&text), &[error]);
     }
+}
+
+#[test]
+fn the_collectors_own_defaults_are_kept_or_reported() {
+    let text = "receivers: { otlp: { protocols: { grpc: } } }\nexporters: { loki: { endpoint: 'http://l/push' } }\n\
+        service: { pipelines: { logs: { receivers: [otlp], exporters: [loki] } } }\n";
+    check(text, &["grpc: 127.0.0.1:4317", "line: alloy_json"], &[]);
+    assert_in(&detected(text).report, &["it listens on loopback only"]);
 }

@@ -211,3 +211,11 @@ fn expressions_are_evaluated_where_the_file_has_all_that_they_need() {
         check(&labelled(expression), &[], &[why]);
     }
 }
+
+#[test]
+fn a_key_of_a_secret_that_is_no_password_becomes_a_variable() {
+    let tenant = "headers = { \"X-Scope-OrgID\" = convert.nonsensitive(remote.kubernetes.secret.m.data[\"id\"]) }";
+    let text = (PROGRAM.to_owned() + &used("program")).replace("{ url", &format!("{{\n{tenant}\nurl"));
+    let text = text.replace("metrics_path", "convert_classic_histograms_to_nhcb = false\nmetrics_path");
+    check(&(text + "remote.kubernetes.secret \"m\" { name = \"m\" }\n"), &["tenant: ${M_ID}"], &[]);
+}
