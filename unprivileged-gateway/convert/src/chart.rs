@@ -9,6 +9,7 @@ use crate::source::Position;
 use crate::value::{Body, Node, Value};
 use crate::wrapped::{is_unset, list};
 use crate::yaml_output::{Map, Yaml};
+use std::collections::BTreeSet;
 
 /// The Secret whose keys are the files that the report requests.
 const SECRET: &str = "from-alloy";
@@ -327,7 +328,7 @@ fn rest(
         part.body.mark_all_read();
     }
     for part in [alloy, controller, whole] {
-        let unread: Vec<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
+        let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
         for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
             let (name, fix) = (entry.name.as_str(), "set what is still needed in the new values");
             let (status, what, fix) = match () {

@@ -408,9 +408,11 @@ impl Expander<'_> {
         let mut counts = BTreeMap::<String, usize>::new();
         for (at, Node { value: item, .. }) in items.into_iter().enumerate() {
             let field = key.as_ref().and_then(|key| item.body()?.peek(key));
-            let id = text(field.map_or(&item, |field| &field.value).clone()).filter(|_| !is_hashed);
+            // An item may be a connection string, whose password must not become part of a name.
+            let is_shown = |id: &String| !is_hashed && !id.contains(['@', '=']);
+            let id = text(field.map_or(&item, |field| &field.value).clone()).filter(is_shown);
             if id.is_none() {
-                let what = "its items are numbered instead of hashed in the IDs of its components";
+                let what = "its items are numbered in the IDs of its components";
                 let fix = "check queries for the `job` of a component without `job_name`";
                 self.note(ItemStatus::Changed, scope, block, what, fix);
             }

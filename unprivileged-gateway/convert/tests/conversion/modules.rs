@@ -145,6 +145,8 @@ fn a_loop_is_repeated_for_known_items_and_lost_for_discovered_ones() {
     let jobs =
         ["a_x-s: targets: [ a.x:1 ]", "job: foreach.all/foreach_a_x_1/prometheus.scrape.s", "b-s: targets: [ b:2 ]"];
     check(&text(r#"[{ name = "a.x", port = "1" }, { name = "b", port = "2" }]"#), &jobs, &[]);
+    let secret = text(r#"[{ name = "u:hunter2@a", port = "1" }]"#).replace("one.name", "\"a\"");
+    check(&secret, &["targets: [ a:1 ]", "foreach.all/foreach_1_1/"], &[]);
     for found in ["discovery.dns.d.targets", "array.concat([], discovery.dns.d.targets)"] {
         check(&text(found), &[], &["its collection is known only when Alloy runs"]);
     }
