@@ -30,6 +30,9 @@ pub(crate) fn choose(files: &mut Files, from: SourceFormat, inputs: Vec<Input>) 
         SourceFormat::Otelcol => Some(Program::Otelcol),
     };
     let inputs: Vec<usize> = inputs.into_iter().map(|input| files.add(input)).collect();
+    if !inputs.is_empty() && inputs.iter().all(|file| files.text(*file).trim().is_empty()) {
+        return Err(SyntaxError::new(Position::default(), "the file is empty", "check the command that wrote it"));
+    }
     let mut search = Search { files, named, found: Vec::new(), values: None, notes: Vec::new(), nothing: None };
     inputs.into_iter().try_for_each(|file| search.file(file))?;
     let Search { found, mut values, mut notes, nothing, .. } = search;

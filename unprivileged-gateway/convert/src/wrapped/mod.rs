@@ -132,10 +132,16 @@ fn is_yaml(text: &str) -> bool {
     })
 }
 
-/// Adds what to do about templates to an error in a file that has some.
+/// Adds what to do to an error in a file that is a template, or was copied from Markdown.
 pub(crate) fn with_hint(files: &Files, error: SyntaxError) -> SyntaxError {
-    let hint = "; if this is a template of Helm or another tool, render it first";
-    let hint = if ["{{", "%{", "{%"].iter().any(|sign| files.text(error.at.file).contains(sign)) { hint } else { "" };
+    let text = files.text(error.at.file);
+    let hint = match () {
+        () if text.trim_start().starts_with("```") => "; remove the lines of Markdown's code fence",
+        () if ["{{", "%{", "{%"].iter().any(|sign| text.contains(sign)) => {
+            "; if this is a template of Helm or another tool, render it first"
+        }
+        () => "",
+    };
     SyntaxError { help: error.help + hint, ..error }
 }
 

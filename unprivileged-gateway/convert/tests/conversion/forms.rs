@@ -191,6 +191,8 @@ fn a_file_without_a_configuration_is_refused_with_what_to_pass() {
         ("{{- if .Values.on }}\nkind: ConfigMap\n".to_owned(), "render it first"),
         (object("ConfigMap", "data/p.yml: |", "scrape_configs:\n  - a: [\nb: ]]"), "old/file:8"),
         (format!("{PROMETHEUS}---\n{PROMETHEUS}"), "a second YAML document"),
+        ("\n".to_owned(), "the file is empty"),
+        (format!("```yaml\n{PROMETHEUS}```\n"), "code fence"),
         ("global:\u{a0}{}\n".to_owned(), "no-break space"),
     ] {
         assert_in(&converted(SourceFormat::Alloy, &[&text]).expect_err(&text), &[error]);
