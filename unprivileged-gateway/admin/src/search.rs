@@ -42,6 +42,7 @@ pub(super) async fn keep_index(app: Arc<App>) {
         {
             tracing::warn!(%error, "failed to update the search index, will retry");
         }
+        // The index polls, so that a commit never has to notify it. Until then, a search scans the new segments.
         tokio::time::sleep(INDEX_INTERVAL).await;
     }
 }

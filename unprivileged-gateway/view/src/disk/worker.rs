@@ -32,7 +32,7 @@ pub struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Lets the other threads run. Fails if nobody waits for the result any more.
+    /// Lets the other threads run. Fails if the work has been cancelled.
     pub fn pass(&mut self) -> Result<(), Stopped> {
         MutexGuard::bump(&mut self.guard);
         if self.cancelled.is_cancelled() { Err(Stopped::Cancelled) } else { Ok(()) }

@@ -87,6 +87,7 @@ pub(super) fn each_page<T: DeserializeOwned + Default>(
         cursor = encode(&next);
         match (searched.has_more, listing.follow) {
             (true, _) => {}
+            // The route responds at once when it has no new records, so the next request waits.
             (false, true) => std::thread::sleep(FOLLOW_INTERVAL),
             (false, false) if has_any => return Ok(()),
             (false, false) => {
