@@ -1,6 +1,8 @@
 //! Tests of command-line parsing.
 
+use super::config_flags::suggest_variable;
 use super::*;
+use config::Layer;
 
 fn parsed(line: &str) -> Result<Invocation, clap::Error> {
     let words = line.split_whitespace().map(OsString::from);
