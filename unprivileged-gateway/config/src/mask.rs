@@ -89,9 +89,9 @@ fn is_structure(c: char) -> bool {
     matches!(c, '{' | '}' | '[' | ']' | ',' | '"' | '\'' | '#')
 }
 
-/// Returns whether this is a colon that YAML treats as a separator.
+/// Returns whether this is a colon that YAML treats as a separator, or one that a no-break space follows by mistake.
 fn is_separator(line: &[char], at: usize) -> bool {
-    line[at] == ':' && line.get(at + 1).is_none_or(|next| *next == ' ')
+    line[at] == ':' && line.get(at + 1).is_none_or(|next| matches!(next, ' ' | '\u{a0}'))
 }
 
 struct LineScanner {
@@ -176,6 +176,8 @@ mod tests {
             ("auth: { 'earer: x }", "auth: { 'earer: (secret)}"),
             ("timeout: 5s bearer: x", "timeout: (secret): (secret)"),
             ("url: http://u:p@h/ # x", "url: (secret)"),
+            ("    grpc:\u{a0}127.0.0.1:4317", "    grpc:\u{a0}127.0.0.1:4317"),
+            ("bearer:\u{a0}x", "bearer:(secret)"),
             ("bearer x", "(secret)"),
             ("  - x", "  (secret)"),
         ] {
