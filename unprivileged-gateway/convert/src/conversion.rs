@@ -93,6 +93,8 @@ pub(crate) struct Conversion {
     pub(crate) external_labels: Vec<ExternalLabels>,
     pub(crate) pod_metadata: PodMetadata,
     pub(crate) pod_selection: PodSelection,
+    /// The sources of each temporary label that the rules for pod logs read.
+    pub(crate) pod_inputs: Vec<Vec<String>>,
     /// The sources of logs other than the pods.
     pub(crate) log_sources: Vec<Source>,
     pub(crate) routes: Routes,
@@ -101,6 +103,10 @@ pub(crate) struct Conversion {
     pub(crate) probe_flags: Vec<String>,
     /// The `job` that rules give to the series of `scrape.host` or `scrape.self`, or `None` if it is unknown.
     pub(crate) renamed_jobs: BTreeMap<String, Option<String>>,
+    /// The ports of the exporters that run beside the gateway.
+    pub(crate) exporter_ports: BTreeSet<usize>,
+    /// The hosts of the web pages that may send OTLP.
+    pub(crate) web_hosts: Vec<Text>,
     /// The Secret that holds the secret files, if the output is for our Helm chart.
     chart: Option<&'static str>,
 }

@@ -34,12 +34,12 @@ pub(crate) const SENDING: [(&str, &str); 23] = [
 
 /// Adds the sections that the converted ones depend on, and puts all in the standard order.
 pub(crate) fn sections(conversion: &mut Conversion) {
+    crate::otlp::split_by_address(conversion);
     crate::routes::write(conversion);
     crate::log_sources::marks::write(conversion);
     crate::external_labels::resolve(conversion);
-    let has = |conversion: &Conversion, section: &str, keys: &[&str]| match conversion.out.get(section) {
-        Some(Yaml::Map(map)) => keys.iter().any(|key| map.has(key)),
-        _ => false,
+    let has = |conversion: &Conversion, section: &str, keys: &[&str]| {
+        conversion.out.map(&[section]).is_some_and(|map| keys.iter().any(|key| map.has(key)))
     };
     let of_node = has(conversion, "logs", &["pods", "files", "docker"]) || has(conversion, "profiles", &["cpu"]);
     let discovered = ["kubernetes", "servicemonitors", "podmonitors", "probes", "scrapeconfigs"];
@@ -74,6 +74,9 @@ pub(crate) fn sections(conversion: &mut Conversion) {
             "as before, any client that reaches the port can use the web UI; set `auth: { bearer_file: PATH }` to \
              require a token",
         );
+    }
+    if !conversion.web_hosts.is_empty() {
+        conversion.out.at(&["http"]).put_list("hosts", std::mem::take(&mut conversion.web_hosts));
     }
     const ORDER: [&str; 16] = [
         "node",

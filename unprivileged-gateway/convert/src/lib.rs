@@ -14,6 +14,7 @@ mod chart;
 mod connectors;
 mod conversion;
 mod derived_sections;
+mod exporters;
 mod external_labels;
 mod filelog;
 mod input;

@@ -4,6 +4,7 @@
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::kubernetes::pod_selection::{self, POD_LOGS};
+use crate::kubernetes::pods::{Reader, report_labels};
 use crate::log_sources::{self, Kind, Source, Sources};
 use crate::source::Position;
 use crate::value::Text;
@@ -76,7 +77,7 @@ pub(crate) fn target(
         let what = "relabelling rules are not applied to log files";
         conversion.lost(*rule, rule.at, what, "set the labels below `logs.files`");
     }
-    add(conversion, part, target.at, selection, labels, stem)
+    add(conversion, part, target.at, selection, labels, stem, Reader::Files)
 }
 
 /// Writes the sources that read the selected files.
@@ -87,6 +88,7 @@ pub(crate) fn add(
     mut selection: Selection,
     labels: Map,
     stem: &str,
+    reader: Reader,
 ) -> Sources {
     selection
         .exclude
@@ -104,6 +106,7 @@ pub(crate) fn add(
     let mut sources = Sources::default();
     if !of_pods.is_empty() {
         pods(conversion, part, at, Selection { include: of_pods, ..selection.clone() }, &labels);
+        report_labels(conversion, part, reader, |name| labels.has(name));
         sources.pods = conversion.pod_selection.latest();
     }
     if include.is_empty() {
@@ -151,10 +154,6 @@ fn pods(conversion: &mut Conversion, part: SourceSection<'_>, at: Position, mut 
         if let Yaml::Text(text) = value { Some((name.to_owned(), text.clone())) } else { None }
     };
     let labels: Vec<(String, Text)> = labels.entries().filter_map(text).collect();
-    if !labels.is_empty() {
-        let what = "lines of pods also get the built-in labels, such as `namespace`, `pod` and `container`";
-        conversion.changed(part, what, "list only the labels that you want in `logs.pods.labels`");
-    }
     selection.add_flags(conversion, "pods");
     conversion.pod_selection.0.push(pod_selection::Selection {
         id: part.id.to_owned(),
@@ -162,6 +161,7 @@ fn pods(conversion: &mut Conversion, part: SourceSection<'_>, at: Position, mut 
         included,
         excluded,
         labels,
+        ..Default::default()
     });
     log_sources::pods(conversion, part);
 }

@@ -1,7 +1,8 @@
 //! Converts OTLP listeners and clients, which have the same keys in Alloy and the OpenTelemetry Collector.
 
 use crate::access;
-use crate::conversion::{Conversion, SourceSection};
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::routes::{Destination, OTLP_SIGNALS};
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
@@ -63,6 +64,7 @@ pub(crate) fn receiver(
         if let Some(age) = listener.below("keepalive").and_then(|keepalive| keepalive.below("server_parameters")) {
             conversion.put_duration(age, "max_connection_age", &mut out, "max_connection_age");
         }
+        listener.below("cors").into_iter().for_each(|settings| cors(conversion, settings));
         conversion.finish(listener, &IRRELEVANT);
     }
     if out.is_empty() {
@@ -90,6 +92,22 @@ pub(crate) fn receiver(
     receive.put("otlp", out);
     receive.note("otlp", part.id);
     conversion.kept(part, "receive.otlp");
+}
+
+/// Converts the origins from which web pages may send, to entries of `http.hosts`.
+fn cors(conversion: &mut Conversion, part: SourceSection<'_>) {
+    for origin in conversion.texts(part, "allowed_origins") {
+        let host = origin.plain().map(|url| url.split_once("://").map_or(url, |(_, host)| host).trim_end_matches('/'));
+        let Some(host) = host.filter(|host| !host.contains(['*', '@', '/'])) else {
+            let what = "origins with `*` or a variable are not supported, so their web pages cannot send";
+            conversion.lost(part, part.at, what, "list the hosts of those pages in `http.hosts`");
+            continue;
+        };
+        conversion.web_hosts.push(host.into());
+        let what = "its origins are in `http.hosts`, which ignores the scheme and also names the hosts of the web UI";
+        conversion.changed(part, what, "");
+    }
+    conversion.skip(part, &[("allowed_headers", "is not needed"), ("max_age", "is not needed")]);
 }
 
 /// Converts a listener's authentication. An unsupported method becomes a token that the operator has to create, so the
@@ -129,30 +147,64 @@ pub(crate) fn server_auth(
     out
 }
 
+/// The key under which a destination holds the addresses of single signals until [`split_by_address`] has run.
+const ADDRESSES: &str = "addresses of signals";
+
 /// Writes `endpoint`, also from per-signal URLs if each has the form `ENDPOINT/v1/SIGNAL`.
 fn put_endpoint(conversion: &mut Conversion, part: SourceSection<'_>, client: SourceSection<'_>, out: &mut Map) {
-    access::put_address(conversion, client, "endpoint", out, "endpoint");
-    for signal in ["traces", "logs", "metrics"] {
+    let mut common = Map::default();
+    access::put_address(conversion, client, "endpoint", &mut common, "endpoint");
+    let mut addresses = Map::default();
+    for signal in OTLP_SIGNALS {
         let (name, mut own) = (format!("{signal}_endpoint"), Map::default());
+        if !matches!(out.get("signals"), Some(Yaml::List(signals)) if signals.contains(&Yaml::word(signal))) {
+            conversion.skip(part, &[(&name, "is not needed, because no such records reach it")]);
+            continue;
+        }
         access::put_address(conversion, part, &name, &mut own, "endpoint");
-        let Some(Yaml::Text(url)) = own.get("endpoint") else { continue };
-        let base = url.plain().and_then(|url| url.strip_suffix(&format!("/v1/{signal}"))).map(Yaml::text);
-        match base.filter(|base| out.get("endpoint").is_none_or(|common| common == base)) {
-            Some(base) => {
-                own.put("endpoint", base);
-                out.add(&own);
-            }
-            None => {
+        if let Some(Yaml::Text(url)) = own.get("endpoint") {
+            let path = format!("/v1/{signal}");
+            let base = url.strip_suffix(&path).unwrap_or_else(|| {
                 let at = part.body.peek(&name).map_or(part.at, |entry| entry.at);
-                conversion.lost(
-                    part,
-                    at,
-                    format!("`{name}` differs from the common endpoint, which is not supported"),
-                    "add a separate destination for that signal",
-                );
+                let what = format!("`{name}` does not end in `{path}`, which the gateway appends to `endpoint`");
+                conversion.lost(part, at, what, "use an address of the backend that has this path, or a proxy");
+                url.clone()
+            });
+            own.put("endpoint", Yaml::Text(base));
+        }
+        addresses.put(signal, if own.is_empty() { common.clone() } else { own });
+    }
+    let first = addresses.entries().find_map(|(_, address)| address.map()).unwrap_or(&common);
+    out.add(first);
+    if addresses.entries().any(|(_, address)| address.map() != Some(first)) {
+        out.put(ADDRESSES, addresses);
+    }
+}
+
+/// Gives each signal of a destination its own destination, if their addresses differ. Call it before the routes.
+pub(crate) fn split_by_address(conversion: &mut Conversion) {
+    let mut added = Vec::new();
+    for Destination { at, path: [kind, name], is_open } in &conversion.routes.destinations {
+        let section = conversion.out.at(&["send", kind, name]);
+        let Some(Yaml::Map(addresses)) = section.remove(ADDRESSES) else { continue };
+        let section = section.clone();
+        for (index, (signal, address)) in addresses.entries().enumerate() {
+            let (all, mut out) = (conversion.out.at(&["send", kind]), section.clone());
+            // Credentials in the first URL must not be sent to the other addresses.
+            if addresses.entries().next().is_some_and(|(_, first)| first.map().is_some_and(|it| it.has("basic"))) {
+                out.remove("basic");
             }
+            address.map().into_iter().for_each(|address| out.add(address));
+            out.put("signals", Yaml::List(vec![Yaml::word(signal)]));
+            if signal != "metrics" {
+                out.remove("series");
+            }
+            let key = if index == 0 { name.clone() } else { all.free(&slug(&format!("{name}-{signal}"))) };
+            all.put(&key, out);
+            added.extend((index > 0).then(|| Destination { at: *at, path: [kind.clone(), key], is_open: *is_open }));
         }
     }
+    conversion.routes.destinations.extend(added);
 }
 
 /// Sets `otlp.resource_attributes` of a remote-write destination to all attributes.

@@ -141,10 +141,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
         out.at(&["labels"]).add(labels);
         scrape_job::rules(conversion, &relabel, &mut out, "relabel");
         scrape_job::rules(conversion, &metric, &mut out, "metric_relabel");
-        let jobs = conversion.out.at(&["scrape", kind]);
-        let name = jobs.free(&slug(name));
-        jobs.put(&name, out);
-        conversion.kept(part, &format!("scrape.{kind}.{name}"));
+        scrape_job::put(conversion, part, kind, &slug(name), out);
     };
     let no_labels = Map::default();
     for group in part.each("static_configs") {

@@ -6,6 +6,7 @@
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::input::Document;
+use crate::kubernetes::pods::Reader;
 use crate::log_files::{self, Selection};
 use crate::log_sources::marks::INDISTINCT;
 use crate::log_sources::{self, Sources, docker, journal, push, syslog};
@@ -165,7 +166,7 @@ fn job<'a>(conversion: &mut Conversion, config: SourceSection<'a>, to: BTreeSet<
         sources.add(&log_files::target(conversion, part, target, &rules, Selection::default(), &slug(&name)));
     }
     for pods in part.each("kubernetes_sd_configs") {
-        sources.add(&log_sources::picked_pods(conversion, part, pods, &rules));
+        sources.add(&log_sources::picked_pods(conversion, part, pods, &rules, Reader::Files));
     }
     for found in part.each("docker_sd_configs") {
         // Promtail's job has no `labels`, so its settings are those of the discovery.

@@ -1,6 +1,6 @@
 //! Converts relabelling rules, whose keys are the same in all programs.
 
-use crate::conversion::{Conversion, SourceSection};
+use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::kubernetes::discovery::with_node_name;
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
@@ -27,6 +27,15 @@ pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Opti
     }
     conversion.finish(part, &[]);
     (conversion.report.losses_reported == losses).then_some(out.into())
+}
+
+/// Returns a `replace` rule. Without a `source` it sets a constant, and without a `replacement` it copies.
+pub(crate) fn replace(source: Option<&str>, target: &str, replacement: Option<Yaml>) -> Map {
+    let mut out = Map::default();
+    out.put_list("source_labels", source.map(Text::from));
+    out.put("target_label", Yaml::text(target));
+    out.put_if_set("replacement", replacement);
+    out
 }
 
 /// Marks the keys that [`Rule`] has as read.
@@ -62,32 +71,48 @@ pub(crate) struct Rule {
     pub(crate) action: String,
 }
 
+/// Stands for an expression or a replacement that contains variables. It equals no pattern that is looked for.
+pub(crate) const COMPUTED: &str = "\0";
+
 impl Rule {
     pub(crate) fn read(body: &Body) -> Option<Rule> {
-        let text = |name: &str, default: &str| match body.peek(name).map(|entry| &entry.value) {
-            None => Some(default.to_owned()),
-            Some(Value::Text(text)) => text.plain().map(str::to_owned),
-            Some(_) => None,
-        };
+        Rule::outline(body).filter(|rule| rule.regex != COMPUTED && rule.replacement != COMPUTED)
+    }
+
+    /// Works like [`Rule::read`], but the expression and the replacement may be [`COMPUTED`].
+    pub(crate) fn outline(body: &Body) -> Option<Rule> {
+        let plain = |value: &Value| as_text(value)?.plain().map(str::to_owned);
+        let text = |name: &str, default: &str| body.peek(name).map_or(Some(default.to_owned()), |it| plain(&it.value));
+        let computed = |name: &str, default: &str| text(name, default).unwrap_or_else(|| COMPUTED.to_owned());
         let sources = match body.peek("source_labels").map(|entry| &entry.value) {
             None => Vec::new(),
-            Some(Value::List(items)) => {
-                let plain = |node: &crate::value::Node| match &node.value {
-                    Value::Text(text) => text.plain().map(str::to_owned),
-                    _ => None,
-                };
-                items.iter().map(plain).collect::<Option<_>>()?
-            }
+            Some(Value::List(items)) => items.iter().map(|item| plain(&item.value)).collect::<Option<_>>()?,
             Some(_) => return None,
         };
         Some(Rule {
             sources,
             separator: text("separator", ";")?,
-            regex: text("regex", "(.*)")?,
+            regex: computed("regex", "(.*)"),
             target: text("target_label", "")?,
-            replacement: text("replacement", "$1")?,
+            replacement: computed("replacement", "$1"),
             action: text("action", "replace")?.to_ascii_lowercase(),
         })
+    }
+
+    /// Returns whether it writes a label that is a setting of the old program, such as `__path__`.
+    pub(crate) fn has_setting_target(&self) -> bool {
+        self.target.starts_with("__") && self.target.ends_with("__")
+    }
+
+    /// Returns the sentence that reports that it is not applied.
+    pub(crate) fn omission(&self) -> String {
+        let sources = self.sources.join("`, `");
+        match self.action.as_str() {
+            "replace" if self.sources.is_empty() => format!("the static label `{}` is not set", self.target),
+            "replace" => format!("the label `{}` is not copied from `{sources}`", self.target),
+            "labelmap" => format!("labels are not copied by the pattern `{}`", self.regex),
+            action => format!("a `{action}` rule on `{sources}` is not applied"),
+        }
     }
 
     /// Whether it copies the whole values of these labels.
@@ -95,21 +120,6 @@ impl Rule {
         let whole = matches!(self.regex.as_str(), "(.*)" | "(.+)" | ".*" | ".+" | "(.*);(.*)" | "(.+);(.+)");
         let takes = matches!(self.replacement.as_str(), "$1" | "${1}" | "$0" | "$1/$2" | "${1}/${2}");
         self.action == "replace" && self.sources == sources && whole && takes
-    }
-
-    /// Returns the alternatives of a `regex` such as `a|b|c`, or `None` if it is more complex.
-    pub(crate) fn alternatives(&self) -> Option<Vec<String>> {
-        let inner = self.regex.strip_prefix("^").unwrap_or(&self.regex);
-        let inner = inner.strip_suffix("$").unwrap_or(inner);
-        let inner = inner
-            .strip_prefix("(?:")
-            .or(inner.strip_prefix('('))
-            .and_then(|rest| rest.strip_suffix(')'))
-            .unwrap_or(inner);
-        let names: Vec<String> = inner.split('|').map(str::to_owned).collect();
-        let is_word =
-            |name: &String| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-        names.iter().all(is_word).then_some(names)
     }
 }
 

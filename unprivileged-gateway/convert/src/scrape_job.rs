@@ -135,6 +135,15 @@ pub(crate) fn rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], ou
     }
 }
 
+/// Writes a job below `scrape.KIND`, and returns its name.
+pub(crate) fn put(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, stem: &str, out: Map) -> String {
+    let jobs = conversion.out.at(&["scrape", kind]);
+    let name = jobs.free(stem);
+    jobs.put(&name, out);
+    conversion.kept(part, &format!("scrape.{kind}.{name}"));
+    name
+}
+
 /// Writes a section that exists only once. A second component with different settings is reported.
 pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, mut out: Map) {
     fit_times(conversion, part, &mut out);

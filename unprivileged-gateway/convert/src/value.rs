@@ -89,6 +89,12 @@ impl Text {
         self
     }
 
+    /// Returns the text without this literal end, if it has it.
+    pub(crate) fn strip_suffix(&self, end: &str) -> Option<Text> {
+        let (Piece::Words(last), before) = self.0.split_last()? else { return None };
+        Some(Text(before.to_vec()).join(last.strip_suffix(end)?.into()))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.plain() == Some("")
     }

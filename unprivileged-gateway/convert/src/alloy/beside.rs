@@ -4,11 +4,17 @@
 //! exporters get their records from a destination, and everything after them stays in Alloy too.
 
 use super::AlloyConversion;
-use super::graph::{Graph, Signal};
+use super::graph::{Component, Graph, Signal};
 use crate::beside;
+use crate::conversion::Conversion;
+use crate::exporters;
 use crate::log_sources::Sources;
-use crate::yaml_output::Map;
+use crate::value::Text;
+use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
+
+/// The address of Alloy's HTTP server. The gateway has taken over its default port.
+const ADDRESS: &str = "127.0.0.1:12346";
 
 #[derive(Default)]
 pub(super) struct Beside {
@@ -27,7 +33,36 @@ pub(super) fn is_output(kind: &str) -> bool {
         || kind.strip_prefix("otelcol.exporter.").is_some_and(|name| !known.contains(&name))
 }
 
+/// Returns the label of a component in the new file, which has no modules. That of a module's component includes the
+/// module, so that it stays unique.
+fn label(component: &Component) -> String {
+    let module = component.id.rsplit_once('/').map_or(String::new(), |(module, _)| format!("{module}_"));
+    format!("{module}{}", component.label).replace(|c: char| !c.is_ascii_alphanumeric(), "_")
+}
+
+/// Returns the ID of a component in the new file.
+fn id(component: &Component) -> String {
+    format!("{}.{}", component.kind, label(component))
+}
+
 impl Beside {
+    /// Keeps an exporter that has no standalone replacement, and returns the target at which Alloy serves its metrics.
+    pub(super) fn exporter(
+        &mut self,
+        conversion: &mut Conversion,
+        graph: &Graph,
+        at: usize,
+        job: Text,
+    ) -> exporters::Targets {
+        let (component, mut settings, mut labels) = (&graph.components[at], Map::default(), Map::default());
+        self.keep(graph, at, false);
+        beside::report(conversion, graph.part(at), &component.kind, "Alloy");
+        exporters::report_unknown_instance(conversion, graph.part(at));
+        settings.put("path", Yaml::text(format!("/api/v0/component/{}/metrics", id(component))));
+        labels.put("job", Yaml::Text(job));
+        (Text::from(ADDRESS), vec![(settings, labels)])
+    }
+
     /// Adds a component and all that it refers to. `is_input` says that the gateway takes over its output.
     fn keep(&mut self, graph: &Graph, at: usize, is_input: bool) {
         let mut open = vec![at];
@@ -79,7 +114,7 @@ pub(super) fn inputs(alloy: &mut AlloyConversion<'_>) {
         };
         alloy.done.insert(at);
         alloy.beside.keep(graph, at, true);
-        alloy.beside.lines.push(format!("// Let {} send only to {to}.", part.id));
+        alloy.beside.lines.push(format!("// Let {} send only to {to}.", id(&graph.components[at])));
         beside::report(&mut alloy.conversion, part, kind, "Alloy");
     }
     if pushing.is_some() {
@@ -96,7 +131,8 @@ pub(super) fn output(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) 
     let lines = &mut alloy.beside.lines;
     lines.push(format!("otelcol.receiver.otlp \"from_bulkhead_{}\" {{", alloy.beside.outputs));
     lines.extend([format!("  http {{ endpoint = {address:?} }}"), "  output {".to_owned()]);
-    lines.extend(graph.arriving(at).map(|signal| format!("    {} = [{}.input]", signal.word(), part.id)));
+    let input = id(&graph.components[at]);
+    lines.extend(graph.arriving(at).map(|signal| format!("    {} = [{input}.input]", signal.word())));
     lines.extend(["  }", "}"].map(str::to_owned));
     beside::report(&mut alloy.conversion, part, &graph.components[at].kind, "Alloy");
     beside::report_handover(&mut alloy.conversion, part);
@@ -113,15 +149,22 @@ pub(super) fn write(alloy: &mut AlloyConversion<'_>) {
         lines.extend(listener.url.starts_with("http:").then(|| "    tls { insecure = true }".to_owned()));
         lines.extend(["  }", "}"].map(str::to_owned));
     }
-    if lines.is_empty() {
+    if components.is_empty() {
         return;
     }
-    let names: Vec<&str> = components.iter().map(|at| alloy.graph.components[*at].id.as_str()).collect();
+    let kept = components.iter().map(|at| &alloy.graph.components[*at]);
+    let renamed = kept.clone().filter(|one| one.id.contains('/')).flat_map(|one| {
+        let first = format!("// Copy {} out of its module as {} {:?},", one.id, one.kind, label(one));
+        [first, "// with values in place of its arguments, and with the new names of what it refers to.".to_owned()]
+    });
+    lines.splice(..0, renamed);
+    let names = Vec::from_iter(kept.map(|one| one.id.as_str())).join("`, `");
+    let end = if lines.is_empty() { "." } else { ", and add this:" };
+    let about = format!("Copy `{names}` from the old configuration to `beside.alloy`{end}");
     let report = &mut alloy.conversion.report;
-    let about = format!("Copy `{}` from the old configuration to `beside.alloy`, and add this:", names.join("`, `"));
     report.command(about, lines);
     report.command(
         "Restart Alloy with that file. The gateway has taken over the port 12345.",
-        ["alloy run --server.http.listen-addr=127.0.0.1:12346 beside.alloy"],
+        [format!("alloy run --server.http.listen-addr={ADDRESS} beside.alloy")],
     );
 }

@@ -3,6 +3,7 @@
 use super::AlloyConversion;
 use super::targets::Origin;
 use crate::conversion::{SourceSection, slug};
+use crate::kubernetes::pods::{Reader, report_labels};
 use crate::log_files::{self, Selection};
 use crate::log_sources::marks::INDISTINCT;
 use crate::log_sources::{self, Sources};
@@ -48,7 +49,7 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
                 sources.add(&log_files::target(conversion, part, feed.part, &feed.rules, selection, &stem))
             }
             Origin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
-                sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules));
+                sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules, Reader::Files));
                 selection.add_flags(conversion, "pods");
             }
             Origin::Part(_) => {
@@ -108,9 +109,10 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     let mut sources = Sources::default();
     for feed in feeds.iter().filter(|feed| matches!(feed.origin, Origin::Part(_))) {
-        sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules));
+        sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules, Reader::Api));
     }
     if !sources.has_pods() {
+        report_labels(conversion, part, Reader::Api, |_| false);
         conversion.pod_selection.add_namespaces(part, None);
         sources.pods = conversion.pod_selection.latest();
     }

@@ -6,7 +6,6 @@
 mod beside;
 mod destinations;
 mod evaluate;
-mod exporters;
 mod graph;
 mod lex;
 mod library;
@@ -59,7 +58,7 @@ struct AlloyConversion<'a> {
     done: BTreeSet<usize>,
     beside: beside::Beside,
     /// The targets of the exporters that have been replaced, by their index in the graph.
-    exporters: BTreeMap<usize, Option<exporters::Targets>>,
+    exporters: BTreeMap<usize, crate::exporters::Targets>,
     /// The first component with clustered targets.
     clustered: Option<SourceSection<'a>>,
 }

@@ -32,9 +32,6 @@ pub(crate) fn advice(kind: &str) -> &'static str {
     match kind {
         "loki.secretfilter" | "otelcol.processor.redaction" => crate::process::UNHIDDEN,
         _ if kind.starts_with("otelcol.connector.") => "run it in a collector behind the gateway",
-        _ if kind.starts_with("prometheus.exporter.") => {
-            "run that exporter separately, and list it below `scrape.static`"
-        }
         _ if kind.starts_with("mimir.") || kind.starts_with("loki.rules.") => {
             "sync the rules from a CI pipeline, with mimirtool or lokitool"
         }

@@ -3,7 +3,7 @@
 use super::AlloyConversion;
 use super::targets::{Feed, Origin};
 use crate::conversion::{Conversion, SourceSection};
-use crate::kubernetes::pods::{Purpose, pick};
+use crate::kubernetes::pods::for_profiles;
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
 
@@ -54,7 +54,7 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
         match feed.origin {
             Origin::Fixed => program(alloy, at, feed),
             Origin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
-                if !pick(&mut alloy.conversion, feed.part, &feed.rules, Purpose::Profiles) {
+                if !for_profiles(&mut alloy.conversion, feed.part, &feed.rules) {
                     let fix = "annotate them with `profiles.grafana.com/cpu.scrape: \"true\"`";
                     alloy.conversion.lost(
                         part,

@@ -3,9 +3,8 @@
 use super::AlloyConversion;
 use super::targets::{Feed, Origin};
 use crate::conversion::{Conversion, SourceSection};
+use crate::exporters::{self, Identity, built_in};
 use crate::kubernetes::discovery::role_job;
-use crate::process::{Action, put};
-use crate::relabel::{self, Rule};
 use crate::scrape_job;
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -47,33 +46,17 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
         match kind {
             "discovery.kubernetes" => discovered(alloy, at, feed, ("kubernetes", role_job), &common, &job),
             "discovery.http" => discovered(alloy, at, feed, ("http", scrape_job::http_discovery), &common, &job),
-            "prometheus.exporter.self" => own(
-                alloy,
-                at,
-                feed,
-                &common,
-                "self",
-                "it is replaced by the gateway's own metrics, with `job=\"bulkhead\"`",
-            ),
-            "prometheus.exporter.unix" => own(
-                alloy,
-                at,
-                feed,
-                &common,
-                "host",
-                "it is replaced by the built-in host metrics, with the same names and `job=\"host\"`",
-            ),
+            "prometheus.exporter.self" => own(alloy, at, feed, &common, built_in::OWN),
+            "prometheus.exporter.unix" if !built_in::needs_node_exporter(feed.part) => {
+                own(alloy, at, feed, &common, built_in::HOST);
+            }
             "discovery.file" => discovered(alloy, at, feed, ("files", in_files), &common, &job),
             "discovery.dns" => by_name(&mut alloy.conversion, feed, &mut groups),
             _ if replaced(alloy, feed, &mut groups) => {}
             _ => {
                 feed.rules.iter().chain([&feed.part]).for_each(|unused| unused.body.mark_all_read());
-                let fix = if kind.starts_with("prometheus.exporter.") {
-                    super::processors::advice(kind)
-                } else {
-                    "list its targets below `scrape.static`, write them to a file for `scrape.files`, or create a \
-                     ServiceMonitor"
-                };
+                let fix = "list its targets below `scrape.static`, write them to a file for `scrape.files`, or create \
+                    a ServiceMonitor";
                 alloy.conversion.lost(
                     part,
                     feed.part.at,
@@ -103,11 +86,8 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
 /// Writes a job and records its path.
 fn listed(alloy: &mut AlloyConversion<'_>, at: usize, kind: &str, stem: &str, out: Map) {
     let part = alloy.part(at);
-    let jobs = alloy.conversion.out.at(&["scrape", kind]);
-    let name = jobs.free(stem);
-    jobs.put(&name, out);
-    jobs.note(&name, part.id);
-    alloy.conversion.kept(part, &format!("scrape.{kind}.{name}"));
+    let name = scrape_job::put(&mut alloy.conversion, part, kind, stem, out);
+    alloy.conversion.out.at(&["scrape", kind]).note(&name, part.id);
     alloy.jobs.entry(at).or_default().push(["scrape", kind, &name].map(str::to_owned).to_vec());
 }
 
@@ -144,12 +124,16 @@ fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap
     groups.entry(key).or_insert(group).addresses.push(address);
 }
 
-/// Adds the targets of an exporter that a program beside the gateway replaces. Returns false if there is none.
+/// Adds the targets of an exporter that a program beside the gateway replaces. Returns false for any other component.
 fn replaced<'a>(alloy: &mut AlloyConversion<'a>, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) -> bool {
     let Origin::Part(at) = feed.origin else { return false };
-    let found =
-        alloy.exporters.entry(at).or_insert_with(|| super::exporters::convert(&mut alloy.conversion, alloy.graph, at));
-    let Some((address, targets)) = found else { return false };
+    let Some(name) = alloy.graph.components[at].kind.strip_prefix("prometheus.exporter.") else { return false };
+    let (address, targets) = alloy.exporters.entry(at).or_insert_with(|| {
+        let (job, host) = (Text::from(format!("integrations/{name}")), Text::variable("HOSTNAME".to_owned()));
+        let identity = Identity { job: job.clone(), host, instance: None };
+        exporters::convert(&mut alloy.conversion, feed.part, name, identity)
+            .unwrap_or_else(|| alloy.beside.exporter(&mut alloy.conversion, alloy.graph, at, job))
+    });
     if targets.len() * (feed.rules.len() + 1) + groups.len() > TARGETS_MAX {
         return false;
     }
@@ -196,51 +180,9 @@ fn discovered(
 }
 
 /// Converts the exporter of Alloy's own metrics or of host metrics, which becomes a section instead of a target.
-fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map, section: &str, what: &str) {
-    let part = alloy.part(at);
-    alloy.built_in_jobs.push((at, ["scrape", section].map(str::to_owned).to_vec()));
-    let conversion = &mut alloy.conversion;
-    let mut rules = Vec::new();
-    for rule in &feed.rules {
-        match Rule::read(rule.body).is_some_and(|rule| {
-            rule.action != "replace" || rule.sources.iter().chain([&rule.target]).any(|name| name.starts_with("__"))
-        }) {
-            true => conversion.lost(
-                *rule,
-                rule.at,
-                format!("a rule for the target of `scrape.{section}` is not applied"),
-                "add a stage to `process`",
-            ),
-            false => {
-                rules.extend(relabel::rule(conversion, *rule));
-                if relabel::may_write(Some(&super::list(rules.last().cloned())), "job") {
-                    let constant = Rule::read(rule.body).filter(|rule| rule.sources.is_empty() && rule.regex == "(.*)");
-                    let job = constant.map(|rule| rule.replacement).filter(|job| !job.contains('$'));
-                    conversion.renamed_jobs.insert(section.to_owned(), job.as_deref().map(crate::process::exactly));
-                }
-            }
-        }
-        relabel::mark_read(*rule);
-    }
-    if !rules.is_empty() {
-        let job = if section == "self" { "bulkhead" } else { section };
-        put(
-            conversion,
-            part,
-            section,
-            "metrics",
-            &vec![crate::process::Test::new("job", job)],
-            &Action::Relabel(rules),
-        );
-    }
-    let fix = "if it matters, run node_exporter with this setting in place of `scrape.host`, and list it below \
-        `scrape.static`";
-    conversion.finish_with(feed.part, &[], if section == "host" { fix } else { "" });
-    let mut out = Map::default();
-    out.put_if_set("interval", common.get("interval").cloned());
-    let scrape = alloy.conversion.out.at(&["scrape"]);
-    scrape.put(section, out);
-    scrape.note(section, feed.part.id);
-    alloy.conversion.kept(part, &format!("scrape.{section}"));
-    alloy.conversion.changed(feed.part, what, "check whether queries and dashboards use another `job`");
+fn own(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map, section: built_in::Section) {
+    alloy.built_in_jobs.push((at, ["scrape", section.name].map(str::to_owned).to_vec()));
+    let rules = built_in::target_rules(&mut alloy.conversion, &feed.rules, section);
+    built_in::write(&mut alloy.conversion, feed.part, section, common.get("interval").cloned(), rules);
+    alloy.conversion.kept(alloy.graph.part(at), &format!("scrape.{}", section.name));
 }

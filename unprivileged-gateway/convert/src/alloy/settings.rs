@@ -36,18 +36,13 @@ pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
             part.body.mark_all_read();
             conversion.changed(part, "the gateway's own spans are shown in the web UI and are not exported", "");
         }
-        "remotecfg" => lost(
-            conversion,
+        "remotecfg" => conversion.lose(
             part,
             "remote configuration is not supported",
             "keep gateway.yaml in Git, a ConfigMap or NixOS",
         ),
-        _ => lost(conversion, part, "this block is not supported", "check whether it is still needed"),
+        _ => conversion.lose(part, "this block is not supported", "check whether it is still needed"),
     }
-}
-
-fn lost(conversion: &mut Conversion, part: SourceSection<'_>, what: &str, fix: &str) {
-    conversion.lose(part, what, fix);
 }
 
 /// Reports the connection by which Alloy sent its own log or spans to other components.

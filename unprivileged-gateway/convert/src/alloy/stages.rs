@@ -15,7 +15,7 @@ use crate::process::{Action, Tests, otel, put};
 use crate::relabel::{self, Rule};
 use crate::routes::Branch;
 use crate::tenants;
-use crate::value::{Body, Setting, Value};
+use crate::value::{Setting, Value};
 use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
@@ -228,30 +228,10 @@ fn put_rules(alloy: &mut AlloyConversion<'_>, step: usize, scope: &Result<Tests,
     }
 }
 
-/// Resource attributes that become labels of log streams automatically.
-const LABELLED: [&str; 8] = [
-    "service.name",
-    "service.namespace",
-    "service.instance.id",
-    "k8s.namespace.name",
-    "k8s.pod.name",
-    "k8s.container.name",
-    "namespace",
-    "pod",
-];
-
 /// Converts a processor to stages, for each signal that reaches it.
 pub(super) fn in_process(alloy: &mut AlloyConversion<'_>, step: usize) {
     let part = alloy.part(step);
     let kind = alloy.graph.components[step].kind.trim_start_matches("otelcol.processor.");
-    if let Some(hints) = hints(alloy, part) {
-        let rest = SourceSection { body: &hints, ..part };
-        return for_each_signal(alloy, step, rest, kind);
-    }
-    for_each_signal(alloy, step, part, kind);
-}
-
-fn for_each_signal(alloy: &mut AlloyConversion<'_>, step: usize, part: SourceSection<'_>, kind: &str) {
     let stem = alloy.name(step);
     let signals: Vec<Signal> =
         alloy.graph.arriving(step).filter(|signal| !alloy.ends(step, Some(*signal)).is_empty()).collect();
@@ -267,40 +247,4 @@ fn for_each_signal(alloy: &mut AlloyConversion<'_>, step: usize, part: SourceSec
         }
     }
     otel::finish(&mut alloy.conversion, part);
-}
-
-/// Reports the attributes that select Alloy's stream labels. If there are any, returns the other settings.
-fn hints(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Body> {
-    let (mut rest, mut found) = (Vec::new(), false);
-    for entry in &part.body.0 {
-        let text = |name: &str| match entry.body().and_then(|action| action.peek(name)).map(|entry| &entry.value) {
-            Some(Value::Text(text)) => text.plain().unwrap_or_default().to_owned(),
-            _ => String::new(),
-        };
-        let (key, value) = (text("key"), text("value"));
-        if entry.name != "action" || !key.starts_with("loki.") {
-            rest.push(entry.clone());
-            continue;
-        }
-        found = true;
-        if key == "loki.resource.labels" && value.split(',').all(|name| LABELLED.contains(&name.trim())) {
-            alloy.conversion.changed(
-                part,
-                "streams automatically get the labels `service_name`, `namespace`, `pod`, `container` and `job`",
-                "check whether queries use a label such as `k8s_pod_name`",
-            );
-        } else {
-            let fix = "query them as structured metadata: `{...} | name=\"value\"`";
-            alloy.conversion.lost(
-                part,
-                entry.at,
-                format!("`{key}` is not supported, so other attributes do not become stream labels"),
-                fix,
-            );
-        }
-    }
-    found.then(|| {
-        part.body.mark_all_read();
-        Body(rest)
-    })
 }

@@ -7,6 +7,7 @@ mod expression;
 mod operators;
 
 use crate::conversion::{Conversion, SourceSection};
+use crate::kubernetes::pods::Reader;
 use crate::log_files::{self, Selection};
 use crate::log_sources::{Kind, Sources};
 use crate::process::pipeline::{OldStage, Pipeline};
@@ -49,7 +50,7 @@ pub(crate) fn files(conversion: &mut Conversion, part: SourceSection<'_>, stem: 
     let from_end = conversion.plain(part, "start_at").as_deref() != Some("beginning");
     let max_age = log_files::max_age(conversion, part, "exclude_older_than");
     let selection = Selection { include, exclude, from_end, max_age };
-    log_files::add(conversion, part, part.at, selection, Map::default(), stem)
+    log_files::add(conversion, part, part.at, selection, Map::default(), stem, Reader::Collector)
 }
 
 /// Converts what the receiver does to its lines. `is_own` says that no other receiver reads the same sources.

@@ -7,7 +7,7 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
 
-const ENTRIES_MAX: usize = 32;
+pub(super) const ENTRIES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 128;
 /// Every OTLP resource of a known pod gets these attributes.
 pub(super) const BUILT_IN: [&str; 9] = [

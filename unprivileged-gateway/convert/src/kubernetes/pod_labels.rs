@@ -1,7 +1,7 @@
 //! Follows the relabelling rules that copy labels and annotations of a pod, its namespace or its node.
 //!
 //! Each label is tracked as the list of its sources, of which the first with a value is used. That is the form of
-//! `kubernetes.metadata`. Limitation: a rule that changes a value or joins several cannot be expressed.
+//! `kubernetes.metadata`. Limitation: a rule that changes a value or joins several needs a stage.
 
 use super::metadata;
 use crate::conversion::{Conversion, SourceSection};
@@ -46,9 +46,26 @@ impl<'a> PodLabels<'a> {
     /// Applies a rule. Returns false if it does something other than copying metadata.
     pub(super) fn apply(&mut self, part: SourceSection<'a>, rule: &Rule) -> bool {
         match rule.action.as_str() {
-            "replace" => self.replace(part, rule),
+            "replace" => self.replace(part, rule, false),
             "labelmap" => self.map(part, rule),
             _ => false,
+        }
+    }
+
+    /// Applies a copy whose last sources cannot be expressed, and are reported as lost.
+    pub(super) fn apply_partly(&mut self, part: SourceSection<'a>, rule: &Rule) -> bool {
+        rule.action == "replace" && self.replace(part, rule, true)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.labels.contains_key(name)
+    }
+
+    /// Returns the sources of a label or a meta label at this point of the rules, if they are known.
+    pub(super) fn value_of(&self, name: &str) -> Option<Vec<String>> {
+        match self.labels.get(name) {
+            Some(label) => label.fallback.is_none().then(|| label.from.clone()),
+            None => self.sources_of(name).map(Vec::from_iter),
         }
     }
 
@@ -57,13 +74,11 @@ impl<'a> PodLabels<'a> {
         self.labels.remove(name);
     }
 
-    fn replace(&mut self, part: SourceSection<'a>, rule: &Rule) -> bool {
+    fn replace(&mut self, part: SourceSection<'a>, rule: &Rule, may_be_partial: bool) -> bool {
         let regex = rule.regex.trim_start_matches('^').trim_end_matches('$');
         let is_copy = rule.sources.len() == 1 && matches!(regex, "(.*)" | "(.+)");
         let is_first = rule.separator == ";" && FIRST_VALUE.contains(&rule.regex.as_str());
-        // These labels are settings of the old program.
-        let is_setting = rule.target.starts_with("__") && rule.target.ends_with("__");
-        if !(is_copy || is_first) || !matches!(rule.replacement.as_str(), "$1" | "${1}") || is_setting {
+        if !(is_copy || is_first) || !matches!(rule.replacement.as_str(), "$1" | "${1}") || rule.has_setting_target() {
             return false;
         }
         // An expression that needs a character leaves the earlier value in place if all sources are empty.
@@ -80,7 +95,7 @@ impl<'a> PodLabels<'a> {
                 break;
             }
         }
-        if from.is_empty() && fallback.is_some() {
+        if fallback.is_some() && (from.is_empty() || !may_be_partial) {
             return false;
         }
         self.labels.insert(rule.target.clone(), Label { rule: part, from, fallback });
@@ -98,7 +113,7 @@ impl<'a> PodLabels<'a> {
             target: key,
             ..rule.clone()
         };
-        keys.into_iter().map(copy).filter(|copy| !self.replace(part, copy)).count() == 0
+        keys.into_iter().map(copy).filter(|copy| !self.replace(part, copy, true)).count() == 0
     }
 
     /// Returns our source for a meta label. The inner value is absent if the old program never set that label.

@@ -2,11 +2,13 @@
 //!
 //! A probe reads the logs of all pods of its node, so the others are dropped by the first stages of `process`.
 
+use super::pod_rules::{self, PodRules};
 use crate::conversion::{Conversion, SourceSection};
 use crate::log_sources::marks::of_pods;
-use crate::process::{Action, Test, Tests, any_of, exactly, put};
+use crate::process::{Action, Test, Tests, any_of, are_disjoint, exactly, put};
 use crate::source::Position;
 use crate::value::{Body, Text};
+use std::collections::BTreeSet;
 
 /// The directories that contain container logs. The probe reads the first, to which the links in the second point.
 pub(crate) const POD_LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
@@ -17,6 +19,7 @@ const STAGES_MAX: usize = 16;
 const DROP_OTHERS: &str = "drop the other lines by `namespace`, `pod` or `container` in `process`";
 
 /// One source of pod logs in the old configuration.
+#[derive(Default)]
 pub(crate) struct Selection {
     pub(crate) id: String,
     pub(crate) at: Position,
@@ -25,6 +28,7 @@ pub(crate) struct Selection {
     pub(crate) excluded: Vec<Tests>,
     /// The labels that it gives to its lines.
     pub(crate) labels: Vec<(String, Text)>,
+    pub(crate) rules: PodRules,
 }
 
 #[derive(Default)]
@@ -35,8 +39,7 @@ impl PodSelection {
     pub(crate) fn add_namespaces(&mut self, source: SourceSection<'_>, names: Option<Vec<String>>) {
         let regex = names.map(|names| Vec::from_iter(names.iter().map(|name| exactly(name))).join("|"));
         let included = vec![Vec::from_iter(regex.map(|regex| Test::new("namespace", regex)))];
-        let (excluded, labels) = Default::default();
-        self.0.push(Selection { id: source.id.to_owned(), at: source.at, included, excluded, labels });
+        self.0.push(Selection { id: source.id.to_owned(), at: source.at, included, ..Selection::default() });
     }
 
     /// Returns what the source that was recorded last includes.
@@ -65,8 +68,13 @@ pub(crate) fn write(conversion: &mut Conversion) {
             }
         }
     }
-    for Selection { id, at, included, excluded, labels } in &all {
+    let mut temporary = BTreeSet::new();
+    for (index, Selection { id, at, included, excluded, labels, rules }) in all.iter().enumerate() {
         let part = SourceSection { id, at: *at, body: &body };
+        let others = all.iter().enumerate().filter(|(other, _)| *other != index);
+        let is_alone =
+            |own: &Tests| others.clone().flat_map(|(_, other)| &other.included).all(|other| are_disjoint(own, other));
+        temporary.extend(rules.write(conversion, part, any_of(included).filter(is_alone)));
         for tests in excluded {
             match all.len() {
                 1 => _ = put(conversion, part, "excluded-containers", "logs", &pods, &Action::Drop(tests.clone())),
@@ -82,6 +90,7 @@ pub(crate) fn write(conversion: &mut Conversion) {
             }
         }
     }
+    pod_rules::delete(conversion, temporary);
 }
 
 /// Returns the alternatives that hold where none of these does, or `None` if there are too many.

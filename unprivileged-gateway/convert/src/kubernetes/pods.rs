@@ -1,59 +1,137 @@
 //! Converts the discovery and the rules by which pods are selected and labelled for logs and profiles.
 //!
 //! A rule that matches the gateway's own behaviour is not needed, one that copies metadata becomes an entry of
-//! `kubernetes.metadata`, and any other is reported.
+//! `kubernetes.metadata`, and any other becomes a stage for logs or is reported.
 
 use super::discovery::api_server;
 use super::metadata::{POD_LOGS, PROFILES};
 use super::pod_labels::{META, PodLabels};
+use super::pod_rules::{IDENTITY, PodRules};
 use super::pod_selection;
 use crate::conversion::{Conversion, SourceSection};
-use crate::relabel::Rule;
+use crate::log_sources::POD_LABELS;
+use crate::relabel::{COMPUTED, Rule};
 use crate::value::{Text, Value};
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+enum Purpose {
     Logs,
     Profiles,
 }
 
-/// Converts the pod discovery and its rules. Returns whether they keep only pods with the standard annotation.
-pub(crate) fn pick(
+/// How the old program read the lines of pods, which decides the labels that they had.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// Promtail or `loki.source.file`.
+    Files,
+    /// `loki.source.kubernetes`.
+    Api,
+    /// The Collector's `filelog`.
+    Collector,
+}
+
+/// What the rules of one source have become.
+#[derive(Default)]
+struct Followed {
+    staged: PodRules,
+    /// The labels that a rule writes.
+    written: BTreeSet<String>,
+    /// Whether the rules keep only pods with the standard annotation.
+    is_annotated: bool,
+}
+
+/// Converts the pod discovery of profiles and its rules. Returns whether they keep only annotated pods.
+pub(crate) fn for_profiles(conversion: &mut Conversion, found: SourceSection<'_>, rules: &[SourceSection<'_>]) -> bool {
+    follow(conversion, found, rules, Purpose::Profiles).is_annotated
+}
+
+/// Converts the pod discovery of the source of logs `part`, and its rules.
+pub(crate) fn for_logs(
     conversion: &mut Conversion,
+    part: SourceSection<'_>,
     found: SourceSection<'_>,
     rules: &[SourceSection<'_>],
-    purpose: Purpose,
-) -> bool {
-    let (mut labels, mut is_annotated) = (PodLabels::new(conversion, found), false);
-    let mut unset = vec!["namespace", "pod", "container", "app", "job"];
-    discovery(conversion, found, purpose);
-    for part in rules {
-        crate::relabel::mark_read(*part);
-        let rule = Rule::read(part.body);
-        unset.retain(|name| rule.as_ref().is_none_or(|rule| rule.target != *name));
-        let is_converted = rule.as_ref().is_some_and(|rule| {
-            // The service of a profile has its own sources.
-            let is_service = purpose == Purpose::Profiles && rule.target == "service_name";
-            if !is_service && labels.apply(*part, rule) {
-                return true;
-            }
-            let is_known = is_known(rule, purpose, &mut is_annotated);
-            if rule.action == "replace" && (is_known || rule.target.starts_with("__")) {
-                labels.forget(&rule.target);
-            }
-            is_known
-        });
-        if !is_converted {
-            let (what, fix) = describe(rule.as_ref(), purpose);
-            conversion.lost(*part, part.at, what, fix);
+    reader: Reader,
+) {
+    let Followed { mut staged, mut written, .. } = follow(conversion, found, rules, Purpose::Logs);
+    let defaults = [("job", &[][..], part.id), ("instance", &["namespace", "pod", "container"], "$1/$2:$3")];
+    for (label, sources, value) in defaults {
+        if reader == Reader::Api && written.insert(label.to_owned()) {
+            staged.add_default(part, label, sources, value);
         }
     }
-    if purpose == Purpose::Logs && !unset.is_empty() {
-        let what = format!("lines of pods also get the built-in labels `{}`", unset.join("`, `"));
-        conversion.changed(found, what, "list only the labels that you want in `logs.pods.labels`");
+    conversion.pod_selection.0.last_mut().into_iter().for_each(|source| source.rules = std::mem::take(&mut staged));
+    report_labels(conversion, part, reader, |name| written.contains(name));
+}
+
+/// Reports how the labels of the lines differ. `is_set` says whether the old configuration set a label.
+pub(crate) fn report_labels(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    reader: Reader,
+    is_set: impl Fn(&str) -> bool,
+) {
+    let new = Vec::from_iter(POD_LABELS.into_iter().filter(|name| !is_set(name))).join("`, `");
+    if !new.is_empty() {
+        let what = format!("lines of pods get the built-in labels `{new}`, even if no rule or stage set them before");
+        conversion.changed(part, what, "list only the labels that you want in `logs.pods.labels`");
+    }
+    if reader == Reader::Files {
+        let what = "on lines of pods, `filename` is structured metadata instead of a label, and is relative to the \
+            directory of pod logs";
+        conversion.changed(part, what, "in queries, move it from the stream selector to a filter: `| filename=~...`");
+    }
+}
+
+fn follow(
+    conversion: &mut Conversion,
+    found: SourceSection<'_>,
+    parts: &[SourceSection<'_>],
+    purpose: Purpose,
+) -> Followed {
+    let (mut labels, mut done) = (PodLabels::new(conversion, found), Followed::default());
+    discovery(conversion, found, purpose);
+    let rules: Vec<Option<Rule>> = parts.iter().map(|part| Rule::outline(part.body)).collect();
+    let last_writers: BTreeMap<&str, usize> =
+        rules.iter().enumerate().filter_map(|(at, rule)| Some((&*rule.as_ref()?.target, at))).collect();
+    // These labels have been written by a rule that does what the gateway does itself.
+    let mut built_in = BTreeSet::new();
+    for (at, (part, rule)) in parts.iter().zip(&rules).enumerate() {
+        crate::relabel::mark_read(*part);
+        let Some(rule) = rule else {
+            conversion.lost(*part, part.at, "a rule contains computed values", "check whether it is still needed");
+            continue;
+        };
+        done.written.insert(rule.target.clone());
+        // `kubernetes.metadata` runs before the stage, and cannot write this label of either purpose.
+        let reserved = if purpose == Purpose::Logs { "instance" } else { "service_name" };
+        let may_copy =
+            rule.target != reserved && !rule.sources.iter().chain([&rule.target]).any(|name| done.staged.writes(name));
+        if may_copy && labels.apply(*part, rule) {
+            continue;
+        }
+        if !done.staged.writes(&rule.target) && is_known(rule, purpose, &mut done.is_annotated) {
+            labels.forget(&rule.target);
+            built_in.extend((!rule.has_setting_target()).then_some(&*rule.target));
+            continue;
+        }
+        let is_final = |name: &str| {
+            let is_label = built_in.contains(name) || labels.has(name) && !name.starts_with("__");
+            is_label && last_writers.get(name).is_some_and(|last| *last <= at)
+        };
+        if purpose == Purpose::Logs && done.staged.add(conversion, (*part, rule), &labels, is_final)
+            || may_copy && labels.apply_partly(*part, rule)
+        {
+            continue;
+        }
+        if rule.action == "replace" && rule.target.starts_with("__") {
+            labels.forget(&rule.target);
+        }
+        conversion.lost(*part, part.at, rule.omission(), advice(rule, purpose));
     }
     labels.write(conversion, if purpose == Purpose::Logs { POD_LOGS } else { PROFILES });
-    is_annotated
+    done
 }
 
 fn discovery(conversion: &mut Conversion, part: SourceSection<'_>, purpose: Purpose) {
@@ -102,7 +180,8 @@ fn is_known(rule: &Rule, purpose: Purpose, is_annotated: &mut bool) -> bool {
                 [name] if keeps && rule.regex == "true" && opts_in(name, purpose) => *is_annotated = true,
                 ["pod_phase"] => return is_phase(rule, keeps),
                 ["pod_container_init"] => return !keeps && rule.regex == "true" && purpose != Purpose::Logs,
-                ["pod_node_name"] => return keeps,
+                // A variable holds the name of the old program's own node, and a probe sees no other.
+                ["pod_node_name"] => return keeps && rule.regex == COMPUTED,
                 _ => return false,
             }
             true
@@ -129,15 +208,14 @@ fn opts_in(name: &str, purpose: Purpose) -> bool {
 /// end.
 fn is_phase(rule: &Rule, keeps: bool) -> bool {
     let ended = ["Succeeded", "Failed", "Completed", "Pending", "Unknown"];
-    rule.alternatives().is_some_and(|phases| {
+    crate::process::words(rule.regex.trim_start_matches('^').trim_end_matches('$')).is_some_and(|phases| {
         phases.iter().all(|phase| if keeps { phase == "Running" } else { ended.contains(&phase.as_str()) })
     })
 }
 
 /// Returns whether a rule sets a label that the gateway also sets, from the same source.
 fn names(rule: &Rule, sources: &[&str], purpose: Purpose) -> bool {
-    let built_in = [("namespace", "namespace"), ("pod_name", "pod"), ("pod_container_name", "container")];
-    if built_in
+    if IDENTITY
         .iter()
         .any(|(from, to)| sources == [*from] && rule.target == *to && rule.copies(&[&format!("{META}{from}")]))
     {
@@ -176,26 +254,12 @@ fn is_path(rule: &Rule, sources: &[&str]) -> bool {
     sources == ["namespace", "pod_container_name"] && (joined || written)
 }
 
-fn describe(rule: Option<&Rule>, purpose: Purpose) -> (String, String) {
-    let Some(rule) = rule else {
-        return ("a rule contains computed values".to_owned(), "check whether it is still needed".to_owned());
-    };
-    let what = match rule.action.as_str() {
-        "replace" if rule.sources.is_empty() => format!("the static label `{}` is not set", rule.target),
-        "replace" => format!("the label `{}` is not copied from `{}`", rule.target, rule.sources.join("`, `")),
-        "labelmap" => format!("labels are not copied by the pattern `{}`", rule.regex),
-        action => format!("a `{action}` rule on `{}` is not applied", rule.sources.join("`, `")),
-    };
-    let fix = match purpose {
-        _ if rule.action == "labelmap" => "list those that queries need in `kubernetes.metadata`".to_owned(),
-        _ if rule.action != "replace" => {
-            "add a stage to `process`, which can match the values that `kubernetes.metadata` adds".to_owned()
-        }
-        _ if rule.action == "replace" && rule.sources.is_empty() => {
-            "add it to `external_labels` of the destination".to_owned()
-        }
-        Purpose::Logs => "query by `namespace`, `pod`, `container`, `app` or `job` instead".to_owned(),
-        Purpose::Profiles => "query by `service_name`, `namespace`, `pod` or `container` instead".to_owned(),
-    };
-    (what, fix)
+fn advice(rule: &Rule, purpose: Purpose) -> &'static str {
+    match (rule.action.as_str(), purpose) {
+        ("labelmap", _) => "list those that queries need in `kubernetes.metadata`",
+        ("replace", _) if rule.sources.is_empty() => "add it to `external_labels` of the destination",
+        ("replace", Purpose::Logs) => "query by `namespace`, `pod`, `container`, `app` or `job` instead",
+        ("replace", Purpose::Profiles) => "query by `service_name`, `namespace`, `pod` or `container` instead",
+        _ => "add a stage to `process`, which can match the values that `kubernetes.metadata` adds",
+    }
 }

@@ -67,9 +67,13 @@ pub(crate) fn of_pods(conversion: &Conversion) -> Tests {
     // Only lines of containers have a `stream`, but other sources may have such lines too.
     let mut tests = vec![Test::new("stream", "stdout|stderr")];
     tests.extend((exists(conversion, Kind::Files) || exists(conversion, Kind::Docker)).then(|| Test::new("pod", ".+")));
-    // A pushed stream may have any label.
-    tests.extend(exists(conversion, Kind::Push).then(|| marker(&[Source::new(Kind::Push, None)]).negated(true)));
+    tests.extend(not_pushed(conversion));
     tests
+}
+
+/// Returns the condition that excludes pushed streams, which may have any label, if there are such.
+pub(crate) fn not_pushed(conversion: &Conversion) -> Option<Test> {
+    exists(conversion, Kind::Push).then(|| marker(&[Source::new(Kind::Push, None)]).negated(true))
 }
 
 /// Gives the marker to the sources that stages select by it. Call it after all stages.

@@ -9,7 +9,7 @@ pub(crate) mod push;
 pub(crate) mod syslog;
 
 use crate::conversion::{Conversion, SourceSection};
-use crate::kubernetes::pods::{Purpose, pick};
+use crate::kubernetes::pods::{Reader, for_logs};
 use crate::process::Tests;
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
@@ -173,8 +173,9 @@ pub(crate) fn picked_pods(
     part: SourceSection<'_>,
     found: SourceSection<'_>,
     rules: &[SourceSection<'_>],
+    reader: Reader,
 ) -> Sources {
-    pick(conversion, found, rules, Purpose::Logs);
+    for_logs(conversion, part, found, rules, reader);
     pods(conversion, part);
     Sources { pods: conversion.pod_selection.latest(), ..Sources::default() }
 }

@@ -4,23 +4,26 @@
 //! exporters that are not built in, and tail sampling, stay in a Collector [`beside`] the gateway.
 
 mod beside;
+mod exporters;
 mod pipelines;
+mod receivers;
+mod routing;
 
 use crate::conversion::{Conversion, SourceSection, slug};
-use crate::derived_sections::SENDING;
 use crate::input::Document;
 use crate::kubernetes::{attributes, metadata};
+use crate::log_sources::Sources;
 use crate::log_sources::marks::INDISTINCT;
-use crate::log_sources::{self, Sources};
 use crate::process::scope::Origin;
 use crate::process::{Tests, otel};
-use crate::routes::{self, Flow, OTLP_SIGNALS};
+use crate::routes::{Flow, OTLP_SIGNALS};
 use crate::source::Position;
-use crate::value::{Body, Setting, Value};
-use crate::yaml_output::{Map, Yaml};
-use crate::{access, connectors, external_labels, filelog, otlp, prometheus};
+use crate::value::{Body, Setting};
+use crate::{connectors, filelog};
 use beside::Collector;
+use exporters::{destination, exporter, otlp_destination};
 use pipelines::{Path, Pipeline, SAMPLER, Sampled};
+use receivers::receiver;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The receivers whose metrics are series in the gateway.
@@ -234,6 +237,7 @@ impl<'a> Service<'a> {
                 self.origins.insert(name, Origin::Otlp);
             }
             (_, "forward") => conversion.not_needed(part, "is not needed, because its data is routed automatically"),
+            (_, "routing") if routing::convert(conversion, part, name, self.root, self.pipelines) => {}
             (_, "routing" | "failover" | "roundrobin") => {
                 let what =
                     format!("the connector `{}` is not supported, so all its pipelines get all records", kind(name));
@@ -282,191 +286,4 @@ fn kind(name: &str) -> &str {
 /// Returns the name of a component without its type, or its type if it has no name.
 fn stem(name: &str) -> String {
     slug(name.split_once('/').map_or(name, |(_, name)| name))
-}
-
-/// Converts a receiver whose metrics led to the exporters `to`. Returns `None` if it is not built in.
-fn receiver(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    name: &str,
-    root: SourceSection<'_>,
-    to: BTreeSet<Position>,
-) -> Option<Origin> {
-    let find = |auth: &Value| {
-        let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
-        let entry = root.body.below("extensions")?.take(name.plain()?)?;
-        Some((kind(&entry.name), SourceSection { id: &entry.name, at: entry.at, body: entry.body()? }))
-    };
-    if let Some(sources) = log_sources::receiver(conversion, part, kind(name), &stem(name), &find) {
-        return Some(Origin::Lines(sources));
-    }
-    let jobs = routes::scrape_jobs(conversion);
-    match kind(name) {
-        "otlp" => {
-            match part.below("protocols") {
-                Some(listeners) => otlp::receiver(conversion, part, listeners, "127.0.0.1", &find),
-                None => conversion.lose(part, "it has no listener", "add `grpc` or `http` below `receive.otlp`"),
-            }
-            return Some(Origin::Otlp);
-        }
-        "prometheus" => {
-            conversion.not_needed(part, "became the scrape jobs of its `config`");
-            if let Some(config) = part.below("config") {
-                let empty = Body::default();
-                let global = config.below("global").unwrap_or(SourceSection { body: &empty, ..config });
-                let common = prometheus::job_defaults(conversion, global);
-                prometheus::jobs(conversion, config, &common);
-            }
-            if let Some(allocator) = part.below("target_allocator") {
-                allocator.body.mark_all_read();
-                let fix = "add its jobs below `scrape.kubernetes`, and add `scrape.servicemonitors`";
-                conversion.lost(part, allocator.at, "the jobs of the target allocator are not scraped", fix);
-            }
-            conversion.finish(
-                part,
-                &[("config.global.evaluation_interval", "applies only to rules, which the gateway does not evaluate")],
-            );
-        }
-        "hostmetrics" => {
-            let mut out = Map::default();
-            conversion.put_duration(part, "collection_interval", &mut out, "interval");
-            if let Some(scrapers) = part.below("scrapers") {
-                scrapers.body.mark_all_read();
-                conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
-                if let Some(entry) = scrapers.body.peek("process") {
-                    let fix = "run process-exporter beside the gateway, and list it below `scrape.static`";
-                    conversion.lost(part, entry.at, "there are no metrics of single processes", fix);
-                }
-            }
-            conversion.finish(part, &[("initial_delay", "is not needed")]);
-            crate::scrape_job::section(conversion, part, "host", out);
-            conversion.changed(
-                part,
-                "host metrics use node-exporter's names",
-                "change queries for `system_...` accordingly",
-            );
-        }
-        "prometheusremotewrite" | "prometheus_remote_write" => {
-            crate::remote_write_receiver::collector(conversion, part, &find);
-            conversion.routes.flows.push(Flow::new(part, "metrics", "remote_write", to));
-            return Some(Origin::RemoteWrite);
-        }
-        _ => return None,
-    }
-    let mark = routes::add_scrapes(conversion, part, &jobs, to);
-    Some(Origin::Scrapes(mark.map(|test| test.regex)))
-}
-
-/// Returns the first keys of a destination below `send.otlp`.
-fn otlp_destination(signals: &[&str], has_series: bool) -> Map {
-    let mut out = Map::default();
-    out.put("signals", Yaml::List(signals.iter().map(Yaml::word).collect()));
-    out.put_if_set("series", has_series.then(|| Yaml::word(true)));
-    out
-}
-
-/// Converts an exporter. `of_otlp` is its destination so far if it sends OTLP. Returns false if it is not built in.
-fn exporter(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    name: &str,
-    of_otlp: Map,
-    root: SourceSection<'_>,
-) -> bool {
-    let mut out = Map::default();
-    let to = match kind(name) {
-        "otlp" | "otlp_grpc" | "otlphttp" | "otlp_http" => {
-            out = of_otlp;
-            otlp::client(conversion, part, part, kind(name).ends_with("http"), &mut out);
-            "otlp"
-        }
-        "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
-            access::put_address(conversion, part, "endpoint", &mut out, "url");
-            match kind(name) {
-                "loki" => {
-                    out.put("line", Yaml::word("alloy_json"));
-                    external_labels::put(conversion, part, &mut out)
-                }
-                _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
-            }
-            access::put_headers(conversion, part, "headers", &mut out);
-            conversion.put_duration(part, "timeout", &mut out, "timeout");
-            if let Some(tls) = part.below("tls") {
-                tls.body.take("insecure");
-                access::put_tls(conversion, tls, &mut out);
-            }
-            access::put_proxy(conversion, part, &mut out);
-            let promotion = part.below("resource_to_telemetry_conversion");
-            if let Some(promotion) = promotion.filter(|promotion| conversion.flag(*promotion, "enabled") == Some(true))
-            {
-                otlp::promote_all(&mut out);
-                if conversion.flag(promotion, "exclude_service_attributes") == Some(true) {
-                    let service = ["service.name", "service.namespace", "service.instance.id"].map(Yaml::text);
-                    out.at(&["otlp"]).put("ignored_attributes", Yaml::List(service.into()));
-                }
-            }
-            if kind(name) == "loki" { "loki" } else { "remote_write" }
-        }
-        local if LOCAL.contains(&local) => {
-            part.body.mark_all_read();
-            conversion.out.at(&["local_view"]);
-            conversion.kept(part, "local_view");
-            return true;
-        }
-        _ => return false,
-    };
-    if let Some(auth) = part.below("auth") {
-        credentials(conversion, auth, root, &mut out);
-    }
-    let more = [("remote_write_queue", "is not needed"), ("target_info", "is always sent")];
-    conversion.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
-    destination(conversion, part, to, &stem(name), out);
-    true
-}
-
-fn destination(conversion: &mut Conversion, part: SourceSection<'_>, to: &str, stem: &str, out: Map) {
-    let all = conversion.out.at(&["send", to]);
-    let name = all.free(stem);
-    all.put(&name, out);
-    all.note(&name, part.id);
-    conversion.routes.add_destination(part.at, to, &name);
-    conversion.kept(part, &format!("send.{to}.{name}"));
-}
-
-/// Converts the extension that `auth.authenticator` refers to.
-fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: SourceSection<'_>, out: &mut Map) {
-    let Some(name) = conversion.plain(auth, "authenticator") else { return };
-    let Some(extension) = root.below("extensions").and_then(|all| all.below(&name)) else {
-        return conversion.lost(
-            auth,
-            auth.at,
-            format!("the extension `{name}` does not exist"),
-            "add the credentials manually",
-        );
-    };
-    let id = format!("extensions.{name}");
-    let extension = SourceSection { id: &id, ..extension };
-    match kind(&name) {
-        "basicauth" => {
-            if let Some(client) = extension.below("client_auth") {
-                conversion.put_text(client, "username", out.at(&["basic"]), "user");
-                conversion.put_secret(client, "password", out.at(&["basic"]), "password");
-            }
-        }
-        "bearertokenauth" => {
-            access::put_bearer(conversion, extension, out);
-            conversion.finish(extension, &[]);
-        }
-        "headers_setter" => extension.each("headers").for_each(|one| access::put_set_header(conversion, one, out)),
-        "azureauth" | "azure_auth" => crate::azure::put_extension(conversion, extension, out),
-        "oauth2client" => {
-            out.put("oauth2", access::oauth2(conversion, extension));
-            conversion.finish(extension, &[("timeout", "is not needed"), ("expiry_buffer", "is not needed")]);
-        }
-        other => conversion.lose(
-            extension,
-            format!("the authenticator `{other}` is not supported"),
-            "configure `oauth2`, `bearer_file` or `headers` manually",
-        ),
-    }
 }

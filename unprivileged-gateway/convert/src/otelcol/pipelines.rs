@@ -81,7 +81,7 @@ pub(super) fn read(conversion: &mut Conversion, root: SourceSection<'_>) -> Vec<
     pipelines
 }
 
-fn position(root: SourceSection<'_>, list: &str, name: &str) -> Option<Position> {
+pub(super) fn position(root: SourceSection<'_>, list: &str, name: &str) -> Option<Position> {
     Some(root.body.peek(list)?.body()?.peek(name)?.at)
 }
 

@@ -35,21 +35,43 @@ const LEVEL_LABELS: [&str; 4] = ["level", "lvl", "severity", "detected_level"];
 const CASES: [(&str, &str); 4] =
     [("ToLower", "lowercase"), ("lower", "lowercase"), ("ToUpper", "uppercase"), ("upper", "uppercase")];
 
-type Convert = fn(&mut Conversion, SourceSection<'_>, &str, &mut StageContext) -> Result<(), String>;
+/// The result of converting a stage. The error says why it is lost.
+type Done = Result<(), String>;
 
-/// Returns the function that converts a stage of this kind.
-pub(super) fn converter(kind: &str) -> Option<Convert> {
-    Some(match kind {
-        "cri" | "docker" => unwrap,
-        "json" | "logfmt" | "regex" => parse,
-        "labels" | "structured_metadata" | "non_indexed_labels" => store,
-        "timestamp" => timestamp,
-        "output" => output,
-        "multiline" => multiline,
-        "template" => template,
-        "tenant" => tenant,
-        _ => return None,
-    })
+/// The kinds of stages that [`convert`] knows.
+pub(super) const KINDS: [&str; 13] = [
+    "cri",
+    "docker",
+    "json",
+    "logfmt",
+    "regex",
+    "labels",
+    "structured_metadata",
+    "non_indexed_labels",
+    "timestamp",
+    "output",
+    "multiline",
+    "template",
+    "tenant",
+];
+
+/// Converts a stage whose kind is one of [`KINDS`].
+pub(super) fn convert(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    kind: &str,
+    context: &mut StageContext,
+) -> Done {
+    match kind {
+        "cri" | "docker" => unwrap(conversion, part, kind, context),
+        "json" | "logfmt" | "regex" => parse(conversion, part, kind, context),
+        "timestamp" => timestamp(conversion, part, context),
+        "output" => output(conversion, part, context),
+        "multiline" => multiline(conversion, part, context),
+        "template" => template(conversion, part, context),
+        "tenant" => tenant(conversion, part, context),
+        _ => store(conversion, part, kind, context),
+    }
 }
 
 /// Looks a name up. The old programs start their map of extracted values with the labels.
@@ -88,12 +110,7 @@ fn pairs(conversion: &mut Conversion, map: Option<SourceSection<'_>>) -> Vec<(St
     map.body.0.iter().map(pair).collect()
 }
 
-fn unwrap(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    kind: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn unwrap(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, context: &mut StageContext) -> Done {
     let limits = ["max_partial_lines", "max_partial_line_size", "max_partial_line_size_truncate"];
     conversion.skip(part, &limits.map(|key| (key, "is not needed, because the gateway limits partial lines itself")));
     context.pipeline.unwrap()?;
@@ -102,12 +119,7 @@ fn unwrap(
     Ok(())
 }
 
-fn parse(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    kind: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn parse(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, context: &mut StageContext) -> Done {
     let (format, names) = match kind {
         "json" => (Format::Json, pairs(conversion, part.below("expressions"))),
         "logfmt" => (Format::Logfmt, pairs(conversion, part.below("mapping"))),
@@ -195,12 +207,7 @@ fn json_path(expression: &str) -> Option<String> {
 }
 
 /// Converts `labels` and `structured_metadata`, of which each entry succeeds or fails alone.
-fn store(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    kind: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn store(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, context: &mut StageContext) -> Done {
     // Alloy has the entries below `values`, and Promtail directly in the stage.
     let is_nested = part.body.peek("values").is_some_and(|entry| matches!(entry.value, Value::Map(_)));
     for (name, from) in pairs(conversion, if is_nested { part.below("values") } else { Some(part) }) {
@@ -216,7 +223,7 @@ fn store(
     Ok(())
 }
 
-fn make_label(conversion: &mut Conversion, context: &mut StageContext, name: &str, from: &str) -> Result<(), String> {
+fn make_label(conversion: &mut Conversion, context: &mut StageContext, name: &str, from: &str) -> Done {
     let (field, case) = match extracted(conversion, context, from)? {
         Extracted::Constant(text) => return context.pipeline.set(conversion, name, Text::from(text)),
         Extracted::Field(field) => (field, None),
@@ -237,7 +244,7 @@ fn make_label(conversion: &mut Conversion, context: &mut StageContext, name: &st
     Ok(())
 }
 
-fn make_metadata(conversion: &Conversion, context: &mut StageContext, name: &str, from: &str) -> Result<(), String> {
+fn make_metadata(conversion: &Conversion, context: &mut StageContext, name: &str, from: &str) -> Done {
     let field = field(conversion, context, from)?.ok_or_else(|| format!("`{from}` is not a field in the gateway"))?;
     if field.iter().any(|origin| origin.parser.is_none()) {
         let is_metadata_already = name == "filename" && from == name && !context.pipeline.sources.has(Kind::Files);
@@ -249,12 +256,7 @@ fn make_metadata(conversion: &Conversion, context: &mut StageContext, name: &str
     context.pipeline.assign(&field, &Role::Metadata(name.to_owned()))
 }
 
-fn tenant(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    _: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn tenant(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     if let Some(name) = source(conversion, part) {
         return choose_tenant(conversion, part, context, &name);
     }
@@ -267,12 +269,7 @@ fn tenant(
 }
 
 /// Makes an extracted value the tenant. A field has to be stored, because the destination decides after all stages.
-fn choose_tenant(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    context: &mut StageContext,
-    from: &str,
-) -> Result<(), String> {
+fn choose_tenant(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext, from: &str) -> Done {
     let value = match extracted(conversion, context, from)? {
         Extracted::Constant(text) => tenants::Value::Name(Text::from(text)),
         Extracted::Field(field) if field.iter().all(|origin| origin.parser.is_some()) => {
@@ -287,12 +284,7 @@ fn choose_tenant(
     Ok(())
 }
 
-fn timestamp(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    _: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn timestamp(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     let name = source(conversion, part).ok_or("it has no source")?;
     if matches!(context.extracted.get(&name), Some(Extracted::RuntimeTime)) {
         part.body.mark_all_read();
@@ -318,12 +310,7 @@ fn timestamp(
     Ok(())
 }
 
-fn output(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    _: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn output(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     let name = source(conversion, part).ok_or("it has no source")?;
     let Some(field) = field(conversion, context, &name)? else { return Ok(()) };
     context.pipeline.assign(&field, &Role::Line)?;
@@ -331,12 +318,7 @@ fn output(
     Ok(())
 }
 
-fn multiline(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    _: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn multiline(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     let mut out = Map::default();
     out.put("first_line", Yaml::text(conversion.plain(part, "firstline").ok_or("it has no `firstline`")?));
     conversion.put_duration(part, "max_wait_time", &mut out, "wait");
@@ -348,12 +330,7 @@ fn multiline(
     context.pipeline.join(conversion, part, out)
 }
 
-fn template(
-    conversion: &mut Conversion,
-    part: SourceSection<'_>,
-    _: &str,
-    context: &mut StageContext,
-) -> Result<(), String> {
+fn template(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     let name = source(conversion, part).ok_or("it has no source")?;
     let text = conversion.plain(part, "template").filter(|text| !text.is_empty()).ok_or("it has no template")?;
     let unsupported = || format!("it is not a constant, a copy or a change of case, so `{name}` is not changed");

@@ -83,13 +83,13 @@ pub(crate) fn stage(
     let old = OldStage { at: entry.at, name: format!("the stage `{kind}`"), fix: instead_of(kind) };
     context.pipeline.old = old.clone();
     let before = (context.pipeline.step_count(), conversion.report.losses_reported);
-    let done = match (kind, fields::converter(kind)) {
-        (_, Some(convert)) => convert(conversion, inner, kind, context),
-        ("drop", _) => drop(conversion, inner, context),
-        ("match", _) => chosen(conversion, inner, context),
-        ("replace", _) => replace(conversion, inner, context),
-        ("static_labels", _) => set(conversion, inner, context),
-        ("labeldrop" | "label_drop", _) => names(conversion, inner, entry, context).and_then(|names| {
+    let done = match kind {
+        _ if fields::KINDS.contains(&kind) => fields::convert(conversion, inner, kind, context),
+        "drop" => drop(conversion, inner, context),
+        "match" => chosen(conversion, inner, context),
+        "replace" => replace(conversion, inner, context),
+        "static_labels" => set(conversion, inner, context),
+        "labeldrop" | "label_drop" => names(conversion, inner, entry, context).and_then(|names| {
             if names.iter().any(|name| name == "stream") {
                 return Err(STREAM.to_owned());
             }
@@ -100,7 +100,7 @@ pub(crate) fn stage(
             }
             Ok(())
         }),
-        ("labelallow" | "label_keep", _) => names(conversion, inner, entry, context).map(|mut names| {
+        "labelallow" | "label_keep" => names(conversion, inner, entry, context).map(|mut names| {
             if !names.iter().any(|name| name == "stream") {
                 conversion.changed(inner, STREAM, "list only the labels that you want in that key");
             }
@@ -108,7 +108,7 @@ pub(crate) fn stage(
             names.extend(context.pipeline.metadata_names().map(str::to_owned));
             context.pipeline.act(Action::Keep(names));
         }),
-        ("sampling", _) => sample(conversion, inner, context),
+        "sampling" => sample(conversion, inner, context),
         _ => Err("it has no equivalent in the gateway".to_owned()),
     };
     if done.is_ok() {
@@ -137,7 +137,7 @@ fn instead_of(stage: &str) -> &'static str {
         "metrics" => "count the lines with a Loki recording rule",
         "replace" | "luhn" => super::UNHIDDEN,
         "tenant" => crate::tenants::FIX,
-        _ if fields::converter(stage).is_some() => "write a `parse` section manually, or do this at query time",
+        _ if fields::KINDS.contains(&stage) => "write a `parse` section manually, or do this at query time",
         _ => "check whether it is still needed",
     }
 }

@@ -8,6 +8,8 @@ use super::{Test, Tests, exactly, within};
 #[derive(Debug, PartialEq)]
 pub(super) enum Statement {
     Set(String, String),
+    /// The new name of a metric or a span.
+    Name(String),
     Delete(String),
     /// The field, the expression and the replacement.
     Replace(String, String, String),
@@ -54,7 +56,7 @@ pub(crate) fn tokens(text: &str) -> Option<Vec<Token>> {
 }
 
 /// Parses alternative conditions, each with tests that must all match. Returns `None` outside the supported subset.
-pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
+pub(crate) fn conditions(text: &str) -> Option<Vec<Tests>> {
     let tokens = tokens(text)?;
     let one = |part: &[Token]| {
         part.split(|token| *token == Token::Word("and".to_owned())).map(test).collect::<Option<Tests>>()
@@ -83,6 +85,9 @@ pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
                 return None;
             }
             Statement::Set(field(target)?, value.clone())
+        }
+        ("set", target, [Text(name)]) if field(target).as_deref() == Some("name") && !name.contains('$') => {
+            Statement::Name(name.clone())
         }
         ("delete_key", [Word(map)], [Text(name)]) if map.ends_with("attributes") => Statement::Delete(name.clone()),
         ("replace_pattern", [target @ .., Sign(","), Text(regex)], [Text(with)]) => Statement::Replace(
@@ -173,7 +178,7 @@ mod tests {
             (r#"delete_key(attributes, "a")"#, Some(Statement::Delete("a".to_owned()))),
             (r#"set(attributes["a"], attributes["b"])"#, None),
             (r#"set(attributes["a"], name)"#, None),
-            (r#"set(name, "b")"#, None),
+            (r#"set(name, "b")"#, Some(Statement::Name("b".to_owned()))),
             (r#"delete_key(cache, "a")"#, None),
             (r#"limit(attributes, 10, [])"#, None),
         ];

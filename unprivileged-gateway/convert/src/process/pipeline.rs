@@ -144,6 +144,8 @@ pub(crate) struct Pipeline {
     /// The stage that decodes the format of a container runtime.
     unwrap: Option<OldStage>,
     steps: Vec<Step>,
+    /// The metadata that exists only so that stages can refer to a field.
+    aliases: BTreeSet<String>,
 }
 
 impl Pipeline {
@@ -161,6 +163,7 @@ impl Pipeline {
             branch: None,
             unwrap: None,
             steps: Vec::new(),
+            aliases: BTreeSet::new(),
         }
     }
 
@@ -331,14 +334,42 @@ impl Pipeline {
             return Err(format!("its value is either the field `{name}` or the field `{}`", other.path));
         }
         let (is_reserved, is_label) = (RESERVED.contains(&name.as_str()), self.labels.contains(&name));
+        let own_label = (Role::Label(name.clone()), name.clone());
+        let mut parsers = field.iter().filter_map(|origin| self.steps[origin.parser?].parser());
+        if parsers.any(|parser| is_reserved || is_label && !parser.roles.contains(&own_label)) {
+            return self.alias(field).ok_or(format!("in `process`, `{name}` does not mean the field of that name"));
+        }
         for origin in field {
-            let Some(parser) = self.parser_mut(origin.parser) else { continue };
-            if is_reserved || is_label && !parser.roles.contains(&(Role::Label(name.clone()), name.clone())) {
-                return Err(format!("in `process`, `{name}` does not mean the field of that name"));
-            }
-            parser.is_read = true;
+            self.parser_mut(origin.parser).into_iter().for_each(|parser| parser.is_read = true);
         }
         Ok(name)
+    }
+
+    /// Stores a field as metadata under a name that has no other meaning, until the last step. Returns that name.
+    fn alias(&mut self, field: &Field) -> Option<String> {
+        let name = format!("bulkhead_{}", field.first()?.path.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+        let role = Role::Metadata(name.clone());
+        let is_removed = |step: &Step| step.parser().is_none() && step.changes(&name);
+        let fits = |Origin { parser, path }: &Origin| {
+            let steps = &self.steps[(*parser)?..];
+            Some(steps[0].parser()?.accepts(&role, path) && !steps.iter().any(is_removed))
+        };
+        field.iter().all(|origin| fits(origin) == Some(true)).then_some(())?;
+        for Origin { parser, path } in field {
+            self.parser_mut(*parser)?.assign(&role, path);
+        }
+        self.aliases.insert(name.clone());
+        Some(name)
+    }
+
+    /// Returns the fields that the steps so far have made the label of this name.
+    fn origins_of_label(&self, name: &str) -> Field {
+        let origin = |(at, step): (usize, &Step)| {
+            let parser = step.parser()?;
+            let (_, path) = &parser.roles[parser.rival(&Role::Label(name.to_owned()))?];
+            Some(Origin { parser: Some(at), path: path.clone() })
+        };
+        self.steps.iter().enumerate().filter_map(origin).collect()
     }
 
     /// Returns a condition on a field. `test` has the expression, and its own field is ignored.
@@ -352,7 +383,16 @@ impl Pipeline {
         if field.iter().any(|origin| origin.path != "level") {
             return Ok(Test { field: self.name_of(field)?, ..test });
         }
-        let regex = of_levels(&test.regex)?;
+        let regex = match of_levels(&test.regex) {
+            Ok(regex) => regex,
+            // The gateway has no such level, so the condition tests the text of the field.
+            Err(why) => {
+                let is_label = field.iter().all(|origin| origin.parser.is_none());
+                let is_edited = self.steps.iter().any(|step| step.parser().is_none() && step.changes("level"));
+                let field = if is_label && !is_edited { self.origins_of_label("level") } else { field.clone() };
+                return Ok(Test { field: self.alias(&field).ok_or(why)?, ..test });
+            }
+        };
         if field.iter().all(|origin| origin.parser.is_some()) {
             self.assign(field, &Role::Level)?;
         }
@@ -363,6 +403,10 @@ impl Pipeline {
 
     /// Writes all steps. `scope` selects the pipeline's lines among all logs, or says why that is impossible.
     pub(crate) fn write(mut self, conversion: &mut Conversion, part: SourceSection<'_>, scope: &Result<Tests, String>) {
+        if !self.aliases.is_empty() {
+            self.chosen.clear();
+            self.act(Action::Delete(self.aliases.iter().cloned().collect()));
+        }
         self.steps.retain(|step| {
             let is_unused = step.parser().is_some_and(|parser| !parser.has_effect());
             if is_unused {

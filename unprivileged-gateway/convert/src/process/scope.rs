@@ -36,10 +36,14 @@ pub(crate) fn select(conversion: &Conversion, signal: &str, mine: &[Origin], oth
         return Some(Tests::new());
     }
     let tests = if signal == "logs" { of_logs(conversion, mine, others) } else { of_metrics(mine, others) }?;
+    let has_pod = |conditions: &Map| conditions.get("pod").and_then(Yaml::plain) == Some(".+");
     // A stage that has changed the field on these records would hide them from the condition.
     let is_hidden = |stage: &Map, test: &Test| {
         let own = stage.map(&["where"]).and_then(|conditions| conditions.get(&test.field));
         let is_for_others = own.is_some_and(|own| own.plain().is_some_and(|regex| regex != test.regex));
+        // `job` selects the lines of files, which a stage for pods does not change.
+        let is_for_pods = signal == "logs" && test.field == "job" && stage.map(&["where"]).is_some_and(has_pod);
+        let is_for_others = is_for_others || is_for_pods;
         stage.get("signal") == Some(&Yaml::word(signal)) && !is_for_others && may_change(stage, &test.field)
     };
     let is_intact = !conversion.stages().any(|stage| tests.iter().any(|test| is_hidden(stage, test)));

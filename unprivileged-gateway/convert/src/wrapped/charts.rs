@@ -233,7 +233,8 @@ impl Search<'_> {
         if snippets.peek("scrapeConfigs").is_none() {
             let file = self.files.imply(start, PROMTAIL_JOB);
             jobs = self.jobs(file)?;
-            let what = "a pod without the label `app.kubernetes.io/name` or `app` is not named after its controller";
+            let what = "for a pod without the label `app.kubernetes.io/name` or `app`, the labels `app` and `job` lack \
+                the name of its controller";
             notes.push(note(ItemStatus::Changed, start, "values", what, "give every pod one of these labels"));
         }
         for given in ["scrapeConfigs", "extraScrapeConfigs"].iter().filter_map(|name| snippets.peek(name)) {

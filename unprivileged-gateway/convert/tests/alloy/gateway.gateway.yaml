@@ -66,6 +66,15 @@ profiles:
     types: [ cpu, memory, mutex, block, goroutine ]
     clustered: true
 
+process:
+  # otelcol.processor.attributes.hints
+  - name: hints
+    signal: logs
+    where:
+      loki.resource.labels: ""
+    set:
+      loki.resource.labels: "service.name, k8s.namespace.name, k8s.pod.name, k8s.container.name"
+
 send:
   loki:
     # loki.write.default

@@ -91,6 +91,21 @@ scrape:
     interval: 1m
     clustered: false
 
+process:
+  # discovery.kubernetes.pods
+  - name: pod-rules
+    signal: logs
+    where:
+      pod: ".+"
+      filename: ".+"
+    relabel:
+      - target_label: job
+        replacement: loki.source.kubernetes.pods
+      - source_labels: [ namespace, pod, container ]
+        regex: "(.+);(.+);(.+)"
+        target_label: instance
+        replacement: "$1/$2:$3"
+
 send:
   loki:
     # loki.write.main

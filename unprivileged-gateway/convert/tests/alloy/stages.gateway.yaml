@@ -46,6 +46,19 @@ scrape:
         job: prometheus.scrape.door
 
 process:
+  # discovery.kubernetes.pods
+  - name: pod-rules
+    signal: logs
+    where:
+      pod: ".+"
+      filename: ".+"
+    relabel:
+      - target_label: job
+        replacement: loki.source.kubernetes.pods
+      - source_labels: [ namespace, pod, container ]
+        regex: "(.+);(.+);(.+)"
+        target_label: instance
+        replacement: "$1/$2:$3"
   # prometheus.relabel.some
   - name: some
     signal: metrics

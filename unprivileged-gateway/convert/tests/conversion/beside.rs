@@ -4,11 +4,11 @@ use super::meaning::{LOKI, MIMIR, OTLP, OUT, check, collector};
 use super::parts::assert_in;
 
 /// Returns the report of a file of any format, with single spaces between its words.
-fn report(text: &str) -> String {
+pub(crate) fn report(text: &str) -> String {
     super::alloy(text).report.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn scraped(kind: &str, settings: &str) -> String {
+pub(crate) fn scraped(kind: &str, settings: &str) -> String {
     format!(
         "prometheus.exporter.{kind} \"e\" {{\n{settings}\n}}\nprometheus.scrape \"s\" {{\n\
          targets = prometheus.exporter.{kind}.e.targets\nforward_to = [prometheus.remote_write.m.receiver]\n}}\n{MIMIR}"

@@ -148,11 +148,9 @@ fn promtails_chart_reads_all_pods_with_its_snippets() {
         pipelineStages: [{ drop: { expression: noise } }]\n    \
         extraRelabelConfigs: [{ source_labels: [__meta_kubernetes_pod_label_team], target_label: team }]\n";
     let kept = ["logs: pods:", "line: noise", "pod.label.team", "url: http://l/push"];
-    check(
-        values,
-        &[&kept[..], &["node_name", "component"]].concat(),
-        &["`job` is not copied", "`instance` is not added"],
-    );
+    let labels =
+        ["node_name", "component", "target_label: instance", "[ namespace, app ] separator: / target_label: job"];
+    check(values, &[&kept[..], &labels].concat(), &[]);
     let own = "- job_name: pods\n  kubernetes_sd_configs: [{ role: pod }]\n  pipeline_stages:\n    \
         {{- toYaml .Values.config.snippets.pipelineStages | nindent 4 }}\n  relabel_configs:\n    \
         {{- if .Values.config.snippets.addScrapeJobLabel }}\n    - { unheard_of: 1 }\n    {{- end }}\n    \

@@ -7,7 +7,7 @@ fn prometheus(job: &str) -> String {
 }
 
 /// Returns a Promtail file whose one job has these keys of its discovery and these rules.
-fn promtail(discovery: &str, rules: &[&str], more: &str) -> String {
+pub(crate) fn promtail(discovery: &str, rules: &[&str], more: &str) -> String {
     let rules = rules.iter().map(|rule| format!("{{ {rule} }}").replace('~', "__meta_kubernetes_")).collect::<Vec<_>>();
     format!(
         "clients: [ {{ url: 'http://l' }} ]\nscrape_configs: [ {{ kubernetes_sd_configs: [ {{ role: pod, \
@@ -127,7 +127,7 @@ fn labels_of_pod_logs_follow_their_rules() {
         check(&promtail(discovery, &rules(regex).each_ref().map(String::as_str), ""), &[from], &[]);
     }
     let first =
-        "source_labels: [ ~pod_label_a, ~pod_label_b, ~pod_name ], regex: '^;*([^;]+)(;.*)?$', target_label: app";
+        "source_labels: [ ~pod_label_a, ~pod_label_b, ~pod_uid ], regex: '^;*([^;]+)(;.*)?$', target_label: app";
     check(&promtail("", &[first], ""), &["name: app from: [ pod.label.a, pod.label.b ]"], &["does not fall back"]);
     let through = [&format!("{pod}, target_label: __tmp"), "source_labels: [ __tmp ], target_label: t"];
     let result =
@@ -149,9 +149,9 @@ fn logs_of_other_namespaces_are_dropped_first() {
 fn rules_for_pod_logs_that_cannot_be_followed_are_losses() {
     for (rule, loss) in [
         ("action: labelmap, regex: '~pod_label_(.+)'", "not copied by the pattern"),
-        ("source_labels: [ ~pod_label_a ], regex: 'x-(.*)', target_label: t", "`t` is not copied"),
-        ("source_labels: [ ~pod_label_a, ~pod_label_b ], target_label: t", "`t` is not copied"),
-        ("source_labels: [ ~pod_label_a ], target_label: instance", "reserved"),
+        ("source_labels: [ ~pod_container_image ], regex: 'x-(.*)', target_label: t", "`t` is not copied"),
+        ("source_labels: [ ~pod_label_a, ~pod_uid ], target_label: t", "`t` is not copied"),
+        ("source_labels: [ ~pod_label_a ], target_label: pod", "reserved"),
         ("source_labels: [ ~pod_label_a ], target_label: __tenant_id__", "`__tenant_id__` is not copied"),
     ] {
         assert!(!check(&promtail("", &[rule], ""), &[], &[loss]).contains("metadata"), "{rule}");

@@ -6,8 +6,10 @@
 mod accounting;
 mod azure;
 mod beside;
+mod collector;
 mod connections;
 mod connectors;
+mod exporters;
 mod filelog;
 mod forms;
 mod hostile;
@@ -18,6 +20,7 @@ mod modules;
 mod parsing;
 mod parts;
 mod pipelines;
+mod pod_logs;
 mod routes;
 mod scraping;
 mod sources;

@@ -165,12 +165,12 @@ fn rules_and_labels_of_alloy_apply_to_the_same_series() {
     );
     let module = "shop \"all\" { to = [prometheus.remote_write.m.receiver] }\n";
     check(&scrape(listed, module), &["metric_relabel: - action: labelkeep"], &["shop"]);
-    let host = "prometheus.exporter.unix \"h\" { enable_collectors = [\"systemd\"] }\n\
+    let host = "prometheus.exporter.unix \"h\" { netstat { fields = \"a\" } }\n\
         discovery.relabel \"h\" {\ntargets = prometheus.exporter.unix.h.targets\nrule { target_label = \"job\" }\n}\n";
     check(
         &scrape("discovery.relabel.h.output", host),
         &["where: job: host relabel: - target_label: job"],
-        &["enable_collectors"],
+        &["`netstat` is not supported"],
     );
 }
 

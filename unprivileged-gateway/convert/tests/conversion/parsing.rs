@@ -127,15 +127,21 @@ fn labels_beyond_the_limit_of_one_parser_get_a_stage() {
 }
 
 #[test]
-fn conditions_on_fields_mean_the_field_or_are_lost() {
+fn conditions_on_fields_mean_the_field() {
     let drop = |path: &str, test: &str, yaml: &[&str], losses: &[&str]| {
         staged(&format!("json: {{ expressions: {{ f: {path} }} }}, drop: {{ source: f, {test} }}"), yaml, losses);
     };
     drop("user.id", "value: a+b", &["format: json", r"drop: user.id: a\\+b"], &[]);
     drop("path", "expression: ^/health", &["drop: path: /health.*"], &[]);
     drop("level", "expression: 'DEBUG|WARNING'", &["level: level", "drop: level: debug|warn "], &[]);
-    drop("level", "value: 20", &["a: {}"], &["the gateway has no level `20`"]);
-    drop("hostname", "value: a", &["a: {}"], &["`hostname` does not mean the field"]);
+    for (name, value) in [("level", "20"), ("hostname", "a"), ("name", "a")] {
+        let alias = format!("bulkhead_{name}");
+        let steps = [format!("metadata: {alias}: {name}"), format!("drop: {alias}: {value}"), format!("[ {alias} ]")];
+        drop(name, &format!("value: {value}"), &steps.each_ref().map(String::as_str), &[]);
+    }
+    let by_label = "json: { expressions: { level: l } }, labels: { level: }, \
+        match: { selector: '{level=\"audit\"}', action: drop }";
+    staged(by_label, &["metadata: bulkhead_l: l", "drop: bulkhead_l: audit"], &[]);
     staged(
         "match: { selector: '{job!=\"b\", job!~\"c.*\"} !~ \"d\"', stages: [ static_labels: { e: f } ] }",
         &["where: job: not: (?:b)|(?:c.*) line: not: d set: e: f"],

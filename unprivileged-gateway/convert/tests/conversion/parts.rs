@@ -154,7 +154,7 @@ fn stages_of_one_branch_do_not_affect_other_branches() {
     let done = beside_otlp(drop, "loki.write.w.receiver");
     assert_in(&done.yaml, &["where:\n      stream: \"stdout|stderr\"\n    drop:\n      line: noise\n"]);
     let both = beside_otlp(drop, "loki.process.p.receiver");
-    assert!(!both.yaml.contains("where:"), "{}", both.yaml);
+    assert_in(&both.yaml, &["- name: p\n    signal: logs\n    drop:"]);
     assert_in(&both.report, &["without the JSON around it"]);
     let otlp = "otelcol.processor.attributes \"a\" {\naction {\nkey = \"env\"\nvalue = \"prod\"\naction = \"upsert\"\n\
         }\noutput {\nlogs = [otelcol.exporter.loki.e.input]\n}\n}\n";

@@ -1,30 +1,27 @@
 //! Converts Grafana Agent's static mode, whose instances hold the configurations of Prometheus and Promtail.
 //!
-//! Its flow mode has Alloy's syntax and is read as Alloy. Limitation: `traces`, and the integrations other than
-//! `eventhandler`, `node_exporter` and `agent`, are reported as lost.
+//! Its flow mode has Alloy's syntax and is read as Alloy. Limitation: `traces` is reported as lost.
+
+mod integrations;
 
 use crate::conversion::{Conversion, SourceSection};
 use crate::input::Document;
-use crate::report::ItemStatus;
-use crate::value::{Body, Setting, Value};
+use crate::value::Body;
 use crate::yaml_output::Map;
-use crate::{prometheus, promtail, routes, scrape_job};
+use crate::{prometheus, promtail, routes};
 
 const THROUGH_ALLOY: &str =
     "convert the file with `alloy convert --source-format=static` first, and then convert the result";
-
-/// The integrations that are built in, with the section below `scrape` and the `job` that each becomes.
-const BUILT_IN: [(&str, &str, &str); 2] = [("node_exporter", "host", "host"), ("agent", "self", "bulkhead")];
 
 pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
     for (at, body) in documents {
         let part = SourceSection { id: "agent", at: *at, body };
         // Early versions named the sections after the backends.
         let section = |names: [&str; 2]| names.into_iter().find_map(|name| part.below(name));
-        let (empty, all) = (Body::default(), part.below("integrations"));
+        let empty = Body::default();
         let of_metrics = section(["metrics", "prometheus"]).unwrap_or(SourceSection { body: &empty, ..part });
-        metrics(conversion, of_metrics, all);
-        let events = all.and_then(|all| all.below("eventhandler"));
+        metrics(conversion, of_metrics, part);
+        let events = part.below("integrations").and_then(|all| all.below("eventhandler"));
         section(["logs", "loki"]).into_iter().for_each(|section| logs(conversion, section, events));
         if let Some(traces) = section(["traces", "tempo"]) {
             traces.body.mark_all_read();
@@ -34,40 +31,7 @@ pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
     }
 }
 
-/// Converts the integrations that are scraped. Returns whether one of them is built in.
-fn integrations(conversion: &mut Conversion, all: SourceSection<'_>, common: &Map) -> bool {
-    let mut is_any = false;
-    let is_integration = |entry: &&Setting| match &entry.value {
-        Value::Map(_) => !["eventhandler", "labels", "metrics"].contains(&entry.name.as_str()),
-        _ => entry.name.ends_with("_configs") && entry.name != "relabel_configs",
-    };
-    for entry in all.body.0.iter().filter(is_integration) {
-        let id = format!("integrations.{}", entry.name);
-        for one in all.each(&entry.name).map(|one| SourceSection { id: &id, ..one }) {
-            let is_enabled = conversion.flag(one, "enabled");
-            match BUILT_IN.iter().find(|(name, ..)| *name == entry.name) {
-                _ if is_enabled == Some(false) => {
-                    conversion.report.add(ItemStatus::Unconnected, one.at, &id, "it is not enabled", "")
-                }
-                Some((name, section, job)) if is_enabled.is_some() => {
-                    let mut out = Map::default();
-                    out.put_if_set("interval", common.get("interval").cloned());
-                    conversion.put_duration(one, "scrape_interval", &mut out, "interval");
-                    scrape_job::section(conversion, one, section, out);
-                    let what = format!("its series have `job=\"{job}\"` instead of `integrations/{name}`");
-                    conversion.changed(one, what, "check queries for `job`, `instance` and `agent_hostname`");
-                    conversion.finish(one, &[]);
-                    is_any = true;
-                }
-                _ => conversion.lost(one, one.at, "this integration is not converted", THROUGH_ALLOY),
-            }
-            one.body.mark_all_read();
-        }
-    }
-    is_any
-}
-
-fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, all: Option<SourceSection<'_>>) {
+fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSection<'_>) {
     let empty = Body::default();
     let global = part.below("global").unwrap_or(SourceSection { body: &empty, ..part });
     let (common, mut external) = (prometheus::job_defaults(conversion, global), Map::default());
@@ -75,13 +39,14 @@ fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, all: Option<Sou
     let instances: Vec<_> = part.each("configs").collect();
     let has_own = |instance: &SourceSection<'_>| instance.each("remote_write").next().is_some();
     let mut destinations: Vec<_> = instances.iter().flat_map(|instance| instance.each("remote_write")).collect();
-    let (before, mut uses_global) = (routes::scrape_jobs(conversion), !instances.iter().all(has_own));
-    if let Some(all) = all.filter(|all| integrations(conversion, *all, &common)) {
+    let mut uses_global = !instances.iter().all(has_own);
+    if let Some(all) = root.below("integrations") {
         let own: Vec<_> = all.each("prometheus_remote_write").collect();
         let to = if own.is_empty() { global.each("remote_write").collect() } else { own.clone() };
-        routes::add_scrapes(conversion, all, &before, to.iter().map(|to| to.at).collect());
-        uses_global |= own.is_empty();
-        destinations.extend(own);
+        if integrations::convert(conversion, all, root, &common, to.iter().map(|to| to.at).collect()) {
+            uses_global |= own.is_empty();
+            destinations.extend(own);
+        }
     }
     if !uses_global {
         global.each("remote_write").for_each(|unused| unused.body.mark_all_read());

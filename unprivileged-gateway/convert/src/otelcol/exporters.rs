@@ -1,0 +1,132 @@
+//! Converts the Collector's exporters that are built in, with the extensions that authenticate them.
+
+use super::{LOCAL, kind, stem};
+use crate::conversion::{Conversion, SourceSection};
+use crate::derived_sections::SENDING;
+use crate::yaml_output::{Map, Yaml};
+use crate::{access, external_labels, otlp};
+
+/// Returns the first keys of a destination below `send.otlp`.
+pub(super) fn otlp_destination(signals: &[&str], has_series: bool) -> Map {
+    let mut out = Map::default();
+    out.put("signals", Yaml::List(signals.iter().map(Yaml::word).collect()));
+    out.put_if_set("series", has_series.then(|| Yaml::word(true)));
+    out
+}
+
+/// Converts an exporter. `of_otlp` is its destination so far if it sends OTLP. Returns false if it is not built in.
+pub(super) fn exporter(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    name: &str,
+    of_otlp: Map,
+    root: SourceSection<'_>,
+) -> bool {
+    let mut out = Map::default();
+    let to = match kind(name) {
+        "otlp" | "otlp_grpc" | "otlphttp" | "otlp_http" => {
+            out = of_otlp;
+            otlp::client(conversion, part, part, kind(name).ends_with("http"), &mut out);
+            "otlp"
+        }
+        "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
+            access::put_address(conversion, part, "endpoint", &mut out, "url");
+            match kind(name) {
+                "loki" => {
+                    out.put("line", Yaml::word("alloy_json"));
+                    part.below("default_labels_enabled").into_iter().for_each(|all| default_labels(conversion, all));
+                    external_labels::put(conversion, part, &mut out)
+                }
+                _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
+            }
+            access::put_headers(conversion, part, "headers", &mut out);
+            conversion.put_duration(part, "timeout", &mut out, "timeout");
+            if let Some(tls) = part.below("tls") {
+                tls.body.take("insecure");
+                access::put_tls(conversion, tls, &mut out);
+            }
+            access::put_proxy(conversion, part, &mut out);
+            let promotion = part.below("resource_to_telemetry_conversion");
+            if let Some(promotion) = promotion.filter(|promotion| conversion.flag(*promotion, "enabled") == Some(true))
+            {
+                otlp::promote_all(&mut out);
+                if conversion.flag(promotion, "exclude_service_attributes") == Some(true) {
+                    let service = ["service.name", "service.namespace", "service.instance.id"].map(Yaml::text);
+                    out.at(&["otlp"]).put("ignored_attributes", Yaml::List(service.into()));
+                }
+            }
+            if kind(name) == "loki" { "loki" } else { "remote_write" }
+        }
+        local if LOCAL.contains(&local) => {
+            part.body.mark_all_read();
+            conversion.out.at(&["local_view"]);
+            conversion.kept(part, "local_view");
+            return true;
+        }
+        _ => return false,
+    };
+    if let Some(auth) = part.below("auth") {
+        credentials(conversion, auth, root, &mut out);
+    }
+    let more = [("remote_write_queue", "is not needed"), ("target_info", "is always sent")];
+    conversion.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
+    destination(conversion, part, to, &stem(name), out);
+    true
+}
+
+/// Reports the default labels that the exporter `loki` omitted.
+fn default_labels(conversion: &mut Conversion, part: SourceSection<'_>) {
+    for name in ["exporter", "job", "instance", "level"] {
+        if conversion.flag(part, name) == Some(false) {
+            let what = format!("streams still get the label `{name}`");
+            conversion.changed(part, what, "check queries that group by all labels");
+        }
+    }
+}
+
+pub(super) fn destination(conversion: &mut Conversion, part: SourceSection<'_>, to: &str, stem: &str, out: Map) {
+    let all = conversion.out.at(&["send", to]);
+    let name = all.free(stem);
+    all.put(&name, out);
+    all.note(&name, part.id);
+    conversion.routes.add_destination(part.at, to, &name);
+    conversion.kept(part, &format!("send.{to}.{name}"));
+}
+
+/// Converts the extension that `auth.authenticator` refers to.
+fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: SourceSection<'_>, out: &mut Map) {
+    let Some(name) = conversion.plain(auth, "authenticator") else { return };
+    let Some(extension) = root.below("extensions").and_then(|all| all.below(&name)) else {
+        return conversion.lost(
+            auth,
+            auth.at,
+            format!("the extension `{name}` does not exist"),
+            "add the credentials manually",
+        );
+    };
+    let id = format!("extensions.{name}");
+    let extension = SourceSection { id: &id, ..extension };
+    match kind(&name) {
+        "basicauth" => {
+            if let Some(client) = extension.below("client_auth") {
+                conversion.put_text(client, "username", out.at(&["basic"]), "user");
+                conversion.put_secret(client, "password", out.at(&["basic"]), "password");
+            }
+        }
+        "bearertokenauth" => {
+            access::put_bearer(conversion, extension, out);
+            conversion.finish(extension, &[]);
+        }
+        "headers_setter" => extension.each("headers").for_each(|one| access::put_set_header(conversion, one, out)),
+        "azureauth" | "azure_auth" => crate::azure::put_extension(conversion, extension, out),
+        "oauth2client" => {
+            out.put("oauth2", access::oauth2(conversion, extension));
+            conversion.finish(extension, &[("timeout", "is not needed"), ("expiry_buffer", "is not needed")]);
+        }
+        other => conversion.lose(
+            extension,
+            format!("the authenticator `{other}` is not supported"),
+            "configure `oauth2`, `bearer_file` or `headers` manually",
+        ),
+    }
+}

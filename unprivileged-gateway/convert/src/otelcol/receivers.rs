@@ -1,0 +1,84 @@
+//! Converts the Collector's receivers that are built in, other than `filelog`.
+
+use super::{kind, stem};
+use crate::conversion::{Conversion, SourceSection};
+use crate::process::scope::Origin;
+use crate::routes::{self, Flow};
+use crate::source::Position;
+use crate::value::{Body, Value};
+use crate::yaml_output::Map;
+use crate::{log_sources, otlp, prometheus};
+use std::collections::BTreeSet;
+
+/// Converts a receiver whose metrics led to the exporters `to`. Returns `None` if it is not built in.
+pub(super) fn receiver(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    name: &str,
+    root: SourceSection<'_>,
+    to: BTreeSet<Position>,
+) -> Option<Origin> {
+    let find = |auth: &Value| {
+        let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
+        let entry = root.body.below("extensions")?.take(name.plain()?)?;
+        Some((kind(&entry.name), SourceSection { id: &entry.name, at: entry.at, body: entry.body()? }))
+    };
+    if let Some(sources) = log_sources::receiver(conversion, part, kind(name), &stem(name), &find) {
+        return Some(Origin::Lines(sources));
+    }
+    let jobs = routes::scrape_jobs(conversion);
+    match kind(name) {
+        "otlp" => {
+            match part.below("protocols") {
+                Some(listeners) => otlp::receiver(conversion, part, listeners, "127.0.0.1", &find),
+                None => conversion.lose(part, "it has no listener", "add `grpc` or `http` below `receive.otlp`"),
+            }
+            return Some(Origin::Otlp);
+        }
+        "prometheus" => {
+            conversion.not_needed(part, "became the scrape jobs of its `config`");
+            if let Some(config) = part.below("config") {
+                let empty = Body::default();
+                let global = config.below("global").unwrap_or(SourceSection { body: &empty, ..config });
+                let common = prometheus::job_defaults(conversion, global);
+                prometheus::jobs(conversion, config, &common);
+            }
+            if let Some(allocator) = part.below("target_allocator") {
+                allocator.body.mark_all_read();
+                let fix = "add its jobs below `scrape.kubernetes`, and add `scrape.servicemonitors`";
+                conversion.lost(part, allocator.at, "the jobs of the target allocator are not scraped", fix);
+            }
+            conversion.finish(
+                part,
+                &[("config.global.evaluation_interval", "applies only to rules, which the gateway does not evaluate")],
+            );
+        }
+        "hostmetrics" => {
+            let mut out = Map::default();
+            conversion.put_duration(part, "collection_interval", &mut out, "interval");
+            if let Some(scrapers) = part.below("scrapers") {
+                scrapers.body.mark_all_read();
+                conversion.changed(part, "all host metrics are collected, whatever `scrapers` selects", "");
+                if let Some(entry) = scrapers.body.peek("process") {
+                    let fix = "run process-exporter beside the gateway, and list it below `scrape.static`";
+                    conversion.lost(part, entry.at, "there are no metrics of single processes", fix);
+                }
+            }
+            conversion.finish(part, &[("initial_delay", "is not needed")]);
+            crate::scrape_job::section(conversion, part, "host", out);
+            conversion.changed(
+                part,
+                "host metrics use node-exporter's names",
+                "change queries for `system_...` accordingly",
+            );
+        }
+        "prometheusremotewrite" | "prometheus_remote_write" => {
+            crate::remote_write_receiver::collector(conversion, part, &find);
+            conversion.routes.flows.push(Flow::new(part, "metrics", "remote_write", to));
+            return Some(Origin::RemoteWrite);
+        }
+        _ => return None,
+    }
+    let mark = routes::add_scrapes(conversion, part, &jobs, to);
+    Some(Origin::Scrapes(mark.map(|test| test.regex)))
+}

@@ -1,0 +1,191 @@
+//! Converts the processors of the OpenTelemetry Collector, which have the same names in Alloy.
+//!
+//! They write attributes of records, whereas our stages write those of the resource and override the record's. The
+//! report notes this.
+
+mod attributes;
+mod statements;
+
+use super::scope::{APPLIES_TO_SUBSET, Scope};
+use super::{Action, Test, Tests, UNHIDDEN, percent, put};
+use crate::conversion::{Conversion, SourceSection};
+use crate::source::Position;
+use crate::value::Text;
+
+/// Returns whether a processor becomes stages.
+pub(crate) fn is_known(kind: &str) -> bool {
+    matches!(kind, "attributes" | "resource" | "filter" | "probabilistic_sampler" | "transform") || is_detection(kind)
+}
+
+fn is_detection(kind: &str) -> bool {
+    matches!(kind, "resourcedetection" | "resource_detection")
+}
+
+/// Reports a processor whose work the gateway does anyway. Returns false for any other.
+pub(crate) fn built_in(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str) -> bool {
+    match kind {
+        "batch" => conversion.not_needed(part, "is not needed, because records are batched automatically"),
+        "memory_limiter" => conversion.changed(
+            part,
+            "the backlog is stored on disk and uses no memory",
+            "use `memory.budget` to limit the memory for requests in flight",
+        ),
+        _ => return false,
+    }
+    part.body.mark_all_read();
+    true
+}
+
+/// Reports the settings for signals that did not pass a processor. Call it after [`processor`] for all that did.
+pub(crate) fn finish(conversion: &mut Conversion, part: SourceSection<'_>) {
+    let keys = ["traces", "metrics", "logs", "trace_statements", "metric_statements", "log_statements"];
+    let later = ["statements.trace", "statements.metric", "statements.log"];
+    let mut irrelevant: Vec<_> =
+        keys.into_iter().chain(later).map(|key| (key, "is not needed, because no such records pass it")).collect();
+    irrelevant.extend(crate::conversion::WITHOUT_EFFECT);
+    irrelevant.push(("hash_seed", "is not needed"));
+    conversion.finish(part, &irrelevant);
+}
+
+/// Whether a processor does anything to records of this signal.
+fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool {
+    let has = |name: &str| part.body.peek(name).is_some();
+    match kind {
+        "filter" => has(signal) || part.body.0.iter().any(|entry| !FILTER.contains(&entry.name.as_str())),
+        "transform" => has(&format!("{}_statements", singular(signal))) || has("statements"),
+        "probabilistic_sampler" => signal != "metrics",
+        _ => true,
+    }
+}
+
+/// The supported keys of a filter.
+const FILTER: [&str; 6] = ["traces", "metrics", "logs", "error_mode", "output", "debug_metrics"];
+
+/// Returns the singular of a signal, such as `trace` for `traces`.
+fn singular(signal: &str) -> &str {
+    signal.strip_suffix('s').unwrap_or(signal)
+}
+
+/// Converts one processor for one signal, or reports why it has no scope.
+pub(crate) fn processor(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    kind: &str,
+    stem: &str,
+    signal: &str,
+    scope: Result<Scope, String>,
+) {
+    if !is_for(part, kind, signal) {
+        return conversion.not_needed(part, &format!("does nothing to {signal}"));
+    }
+    let scope = match scope {
+        Ok(scope) => scope,
+        Err(why) => return conversion.lose(part, format!("it was not converted for {signal}, because {why}"), WHERE),
+    };
+    let context = ProcessorContext { stem, signal, at: part.at, scope: &scope, is_resource: kind == "resource" };
+    match kind {
+        _ if is_detection(kind) => context.detection(conversion, part),
+        "filter" => context.filter(conversion, part),
+        "transform" => context.transform(conversion, part),
+        "probabilistic_sampler" => {
+            let share =
+                conversion.plain(part, "sampling_percentage").and_then(|share| share.parse().ok()).and_then(percent);
+            match share {
+                Some(share) => {
+                    context.write(conversion, part, &Tests::new(), &Action::Sample(share));
+                    conversion.changed(
+                        part,
+                        "traces are sampled by a different hash of their ID",
+                        "sample in only one place",
+                    );
+                }
+                None => conversion.lost(
+                    part,
+                    part.at,
+                    "it has no valid `sampling_percentage`",
+                    "add a stage such as `sample: 10%` to `process`",
+                ),
+            }
+        }
+        _ => context.attributes(conversion, part),
+    }
+}
+
+/// The fix for a processor that has no scope.
+const WHERE: &str = "add a stage to `process` with a `where` that selects these records";
+
+#[derive(Clone, Copy)]
+struct ProcessorContext<'a> {
+    stem: &'a str,
+    signal: &'a str,
+    /// The position of the processor.
+    at: Position,
+    scope: &'a Scope,
+    /// Whether the processor changes only the attributes of resources.
+    is_resource: bool,
+}
+
+impl ProcessorContext<'_> {
+    fn write(self, conversion: &mut Conversion, part: SourceSection<'_>, chosen: &Tests, action: &Action) {
+        let writes = matches!(action, Action::Set(..) | Action::Delete(_));
+        let chosen = match self.scope {
+            Scope::Records(scope) => [scope.clone(), chosen.clone()].concat(),
+            Scope::Branch(branch) if conversion.routes.add_filter(part, self.signal, branch, chosen, action) => return,
+            Scope::Branch(_) => {
+                let fix = if matches!(action, Action::Delete(_) | Action::Redact { .. }) { UNHIDDEN } else { WHERE };
+                let what = format!("it was not converted for {}, because {APPLIES_TO_SUBSET}", self.signal);
+                return conversion.lost(part, part.at, what, fix);
+            }
+        };
+        if !put(conversion, part, self.stem, self.signal, &chosen, action) {
+            let fix = "add several stages to `process` manually";
+            return conversion.lost(part, part.at, "it has too many conditions on one attribute", fix);
+        }
+        if writes {
+            let what = "attributes are set on the resource, and a record's own attribute of the same name is removed";
+            conversion.changed(
+                SourceSection { at: self.at, ..part },
+                what,
+                "check whether a query distinguishes resource attributes from record attributes",
+            );
+        }
+    }
+
+    /// Converts the detection of resource attributes, of which only those of the host are known to the gateway.
+    fn detection(self, conversion: &mut Conversion, part: SourceSection<'_>) {
+        let overrides = conversion.flag(part, "override") != Some(false);
+        let detectors = conversion.texts(part, "detectors");
+        let detectors = if detectors.is_empty() { vec![Text::from("env")] } else { detectors };
+        let fix = "add a stage to `process` that sets these attributes";
+        for detector in detectors.iter().map(|name| name.plain().unwrap_or("a variable")) {
+            if detector == "env" {
+                let what = "the attributes in the variable OTEL_RESOURCE_ATTRIBUTES are not added";
+                conversion.changed(part, what, format!("if the old program had that variable, {fix}"));
+                continue;
+            } else if detector != "system" {
+                part.below(detector).iter().for_each(|settings| settings.body.mark_all_read());
+                conversion.lost(
+                    part,
+                    part.at,
+                    format!("the attributes of the detector `{detector}` are not added"),
+                    fix,
+                );
+                continue;
+            }
+            let system = part.below("system");
+            let sources = system.map(|system| conversion.texts(system, "hostname_sources")).unwrap_or_default();
+            if sources.first().and_then(Text::plain) != Some("os") {
+                let what = "`host.name` is the host name of the kernel, which may lack the domain";
+                conversion.changed(part, what, "set the variable HOSTNAME if queries need the full name");
+            }
+            for (name, value) in [("host.name", Text::variable("HOSTNAME".to_owned())), ("os.type", "linux".into())] {
+                let setting = system.and_then(|system| system.below("resource_attributes")?.below(name));
+                if setting.and_then(|setting| conversion.flag(setting, "enabled")) != Some(false) {
+                    let missing = Tests::from_iter((!overrides).then(|| Test::new(name, "")));
+                    self.write(conversion, part, &missing, &Action::Set(name.to_owned(), value));
+                }
+            }
+        }
+        conversion.skip(part, &[("timeout", "is not needed")]);
+    }
+}

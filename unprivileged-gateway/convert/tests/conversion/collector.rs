@@ -1,0 +1,93 @@
+//! Checks settings of the Collector's receivers, processors, connectors and exporters that need more than a copy.
+
+use super::beside::report;
+use super::meaning::{LOKI, OTLP, OUT, check, collector};
+use super::parts::assert_in;
+
+#[test]
+fn origins_of_cors_become_hosts() {
+    let with = |origins: &str| {
+        let cors = format!("cors: {{ allowed_origins: [ {origins} ], allowed_headers: [ a ], max_age: 1 }}");
+        collector(&format!("otlp: {{ protocols: {{ http: {{ {cors} }} }} }}"), "", OUT, "")
+    };
+    let hosts = "http: auth: none hosts: [ shop.example, b:8080 ]";
+    check(&with("'https://shop.example', 'http://b:8080'"), &[hosts], &[]);
+    assert!(!check(&with("'https://*.example'"), &[], &["origins with `*`"]).contains("hosts"));
+}
+
+#[test]
+fn each_address_of_a_signal_gets_a_destination() {
+    let exporter = "otlphttp: { endpoint: 'http://a', traces_endpoint: 'http://b/x/v1/traces', \
+        metrics_endpoint: 'http://unused', timeout: 3s }";
+    let text = collector(OTLP, "", exporter, "")
+        .replace("pipelines: {", "pipelines: { traces: { receivers: [otlp], exporters: [otlphttp] },");
+    let wanted = [
+        "otlphttp: signals: [ logs ] protocol: http endpoint: http://a timeout: 3s",
+        "otlphttp-traces: signals: [ traces ] protocol: http endpoint: http://b/x timeout: 3s",
+    ];
+    check(&text, &wanted, &[]);
+    check(&text.replace("/v1/traces", "/spans"), &[], &["does not end in `/v1/traces`"]);
+}
+
+#[test]
+fn an_attribute_is_copied_unless_it_is_its_own_source() {
+    let with = |action: &str| collector(OTLP, &format!("attributes: {{ actions: [ {{ {action} }} ] }}"), OUT, "");
+    assert!(!check(&with("key: a.b, from_attribute: a.b, action: upsert"), &[], &[]).contains("process"));
+    let copy = "where: c: relabel: - source_labels: [ a_b ] regex: (.+) target_label: c";
+    let result = check(&with("key: c, from_attribute: a.b, action: insert"), &[], &[]);
+    assert_in(&result.replace("  ", " "), &[copy]);
+    check(&with("key: c.d, from_attribute: a, action: insert"), &[], &["`c.d` is not changed"]);
+}
+
+#[test]
+fn a_statement_renames_a_metric_but_not_a_span() {
+    let with = |signal: &str| {
+        let statement = r#"'set(name, "b$$") where name == "a"'"#;
+        let transform = format!("transform: {{ {signal}_statements: [ {{ statements: [ {statement} ] }} ] }}");
+        collector(OTLP, &transform, OUT, "").replace("logs:", &format!("{signal}s:"))
+    };
+    check(&with("metric").replace("$$", ""), &["where: name: a relabel: - target_label: __name__ replacement: b"], &[]);
+    check(&with("metric"), &[], &["some statements"]);
+    check(&with("trace").replace("$$", ""), &[], &["some statements"]);
+}
+
+#[test]
+fn default_labels_of_the_loki_exporter_are_a_change() {
+    let text =
+        collector(OTLP, "", "loki: { endpoint: 'http://l', default_labels_enabled: { job: true, level: no } }", "");
+    check(&text, &[], &[]);
+    assert_in(&report(&text), &["streams still get the label `level`"]);
+}
+
+#[test]
+fn hints_for_loki_are_set_like_other_attributes() {
+    let text = "otelcol.receiver.otlp \"in\" {\nhttp { }\noutput { logs = [otelcol.processor.attributes.a.input] }\n}\n\
+        otelcol.processor.attributes \"a\" {\n\
+        action {\nkey = \"loki.attribute.labels\"\nvalue = \"team\"\naction = \"upsert\"\n}\n\
+        output { logs = [otelcol.exporter.loki.l.input] }\n}\n\
+        otelcol.exporter.loki \"l\" { forward_to = [loki.write.l.receiver] }\n";
+    check(&format!("{text}{LOKI}"), &["set: loki.attribute.labels: team", "line: alloy_json"], &[]);
+}
+
+#[test]
+fn the_table_of_a_routing_connector_selects_the_records_of_destinations() {
+    let with = |second: &str| {
+        format!(
+            "receivers: {{ {OTLP} }}\n\
+             exporters: {{ otlphttp/a: {{ endpoint: 'http://a' }}, otlphttp/b: {{ endpoint: 'http://b' }}, \
+             otlphttp/c: {{ endpoint: 'http://c' }} }}\n\
+             connectors: {{ routing: {{ default_pipelines: [ logs/c ], table: [ \
+             {{ condition: 'attributes[\"env\"] == \"a\"', pipelines: [ logs/a ] }}, \
+             {{ {second}, pipelines: [ logs/b ] }} ] }} }}\n\
+             service: {{ pipelines: {{ logs: {{ receivers: [otlp], exporters: [routing] }}, \
+             logs/a: {{ receivers: [routing], exporters: [otlphttp/a] }}, \
+             logs/b: {{ receivers: [routing], exporters: [otlphttp/b] }}, \
+             logs/c: {{ receivers: [routing], exporters: [otlphttp/c] }} }} }}\n"
+        )
+    };
+    let wanted = ["http://a where: env: a b:", "http://b where: env: b c:", "http://c where: env: not: (?:a)|(?:b)"];
+    check(&with("statement: 'route() where attributes[\"env\"] == \"b\"'"), &wanted, &[]);
+    check(&with("condition: 'attributes[\"team\"] == \"b\"'"), &["http://b where: team: b env: not: a"], &[]);
+    let by_header = with("context: request, condition: 'request[\"X\"] == \"b\"'");
+    assert!(!check(&by_header, &[], &["all its pipelines get all records"]).contains("where"));
+}
