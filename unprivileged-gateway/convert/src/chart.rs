@@ -61,6 +61,9 @@ const OF_THE_POD: [&str; 8] = [
     "terminationGracePeriodSeconds",
 ];
 
+/// The pod settings that many charts have at the top level, but Alloy's chart does not.
+const MISPLACED: [&str; 5] = ["nodeSelector", "tolerations", "affinity", "resources", "podAnnotations"];
+
 /// Returns a conversion whose result is for our chart.
 pub(crate) fn start() -> Conversion {
     Conversion::in_chart(SECRET)
@@ -73,7 +76,11 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
     let section = |name: &str| whole.below(name).unwrap_or(SourceSection { body: &empty, ..whole });
     let (alloy, controller) = (whole.below("alloy").unwrap_or_else(|| section("agent")), section("controller"));
     let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
-    let is_collector = kind == "daemonset";
+    let is_collector = kind == "daemonset" && !only_reads_events(&conversion.out);
+    if kind == "daemonset" && !is_collector {
+        let what = "the DaemonSet only read events, so it becomes the gateway, in which one replica reads them";
+        conversion.changed(whole, what, "check `gateway.replicas` and `gateway.storage`");
+    }
     let (ours, other) = if is_collector { ("collector", "gateway") } else { ("gateway", "collector") };
     let mut out = Map::default();
     let config = std::mem::take(&mut conversion.out);
@@ -107,6 +114,12 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
         .out
         .note(other, "the chart's other workload; convert the values of your other Alloy release to configure it");
     rest(conversion, whole, alloy, controller);
+}
+
+/// Returns whether the events of Kubernetes are the only source, which needs no pod on each node.
+fn only_reads_events(config: &Map) -> bool {
+    config.map(&["logs"]).is_some_and(|logs| logs.entries().map(|(key, _)| key).eq(["events"]))
+        && ["probe", "receive", "scrape", "profiles"].iter().all(|section| !config.has(section))
 }
 
 /// The chart's defaults apply to unset keys, so features that the old file did not use are explicitly set to `null`.
@@ -334,6 +347,9 @@ fn rest(
             let (status, what, fix) = match () {
                 () if UNNEEDED.contains(&name) => (ItemStatus::NotNeeded, "is replaced by the new chart's own", ""),
                 () if OF_THE_POD.contains(&name) => (ItemStatus::Changed, "is not converted", fix),
+                () if MISPLACED.contains(&name) => {
+                    (ItemStatus::Changed, "is not converted, because Alloy's chart ignores it at this place", fix)
+                }
                 () => (ItemStatus::Lost, "is not converted", fix),
             };
             conversion.report.add(status, entry.at, part.id, format!("`{name}` {what}"), fix);

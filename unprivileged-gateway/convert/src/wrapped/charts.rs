@@ -10,6 +10,7 @@ use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::{Body, Node, Setting, Text, Value};
 use crate::yaml_input::{self, bare};
+use std::collections::BTreeSet;
 
 /// The maximum nesting of umbrella charts.
 const DEPTH_MAX: usize = 3;
@@ -74,6 +75,19 @@ snippets:
     - { target_label: pod, source_labels: [__meta_kubernetes_pod_name] }
     - { target_label: container, source_labels: [__meta_kubernetes_pod_container_name] }
     - { target_label: job, source_labels: [namespace, app], separator: / }";
+/// The keys below `config` that only concern Promtail's own process.
+const PROMTAIL_PROCESS: [&str; 5] = ["logLevel", "logFormat", "serverPort", "positions", "enableTracing"];
+/// The snippets that the chart's own templates include.
+const PROMTAIL_SNIPPETS: [&str; 8] = [
+    "pipelineStages",
+    "common",
+    "extraRelabelConfigs",
+    "scrapeConfigs",
+    "extraScrapeConfigs",
+    "extraLimitsConfig",
+    "extraServerConfigs",
+    "addScrapeJobLabel",
+];
 /// The maximum number of places at which snippets are inserted.
 const SNIPPETS_MAX: usize = 32;
 
@@ -86,14 +100,20 @@ const PROMETHEUS_SECTIONS: [(&str, &str); 5] = [
     ("alertmanagers", "alerting"),
 ];
 
+/// The files of rules that Prometheus' chart always lists, even if they are empty.
+const PROMETHEUS_RULES: [&str; 4] =
+    ["/etc/config/recording_rules.yml", "/etc/config/alerting_rules.yml", "/etc/config/rules", "/etc/config/alerts"];
+
 impl Search<'_> {
     /// Searches the values of a chart, and those of its subcharts. Returns whether it knows one of them.
     pub(super) fn chart(&mut self, at: Position, values: &Body, depth: usize) -> Searched<bool> {
         let has = |paths: &[&str]| paths.iter().any(|path| find(values, path).is_some());
-        let alloy = ["alloy", "agent"].iter().find_map(|key| find(values, &format!("{key}/configMap")));
+        let alloy = ["alloy", "agent"].iter().find_map(|key| Some((*key, find(values, &format!("{key}/configMap"))?)));
         let is_promtail_file =
             find(values, "config/file").and_then(text).is_some_and(|it| it.contains("scrape_configs:"));
-        let mut found = if let Some(map) = alloy {
+        let mut found = if let Some((key, map)) = alloy {
+            let is_known = |name: &str| ["create", "name", "key", "content"].contains(&name);
+            self.notes.extend(unknown(values, &format!("{key}/configMap"), is_known));
             let Some(content) = map.body().and_then(|map| map.peek("content")).filter(|it| !is_unset(&it.value)) else {
                 self.values = Some((at, values.clone()));
                 return Ok(true);
@@ -101,7 +121,8 @@ impl Search<'_> {
             let start = Position { file: self.files.embed(content.at, text(content).unwrap_or_default()), byte: 0 };
             if super::is_yaml(self.files.text(start.file)) {
                 let mut found = Found::new(Program::Agent, "values", start, self.settings(content, bare)?, Some(at));
-                found.notes = rest("values", Some(values), &[]);
+                found.notes = rest("values", Some(values), &[key]);
+                found.notes.extend(rest(key, find(values, key).and_then(Setting::body), &["configMap"]));
                 found
             } else {
                 let found = Found::new(Program::Alloy, "values", start, Body::default(), Some(at));
@@ -158,6 +179,10 @@ impl Search<'_> {
     fn collector(&mut self, at: Position, values: &Body) -> Searched<Found> {
         let mut notes = rest("values", Some(values), &["config", "alternateConfig", "presets"]);
         let whole = find(values, "alternateConfig").filter(|entry| !is_unset(&entry.value));
+        if let Some(config) = whole.and(find(values, "config")).filter(|config| !is_unset(&config.value)) {
+            let what = "`config` is not converted, because `alternateConfig` replaces it";
+            notes.push(note(ItemStatus::Lost, config.at, "values", what, "move what is needed to `alternateConfig`"));
+        }
         let given = whole.or(find(values, "config"));
         let start = given.map_or(at, |given| given.at);
         let mut body = if whole.is_some() { Body::default() } else { self.implied(start, COLLECTOR)? };
@@ -211,6 +236,7 @@ impl Search<'_> {
 
     fn promtail(&mut self, at: Position, values: &Body) -> Searched<Found> {
         let mut notes = rest("values", Some(values), &["config"]);
+        notes.extend(promtail_rest(values));
         let start = find(values, "config").map_or(at, |config| config.at);
         let mut config = self.implied(start, PROMTAIL_DEFAULTS)?;
         merge(&mut config, find(values, "config").and_then(Setting::body).cloned().unwrap_or_default(), true);
@@ -273,8 +299,11 @@ impl Search<'_> {
             let given = given.filter(|given| !is_unset(&given.value));
             body.0.extend(given.map(|given| entry(name, given.at, given.value.clone())));
         }
-        // The chart always lists its files of rules, even if they are empty.
-        remove(&mut body, "rule_files");
+        let is_default =
+            |file: &Node| as_text(&file.value).is_some_and(|path| PROMETHEUS_RULES.contains(&path.opening()));
+        if list(&body, "rule_files").iter().all(is_default) {
+            remove(&mut body, "rule_files");
+        }
         let files = find(values, "serverFiles").and_then(Setting::body).into_iter().flat_map(|files| &files.0);
         for file in files.filter(|file| file.name != "prometheus.yml" && !is_unset(&file.value)) {
             let fix = "keep rules in the Prometheus or Mimir that stores the samples";
@@ -314,6 +343,35 @@ impl Search<'_> {
 
 fn entry(name: &str, at: Position, value: Value) -> Setting {
     Setting::new(name.to_owned(), String::new(), at, value)
+}
+
+/// Reports the keys below a path that are set and not known.
+fn unknown(values: &Body, path: &str, is_known: impl Fn(&str) -> bool) -> Vec<Note> {
+    let all = find(values, path).and_then(Setting::body).into_iter().flat_map(|body| &body.0);
+    let lost = |entry: &Setting| {
+        let what = format!("`{}.{}` is not converted", path.replace('/', "."), entry.name);
+        note(ItemStatus::Lost, entry.at, "values", what, RENDER)
+    };
+    all.filter(|entry| !is_known(&entry.name) && !is_unset(&entry.value)).map(lost).collect()
+}
+
+/// Reports the keys below `config` in the values of Promtail's chart that do not become part of the configuration.
+fn promtail_rest(values: &Body) -> Vec<Note> {
+    let has_address = find(values, "config/lokiAddress").is_some();
+    let mut notes = unknown(values, "config", |name| match name {
+        "clients" => !has_address,
+        _ => ["enabled", "file", "snippets", "lokiAddress"].contains(&name) || PROMTAIL_PROCESS.contains(&name),
+    });
+    let snippet = |name: &str| find(values, &format!("config/snippets/{name}"));
+    let jobs = ["scrapeConfigs", "extraScrapeConfigs"].map(|name| snippet(name).and_then(text).unwrap_or_default());
+    let words = jobs.iter().flat_map(|jobs| jobs.split([' ', '}', '\n']));
+    let included: BTreeSet<&str> = words.filter_map(|word| word.strip_prefix(".Values.config.snippets.")).collect();
+    notes.extend(unknown(values, "config/snippets", |name| {
+        PROMTAIL_SNIPPETS.contains(&name) || included.contains(name) || has_address && name == "extraClientConfigs"
+    }));
+    let process = PROMTAIL_PROCESS.iter().filter_map(|name| find(values, &format!("config/{name}")));
+    notes.extend(rest("config", Some(&Body(process.chain(snippet("extraServerConfigs")).cloned().collect())), &[]));
+    notes
 }
 
 /// Lets OTLP receivers listen on all addresses if they name none, as the operator does, or if they name the pod's,

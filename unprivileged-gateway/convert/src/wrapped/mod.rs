@@ -81,11 +81,31 @@ const RELEASES: [(&str, &[&str]); 4] = [
 ];
 
 /// The keys of wrappers that change which data is collected or where it goes, with the reason and the fix.
-const LOSSES: [(&[&str], &str, &str); 4] = [
+const LOSSES: [(&[&str], &str, &str); 5] = [
+    (&CONFIGURATION_KEYS, "is not converted", RENDER),
     (&["valuesFrom", "valueFiles", "parameters", "set"], "holds more values, which were not read", RENDER),
     (&["extraArgs", "extraFlags", "args"], "has flags, which are not converted", "add the equivalent settings"),
     (&["targetAllocator"], "is not converted", "add `scrape.servicemonitors` and `scrape.podmonitors`"),
     (&["ingress", "httproute"], "is not converted", "point an Ingress at the Service of Bulkhead's chart"),
+];
+/// The keys that hold a part of a configuration, in some version of a chart or at another place in its values.
+const CONFIGURATION_KEYS: [&str; 16] = [
+    "clients",
+    "pipelineStages",
+    "pipeline_stages",
+    "snippets",
+    "scrapeConfigs",
+    "scrape_configs",
+    "extraScrapeConfigs",
+    "remoteWrite",
+    "remote_write",
+    "ruleFiles",
+    "alertRelabelConfigs",
+    "exemplars",
+    "configMapOverrideName",
+    "configFromSecret",
+    "processors",
+    "connectors",
 ];
 /// The flags that have no effect on the result.
 const HARMLESS_FLAGS: [&str; 3] = ["config.expand-env", "web.enable-lifecycle", "log.level"];

@@ -204,3 +204,58 @@ fn the_collectors_own_defaults_are_kept_or_reported() {
     check(text, &["grpc: 127.0.0.1:4317", "line: alloy_json"], &[]);
     assert_in(&detected(text).report, &["it listens on loopback only"]);
 }
+
+#[test]
+fn unknown_keys_in_promtails_values_are_lost() {
+    let values = "config:\n  clients: [{ url: 'http://l/push' }]\n  logLevel: warn\n  unheard_of: 1\n  snippets:\n    \
+        stages: [{ docker: {} }]\n    extraClientConfigs: 'tenant_id: a'\npipelineStages: [{ docker: {} }]\n";
+    let losses = [
+        "file:4: values: `config.unheard_of`",
+        "file:6: values: `config.snippets.stages`",
+        "file:7: values: `config.snippets.extraClientConfigs`",
+        "file:8: values: `pipelineStages`",
+    ];
+    check(values, &["http://l/push"], &losses);
+    assert_in(&detected(values).report, &["are not converted: `logLevel`"]);
+    check(&(below("config/file: |", PROMTAIL) + "  unheard_of: 1\n"), &[], &["`config.unheard_of`"]);
+    let both = "config: { lokiAddress: 'http://a/push', clients: [{ url: 'http://b/push' }] }";
+    check(both, &["http://a/push"], &["`config.clients`"]);
+    let jobs = "- job_name: pods\n  kubernetes_sd_configs: [{ role: pod }]\n  pipeline_stages:\n    \
+        {{- toYaml .Values.config.snippets.mine | nindent 4 }}\n";
+    let own =
+        format!("config:\n  snippets:\n    mine: [{{ drop: {{ expression: noise }} }}]\n    scrapeConfigs: {jobs:?}");
+    check(&own, &["line: noise"], &[]);
+}
+
+#[test]
+fn unknown_keys_in_the_values_of_other_charts_are_lost() {
+    let alloy = below("alloy/configMap/content: |", ALLOY) + "    unheard_of: 1\n";
+    check(&alloy, &[], &["`alloy.configMap.unheard_of`"]);
+    check(&(below("agent/configMap/content: |", AGENT) + "  extraArgs: [-x]\n"), &[], &["`extraArgs`"]);
+    let both = below("alternateConfig", COLLECTOR) + "config: { processors: { batch: { timeout: 1s } } }";
+    check(&both, &[], &["`config` is not converted"]);
+    check(&below("alternateConfig", &format!("{COLLECTOR}unheard_of: 1")), &[], &["`unheard_of`"]);
+    let prometheus =
+        |more: &str| below("serverFiles/prometheus.yml", &format!("{PROMETHEUS}rule_files: [/etc/config/rules{more}]"));
+    check(&prometheus(""), &[], &[]);
+    check(&prometheus(", /mine/a.yml"), &[], &["does not evaluate rules"]);
+    let more = prometheus("") + "ruleFiles: { a: b }\nserver: { exemplars: { max_exemplars: 1 }, remote_write: [a] }";
+    check(&more, &[], &["`ruleFiles`", "`exemplars`", "`remote_write`"]);
+}
+
+#[test]
+fn pod_settings_that_alloys_chart_ignored_are_a_change() {
+    let values = below("alloy/configMap/content: |", ALLOY) + "nodeSelector: { pool: a }\n";
+    assert!(!check(&values, &[], &[]).contains("pool"));
+    assert_in(&detected(&values).report, &["`nodeSelector` is not converted, because Alloy's chart ignores it"]);
+}
+
+#[test]
+fn a_daemon_set_that_only_reads_events_becomes_the_gateway() {
+    let events = "loki.source.kubernetes_events \"e\" { forward_to = [loki.write.l.receiver] }\n";
+    let values = |text: &str| below("alloy/configMap/content: |", text);
+    let only = values(&format!("{events}{}", super::meaning::LOKI));
+    check(&only, &["gateway: ", "events:", "collector: enabled: false"], &[]);
+    assert_in(&detected(&only).report, &["the DaemonSet only read events"]);
+    check(&values(&format!("{events}{ALLOY}")), &["gateway: enabled: false"], &["does not accept `logs.events`"]);
+}
