@@ -290,6 +290,17 @@ fn timestamp(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut
         part.body.mark_all_read();
         return Ok(());
     }
+    // After a loss, the field may come from the part that was lost.
+    let may_exist = conversion.report.losses_reported > 0
+        || name.starts_with("__")
+        || context.fixed.contains(&name)
+        || context.extracted.contains_key(&name);
+    if !may_exist && label(conversion, context, &name).is_err() {
+        part.body.mark_all_read();
+        let what = format!("the stage `timestamp` had no effect and was omitted, because no stage extracts `{name}`");
+        conversion.changed(part, what, "to take the time from the lines, set `time` in `parse`");
+        return Ok(());
+    }
     let field = field(conversion, context, &name)?.ok_or("its source is the whole line")?;
     let mut formats = conversion.texts(part, "format");
     if formats.is_empty() {

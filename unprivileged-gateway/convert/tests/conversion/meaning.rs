@@ -186,3 +186,18 @@ fn other_line_ends_are_read_and_broken_yaml_is_reported_as_yaml() {
         &["YAML", "p.yml:2"],
     );
 }
+
+#[test]
+fn a_time_from_a_field_that_nothing_extracts_had_no_effect() {
+    let with = |first: &str| {
+        format!(
+            "clients: [{{ url: 'http://l/push' }}]\nscrape_configs:\n  - job_name: a\n    \
+             static_configs: [{{ labels: {{ job: a, __path__: /a.log }} }}]\n    \
+             pipeline_stages: [{first}, {{ timestamp: {{ source: when, format: RFC3339 }} }}]\n"
+        )
+    };
+    let text = with("{ json: { expressions: { a: b } } }");
+    assert!(!check(&text, &[], &[]).contains("when"));
+    assert_in(&super::beside::report(&text), &["no stage extracts `when`"]);
+    check(&with("{ unheard_of: {} }"), &[], &["`unheard_of`", "the stage `timestamp`"]);
+}
