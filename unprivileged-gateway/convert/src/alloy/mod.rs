@@ -36,6 +36,9 @@ use targets::Tracker;
 /// The maximum number of components. The largest generated configurations have a few hundred.
 const COMPONENTS_MAX: usize = 1_000;
 
+/// The components that print the records that they get.
+const DEBUG_OUTPUTS: [&str; 3] = ["otelcol.exporter.debug", "otelcol.exporter.logging", "loki.echo"];
+
 struct AlloyConversion<'a> {
     conversion: Conversion,
     graph: &'a Graph,
@@ -107,6 +110,7 @@ impl<'a> AlloyConversion<'a> {
         for at in 0..self.graph.components.len() {
             destinations::convert(self, at);
         }
+        self.debug_outputs();
         self.routes();
         self.rest();
         beside::write(self);
@@ -172,6 +176,23 @@ impl<'a> AlloyConversion<'a> {
     /// Returns the positions of the destinations that a signal reaches from a component.
     fn end_positions(&self, at: usize, signal: Signal) -> BTreeSet<Position> {
         self.ends(at, Some(signal)).into_iter().map(|end| self.graph.components[end].at).collect()
+    }
+
+    /// Replaces the components that print records with the local view, if all their sources were converted.
+    fn debug_outputs(&mut self) {
+        let graph = self.graph;
+        let omitted: Vec<usize> = graph.sources().filter(|at| !self.done.contains(at)).collect();
+        let incomplete = graph.reached(&omitted, None);
+        for (at, component) in graph.components.iter().enumerate() {
+            if DEBUG_OUTPUTS.contains(&component.kind.as_str()) && graph.has_source(at) && !incomplete.contains(&at) {
+                component.body.mark_all_read();
+                self.done.insert(at);
+                self.conversion.out.at(&["local_view"]);
+                self.conversion.kept(graph.part(at), "local_view");
+                let what = "recent records of all sources are shown in the web UI, and are not printed";
+                self.conversion.changed(graph.part(at), what, "");
+            }
+        }
     }
 
     /// Records where the data of each converted source led.

@@ -43,9 +43,7 @@ pub(crate) fn advice(kind: &str) -> &'static str {
         _ if kind.starts_with("loki.source.") || kind.starts_with("otelcol.receiver.") => {
             "keep it in Alloy, with the components that follow it"
         }
-        "otelcol.exporter.debug" | "otelcol.exporter.logging" | "loki.echo" => {
-            "add `local_view: {}` to see recent records in the web UI"
-        }
+        _ if super::DEBUG_OUTPUTS.contains(&kind) => "add `local_view: {}` to see recent records in the web UI",
         _ if kind.starts_with("faro.") => "send to the backend directly, or as OTLP",
         _ => "check whether it is still needed",
     }
@@ -74,9 +72,16 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>) {
             "otelcol.receiver.loki" | "otelcol.receiver.prometheus" => {
                 alloy.conversion.not_needed(part, "is not needed, because its data is routed automatically")
             }
+            "otelcol.processor.deltatocumulative" if ends_in_remote_write(alloy, at) => {
+                crate::process::otel::deltas(&mut alloy.conversion, part)
+            }
             _ => processor(alloy, at),
         }
     }
+}
+
+fn ends_in_remote_write(alloy: &AlloyConversion<'_>, step: usize) -> bool {
+    alloy.ends(step, None).iter().all(|end| alloy.graph.components[*end].kind == "prometheus.remote_write")
 }
 
 /// Returns whether all data of a destination must pass this step.

@@ -103,6 +103,13 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
     conversion.finish(root, &[]);
 }
 
+/// Returns whether a path avoids a processor, or ends at an exporter whose destination adds up deltas.
+fn is_summed(path: &Path, processor: &String) -> bool {
+    !path.processors.contains(processor)
+        || path.is_local()
+        || matches!(kind(&path.end), "prometheusremotewrite" | "prometheus_remote_write")
+}
+
 /// The pipelines of one file, and what their components have become so far.
 struct Service<'a> {
     root: SourceSection<'a>,
@@ -193,6 +200,8 @@ impl<'a> Service<'a> {
             };
             let passing = self.paths.iter().filter(|path| path.processors.contains(name));
             attributes::convert(conversion, part, &passing.filter_map(target).collect());
+        } else if kind(name) == otel::DELTAS && self.paths.iter().all(|path| is_summed(path, name)) {
+            otel::deltas(conversion, part);
         } else if !otel::is_known(kind(name)) && !otel::built_in(conversion, part, kind(name)) {
             let fix = crate::alloy::advice(&format!("otelcol.processor.{}", kind(name)));
             conversion.lose(part, format!("the processor `{}` is not supported", kind(name)), fix);

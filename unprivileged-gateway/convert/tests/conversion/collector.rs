@@ -47,7 +47,7 @@ fn a_statement_renames_a_metric_but_not_a_span() {
         collector(OTLP, &transform, OUT, "").replace("logs:", &format!("{signal}s:"))
     };
     check(&with("metric").replace("$$", ""), &["where: name: a relabel: - target_label: __name__ replacement: b"], &[]);
-    check(&with("metric"), &[], &["some statements"]);
+    check(&with("metric"), &[], &["a statement that renames metrics"]);
     check(&with("trace").replace("$$", ""), &[], &["some statements"]);
 }
 
@@ -90,4 +90,56 @@ fn the_table_of_a_routing_connector_selects_the_records_of_destinations() {
     check(&with("condition: 'attributes[\"team\"] == \"b\"'"), &["http://b where: team: b env: not: a"], &[]);
     let by_header = with("context: request, condition: 'request[\"X\"] == \"b\"'");
     assert!(!check(&by_header, &[], &["all its pipelines get all records"]).contains("where"));
+}
+
+#[test]
+fn replacing_text_in_the_names_of_metrics_is_not_a_redaction() {
+    let with = |signal: &str, statement: &str| {
+        let transform = format!("transform: {{ {signal}_statements: [ {{ statements: [ '{statement}' ] }} ] }}");
+        collector(OTLP, &transform, OUT, "").replace("logs:", &format!("{signal}s:"))
+    };
+    for statement in [r#"replace_pattern(metric.name, "-", "_")"#, r#"replace_match( name , "a*", "b")"#] {
+        check(&with("metric", statement), &[], &["metrics keep their original names"]);
+    }
+    check(&with("trace", r#"replace_pattern(name, "[0-9]+", "x")"#), &[], &["the secrets that it redacted"]);
+    check(&with("metric", r#"replace_match(attributes["name"], "a*", "b")"#), &[], &["the secrets that it redacted"]);
+}
+
+#[test]
+fn deltas_are_added_up_for_remote_write_only() {
+    let with = |exporter| collector(OTLP, "deltatocumulative: {}", exporter, "").replace("logs:", "metrics:");
+    let text = with("prometheusremotewrite: { endpoint: 'http://m/push' }");
+    check(&text, &["http://m/push"], &[]);
+    assert_in(&report(&text), &["adds up deltas"]);
+    check(&with(OUT), &[], &["`deltatocumulative` is not supported"]);
+    let alloy = |to: &str| {
+        format!(
+            "otelcol.receiver.otlp \"r\" {{\nhttp {{ }}\n\
+             output {{ metrics = [otelcol.processor.deltatocumulative.d.input] }}\n}}\n\
+             otelcol.processor.deltatocumulative \"d\" {{\noutput {{ metrics = [otelcol.exporter.{to}.e.input] }}\n}}\n\
+             otelcol.exporter.prometheus \"e\" {{ forward_to = [prometheus.remote_write.m.receiver] }}\n\
+             otelcol.exporter.otlphttp \"e\" {{\nclient {{ endpoint = \"http://o\" }}\n}}\n\
+             prometheus.remote_write \"m\" {{\nendpoint {{ url = \"http://m/push\" }}\n}}\n"
+        )
+    };
+    check(&alloy("prometheus"), &["http://m/push"], &[]);
+    check(&alloy("otlphttp"), &[], &["deltatocumulative"]);
+}
+
+#[test]
+fn alloys_debug_outputs_become_the_local_view() {
+    for kind in ["otelcol.exporter.debug", "otelcol.exporter.logging"] {
+        let with = |more: &str| {
+            format!(
+                "otelcol.receiver.otlp \"r\" {{\nhttp {{ }}\noutput {{ logs = [{kind}.d.input{more}] }}\n}}\n\
+                 otelcol.exporter.otlphttp \"e\" {{\nclient {{ endpoint = \"http://o\" }}\n}}\n\
+                 {kind} \"d\" {{ verbosity = \"detailed\" }}\n"
+            )
+        };
+        check(&with(", otelcol.exporter.otlphttp.e.input"), &["local_view: {}"], &[]);
+        // A source without another destination is omitted, so its records would not be shown.
+        check(&with(""), &[], &[kind]);
+    }
+    let journal = "loki.source.journal \"j\" { forward_to = [loki.write.l.receiver, loki.echo.e.receiver] }\n";
+    check(&format!("{journal}loki.echo \"e\" {{ }}\n{LOKI}"), &["local_view: {}"], &[]);
 }

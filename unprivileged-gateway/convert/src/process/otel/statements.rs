@@ -58,6 +58,12 @@ impl ProcessorContext<'_> {
                     |(done, _): &(_, _)| self.signal == "metrics" || !matches!(done, ottl::Statement::Name(_));
                 let parsed = plain.and_then(ottl::statement).filter(is_possible);
                 let Some(((done, tests), conditions)) = parsed.zip(conditions) else {
+                    if self.signal == "metrics" && edits_the_name(text.opening()) {
+                        let what = "a statement that renames metrics is not converted, so these metrics keep their \
+                            original names";
+                        conversion.lost(here, place, what, "set `__name__` in a `relabel` stage of `process`");
+                        continue;
+                    }
                     if ["replace_", "delete_", "keep_", "SHA", "MD5", "FNV"]
                         .iter()
                         .any(|hides| text.opening().contains(hides))
@@ -146,6 +152,12 @@ fn group_conditions(group: &Body) -> Option<Tests> {
     let alternatives =
         conditions.iter().map(|text| ottl::conditions(text.plain()?)).collect::<Option<Vec<_>>>()?.concat();
     (contexts.iter().all(is_record) && alternatives.len() <= 1).then(|| alternatives.concat())
+}
+
+/// Returns whether the first argument of a statement is the name of a metric.
+fn edits_the_name(statement: &str) -> bool {
+    let target = statement.split_once('(').and_then(|(_, arguments)| arguments.split_once(','));
+    target.is_some_and(|(target, _)| matches!(target.trim(), "name" | "metric.name"))
 }
 
 /// Returns whether a statement only copies a pod's name, as in `set(attributes["pod"],
