@@ -165,9 +165,7 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
             ("targetMemoryUtilizationPercentage", "memory"),
         ];
         keys.iter().for_each(|(name, ours)| conversion.put_number(chosen, name, &mut auto, ours));
-        for name in ["scaleUp", "scaleDown"] {
-            chosen.below(name).iter().for_each(|inner| inner.body.mark_all_read());
-        }
+        report_unread(conversion, chosen);
     }
     out.put("autoscaling", auto);
 }
@@ -259,7 +257,7 @@ fn pods(
         for key in ["create", "name", "annotations"] {
             copy(account, key, &mut ours, key);
         }
-        account.body.mark_all_read();
+        report_unread(conversion, account);
         if !ours.is_empty() {
             out.put("serviceAccount", ours);
         }
@@ -318,6 +316,7 @@ fn rest(
         if conversion.flag(monitor, "enabled") == Some(true) {
             conversion.out.at(&["monitoring"]).put("enabled", Yaml::word(true));
             copy(monitor, "additionalLabels", conversion.out.at(&["monitoring"]), "labels");
+            report_unread(conversion, monitor);
         }
         monitor.body.mark_all_read();
     }
@@ -356,6 +355,16 @@ fn rest(
         }
         part.body.mark_all_read();
     }
+}
+
+/// Reports the remaining keys of a section that affects only how the pods are run.
+fn report_unread(conversion: &mut Conversion, part: SourceSection<'_>) {
+    let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
+    for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
+        let (what, fix) = (format!("`{}` is not converted", entry.name), "set what is still needed in the new values");
+        conversion.report.add(ItemStatus::Changed, entry.at, part.id, what, fix);
+    }
+    part.body.mark_all_read();
 }
 
 /// Copies a setting, keeping its types.

@@ -85,6 +85,16 @@ fn values_convert_alike_in_every_release() {
 }
 
 #[test]
+fn keys_of_the_pods_that_are_not_converted_are_reported() {
+    let values = below("alloy/configMap/content: |", ALLOY)
+        + "serviceAccount: { automountServiceAccountToken: true }\nserviceMonitor: { enabled: true, interval: 5s }\n\
+           controller: { type: deployment, autoscaling: { enabled: true, scaleDown: { selectPolicy: Min } } }";
+    let expected =
+        ["automountServiceAccountToken", "interval", "scaleDown"].map(|key| format!("`{key}` is not converted"));
+    assert_in(&detected(&values).report, &expected.each_ref().map(String::as_str));
+}
+
+#[test]
 fn what_the_wrapper_says_is_reported_at_its_line() {
     let values = below("alloy/configMap/content: |", &format!("{ALLOY}faro.receiver \"{{{{ .Values.a }}}}\" {{ }}"));
     let release = object("HelmRelease", "spec/values", &(values + "controller: { hostNetwork: true, hostPID: false }"));
