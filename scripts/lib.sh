@@ -115,7 +115,8 @@ go_program() {
 otelcol() {
     local manifest=$ROOT/unprivileged-gateway/benches/$1.yaml version directory
     version=$(sed -n 's/.*batchprocessor //p' "$manifest")
-    directory=$ROOT/target/tools/$1-$version
+    # A changed manifest needs a new build.
+    directory=$ROOT/target/tools/$1-$version-$(cksum <"$manifest" | cut -d" " -f1)
     if [ ! -x "$directory/otelcol" ] && [ "${COMPILE:-yes}" = yes ] && need_conda go go; then
         mkdir -p "$directory"
         (cd "$directory" && go run "go.opentelemetry.io/collector/cmd/builder@$version" --config "$manifest") >&2

@@ -5,12 +5,13 @@ The systems take turns in each round, so that other load on the machine affects 
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
 faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_OTELCOL_SYSLOG,
 BENCH_OTELCOL_SPANMETRICS, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and
-BENCH_RSYSLOG name the other programs. On loopback, some of the receiver's work runs on the sender's core, which is the
-same for all systems.
+BENCH_RSYSLOG name the other programs, and BENCH_EARLIER another build of the gateway. On loopback, some of the
+receiver's work runs on the sender's core, which is the same for all systems.
 """
 
 import json
 import os
+import re
 import statistics
 import sys
 import time
@@ -50,6 +51,8 @@ class Bench:
         for name in ("gateway", "loadgen"):
             expect((settings.bin_dir / name).exists(), f"{settings.bin_dir} has no {name}; `make bench` builds it")
         self.collectors, self.scrapers = collectors(settings.bin_dir), scrapers(settings.bin_dir)
+        if settings.systems:
+            self.collectors = [system for system in self.collectors if re.fullmatch(settings.systems, system.name)]
         self.file_readers, self.receivers = (
             records.file_readers(settings.bin_dir),
             listeners.receivers(settings.bin_dir),
@@ -155,7 +158,7 @@ class Bench:
                     for kind in ("hop", "otlp"):
                         self.once(lane, gateway, far, kind, controller, round, round=round)
             case _:
-                if lane in ("gzip", "zstd"):
+                if lane in ("traces", "gzip", "zstd"):
                     installed = [system for system in products if system.kind in ("ours", "otelcol")]
                 for round, system in product(range(1, settings.rounds + 1), installed):
                     self.once(lane, system, lanes.throughput, lane, round=round)
@@ -168,6 +171,7 @@ def parse_arguments() -> Namespace:
     add = parser.add_argument
     add("--short", action="store_true", help="run a smoke test of the benchmark, whose figures are meaningless")
     add("--lanes", default=LANES, type=lambda text: text.split(","), help=f"scenarios to run: {','.join(LANES)}")
+    add("--systems", help="regular expression for the collectors of OTLP to measure; it must match `bulkhead`")
     add("--rounds", type=int, default=int(os.environ.get("ROUNDS", 5)))
     add("--window", type=float, default=float(seconds or 30), help="seconds of each measurement")
     add("--warmup", type=float, default=5, help="seconds of load before each measurement")

@@ -23,6 +23,7 @@ LOADS = {
     "saturation": ("Saturation, {batch:,} records per request", "--batch {batch} --saturate", None),
     "50k": ("50,000 records/s, 100 per request", "--batch 100 --rate 50000 --in-flight 32", None),
     "10k": ("10,000 records/s, 10 per request", "--batch 10 --rate 10000 --in-flight 32", None),
+    "traces": ("50,000 spans/s, 100 per request", "--signal traces --batch 100 --rate 50000 --in-flight 32", "none"),
     "gzip": ("Saturation, 512 records of 300 bytes per request, gzip", f"{LARGE} gzip", None),
     "zstd": ("Saturation, 512 records of 300 bytes per request, zstd, OTLP to the sink", f"{LARGE} zstd", "zstd"),
 }
@@ -46,6 +47,7 @@ def validate(stage: Stage, summary: Json, verdict: Json, may_refuse: bool = Fals
         **{f"ack_{key}_ms": summary["acked_latency_us"][key] / 1e3 for key in ("p50", "p99", "max")},
         "refused_calls": summary["calls_refused"],
         "decoded_bytes_per_line": round(decoded, 1),
+        "kib_per_request": listener["decoded_bytes"] / listener["requests"] / 1024,
         "wire_bytes_per_line": round(listener["wire_bytes"] / listener["records"], 1),
     }
 
@@ -56,7 +58,7 @@ def expect_rate_reached(summary: Json) -> None:
 
 def throughput(stage: Stage, settings: Namespace, load_name: str) -> Row:
     _, flags, otlp_compression = LOADS[load_name]
-    stage.start_collector(otlp_compression)
+    stage.start_collector(otlp_compression, "traces" if load_name == "traces" else "logs")
     return measure_load(stage, settings, f"{flags.format(batch=settings.batch)} --connections 4")
 
 

@@ -6,3 +6,5 @@ processors:
   - gomod: go.opentelemetry.io/collector/processor/batchprocessor v0.165.0
 exporters:
   - gomod: go.opentelemetry.io/collector/exporter/otlphttpexporter v0.165.0
+extensions:
+  - gomod: github.com/open-telemetry/opentelemetry-collector-contrib/extension/storage/filestorage v0.165.0

@@ -34,6 +34,7 @@ THROUGHPUT = {
     "delivered/s": "{delivered_per_s:,.0f}",
     "ack p99 ms": "{ack_p99_ms:.1f}",
     "bytes per line: disk / sent": "{disk_per_line:.0f} / {wire_bytes_per_line:.0f}",
+    "KiB per request to the backend": "{kib_per_request:,.0f}",
 }
 RECORDS = {
     "lines": "{input}",

@@ -23,6 +23,8 @@ VARIANTS: dict[str, Json] = {
     "bulkhead, storage.compress": {"compress": True},
     "bulkhead, commit_window 80ms": {"commit_window": "80ms"},
 }
+# This system is another build of the gateway, which shows the effect of a change within one run.
+EARLIER = "bulkhead, earlier build"
 ALLOY_CONFIG = """\
 otelcol.receiver.otlp "in" {
   grpc { endpoint = "%s" }
@@ -56,21 +58,31 @@ def installed(bin_dir: Path, name: str) -> Path | None:
 def collectors(bin_dir: Path) -> list[System]:
     return [
         *(System(name, installed(bin_dir, "gateway"), "ours", "synced") for name in ("bulkhead", *VARIANTS)),
+        System(EARLIER, installed(bin_dir, "BENCH_EARLIER"), "ours", "synced"),
         System("floor twin", installed(bin_dir, "floor-twin"), "twin", "synced"),
         System("Alloy", installed(bin_dir, "BENCH_ALLOY"), "alloy", "in memory"),
         System("otelcol", installed(bin_dir, "BENCH_OTELCOL"), "otelcol", "in memory"),
+        System("otelcol, file queue", installed(bin_dir, "BENCH_OTELCOL"), "otelcol", "synced"),
         System("rotel", installed(bin_dir, "BENCH_ROTEL"), "rotel", "in memory"),
     ]
 
 
-def otelcol_config(directory: Path, receivers: Json, exporter: Json) -> Path:
+def otelcol_config(
+    directory: Path, receivers: Json, exporter: Json, queue: Path | None = None, signal: str = "logs"
+) -> Path:
+    """With a directory for the queue, the Collector syncs each request before it responds, as the gateway does."""
     pipeline = {"receivers": list(receivers), "processors": ["batch"], "exporters": ["otlphttp"]}
-    sections = {
+    sections: Json = {
         "receivers": receivers,
         "processors": {"batch": {}},
         "exporters": {"otlphttp": exporter},
-        "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": {"logs": pipeline}},
+        "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": {signal: pipeline}},
     }
+    if queue:
+        # The batch processor would acknowledge from memory, so the exporter batches behind its queue instead.
+        pipeline["processors"], sections["service"]["extensions"] = [], ["file_storage"]
+        sections["extensions"] = {"file_storage": {"directory": queue, "create_directory": True, "fsync": True}}
+        exporter["sending_queue"] = {"storage": "file_storage", "block_on_overflow": True, "batch": {}}
     return write_json(directory / "config", sections)
 
 
@@ -125,7 +137,7 @@ class Stage(ExitStack):
         receive = {"otlp": {"grpc": self.grpc, "http": "off"}}
         return Gateway(self.binary, self.directory / name, **{"storage": storage, "receive": receive, **sections})
 
-    def start_collector(self, otlp_compression: str | None = None, **options: Json) -> None:
+    def start_collector(self, otlp_compression: str | None = None, signal: str = "logs", **options: Json) -> None:
         """Starts a sink, and the system with an OTLP/gRPC receiver. With a compression, the gateway sends OTLP."""
         sink, config = self.start_sink(), self.directory / "config"
         otlp = {"endpoint": f"http://{sink.otlp_http}", "compression": otlp_compression or "none"}
@@ -143,7 +155,8 @@ class Stage(ExitStack):
                 arguments = ["run", "--disable-reporting", listen, f"--storage.path={self.data}", config]
             case "otelcol":
                 receiver = {"otlp": {"protocols": {"grpc": {"endpoint": self.grpc}}}}
-                arguments = ["--config", otelcol_config(self.directory, receiver, otlp)]
+                queue = self.data if self.system.durability == "synced" else None
+                arguments = ["--config", otelcol_config(self.directory, receiver, otlp, queue, signal)]
             case _:
                 arguments = ["start", "--otlp-grpc-endpoint", self.grpc, "--otlp-http-endpoint", free_address()]
                 arguments += ["--exporter", "otlp", "--otlp-exporter-protocol", "grpc"]
