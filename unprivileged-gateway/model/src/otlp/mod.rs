@@ -114,7 +114,9 @@ impl Walk {
                 }
                 let start = *b;
                 let content = wire::bytes(b)?;
-                if levels < 2 || !is_plain(content, inner) {
+                if std::ptr::eq(*inner, &LOG_RECORD) && levels >= 3 && self.plain_log_record(content).is_some() {
+                    items = 1;
+                } else if levels < 2 || !is_plain(content, inner) {
                     items = self.message(content, inner, levels - 1).inspect_err(|_| *b = start)?;
                 }
             }
@@ -129,10 +131,7 @@ impl Walk {
             }
             (FieldType::Varint | FieldType::Varints, VARINT) => drop(wire::varint(b)?),
             (FieldType::Fixed64 | FieldType::Fixed64s, FIXED64) => drop(wire::fixed64(b)?),
-            (FieldType::Time, FIXED64) => {
-                let time = wire::fixed64(b)?;
-                self.times = (self.times.0.min(time.wrapping_sub(1)), self.times.1.max(time));
-            }
+            (FieldType::Time, FIXED64) => self.note_time(wire::fixed64(b)?),
             (FieldType::Fixed32, FIXED32) => drop(wire::fixed32(b)?),
             (FieldType::Varints, LEN) => {
                 let mut packed = wire::bytes(b)?;
@@ -149,6 +148,34 @@ impl Walk {
             _ => return Err(WireError::Type),
         }
         Ok((number, items))
+    }
+
+    /// Validates a log record with the usual fields and plain values, without the tables. Returns `None` for any other
+    /// record, which is then walked in full; noting its times again does no harm.
+    #[inline]
+    fn plain_log_record(&mut self, mut record: &[u8]) -> Option<()> {
+        while let Some((&key, rest)) = record.split_first() {
+            record = rest;
+            let b = &mut record;
+            let is_valid = match (key >> 3, key & 7) {
+                (1 | 11, FIXED64) => wire::fixed64(b).map(|time| self.note_time(time)).is_ok(),
+                (2 | 7, VARINT) => wire::varint(b).is_ok(),
+                (3 | 12, LEN) => is_text(wire::bytes(b).ok()?),
+                (5, LEN) => is_plain(wire::bytes(b).ok()?, &ANY_VALUE),
+                (6, LEN) => is_plain(wire::bytes(b).ok()?, &KEY_VALUE),
+                (8, FIXED32) => wire::fixed32(b).is_ok(),
+                (9, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 16),
+                (10, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 8),
+                _ => false,
+            };
+            is_valid.then_some(())?;
+        }
+        Some(())
+    }
+
+    #[inline(always)]
+    fn note_time(&mut self, time: u64) {
+        self.times = (self.times.0.min(time.wrapping_sub(1)), self.times.1.max(time));
     }
 }
 
