@@ -26,7 +26,7 @@ pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String,
             DestinationRef::Loki(_) | DestinationRef::RemoteWrite(_) => &[0],
             DestinationRef::Otlp(_) | DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => &[],
         };
-        let (response, _) = sender.send(Bytes::from_static(body), "", (0, 0)).await;
+        let (response, _) = sender.send(Bytes::from_static(body).into(), "", (0, 0)).await;
         let is_reached = EMPTY_PHRASES.iter().any(|phrase| response.message.contains(phrase));
         if !is_reached && !matches!(response.meaning, Meaning::Success | Meaning::Failed(Failure::Limited)) {
             let hint = hint(&response, to, *signal);

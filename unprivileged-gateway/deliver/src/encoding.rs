@@ -6,7 +6,7 @@ use crate::pyroscope::Packer;
 use crate::remote_write::series::SeriesEncoder;
 use crate::series_as_otlp::SeriesAsOtlp;
 use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
-use config::{Config, DestinationRef};
+use config::{Compression, Config, DestinationRef};
 use model::chunk::join::LineAssembler;
 use model::signal::Signal;
 use retry::{Options, Order};
@@ -21,11 +21,13 @@ const LOKI_ORDER: Order = Order::Within(Duration::from_secs(1_800));
 const PATIENCE: Duration = Duration::from_secs(180);
 /// The maximum amount of data that is resent after a crash because an earlier request was still failing.
 const LEAD_BYTES_MAX: u64 = 64 << 20;
+/// The number of members of a cluster that are assumed to send each stream. The chart scales up to this many.
+const MEMBERS_ASSUMED: usize = 6;
 
 pub(crate) enum Encoding {
     Loki(Box<model::loki::Encoder>, StreamRates),
     /// The translator is present if the destination has `series` enabled.
-    Otlp(Option<Box<SeriesAsOtlp>>),
+    Otlp(Option<Box<SeriesAsOtlp>>, Compression),
     Pyroscope(Packer),
     Series(Box<SeriesEncoder>),
 }
@@ -41,10 +43,11 @@ impl Encoding {
         match to {
             DestinationRef::Loki(to) => {
                 let encoder = Box::new(loki::encoder(to, file_lines::labels(config)));
-                Some(Encoding::Loki(encoder, StreamRates::new(store.shards(signal).len())))
+                let gateways = if config.cluster.is_some() { MEMBERS_ASSUMED } else { 1 };
+                Some(Encoding::Loki(encoder, StreamRates::new(store.shards(signal).len() * gateways)))
             }
             DestinationRef::Otlp(to) => {
-                Some(Encoding::Otlp((to.series && signal == Signal::Metrics).then(Box::default)))
+                Some(Encoding::Otlp((to.series && signal == Signal::Metrics).then(Box::default), to.compression))
             }
             DestinationRef::Pyroscope(to) => Some(Encoding::Pyroscope(Packer::new(to, store.directory().node()))),
             DestinationRef::RemoteWrite(_) | DestinationRef::Edge(_) => None,
@@ -55,7 +58,7 @@ impl Encoding {
     pub(crate) fn checkpoints(&mut self) -> Option<&mut Checkpoints> {
         match self {
             Encoding::Series(encoder) => Some(encoder.checkpoints()),
-            Encoding::Otlp(series) => series.as_mut()?.checkpoints.as_mut(),
+            Encoding::Otlp(series, _) => series.as_mut()?.checkpoints.as_mut(),
             Encoding::Loki(..) | Encoding::Pyroscope(_) => None,
         }
     }
@@ -64,8 +67,8 @@ impl Encoding {
     pub(crate) fn skip(&mut self, frames: &[Frame]) {
         match self {
             Encoding::Series(encoder) => encoder.skip(frames),
-            Encoding::Otlp(Some(series)) => series.skip(frames),
-            Encoding::Otlp(None) | Encoding::Loki(..) | Encoding::Pyroscope(_) => {}
+            Encoding::Otlp(Some(series), _) => series.skip(frames),
+            Encoding::Otlp(None, _) | Encoding::Loki(..) | Encoding::Pyroscope(_) => {}
         }
     }
 
@@ -73,8 +76,8 @@ impl Encoding {
     pub(crate) fn pass(&mut self, seq: u64) {
         match self {
             Encoding::Series(encoder) => encoder.begin_record(seq),
-            Encoding::Otlp(Some(series)) => series.begin_record(seq),
-            Encoding::Otlp(None) | Encoding::Loki(..) | Encoding::Pyroscope(_) => {}
+            Encoding::Otlp(Some(series), _) => series.begin_record(seq),
+            Encoding::Otlp(None, _) | Encoding::Loki(..) | Encoding::Pyroscope(_) => {}
         }
     }
 
@@ -82,25 +85,24 @@ impl Encoding {
     pub(crate) fn format(&self) -> &'static str {
         match self {
             Encoding::Loki(..) => "loki",
-            Encoding::Otlp(_) => "otlp",
+            Encoding::Otlp(..) => "otlp",
             Encoding::Pyroscope(_) => "pyroscope",
             Encoding::Series(_) => "series",
         }
     }
 
-    /// Encodes the next round of a part without the streams in `deferred`, or returns `None` at its end. Loki streams
-    /// for which `is_isolated` is true get pushes of their own.
+    /// Encodes the next round of a part, or returns `None` at its end.
     pub(crate) fn round(
         &mut self,
         filter: RecipientFilter<'_>,
         frames: &[Frame],
         position: &mut EncodePosition,
-        (deferred, is_isolated): SpecialStreams<'_>,
+        special: SpecialStreams<'_>,
     ) -> Option<PushBatch> {
         match self {
-            Encoding::Loki(encoder, rates) => filter.loki(encoder, rates, frames, position, (deferred, is_isolated)),
-            Encoding::Otlp(_) if filter.signal == Signal::Profiles => filter.otlp_profiles(frames, position),
-            Encoding::Otlp(series) => filter.otlp(series.as_deref_mut(), frames, position),
+            Encoding::Loki(encoder, rates) => filter.loki(encoder, rates, frames, position, special),
+            Encoding::Otlp(..) if filter.signal == Signal::Profiles => filter.otlp_profiles(frames, position),
+            Encoding::Otlp(series, compression) => filter.otlp((series.as_deref_mut(), *compression), frames, position),
             Encoding::Pyroscope(packer) => filter.pyroscope(packer, frames, position),
             Encoding::Series(encoder) => Some(encoder.encode(filter, &frames[position.take_rest()?])),
         }

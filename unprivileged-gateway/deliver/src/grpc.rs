@@ -5,8 +5,7 @@
 
 use crate::otlp;
 use crate::response::Response;
-use crate::sender::Backend;
-use bytes::Bytes;
+use crate::sender::{Backend, Body};
 use config::Compression;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue};
@@ -30,7 +29,7 @@ impl GrpcMethod {
         &self,
         client: &HttpClient,
         mut headers: HeaderMap,
-        message: Bytes,
+        message: Body,
         backend: &Backend,
     ) -> Result<Response, NoReply> {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -115,7 +114,7 @@ mod tests {
     }
 
     fn framed(compression: Compression, message: &[u8]) -> Vec<u8> {
-        let message = otlp::compress(compression, message.to_vec().into()).expect("compression failed");
+        let message = otlp::compress(compression, Body::Plain(message.to_vec().into())).expect("compression failed");
         [&[u8::from(compression != Compression::None)], &(message.len() as u32).to_be_bytes()[..], &message].concat()
     }
 

@@ -1,6 +1,7 @@
 //! OTLP-specific delivery: request paths, the error phrases that indicate invalid data, and response messages.
 
 use crate::response::Response;
+use crate::sender::Body;
 use bytes::Bytes;
 use config::Compression;
 use model::signal::Signal;
@@ -39,7 +40,20 @@ pub(crate) fn http_url(endpoint: &str, signal: Signal) -> String {
     config::destination::with_path(endpoint, &format!("/{version}/{}", signal.name()))
 }
 
-pub(crate) fn compress(compression: Compression, request: Bytes) -> std::io::Result<Bytes> {
+/// Whether a body begins with the magic number of this compression.
+pub(crate) fn is_compressed_with(compression: Compression, body: &[u8]) -> bool {
+    match compression {
+        Compression::None => false,
+        Compression::Gzip => body.starts_with(b"\x1f\x8b"),
+        Compression::Zstd => body.starts_with(b"\x28\xb5\x2f\xfd"),
+    }
+}
+
+pub(crate) fn compress(compression: Compression, body: Body) -> std::io::Result<Bytes> {
+    let request = match body {
+        Body::Plain(request) => request,
+        Body::Compressed(compressed) => return Ok(compressed),
+    };
     match compression {
         Compression::None => Ok(request),
         Compression::Gzip => {

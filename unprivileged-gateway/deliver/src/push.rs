@@ -1,5 +1,6 @@
 //! A request to a backend, and how the retry engine lists and partitions its records.
 
+use crate::loki::Unconfirmed;
 use bytes::Bytes;
 use model::divide;
 use model::loki::pushed::{Change, Pushed};
@@ -26,6 +27,9 @@ pub(crate) struct Push {
     /// The label sets of Loki's streams, or that of a profile.
     pub(crate) streams: Arc<[String]>,
     queues: Arc<[u64]>,
+    pub(crate) unconfirmed: Arc<Unconfirmed>,
+    /// The body of an OTLP request as its sender had compressed it.
+    pub(crate) original: Option<Bytes>,
     /// The sequence numbers of the frames that contain its records.
     pub(crate) seqs: Range<u64>,
     /// The id of its batch in the cursor tracker.
@@ -72,8 +76,9 @@ pub(crate) fn source_of(labels: &str) -> u64 {
 
 impl Push {
     fn new(form: Form, body: Bytes, items: u64, seqs: Range<u64>) -> Push {
-        let (streams, queues) = Default::default();
-        Push { form, content: Content::Records, bytes: body.len(), body, items, streams, queues, seqs, batch: 0 }
+        let (streams, queues, unconfirmed, original) = Default::default();
+        let (content, bytes) = (Content::Records, body.len());
+        Push { form, content, bytes, body, items, streams, queues, unconfirmed, original, seqs, batch: 0 }
     }
 
     pub(crate) fn holding(self, content: Content) -> Push {
@@ -141,7 +146,11 @@ impl Push {
 
     /// Returns a Loki push with some entries of this one.
     pub(crate) fn with_entries(&self, push: model::loki::Push, is_late: bool) -> Push {
-        Push { batch: self.batch, ..Push::loki(push, is_late, self.seqs.clone()) }
+        Push {
+            batch: self.batch,
+            unconfirmed: self.unconfirmed.clone(),
+            ..Push::loki(push, is_late, self.seqs.clone())
+        }
     }
 }
 

@@ -167,6 +167,7 @@ mod tests {
             items_before: 0,
             hash: 0,
             payload: bytes::Bytes::new(),
+            original: None,
         }
     }
 

@@ -251,7 +251,7 @@ fn round(
     frames: &[Frame],
     position: &mut EncodePosition,
 ) -> Option<PushBatch> {
-    out.round(filter, frames, position, (&BTreeSet::new(), &|_| false))
+    out.round(filter, frames, position, ("", &BTreeSet::new(), &|_| false))
 }
 
 /// Sends a request, and retries it for `timeout` after the failures that `is_retried` selects.
@@ -263,7 +263,7 @@ async fn retry_for(
 ) -> Outcome {
     let (begun, mut backoff, mut retries) = (Instant::now(), Backoff::default(), 0);
     loop {
-        let (response, _) = sender.send(request.clone(), tenant, (0, retries)).await;
+        let (response, _) = sender.send(request.clone().into(), tenant, (0, retries)).await;
         retries += 1;
         let pause = backoff.jittered(fastrand::f64(), response.retry_after);
         match response.meaning {
@@ -314,6 +314,7 @@ fn frame(header: &Header, bytes: &Bytes) -> Option<Frame> {
         items_before: 0,
         hash: 0,
         payload,
+        original: None,
     })
 }
 

@@ -23,6 +23,26 @@ fn tenant_header(name: &str) -> Result<(HeaderName, HeaderValue), String> {
     value.map(|value| (TENANT, value)).ok_or_else(|| format!("the tenant {name:?} is not {}", model::tenant::SYNTAX))
 }
 
+/// The body of a request.
+pub(crate) enum Body {
+    Plain(Bytes),
+    /// An OTLP request that already has the destination's compression.
+    Compressed(Bytes),
+}
+
+impl From<Bytes> for Body {
+    fn from(bytes: Bytes) -> Body {
+        Body::Plain(bytes)
+    }
+}
+
+impl Body {
+    fn bytes(&self) -> &Bytes {
+        let (Body::Plain(bytes) | Body::Compressed(bytes)) = self;
+        bytes
+    }
+}
+
 /// One backend, for one signal.
 pub(crate) struct Sender {
     url: String,
@@ -147,8 +167,9 @@ impl Sender {
 
     /// Sends a request of `items` records after `retries` failures. Returns the response and the bytes sent. An empty
     /// `tenant` stands for the destination's own.
-    pub(crate) async fn send(&self, body: Bytes, tenant: &str, (items, retries): (u64, u32)) -> (Response, u64) {
-        let (mut url, mut bytes, authorization) = (self.url.clone(), body.len() as u64, self.credentials.read().await);
+    pub(crate) async fn send(&self, body: Body, tenant: &str, (items, retries): (u64, u32)) -> (Response, u64) {
+        let (mut url, mut bytes, authorization) =
+            (self.url.clone(), body.bytes().len() as u64, self.credentials.read().await);
         let (response, sent) = match authorization {
             Ok(sent) => {
                 (self.exchange((&mut url, &mut bytes), (body, tenant), (items, retries), &sent).await, Some(sent))
@@ -177,7 +198,7 @@ impl Sender {
     async fn exchange(
         &self,
         (url, bytes): (&mut String, &mut u64),
-        (mut body, tenant): (Bytes, &str),
+        (given, tenant): (Body, &str),
         (items, retries): (u64, u32),
         authorization: &Authorization,
     ) -> Result<Response, NoReply> {
@@ -186,11 +207,11 @@ impl Sender {
         if let Some(method) = &self.grpc {
             let mut headers = authorization.headers.clone();
             headers.extend(tenant);
-            return method.call(&self.client, headers, body, &self.backend).await;
+            return method.call(&self.client, headers, given, &self.backend).await;
         }
-        let mut headers = self.headers.clone();
+        let (mut headers, mut body) = (self.headers.clone(), given.bytes().clone());
         match &self.backend {
-            Backend::Otlp(compression) => body = otlp::compress(*compression, body).map_err(NoReply::not_sent)?,
+            Backend::Otlp(compression) => body = otlp::compress(*compression, given).map_err(NoReply::not_sent)?,
             Backend::Pyroscope(base, labels) => {
                 if let Some(ingest) = pyroscope_ingest::decode(&body) {
                     *url = pyroscope_ingest::url(base, &ingest.query, labels).map_err(NoReply::not_sent)?.into();

@@ -7,7 +7,7 @@ use crate::remote_write::series::SeriesEncoder;
 use crate::run::{DestinationLoop, ProgressFile, Setup, TenantSetup};
 use crate::sender::Sender;
 use crate::series_as_otlp::SeriesAsOtlp;
-use config::{Config, DestinationKind, DestinationRef};
+use config::{Compression, Config, DestinationKind, DestinationRef};
 use model::signal::Signal;
 use net::client_tls::quic_config;
 use net::http::SetupError;
@@ -105,6 +105,7 @@ fn stateful_encodings(
     ledger: Arc<Ledger>,
 ) -> impl Fn(PathBuf) -> Result<Encoding, String> + Send + use<> {
     let receiver = if let DestinationRef::RemoteWrite(to) = to { Some(to.clone()) } else { None };
+    let compression = if let DestinationRef::Otlp(to) = to { to.compression } else { Compression::None };
     let translation = config.translate_options(receiver.as_ref());
     move |directory| {
         Ok(match &receiver {
@@ -112,7 +113,10 @@ fn stateful_encodings(
                 let encoder = SeriesEncoder::new(to, (translation.clone(), directory), log.clone(), ledger.clone());
                 Encoding::Series(Box::new(encoder.map_err(|e| format!("write_relabel: {e}"))?))
             }
-            None => Encoding::Otlp(Some(Box::new(SeriesAsOtlp::open(directory, log.clone(), ledger.id.clone())))),
+            None => Encoding::Otlp(
+                Some(Box::new(SeriesAsOtlp::open(directory, log.clone(), ledger.id.clone()))),
+                compression,
+            ),
         })
     }
 }

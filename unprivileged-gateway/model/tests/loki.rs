@@ -7,7 +7,7 @@ use common::reference::{Expected, expect, of_entry};
 use common::{Prng, damage, text};
 use model::attributes::{self, ResourceAttributesBuilder};
 use model::envelope::IntakeMetadata;
-use model::loki::{EncodeResult, Encoder, Filled, Limits, LineFormat, Options, Packing, Push, ResumePoint};
+use model::loki::{EncodeResult, Encoder, Limits, LineFormat, Options, Packing, Part, Push, ResumePoint};
 use model::otlp::{RequestKind, check};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use proptest::prelude::*;
@@ -133,9 +133,9 @@ proptest! {
             used.add(*seq, intake_meta, bytes);
         }
         let odd = |labels: &str| labels.len() % 2 == 1;
-        let alone = |_: Filled<'_>| size.is_multiple_of(3);
-        let kept = fresh.finish(&Packing { keep: &odd, alone: &alone });
-        let left = used.finish(&Packing { keep: &|labels| !odd(labels), alone: &alone });
+        let alone = |_: Part<'_>| size.is_multiple_of(3);
+        let kept = fresh.finish(&Packing { keep: &odd, alone: &alone, ..Packing::default() });
+        let left = used.finish(&Packing { keep: &|labels| !odd(labels), alone: &alone, ..Packing::default() });
         prop_assert_eq!(streams(&pushes), streams(&[kept, left].concat()));
     }
 

@@ -7,6 +7,7 @@
 use crate::intake::{IncomingFrame, Intake, Refusal, RefusalClass, RefusalReason};
 use crate::process::quota_refusal;
 use crate::{SignalLog, Store, frame_codec, is_sharded};
+use bytes::Bytes;
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
@@ -73,6 +74,15 @@ impl Store {
     ///
     /// After an error the sender still has the frame. The caller counts accepted and refused records.
     pub fn append(&self, incoming: &IncomingFrame, after: Option<Receipt>) -> Result<AppendResult, Refusal> {
+        self.append_compressed(incoming, None, after)
+    }
+
+    fn append_compressed(
+        &self,
+        incoming: &IncomingFrame,
+        original: Option<&[u8]>,
+        after: Option<Receipt>,
+    ) -> Result<AppendResult, Refusal> {
         let signal_log = match self.shard_for(incoming.signal, self.choose_shard(incoming)) {
             Err(_) if self.counts_spans(incoming.signal) => None,
             signal_log => Some(signal_log?),
@@ -115,6 +125,8 @@ impl Store {
             done: &draining,
             appended_at: incoming.intake_meta.received_at,
             after: after.filter(|r| (r.signal, r.shard) == (signal_log.signal, signal_log.shard)).map_or(0, |r| r.seq),
+            original: original
+                .filter(|_| processed.modified.is_none() && signal_log.keeps_originals.load(Ordering::Relaxed)),
         };
         let receipt = |seq| Receipt::new(signal_log, seq);
         let appended = match signal_log.log.append(frame).map_err(|e| self.refusal(signal_log, &e))? {
@@ -153,9 +165,13 @@ impl Store {
 
     /// Appends a frame and waits for its sync.
     pub async fn append_and_sync(&self, incoming: IncomingFrame) -> Result<SubmitResult, Refusal> {
-        let (signal, appended) = (incoming.signal, self.append(&incoming, None)?);
+        self.submit(incoming, None).await
+    }
+
+    async fn submit(&self, incoming: IncomingFrame, original: Option<Bytes>) -> Result<SubmitResult, Refusal> {
+        let (signal, appended) = (incoming.signal, self.append_compressed(&incoming, original.as_deref(), None)?);
         // The bytes are in the group's buffer, so the request can be freed before the sync.
-        drop(incoming);
+        drop((incoming, original));
         let (receipt, result) = match appended {
             AppendResult::New(receipt) => (receipt, SubmitResult::New),
             AppendResult::Duplicate(receipt) => (receipt, SubmitResult::Duplicate),
@@ -264,8 +280,12 @@ impl Intake for Store {
     }
 
     async fn accept(&self, incoming: IncomingFrame) -> Result<(), Refusal> {
+        self.accept_compressed(incoming, None).await
+    }
+
+    async fn accept_compressed(&self, incoming: IncomingFrame, original: Option<Bytes>) -> Result<(), Refusal> {
         let signal = incoming.signal;
-        match self.append_and_sync(incoming).await? {
+        match self.submit(incoming, original).await? {
             SubmitResult::New | SubmitResult::Duplicate => Ok(()),
             // Sources with an origin must call `append` or `append_and_sync`, which can return this result.
             other => {

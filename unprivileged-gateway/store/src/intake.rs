@@ -106,4 +106,13 @@ pub trait Intake: Clone + Send + Sync + 'static {
 
     /// Resolves only after the `fdatasync` that covers the frame. After an error, nothing of the frame was stored.
     fn accept(&self, incoming: IncomingFrame) -> impl Future<Output = Result<(), Refusal>> + Send;
+
+    /// Like [`Intake::accept`]. `original` is the compressed form of the frame's body, which a destination may send.
+    fn accept_compressed(
+        &self,
+        incoming: IncomingFrame,
+        _original: Option<Bytes>,
+    ) -> impl Future<Output = Result<(), Refusal>> + Send {
+        self.accept(incoming)
+    }
 }

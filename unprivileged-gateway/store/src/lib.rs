@@ -55,8 +55,6 @@ use wal::{DestinationId, Directory, DirectoryError, Log, LogOptions, Space};
 /// The rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
 pub const DISCARDED: &str = "discarded";
 
-/// The size of the recent commits that each WAL keeps in memory for readers that are up to date.
-const TAIL_BYTES: usize = 4 << 20;
 /// How long startup waits for an exiting process to release the storage directory.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 use wal::QUARANTINE;
@@ -89,6 +87,8 @@ pub struct SignalLog {
     compresses: AtomicBool,
     /// Whether a destination is another gateway.
     is_forwarded: AtomicBool,
+    /// Whether a destination gets compressed OTLP, and so may take a request as its sender has compressed it.
+    keeps_originals: AtomicBool,
 }
 
 /// The ledgers of all registered destinations, including those that are no longer configured.
@@ -277,7 +277,6 @@ impl LogLocation<'_> {
         let nonce = Box::new(|| fastrand::u64(..));
         let mut options =
             LogOptions::new(name, self.directory.node(), self.directory.epoch(), self.space.clone(), nonce);
-        options.tail_bytes = TAIL_BYTES;
         options.retain_ns = u64::try_from(retain.as_nanos()).unwrap_or(u64::MAX);
         let begun = std::time::Instant::now();
         let (log, recovery) = Log::open(Arc::new(disk), options, now_ns()).map_err(|source| StoreError::Open {
@@ -320,9 +319,19 @@ impl LogLocation<'_> {
             Committer::start(signal.name(), log.clone(), config.storage.commit_window, self.telemetry.clone())
                 .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let (ledgers, draining) = Default::default();
-        let (wanted, compresses, is_forwarded) = Default::default();
-        let served =
-            SignalLog { signal, shard, log, committer, ledgers, draining, served: wanted, compresses, is_forwarded };
+        let (wanted, compresses, is_forwarded, keeps_originals) = Default::default();
+        let served = SignalLog {
+            signal,
+            shard,
+            log,
+            committer,
+            ledgers,
+            draining,
+            served: wanted,
+            compresses,
+            is_forwarded,
+            keeps_originals,
+        };
         served.register(config, self.telemetry)?;
         Ok(served)
     }
@@ -366,6 +375,8 @@ impl SignalLog {
         self.served.store(!wanted.is_empty(), Ordering::Relaxed);
         let is_forwarded = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
         self.is_forwarded.store(is_forwarded, Ordering::Relaxed);
+        let is_compressed = config.send.otlp.values().any(|to| to.compression != config::Compression::None);
+        self.keeps_originals.store(is_compressed, Ordering::Relaxed);
         self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
         Ok(())
     }

@@ -62,7 +62,7 @@ impl Store {
             origin: Some(&origin),
             done,
             appended_at: now_ns(),
-            after: 0,
+            ..NewFrame::default()
         };
         let append = || signal_log.log.append(new);
         let appended = if is_copy { self.0.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };

@@ -8,12 +8,12 @@
 //! state in memory would be ahead of the disk.
 
 use crate::disk::DiskFile;
-use crate::group::{Group, RunningTotals, SegmentRef};
+use crate::group::{Group, PADDED_BLOCKS_MIN, RunningTotals, SegmentRef};
 use crate::log::{AppendState, Inner, Log, Registry};
 use crate::record::kind;
 use crate::recover::Segment;
 use crate::segment::{self, SegmentHeader};
-use crate::state::{self, Cursor};
+use crate::state::{self, Cursor, RegisteredDestination};
 use bytes::BytesMut;
 use std::io;
 use std::sync::Arc;
@@ -26,6 +26,9 @@ const SPARES_MAX: usize = 2;
 /// The maximum number of refused ranges that are remembered. The oldest is dropped first; no sender can still be
 /// waiting for it.
 const REFUSED_MAX: usize = 4_096;
+/// A destination whose cursor lags by more than this many times `tail_bytes` is assumed to read from the disk. The
+/// cursor follows the reader only when the backend has responded.
+const LAGGING_TAILS: u64 = 2;
 /// The name of the reserve file.
 pub(crate) const RESERVE: &str = "reserve";
 
@@ -112,6 +115,8 @@ struct PendingCommit {
     cursors: Vec<(u64, Cursor)>,
     /// The segment that this group begins, if any.
     begun: Option<Segment>,
+    /// Whether the group is written without the page cache.
+    is_direct: bool,
 }
 
 /// Aborts the process if a commit panics.
@@ -191,6 +196,7 @@ impl Inner {
         }
         let cursors: Vec<(u64, Cursor)> =
             registry.by_uid.values().filter(|d| d.has_unsaved_cursor()).map(|d| (d.uid, d.cursor)).collect();
+        let is_read_from_disk = self.is_read_from_disk(&registry, &totals);
         let group = &mut intake.group;
         if group.buf.is_empty() && c.state_records.is_empty() && cursors.is_empty() {
             return Ok(None);
@@ -206,11 +212,25 @@ impl Inner {
                 group.push_state(kind::CURSOR, &state::cursor_payload(*uid, cursor), self.epoch, &totals, now);
             }
         }
+        let is_worthwhile = |block_bytes: &usize| group.buf.len() >= PADDED_BLOCKS_MIN * block_bytes;
+        let block_bytes = c.file.as_ref().and_then(|file| file.block_bytes()).filter(is_worthwhile);
+        let is_direct = block_bytes.filter(|_| !is_read_from_disk).is_some_and(|block_bytes| {
+            group.pad(block_bytes, self.epoch, &totals, now);
+            group.is_aligned(block_bytes)
+        });
         group.state_synced(if roll { 0 } else { c.end });
         let spare = intake.spares.pop().unwrap_or_default();
         let next = intake.group.next_group(spare);
         let group = std::mem::replace(&mut intake.group, next);
-        Ok(Some(PendingCommit { group, totals, cursors, begun }))
+        Ok(Some(PendingCommit { group, totals, cursors, begun, is_direct }))
+    }
+
+    /// Whether new frames will soon be read from their file, by a destination that lags or by the search index. Only
+    /// then is a copy in the page cache worth its cost, which exceeds that of the write and the sync.
+    fn is_read_from_disk(&self, registry: &Registry, totals: &RunningTotals) -> bool {
+        let lag = |destination: &RegisteredDestination| totals.bytes.saturating_sub(destination.cursor.bytes);
+        let lag_max = LAGGING_TAILS * self.tail_bytes as u64;
+        self.retain_ns > 0 || registry.by_uid.values().any(|destination| lag(destination) > lag_max)
     }
 
     /// Creates a new segment's file. Its header is written with the group.
@@ -254,7 +274,8 @@ impl Inner {
     /// Writes and syncs the group, and syncs the directory if the segment is new.
     fn write_and_sync(&self, c: &mut Committer, pending: &PendingCommit) -> io::Result<()> {
         let file = c.file.as_ref().ok_or_else(|| io::Error::other("no segment is open"))?;
-        file.write_all_at(&pending.group.buf, pending.group.base)?;
+        let Group { buf, base, .. } = &pending.group;
+        if pending.is_direct { file.write_blocks_at(buf, *base) } else { file.write_all_at(buf, *base) }?;
         file.sync_data()?;
         if c.dir_dirty {
             self.disk.sync_dir()?;
@@ -269,7 +290,7 @@ impl Inner {
 
     /// Makes a synced group visible to readers and creates its [`Synced`].
     fn publish(&self, c: &mut Committer, pending: PendingCommit, now: u64) -> Synced {
-        let PendingCommit { group, totals, cursors, begun } = pending;
+        let PendingCommit { group, totals, cursors, begun, .. } = pending;
         c.end = group.end();
         c.state_records.clear();
         if begun.is_some() {
@@ -293,6 +314,7 @@ impl Inner {
                 d.synced = Some(cursor);
             }
         }
+        let passed = registry.passed();
         drop(registry);
         let mut visible = self.visible.lock();
         visible.rolls += u64::from(begun.is_some());
@@ -308,7 +330,7 @@ impl Inner {
             s.last_time = now;
         }
         let (frames, bytes) = (group.frames, group.buf.len() as u64);
-        let spares = visible.publish(group, totals.next_seq, self.tail_bytes);
+        let spares = visible.publish(group, totals.next_seq, self.tail_bytes, passed);
         self.space.set_used(&self.name, visible.bytes());
         // This must precede the unlock, because a reader of a frame may check immediately whether it is synced.
         self.synced_seq.store(totals.next_seq, Release);

@@ -1,15 +1,19 @@
 //! The WAL's interface to the disk: one flat directory of files that are read, written and synced.
 //!
 //! [`RealDisk`] uses the operating system; tests use a simulated one. Nothing is durable before `sync_data` (bytes) and
-//! `sync_dir` (names).
+//! `sync_dir` (names), even if it was written with direct I/O.
 
-use nix::fcntl::PosixFadviseAdvice;
+use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// Direct I/O needs offsets, lengths and addresses that are multiples of the device's block size, and so of this.
+pub(crate) const BLOCK_BYTES: usize = 4096;
 
 /// A flat directory of files.
 pub trait Disk: Send + Sync + 'static {
@@ -37,6 +41,14 @@ pub trait DiskFile: Send + Sync {
     fn read_ahead(&self, _: Range<u64>) {}
     /// Writes all bytes. After an error, an unknown part of them has been written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Returns the size of the blocks that [`DiskFile::write_blocks_at`] needs, or `None` if it has no advantage.
+    fn block_bytes(&self) -> Option<usize> {
+        None
+    }
+    /// Writes whole blocks like [`DiskFile::write_all_at`], but does not copy them into the page cache.
+    fn write_blocks_at(&self, blocks: &[u8], offset: u64) -> io::Result<()> {
+        self.write_all_at(blocks, offset)
+    }
     /// Calls `fdatasync`. After an error the kernel may have discarded the bytes, so it is never retried on the same
     /// file.
     fn sync_data(&self) -> io::Result<()>;
@@ -94,14 +106,14 @@ impl Disk for RealDisk {
         // The directory is missing if the disk was full at the start, or if it was removed since.
         RealDisk::open(&self.path)?;
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(self.path.join(name))?;
-        Ok(Arc::new(RealFile { file }))
+        Ok(Arc::new(RealFile::new(file)))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.path.join(name);
         // The backlog in a read-only directory can still be delivered.
         let file = OpenOptions::new().read(true).write(true).open(&path).or_else(|_| File::open(&path))?;
-        Ok(Arc::new(RealFile { file }))
+        Ok(Arc::new(RealFile::new(file)))
     }
 
     fn contains(&self, name: &str) -> io::Result<bool> {
@@ -122,7 +134,15 @@ impl Disk for RealDisk {
 }
 
 pub(crate) struct RealFile {
-    pub(crate) file: File,
+    file: File,
+    /// Whether the file system has refused direct I/O.
+    needs_cache: AtomicBool,
+}
+
+impl RealFile {
+    pub(crate) fn new(file: File) -> RealFile {
+        RealFile { file, needs_cache: AtomicBool::new(false) }
+    }
 }
 
 impl DiskFile for RealFile {
@@ -147,6 +167,23 @@ impl DiskFile for RealFile {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.file.write_all_at(bytes, offset)
+    }
+
+    fn block_bytes(&self) -> Option<usize> {
+        (!self.needs_cache.load(Relaxed)).then_some(BLOCK_BYTES)
+    }
+
+    fn write_blocks_at(&self, blocks: &[u8], offset: u64) -> io::Result<()> {
+        // The flag affects only this handle, which no reader shares.
+        if fcntl(&self.file, FcntlArg::F_SETFL(OFlag::O_DIRECT)).is_ok() {
+            let written = self.file.write_all_at(blocks, offset);
+            fcntl(&self.file, FcntlArg::F_SETFL(OFlag::empty()))?;
+            if !written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+                return written;
+            }
+        }
+        self.needs_cache.store(true, Relaxed);
+        self.file.write_all_at(blocks, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -184,5 +221,16 @@ mod tests {
         assert_eq!(file.len().unwrap(), 4096);
         disk.remove("b").unwrap();
         assert!(disk.list().unwrap().is_empty());
+    }
+
+    #[test]
+    fn blocks_are_written_even_if_direct_io_refuses_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk::open(dir.path()).unwrap().create("a").unwrap();
+        file.write_blocks_at(b"not a block", 1).unwrap();
+        file.write_all_at(b"!", 12).unwrap();
+        let mut back = [9; 13];
+        file.read_at(&mut back, 0).unwrap();
+        assert_eq!(&back, b"\0not a block!");
     }
 }

@@ -2,14 +2,18 @@
 //!
 //! A payload is copied and checksummed once. The next group fills while this one is written. After a failed write its
 //! records are encoded again, since checksums depend on the position. After the sync it stays in memory for readers
-//! that keep up.
+//! that keep up. A large group has an aligned buffer and is padded to whole blocks, so that direct I/O can write it.
 
+use crate::disk::BLOCK_BYTES;
 use crate::origin::ReceivedRange;
 use crate::record::{self, Header, MARKER_BYTES, MARKER_EVERY_BYTES, MARKER_MAGIC, Marker, kind};
-use bytes::BytesMut;
+use bytes::{Buf, Bytes, BytesMut};
 
 /// The interval at which frame positions are recorded in a segment.
 pub(crate) const POINT_EVERY_BYTES: u64 = 1 << 20;
+
+/// A group of fewer blocks is not padded, because the padding would waste more than a sixteenth on average.
+pub(crate) const PADDED_BLOCKS_MIN: usize = 8;
 
 /// The segment that a group is meant for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,6 +58,10 @@ pub(crate) struct Group {
     pub(crate) first_time: u64,
     pub(crate) seen: Vec<ReceivedRange>,
     pub(crate) points: Vec<FramePosition>,
+    /// The [`crate::NewFrame::original`] of each frame that has one, by ascending sequence number.
+    pub(crate) originals: Vec<(u64, Bytes)>,
+    /// The size of the previous group, which this one will probably reach too.
+    expected_bytes: usize,
     last_point: Option<u64>,
     last_marker: Option<u64>,
     first_marker: Option<usize>,
@@ -68,7 +76,7 @@ impl Group {
     /// The group that follows this one in the same segment.
     pub(crate) fn next_group(&self, buf: BytesMut) -> Group {
         let last_point = self.points.last().map(|p| p.offset).or(self.last_point);
-        Group { last_point, ..Group::new(self.place, self.end(), self.synced, buf) }
+        Group { last_point, expected_bytes: self.buf.len(), ..Group::new(self.place, self.end(), self.synced, buf) }
     }
 
     /// The segment offset after the last byte.
@@ -79,6 +87,35 @@ impl Group {
     /// The maximum number of bytes that a frame of this size adds, including markers.
     pub(crate) fn cost(ext: usize, payload: usize) -> u64 {
         (2 * MARKER_BYTES + record::HEADER_BYTES + ext + payload) as u64
+    }
+
+    /// Makes room for `more` bytes in a buffer that begins at a block boundary.
+    fn reserve(&mut self, more: usize) {
+        let needed = self.buf.len() + more;
+        if needed <= self.buf.capacity() {
+            return;
+        }
+        let capacity = if needed <= self.expected_bytes { self.expected_bytes * 5 / 4 } else { needed * 3 / 2 };
+        let mut buf = BytesMut::with_capacity(capacity + BLOCK_BYTES);
+        let unaligned = buf.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+        buf.resize(unaligned, 0);
+        buf.advance(unaligned);
+        buf.extend_from_slice(&self.buf);
+        self.buf = buf;
+    }
+
+    /// Appends a record that makes the group end at a multiple of `block_bytes`, which is at most [`BLOCK_BYTES`].
+    pub(crate) fn pad(&mut self, block_bytes: usize, epoch: record::Epoch, totals: &RunningTotals, now: u64) {
+        self.reserve(Group::cost(0, block_bytes) as usize);
+        // A marker that becomes due must be in place before the length is computed.
+        self.mark(record::HEADER_BYTES + block_bytes, totals);
+        let missing = (self.end() + record::HEADER_BYTES as u64).wrapping_neg() % block_bytes as u64;
+        self.push_state(kind::PADDING, &[0; BLOCK_BYTES][..missing as usize], epoch, totals, now);
+    }
+
+    /// Whether the group begins and ends at multiples of `block_bytes`.
+    pub(crate) fn is_aligned(&self, block_bytes: usize) -> bool {
+        [self.base, self.end()].iter().all(|offset| offset.is_multiple_of(block_bytes as u64))
     }
 
     /// Appends a sync marker if one is due before a record of `record_bytes`. One starts the group, and one follows
@@ -106,6 +143,7 @@ impl Group {
 
     pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
+        self.reserve(Group::cost(ext.len(), payload) as usize);
         self.mark(record::HEADER_BYTES + ext.len() + payload, totals);
         let at = self.end();
         if header.kind == kind::FRAME {

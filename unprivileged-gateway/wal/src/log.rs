@@ -14,7 +14,7 @@ use crate::space::Space;
 use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination};
 use crate::stats::{Stats, Waiting};
 use crate::visible::VisibleState;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,6 +90,8 @@ pub struct NewFrame<'a> {
     pub appended_at: u64,
     /// The source's previous frame, or 0. If that one was refused, this one is refused too, which preserves order.
     pub after: u64,
+    /// The data in the form in which it arrived. It is not written, so only readers that keep up get it.
+    pub original: Option<&'a [u8]>,
 }
 
 /// The result of an append that was not refused.
@@ -200,6 +202,10 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    /// Returns the sequence number below which every destination has finished all frames.
+    pub(crate) fn passed(&self) -> u64 {
+        self.by_uid.values().map(|d| d.cursor.seq).min().unwrap_or(u64::MAX)
+    }
     pub(crate) fn find(&self, id: &DestinationId) -> Option<&RegisteredDestination> {
         self.by_uid.values().find(|d| d.id() == *id)
     }
@@ -237,6 +243,7 @@ impl Log {
         let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
         frame.parts.iter().for_each(|part| hasher.update(part));
         let hash = hasher.digest128();
+        let original = frame.original.map(Bytes::copy_from_slice);
         let mut intake = inner.intake.lock();
         if let Some(why) = &intake.closed {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
@@ -277,6 +284,7 @@ impl Log {
             payload_crc: 0,
         };
         intake.group.push(&header, &ext, frame.parts, &totals, false);
+        intake.group.originals.extend(original.map(|original| (totals.next_seq, original)));
         if let Some(origin) = frame.origin {
             let seen = ReceivedRange::of(origin, frame.appended_at);
             seen.apply(&mut intake.marks);
@@ -332,7 +340,7 @@ impl Log {
         if intake.group.buf.is_empty() {
             intake.group.buf = BytesMut::new();
         }
-        let passed = self.0.registry.lock().by_uid.values().map(|d| d.cursor.seq).min().unwrap_or(u64::MAX);
+        let passed = self.0.registry.lock().passed();
         let mut visible = self.0.visible.lock();
         while let Some(group) = visible.chunks.pop_front_if(|group| group.next_seq <= passed) {
             visible.chunk_bytes -= group.capacity;

@@ -43,6 +43,8 @@ pub struct Frame {
     pub hash: u128,
     /// The payload as stored, which may be compressed.
     pub payload: Bytes,
+    /// See [`crate::NewFrame::original`].
+    pub original: Option<Bytes>,
 }
 
 impl Frame {
@@ -61,6 +63,7 @@ impl Frame {
             items_before: h.items_before,
             hash: h.hash,
             payload,
+            original: None,
         }
     }
 
@@ -318,7 +321,8 @@ impl Reader {
             self.resume = (chunk.first_seq, at + h.record_bytes());
             let ext = chunk.bytes.slice(at + HEADER_BYTES..at + h.payload_at());
             let payload = chunk.bytes.slice(at + h.payload_at()..at + h.record_bytes());
-            self.take(h, &ext, payload, batch, bytes_left);
+            let original = chunk.original(h.seq);
+            self.take(h, &ext, (payload, original), batch, bytes_left);
             if *bytes_left == 0 {
                 break;
             }
@@ -378,7 +382,7 @@ impl Reader {
             let bytes_before = header.bytes_before + payload.len() as u64;
             let (seq, items_before) = (header.seq + 1, header.items_before + u64::from(header.items));
             last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
-            self.take(header, &ext, payload, batch, bytes_left);
+            self.take(header, &ext, (payload, None), batch, bytes_left);
         }
         if !self.is_search {
             let mut visible = self.inner.visible.lock();
@@ -451,12 +455,19 @@ impl Reader {
         true
     }
 
-    fn take(&mut self, h: Header, ext: &[u8], payload: Bytes, batch: &mut ReadBatch, bytes_left: &mut usize) {
+    fn take(
+        &mut self,
+        h: Header,
+        ext: &[u8],
+        (payload, original): (Bytes, Option<Bytes>),
+        batch: &mut ReadBatch,
+        bytes_left: &mut usize,
+    ) {
         *bytes_left = bytes_left.saturating_sub(payload.len().max(1));
         (self.next, self.bytes) = (h.seq + 1, h.bytes_before + payload.len() as u64);
         self.tried.clear();
         self.items = Some(h.items_before + u64::from(h.items));
-        batch.frames.push(Frame::of(&h, record::read_ext(ext).unwrap_or_default(), payload));
+        batch.frames.push(Frame { original, ..Frame::of(&h, record::read_ext(ext).unwrap_or_default(), payload) });
     }
 }
 

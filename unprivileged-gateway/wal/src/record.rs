@@ -28,6 +28,7 @@ pub(crate) mod kind {
     pub(crate) const DESTINATION: u8 = 3;
     pub(crate) const CURSOR: u8 = 4;
     pub(crate) const GAP: u8 = 5;
+    pub(crate) const PADDING: u8 = 6;
 }
 
 /// How a payload is stored.

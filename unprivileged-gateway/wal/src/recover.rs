@@ -329,7 +329,7 @@ impl Walk {
                     if replay {
                         self.replay(segment_file, &r, base);
                     }
-                    if r.header.kind != kind::SNAPSHOT {
+                    if !matches!(r.header.kind, kind::SNAPSHOT | kind::PADDING) {
                         let seen = received_range(&r).filter(|_| replay);
                         let (file, header) = (segment_file.file.clone(), r.header.clone());
                         self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: r.at, header, seen });

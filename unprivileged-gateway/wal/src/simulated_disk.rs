@@ -63,6 +63,8 @@ struct DiskState {
     capacity: Option<u64>,
     read_only: bool,
     bad_reads: BTreeSet<(u64, usize)>,
+    block_bytes: Option<usize>,
+    direct_writes: u64,
 }
 
 /// A [`Disk`] in memory, with fault injection and power cuts.
@@ -119,6 +121,16 @@ impl SimulatedDisk {
     /// The total size of all files, including allocated bytes.
     pub fn used(&self) -> u64 {
         self.0.lock().used()
+    }
+
+    /// Offers direct I/O with blocks of this size.
+    pub fn set_block_bytes(&self, bytes: usize) {
+        self.0.lock().block_bytes = Some(bytes);
+    }
+
+    /// The number of writes that have used direct I/O.
+    pub fn direct_writes(&self) -> u64 {
+        self.0.lock().direct_writes
     }
 
     /// Makes every writing operation fail, or succeed again.
@@ -390,6 +402,18 @@ impl SimulatedFile {
 }
 
 impl DiskFile for SimulatedFile {
+    fn block_bytes(&self) -> Option<usize> {
+        self.disk.0.lock().block_bytes
+    }
+
+    fn write_blocks_at(&self, blocks: &[u8], offset: u64) -> io::Result<()> {
+        let is_aligned = |block| [blocks.as_ptr().addr(), blocks.len(), offset as usize].iter().all(|n| n % block == 0);
+        assert!(self.block_bytes().is_some_and(is_aligned), "direct I/O needs aligned blocks");
+        self.disk.0.lock().direct_writes += 1;
+        // The drive has a cache too, so the blocks are no more durable than other unsynced data.
+        self.write_all_at(blocks, offset)
+    }
+
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         self.with(|node, p| {
             let from = (offset as usize).min(node.now.len());

@@ -4,6 +4,7 @@
 //! memory up to a limit, so that a reader that keeps up never reads the disk. Positions that readers have passed are
 //! remembered, so that a cursor's bytes and age are exact there. Elsewhere they are estimated.
 
+use crate::disk::BLOCK_BYTES;
 use crate::group::{FramePosition, Group, RunningTotals};
 use crate::origin::Watermarks;
 use crate::recover::Segment;
@@ -19,6 +20,8 @@ const KNOWN_POSITIONS_MAX: usize = 4_096;
 const SPARE_BYTES_MAX: usize = 8 << 20;
 /// A group that fills less than 1/`COPY_OUT_RATIO` of its buffer is copied out of it.
 const COPY_OUT_RATIO: usize = 4;
+/// This fraction of the limit is kept although every destination has passed it, for readers that have no cursor.
+const KEPT_DIVISOR: usize = 8;
 
 /// A written group, kept for readers.
 pub(crate) struct SyncedGroup {
@@ -26,9 +29,17 @@ pub(crate) struct SyncedGroup {
     pub(crate) records_at: usize,
     pub(crate) first_seq: u64,
     pub(crate) next_seq: u64,
-    /// The memory that `bytes` holds.
+    /// The memory that `bytes` and `originals` hold.
     pub(crate) capacity: usize,
     pub(crate) bytes: Bytes,
+    originals: Vec<(u64, Bytes)>,
+}
+
+impl SyncedGroup {
+    pub(crate) fn original(&self, seq: u64) -> Option<Bytes> {
+        let index = self.originals.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
+        Some(self.originals[index].1.clone())
+    }
 }
 
 /// The state visible to readers.
@@ -145,12 +156,13 @@ impl VisibleState {
     }
 
     /// Keeps a written group for readers, within the limit. Returns the buffers that no reader needs any more.
-    pub(crate) fn publish(&mut self, group: Group, next_seq: u64, limit: usize) -> Vec<BytesMut> {
+    /// Every destination has finished the frames below `passed`.
+    pub(crate) fn publish(&mut self, group: Group, next_seq: u64, limit: usize, passed: u64) -> Vec<BytesMut> {
         let mut spares = Vec::new();
         if group.frames == 0 {
             return spares;
         }
-        let (first_seq, base, records_at) = (group.first_seq, group.base, group.records_at);
+        let Group { first_seq, base, records_at, originals, .. } = group;
         let (capacity, bytes) = if group.buf.len() * COPY_OUT_RATIO < group.buf.capacity() {
             // A small group in a large buffer would keep the whole buffer allocated.
             let copy = Bytes::copy_from_slice(&group.buf);
@@ -159,10 +171,22 @@ impl VisibleState {
         } else {
             (group.buf.capacity(), group.buf.freeze())
         };
+        let capacity = capacity + originals.iter().map(|(_, original)| original.len()).sum::<usize>();
         self.chunk_bytes += capacity;
-        self.chunks.push_back(Arc::new(SyncedGroup { base, records_at, first_seq, next_seq, capacity, bytes }));
-        while self.chunk_bytes > limit {
-            let Some(old) = self.chunks.pop_front() else { break };
+        self.chunks.push_back(Arc::new(SyncedGroup {
+            base,
+            records_at,
+            first_seq,
+            next_seq,
+            capacity,
+            bytes,
+            originals,
+        }));
+        // Each commit needs one buffer. If it takes that of a finished group, the memory follows the readers' lag.
+        while let Some(old) = self.chunks.pop_front_if(|old| {
+            let is_surplus = old.next_seq <= passed && self.chunk_bytes - old.capacity >= limit / KEPT_DIVISOR;
+            self.chunk_bytes > limit || is_surplus && spares.is_empty()
+        }) {
             self.chunk_bytes -= old.capacity;
             if let Some(Ok(buf)) = Arc::into_inner(old).map(|c| c.bytes.try_into_mut()) {
                 spares.extend(reusable_buffer(buf));
@@ -172,8 +196,8 @@ impl VisibleState {
     }
 }
 
-/// The buffer for reuse, unless it is very large.
+/// The buffer for reuse, unless it is very large or not aligned for direct I/O.
 fn reusable_buffer(mut buf: BytesMut) -> Option<BytesMut> {
     buf.clear();
-    (buf.capacity() <= SPARE_BYTES_MAX).then_some(buf)
+    (buf.capacity() <= SPARE_BYTES_MAX && buf.as_ptr().addr().is_multiple_of(BLOCK_BYTES)).then_some(buf)
 }

@@ -8,6 +8,7 @@
 //! A line of a file may begin in one frame and end in another. The cursor then stays where the line began and
 //! `sent_upto` records how far delivery got. After a restart, the frames in between are read only for unfinished lines.
 
+mod batch_size;
 mod deferred;
 mod outcome;
 mod progress;
@@ -20,8 +21,9 @@ use crate::checkpoints::Checkpoints;
 use crate::encoding::Encoding;
 use crate::push::Push;
 use crate::remote_write::concurrency_limit::ConcurrencyLimit;
-use crate::sender::Sender;
+use crate::sender::{Body, Sender};
 use crate::transform::EncodePosition;
+use batch_size::BatchSize;
 use config::OnQuarantineFull;
 use deferred::Deferred;
 use futures_util::StreamExt;
@@ -30,7 +32,7 @@ use model::chunk::FileLabels;
 use model::chunk::join::LineAssembler;
 use model::signal::Signal;
 use outcome::{Exchange, Rejected};
-use read::{FEW_TENANTS, Rereader};
+use read::Rereader;
 use report::Unreported;
 use retry::{TenantName, Tenants, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,11 +51,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Frame, Log};
 
-/// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
-const LINGER: Duration = Duration::from_millis(200);
-const LINGER_MAX: Duration = Duration::from_secs(1);
-/// The wait grows by one [`LINGER`] per this many bytes of the last batch.
-const LINGER_BYTES: u64 = 64 << 10;
 /// The maximum number of unfinished batches.
 const TRACKER_MAX: usize = 8_192;
 /// How long the remaining pushes of partly sent batches may still be started after the stop signal.
@@ -184,8 +181,7 @@ pub(crate) struct DestinationLoop {
     /// Whether the last read found nothing new. `read_at` is the time of the next read.
     is_caught_up: bool,
     read_at: Option<Instant>,
-    last_batch_bytes: u64,
-    last_batch_tenants: usize,
+    batch_size: BatchSize,
     reported_at: Option<Instant>,
 }
 
@@ -208,8 +204,7 @@ impl DestinationLoop {
             idle_lines: IdleLineTimer::default(),
             is_caught_up: false,
             read_at: None,
-            last_batch_bytes: 0,
-            last_batch_tenants: 0,
+            batch_size: BatchSize::default(),
             reported_at: None,
         }
     }
@@ -301,7 +296,10 @@ impl DestinationLoop {
         let (sender, ledger, stop) = (self.setup.sender.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
         async move {
             let (push, begun) = (ticket.request(), Instant::now());
-            let sending = sender.send(push.body(), &tenant, (push.items, ticket.retries()));
+            // A retry is compressed here, in case the backend cannot read the sender's compression.
+            let original = push.original.clone().filter(|_| ticket.retries() == 0);
+            let body = original.map_or_else(|| push.body().into(), Body::Compressed);
+            let sending = sender.send(body, &tenant, (push.items, ticket.retries()));
             let Some((response, bytes)) = unless_stopped(&stop, sending).await else { return Done::Nothing };
             let (took, oldest_ns) = (begun.elapsed(), push.target_parts().iter().map(|part| part.received_at_ns).min());
             ledger.requested(Request {
@@ -334,7 +332,7 @@ impl DestinationLoop {
             work.push(Box::pin(async move {
                 let (body, remote) = (model::remote_write::body([&part].into_iter()), &ledger.account().remote);
                 remote.entered(part.tally);
-                match unless_stopped(&stop, sender.send(body.into(), &tenant, (0, 0))).await {
+                match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, (0, 0))).await {
                     Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
                     Some((response, _)) => {
                         tracing::debug!(
@@ -363,26 +361,13 @@ impl DestinationLoop {
             None => std::future::pending().await,
         };
         let waits_for_more = self.is_caught_up && self.read_at.is_none_or(|at| at > now);
-        // While requests are queued for the backend, more small ones would only queue behind them.
-        let has_queue = self.tenants.iter().any(|(_, tenant)| tenant.engine.has_queue() && !tenant.engine.is_down());
-        // This much unread data ends the wait, while it is still in the WAL's memory. It is less than a batch, so that
-        // no small second batch follows.
-        let enough_bytes = self.batch_bytes() as u64 * 3 / 4;
-        let linger = match has_queue || self.last_batch_tenants > FEW_TENANTS {
-            true => LINGER_MAX,
-            false => LINGER.mul_f64(1.0 + self.last_batch_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX),
-        };
         let setup = &mut self.setup;
         tokio::select! {
             () = setup.stop.cancelled() => {}
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
             () = timer(due) => {}
             () = timer(idle_lines) => self.idle_lines.append(&setup.log, now_ns()),
-            _ = setup.rounds.changed(), if waits_for_more => {
-                let now = Instant::now();
-                let is_enough = reader.unread_bytes().is_none_or(|bytes| bytes >= enough_bytes);
-                self.read_at = Some(if is_enough { now } else { self.read_at.unwrap_or(now + linger) });
-            }
+            _ = setup.rounds.changed(), if waits_for_more => self.schedule_read(reader),
         }
     }
 

@@ -7,6 +7,7 @@ use crate::loki;
 use crate::push::{Content, Form, Push};
 use crate::response::Response;
 use config::OnQuarantineFull;
+use model::loki::push_response::STREAM_RATE;
 use net::http::Stage;
 use retry::{Failure, Fate, Meaning, Settled, Tenant, TenantName, Ticket, Verdict};
 use std::time::{Duration, Instant};
@@ -107,7 +108,7 @@ impl DestinationLoop {
         });
     }
 
-    /// Handles the entries that Loki's response names. Returns `None` if it names none.
+    /// Handles the entries that Loki's response names or leaves unconfirmed. Returns `None` if there are none.
     fn named_entries(
         &mut self,
         name: &str,
@@ -116,11 +117,21 @@ impl DestinationLoop {
         is_control: bool,
     ) -> Option<Verdict<Push>> {
         let Encoding::Loki(encoder, rates) = &mut self.setup.encoding else { return None };
-        let named = loki::named_entries(push, response, &self.setup.node)?;
+        let named = loki::named_entries(push, response, &self.setup.node);
+        let mut named = named.or_else(|| response.is_plain_success().then(Vec::new))?;
         let is_any_stored = named.iter().map(|named| named.push.items).sum::<u64>() < push.items;
+        for named in &named {
+            if let (loki::Remedy::Slower(throttle), STREAM_RATE) = (&named.remedy, named.reason) {
+                rates.set_limit(name, throttle.bytes_per_s);
+            }
+        }
+        named.extend(loki::unconfirmed_entries(push, &named, rates.knows_limit(name)));
+        if named.is_empty() {
+            return None;
+        }
         let (mask, mut again) = (self.setup.sender.mask(), Vec::new());
         let (mut limited, mut rejected) = (Vec::new(), Vec::new());
-        for loki::Named { push, remedy, reason, text } in named.into_iter().filter(|_| !is_control) {
+        for loki::Named { push, remedy, reason, text, .. } in named.into_iter().filter(|_| !is_control) {
             let mut described = Response { message: text, ..response.clone() };
             described.describe(self.setup.sender.url(), &mask);
             match remedy {
@@ -140,7 +151,6 @@ impl DestinationLoop {
                     again.push((push, None));
                 }
                 loki::Remedy::Slower(throttle) => {
-                    throttle.bytes_per_s.into_iter().for_each(|rate| rates.limit(rate));
                     limited.push((push.streams.clone(), described.text));
                     again.push((push, Some(throttle)));
                 }

@@ -2,23 +2,27 @@
 //!
 //! A destination without a route has one tenant with an empty name, which gets the frames as they are stored.
 
+use super::batch_size::FEW_TENANTS;
 use super::{DestinationLoop, OpenBatch, READ_RETRY_DELAY, TRACKER_MAX, TenantState};
-use crate::push::{Push, source_of};
+use crate::push::{Form, Push, source_of};
 use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter};
 use model::chunk::join::LineAssembler;
 use model::process::route::Target;
 use model::signal::Signal;
 use retry::{CatchUp, TENANTS_MAX, TenantName};
 use std::collections::{BTreeSet, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::{BATCH_BYTES, Counts};
 use store::{INTAKE_OFF, QuarantineItem, frame_codec};
 use wal::{Frame, Reader, Skipped};
 
+/// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
+const LINGER: Duration = Duration::from_millis(200);
+const LINGER_MAX: Duration = Duration::from_secs(1);
+/// The wait grows by one [`LINGER`] per this many bytes of the last batch.
+const LINGER_BYTES: u64 = 64 << 10;
 /// The maximum number of reads before responses are handled again. It matters if most records are not sent.
 const READS_MAX: usize = 8;
-/// A batch with more tenants than this makes the next one larger, so that the pushes are not too small.
-pub(super) const FEW_TENANTS: usize = 4;
 /// The reasons of records that are quarantined without being sent.
 const INVALID_TENANT: &str = "invalid_tenant";
 const TOO_MANY_TENANTS: &str = "too_many_tenants";
@@ -145,7 +149,7 @@ impl DestinationLoop {
         if self.read_at.is_some_and(|at| at > now) {
             return false;
         }
-        let batch = match reader.read(self.batch_bytes()) {
+        let batch = match reader.read(self.batch_size.to_read(reader.unread_bytes())) {
             Ok(batch) => batch,
             Err(error) => {
                 (self.read_at, self.is_caught_up) = (self.read_failed(&error), false);
@@ -160,7 +164,7 @@ impl DestinationLoop {
             self.tenants.advance(gap.to);
         }
         if let Some(end) = batch.frames.last().map(|frame| frame.seq + 1) {
-            self.last_batch_bytes = batch.frames.iter().map(|frame| frame.payload.len() as u64).sum();
+            self.batch_size.note_batch(&batch.frames);
             let id = self.tracker.add_batch(end, items(&batch.frames));
             let mut frames = batch.frames;
             let foreign: Vec<Frame> = frames.extract_if(.., |frame| self.setup.recipient.is_foreign(frame)).collect();
@@ -168,12 +172,26 @@ impl DestinationLoop {
             self.tenants.advance(end);
             self.tracker.finish(id, Counts::unwanted(items(&foreign)));
             self.encode();
+            // A small remainder waits for the next batch, like records that arrive from now on.
+            if reader.unread_bytes().is_some_and(|bytes| bytes > 0) {
+                self.schedule_read(reader);
+                self.is_caught_up = self.read_at.is_some_and(|at| at > Instant::now());
+            }
         }
         !self.is_caught_up
     }
 
-    pub(super) fn batch_bytes(&self) -> usize {
-        if self.last_batch_tenants > FEW_TENANTS { 4 * BATCH_BYTES } else { BATCH_BYTES }
+    /// Sets the time at which new records are read: now if they fill a batch, and otherwise after a wait for more.
+    pub(super) fn schedule_read(&mut self, reader: &Reader) {
+        // While requests are queued for the backend, more small ones would only queue behind them.
+        let has_queue = self.tenants.iter().any(|(_, tenant)| tenant.engine.has_queue() && !tenant.engine.is_down());
+        let linger = match has_queue || self.batch_size.last_tenants > FEW_TENANTS {
+            true => LINGER_MAX,
+            false => LINGER.mul_f64(1.0 + self.batch_size.last_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX),
+        };
+        let is_enough = reader.unread_bytes().is_none_or(|bytes| bytes >= self.batch_size.enough(has_queue) as u64);
+        let now = Instant::now();
+        self.read_at = Some(if is_enough { now } else { self.read_at.unwrap_or(now + linger) });
     }
 
     /// Gives the frames of a new batch to the tenants that can take them.
@@ -191,7 +209,7 @@ impl DestinationLoop {
         if let Some(seq) = self.setup.assembler.first_needed_frame() {
             self.tracker.hold_cursor_at(batch, seq);
         }
-        self.last_batch_tenants = split.len();
+        self.batch_size.last_tenants = split.len();
         for mut encoding in
             self.tenants.retire(router.default_tenant(), now).into_iter().filter_map(|state| state.encoding)
         {
@@ -280,7 +298,7 @@ impl DestinationLoop {
         if again.frames.is_empty() {
             let read = again
                 .reader
-                .read(self.batch_bytes())
+                .read(self.batch_size.to_read(None))
                 .inspect_err(|error| self.reread_at = self.read_failed(error))
                 .ok()?;
             read.skipped.iter().for_each(|gap| self.tracker.count(batch, self.damaged(gap)));
@@ -347,6 +365,8 @@ impl DestinationLoop {
         state.open = Some(open);
         self.tracker.count(batch, Counts { cut: round.cut, dropped: round.dropped, ..Counts::default() });
         round.rejected.into_iter().for_each(|item| self.quarantine(item.with_tenant(name), batch, end - 1));
+        let to_loki = round.pushes.iter().filter(|push| matches!(push.form, Form::Loki { .. }));
+        to_loki.for_each(|push| self.batch_size.note_loki_push(push.bytes));
         let now = Instant::now();
         round.pushes.into_iter().for_each(|push| self.queue(name, push, batch, now));
         true
@@ -367,7 +387,7 @@ impl DestinationLoop {
         let tenant = self.tenants.get_mut(name)?;
         let is_isolated = |labels: &str| tenant.engine.is_isolated(source_of(labels));
         let encoding = tenant.state.encoding.as_mut().unwrap_or(&mut self.setup.encoding);
-        encoding.round(filter, frames, position, (deferred, &is_isolated))
+        encoding.round(filter, frames, position, (name, deferred, &is_isolated))
     }
 
     pub(super) fn queue(&mut self, name: &str, mut push: Push, batch: u64, waiting_since: Instant) {

@@ -4,19 +4,20 @@
 //! after a crash. Only the grouping of streams into pushes depends on their rates.
 
 use crate::loki::StreamRates;
-use crate::otlp::REQUEST_BYTES;
+use crate::otlp::{REQUEST_BYTES, is_compressed_with};
 use crate::push::{Content, Push};
 use crate::pyroscope::Packer;
 use crate::pyroscope_ingest;
 use crate::series_as_otlp::{NO_OTLP_FORM, SeriesAsOtlp};
 use bytes::Bytes;
+use config::Compression;
 use model::attributes::{self, splice};
 use model::chunk::FileLabels;
 use model::chunk::join::LineAssembler;
 use model::chunk::otlp::Requests;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
-use model::loki::{Encoder, Filled, LineAdded, Packing, ResumePoint};
+use model::loki::{self, Encoder, LineAdded, Packing, ResumePoint};
 use model::otlp;
 use model::record::Line;
 use model::signal::Signal;
@@ -108,8 +109,8 @@ impl EncodePosition {
     }
 }
 
-/// The Loki streams that are omitted, and a test for those that get pushes of their own.
-pub(super) type SpecialStreams<'a> = (&'a BTreeSet<String>, &'a dyn Fn(&str) -> bool);
+/// The tenant, its Loki streams that are omitted, and a test for those that get pushes of their own.
+pub(super) type SpecialStreams<'a> = (&'a str, &'a BTreeSet<String>, &'a dyn Fn(&str) -> bool);
 
 /// Selects the records for one destination, skipping those it already has.
 #[derive(Clone, Copy)]
@@ -143,7 +144,7 @@ impl RecipientFilter<'_> {
     /// Encodes the next round for OTLP, if any, by concatenating requests up to [`REQUEST_BYTES`].
     pub(super) fn otlp(
         self,
-        mut series: Option<&mut SeriesAsOtlp>,
+        (mut series, compression): (Option<&mut SeriesAsOtlp>, Compression),
         frames: &[Frame],
         position: &mut EncodePosition,
     ) -> Option<PushBatch> {
@@ -158,6 +159,8 @@ impl RecipientFilter<'_> {
             let (mut parts, [records, translated]) = (Vec::new(), &mut open);
             series.iter_mut().for_each(|series| series.begin_record(frame.seq));
             let decoded = (!frame.is_done(self.id)).then(|| frame_codec::open(frame));
+            let is_unchanged = matches!(&decoded, Some(Ok(decoded)) if decoded.intake_meta.resources.is_empty());
+            let original = frame.original.clone().filter(|body| is_unchanged && is_compressed_with(compression, body));
             let (more, joined) = match (decoded, series.as_deref_mut()) {
                 (None, series) => {
                     series.into_iter().for_each(|series| series.skip(std::slice::from_ref(frame)));
@@ -171,7 +174,10 @@ impl RecipientFilter<'_> {
             // A frame that `process` has emptied has nothing to send.
             for (body, items) in parts.into_iter().filter(|(body, _)| !body.is_empty()) {
                 round_bytes += body.len();
-                out.pushes.extend(joined.add(body, items, frame.seq));
+                match original.clone() {
+                    Some(original) => out.pushes.extend(joined.add_alone(body, original, items, frame.seq)),
+                    None => out.pushes.extend(joined.add(body, items, frame.seq)),
+                }
             }
             position.step(more);
         }
@@ -365,7 +371,7 @@ impl RecipientFilter<'_> {
         rates: &mut StreamRates,
         frames: &[Frame],
         position: &mut EncodePosition,
-        (deferred, is_isolated): SpecialStreams<'_>,
+        (tenant, deferred, is_isolated): SpecialStreams<'_>,
     ) -> Option<PushBatch> {
         let first = frames[..position.part.frames.end].get(position.at)?.seq;
         let mut last = first;
@@ -388,13 +394,16 @@ impl RecipientFilter<'_> {
             (false, Some(only)) => only.contains(labels),
             (false, None) => true,
         };
-        let rates = RefCell::new(rates);
-        let alone = |stream: Filled<'_>| {
-            let labels = stream.labels;
-            rates.borrow_mut().is_alone(stream, Instant::now(), now_ns()) || is_isolated(labels)
+        let round = RefCell::new(rates.round(tenant, Instant::now(), now_ns()));
+        let alone = |stream: loki::Part<'_>| {
+            round.borrow_mut().is_alone(stream.labels(), stream.amount) || is_isolated(stream.labels())
         };
-        let pushes = encoder.finish(&Packing { keep: &keep, alone: &alone });
-        out.pushes = pushes.into_iter().map(|push| Push::loki(push, false, first..last + 1)).collect();
+        let packing = Packing { keep: &keep, alone: &alone, arrange: &|parts| round.borrow_mut().arrange(parts) };
+        for encoded in encoder.finish(&packing) {
+            let mut push = Push::loki(encoded, false, first..last + 1);
+            push.unconfirmed = round.borrow_mut().unconfirmed(&push.streams).into();
+            out.pushes.push(push);
+        }
         out.skipped_deferred = skipped.into_inner();
         Some(out)
     }
@@ -464,6 +473,14 @@ impl Joined {
         self.bytes += body.len();
         self.parts.push((body, items, seq));
         full
+    }
+
+    /// Returns the earlier requests as one push, and this one as another with its sender's compressed body. Compressed
+    /// bodies are not concatenated, because some receivers would silently ignore all but the first.
+    fn add_alone(&mut self, body: Bytes, original: Bytes, items: u64, seq: u64) -> impl Iterator<Item = Push> + use<> {
+        let mut push = Push::otlp(self.kind, body, items, seq..seq + 1);
+        push.original = Some(original);
+        self.take().into_iter().chain([push])
     }
 
     fn take(&mut self) -> Option<Push> {

@@ -39,6 +39,7 @@ fn frame(seq: u64, records: u32, padding: usize) -> Frame {
         items_before: 0,
         hash: 0,
         payload: payload.into(),
+        original: None,
     }
 }
 
@@ -62,7 +63,7 @@ fn a_request_that_expands_is_sent_in_rounds_with_every_record_once() {
     let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let (mut rounds, mut items) = (0, 0);
     while let Some(round) =
-        filter.loki(&mut to, &mut StreamRates::default(), &frames, &mut position, (&BTreeSet::new(), &|_| false))
+        filter.loki(&mut to, &mut StreamRates::default(), &frames, &mut position, ("", &BTreeSet::new(), &|_| false))
     {
         assert!(round.rejected.is_empty() && round.skipped_deferred.is_empty());
         rounds += 1;
@@ -82,13 +83,13 @@ fn a_deferred_stream_is_omitted_and_reported() {
         &mut StreamRates::default(),
         &frames,
         &mut EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
-        (&BTreeSet::new(), &|_| false),
+        ("", &BTreeSet::new(), &|_| false),
     );
     let streams: BTreeSet<String> =
         all.expect("there should be a round").pushes.into_iter().flat_map(|p| p.streams.to_vec()).collect();
     let mut position = EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let round = filter
-        .loki(&mut to, &mut StreamRates::default(), &frames, &mut position, (&streams, &|_| false))
+        .loki(&mut to, &mut StreamRates::default(), &frames, &mut position, ("", &streams, &|_| false))
         .expect("there should be a round");
     assert!(round.skipped_deferred == streams && round.pushes.iter().all(|p| p.items == 0), "{round:?}");
 }
@@ -103,7 +104,7 @@ fn frames_done_for_a_destination_are_not_sent_again() {
     assert_eq!(filter.count_excluded(&frames), 3);
     let round = filter
         .otlp(
-            None,
+            (None, Compression::None),
             &frames,
             &mut EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
         )
@@ -137,7 +138,7 @@ fn sent(
 ) -> (Vec<u8>, u64, usize) {
     let (mut raw, mut items, mut rounds) = (Vec::new(), 0, 0);
     while let Some(round) =
-        filter.loki(to, &mut StreamRates::default(), frames, position, (&BTreeSet::new(), &|_| false))
+        filter.loki(to, &mut StreamRates::default(), frames, position, ("", &BTreeSet::new(), &|_| false))
     {
         assert!(round.rejected.is_empty());
         rounds += 1;
@@ -196,7 +197,7 @@ fn a_chunk_of_empty_lines_is_sent_in_rounds() {
     assert!(rounds >= 4, "{rounds}");
     let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, new_assembler());
     let mut items = 0;
-    while let Some(round) = filter.otlp(None, &frames, &mut position) {
+    while let Some(round) = filter.otlp((None, Compression::None), &frames, &mut position) {
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
         assert!(round.pushes.iter().map(|p| p.body.len()).sum::<usize>() < 2 * PUSH_BYTES + REQUEST_BYTES);
     }
@@ -209,7 +210,11 @@ fn an_otlp_destination_gets_lines_of_files_as_requests_between_the_others() {
     let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let round = filter
-        .otlp(None, &frames, &mut EncodePosition::new(Part { frames: 0..3, streams: None }, new_assembler()))
+        .otlp(
+            (None, Compression::None),
+            &frames,
+            &mut EncodePosition::new(Part { frames: 0..3, streams: None }, new_assembler()),
+        )
         .expect("there should be a round");
     assert_eq!((round.pushes.len(), round.pushes[0].items), (1, 4));
     let read = ExportLogsServiceRequest::decode(&round.pushes[0].body[..]).expect("the push should be a valid request");
@@ -268,7 +273,8 @@ fn pod_attributes_are_added_and_an_oversized_request_is_split_between_resources(
     let rounds = || {
         let mut position =
             EncodePosition::new(Part { frames: 0..3, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
-        std::iter::from_fn(|| filter.otlp(None, &frames, &mut position)).collect::<Vec<PushBatch>>()
+        std::iter::from_fn(|| filter.otlp((None, Compression::None), &frames, &mut position))
+            .collect::<Vec<PushBatch>>()
     };
     let pushes: Vec<Push> = rounds().into_iter().flat_map(|round| round.pushes).collect();
     assert!(pushes.iter().all(|push| push.body.len() <= REQUEST_BYTES), "a request exceeds the size limit");

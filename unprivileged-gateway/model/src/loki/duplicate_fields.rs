@@ -34,7 +34,8 @@ pub(super) fn entry(
             other => fields.take(other)?,
         }
     }
-    record_pairs.extend_from_slice(&caches.severities.get(fields.number, fields.text).rendered);
+    let severity = caches.severities.get(fields.number, fields.text);
+    record_pairs.extend_from_slice(&severity.rendered);
     for (name, id) in [("trace_id", fields.trace_id), ("span_id", fields.span_id)] {
         if is_set(id) {
             id_pair(&mut record_pairs, name, id);
@@ -44,8 +45,8 @@ pub(super) fn entry(
         plain_pair(&mut record_pairs, "event_name", fields.event_name);
     }
     let pairs = merge_levels(&[&shared.resource.rendered, &shared.scope.rendered, &record_pairs]);
-    let mut totals =
-        EntrySize { entries: pairs.entries(), size: pairs.size, cut: false, at: fields.timestamp(shared.received_at) };
+    let (level_bytes, at) = (severity.level_bytes, fields.timestamp(shared.received_at));
+    let mut totals = EntrySize { entries: pairs.entries(), size: pairs.size, level_bytes, at, ..EntrySize::default() };
 
     let start = open(out, ENTRY);
     let stamp = reserve_timestamp(out);
@@ -53,6 +54,7 @@ pub(super) fn entry(
         let line = open(out, 2);
         text(out, Any::parse(any)?, limits.line_bytes)?;
         totals.cut = cut(out, line, limits.line_bytes);
+        totals.line_bytes = out.len() - line;
         close(out, line);
     }
     out.extend_from_slice(&pairs.rendered);

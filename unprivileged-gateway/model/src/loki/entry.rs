@@ -58,6 +58,9 @@ pub(super) struct EntrySize {
     /// The number of structured metadata pairs; `size` is the total length of their names and values.
     pub(super) entries: usize,
     pub(super) size: usize,
+    /// The part of `size` that is the level, which Loki's rate limits do not count.
+    pub(super) level_bytes: usize,
+    pub(super) line_bytes: usize,
     pub(super) cut: bool,
     /// The entry's time in Unix nanoseconds.
     pub(super) at: u64,
@@ -127,8 +130,7 @@ pub(super) fn entry(
     let mut totals = EntrySize {
         entries: shared.resource.entries() + shared.scope.entries(),
         size: shared.resource.size + shared.scope.size,
-        cut: false,
-        at: 0,
+        ..EntrySize::default()
     };
     let mut names = MetadataNames { bits: shared.bits, shared, own: &mut caches.seen };
     names.own.clear();
@@ -142,7 +144,7 @@ pub(super) fn entry(
                 if std::mem::replace(&mut body, true) {
                     return Err(EncodeError::DuplicateField);
                 }
-                totals.cut = line(out, any, limits.line_bytes)?;
+                (totals.line_bytes, totals.cut) = line(out, any, limits.line_bytes)?;
             }
             (6, Value::Bytes(kv)) => {
                 let Pair { hash, size } = caches.names.attribute(out, kv, limits.metadata_bytes)?;
@@ -201,6 +203,7 @@ fn field_metadata(
     out.extend_from_slice(&severity.rendered);
     totals.entries += severity.entries;
     totals.size += severity.size;
+    totals.level_bytes = severity.level_bytes;
     for (name, hash, id) in
         [("trace_id", field_names.trace_id, fields.trace_id), ("span_id", field_names.span_id, fields.span_id)]
     {
@@ -230,26 +233,27 @@ pub(super) fn id_pair(out: &mut Vec<u8>, name: &str, id: &[u8]) {
     hex(out, id);
 }
 
-/// Appends the line, and returns whether it was truncated.
+/// Appends the line, and returns its length and whether it was truncated.
 #[inline(always)]
-fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, EncodeError> {
+fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<(usize, bool), EncodeError> {
     if let Some(line) = lone_string(any)
         && line.len() <= max
     {
         put_bytes(out, 2, line);
-        return Ok(false);
+        return Ok((line.len(), false));
     }
     long_line(out, any, max)
 }
 
 #[cold]
-fn long_line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, EncodeError> {
+fn long_line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<(usize, bool), EncodeError> {
     let any = Any::parse(any)?;
     let at = open(out, 2);
     text(out, any, max)?;
     let cut = cut(out, at, max);
+    let length = out.len() - at;
     close(out, at);
-    Ok(cut)
+    Ok((length, cut))
 }
 
 /// Truncates the output after `start` to `max` bytes including the marker, at a character boundary.

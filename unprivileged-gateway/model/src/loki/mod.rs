@@ -1,8 +1,8 @@
 //! Transcodes OTLP log requests to Loki pushes without decoding them into structs.
 //!
 //! [`Encoder::add`] walks a request in one pass (`entry.rs`). Each resource is rendered once (`resource.rs`), and each
-//! stream is compressed while it fills (`stream.rs`). [`Encoder::finish`] concatenates the streams into pushes. The
-//! output depends only on the input, not on time, earlier requests or the cache.
+//! stream is compressed while it fills (`stream.rs`). [`Encoder::finish`] concatenates the streams into pushes
+//! (`packing.rs`). The output depends only on the input, not on time, earlier requests or the cache.
 //!
 //! Limitation: a record can grow a lot, because its resource's attributes are sent with it. A push must therefore be
 //! limited by its output size, with [`Encoder::add_from`].
@@ -18,6 +18,7 @@ mod label;
 mod label_table;
 mod logfmt;
 mod metadata;
+mod packing;
 pub mod pushed;
 pub(crate) mod resource;
 pub(crate) mod severity;
@@ -30,13 +31,15 @@ use crate::wire::put_bytes;
 use resource::EncodedResource;
 use std::sync::Arc;
 
+pub use encoder::Encoder;
 pub use encoder::file_lines::{LineAdded, RefusedLine};
-pub use encoder::{Encoder, Filled, Packing};
 pub use entry::CUT_MARKER;
 pub use label::metadata_name;
 pub use label_table::{JOURNAL, JOURNAL_LABELS, LabelTable};
+pub use packing::Packing;
 pub use resource::is_on_lines;
 pub use severity::level as severity_level;
+pub use stream::{Amount, Part};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LineFormat {

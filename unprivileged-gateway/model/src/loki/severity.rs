@@ -9,6 +9,8 @@
 use super::metadata::{Pair, name_hash, plain_pair};
 use crate::chunk::level::{LEVELS, of_value};
 
+/// The name of the pair that holds the level.
+pub(super) const LEVEL: &str = "detected_level";
 /// The number of cached severities. There is one slot per severity number, including 0 for unset.
 const SLOTS: usize = 32;
 /// Longer severity texts share one extra slot, which is cleared after each push.
@@ -26,6 +28,8 @@ pub(super) struct Severity {
     pub(super) names: [u64; PAIRS],
     pub(super) entries: usize,
     pub(super) size: usize,
+    /// The part of `size` that is `detected_level`.
+    pub(super) level_bytes: usize,
 }
 
 /// A cache of rendered severities, keyed by number and text.
@@ -80,7 +84,8 @@ fn render(slot: &mut Severity, number: i32, text: &[u8]) {
     if number != 0 && !first_of_four {
         add("severity_number", number.to_string().as_bytes());
     }
-    add("detected_level", level.as_bytes());
+    add(LEVEL, level.as_bytes());
+    slot.level_bytes = LEVEL.len() + level.len();
 }
 
 /// Returns Loki's name for the level, from the number if it is valid, or else from the text.

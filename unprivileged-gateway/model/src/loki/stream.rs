@@ -2,84 +2,94 @@
 //!
 //! A stream's entries are compressed block by block ([`crate::snappy`]) while they are still in the CPU cache, and the
 //! blocks are concatenated at the end. Buffered entries then take a quarter of their size, and the whole body is never
-//! in memory uncompressed (ADR 0008).
+//! in memory uncompressed (ADR 0008). A block holds whole entries, so a stream can continue in another push after it.
 
 use crate::snappy::{BLOCK, Snappy};
-use crate::wire::{put_varint, varint_len};
+use crate::wire::{len_key, put_bytes, put_varint, varint_len};
+use std::ops::Range;
 use std::sync::Arc;
 
+/// The size from which entries are compressed. It leaves room for the last entry in snappy's block.
+pub(super) const BLOCK_BYTES: usize = BLOCK - (4 << 10);
 /// Capacity that a stream's buffers may keep between pushes, so that one huge line does not hold its memory forever.
 const KEPT_BYTES: usize = 2 * BLOCK;
 
-/// One stream of a push, with its labels and its encoded `Stream.entries` fields.
-pub(super) struct Stream {
-    pub(super) labels: Arc<str>,
-    pub(super) count: u32,
+/// The totals of some entries of a stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Amount {
+    pub entries: u32,
+    /// The size before compression.
+    pub raw_bytes: usize,
+    /// The size that counts against Loki's limits: the lines and their metadata, without the level.
+    pub counted_bytes: usize,
     /// The time of the oldest entry in Unix nanoseconds, or `u64::MAX` if there is none.
-    pub(super) oldest: u64,
-    /// The entries that are not yet compressed.
-    pub(super) entries: Vec<u8>,
-    packed: Vec<u8>,
-    /// The uncompressed size of `packed`.
-    packed_raw_bytes: usize,
+    pub oldest: u64,
 }
 
-impl Default for Stream {
-    fn default() -> Stream {
-        Stream {
-            labels: Arc::default(),
-            count: 0,
-            oldest: u64::MAX,
-            entries: Vec::new(),
-            packed: Vec::new(),
-            packed_raw_bytes: 0,
+impl Default for Amount {
+    fn default() -> Amount {
+        Amount { entries: 0, raw_bytes: 0, counted_bytes: 0, oldest: u64::MAX }
+    }
+}
+
+impl Amount {
+    #[inline]
+    fn plus(self, other: Amount) -> Amount {
+        Amount {
+            entries: self.entries + other.entries,
+            raw_bytes: self.raw_bytes + other.raw_bytes,
+            counted_bytes: self.counted_bytes + other.counted_bytes,
+            oldest: self.oldest.min(other.oldest),
         }
     }
+}
+
+struct Block {
+    amount: Amount,
+    /// The position of its elements in `Stream::packed`.
+    packed: Range<usize>,
+}
+
+/// One stream, with its labels and its encoded `Stream.entries` fields.
+#[derive(Default)]
+pub(super) struct Stream {
+    pub(super) labels: Arc<str>,
+    /// The entries that are not yet compressed. `open` has their totals.
+    pub(super) entries: Vec<u8>,
+    open: Amount,
+    packed: Vec<u8>,
+    blocks: Vec<Block>,
 }
 
 impl Stream {
-    /// Counts an entry that was appended with the time `at`.
+    /// Counts an entry that was appended with the time `at`, and compresses the entries once they reach `block_bytes`.
     #[inline]
-    pub(super) fn added(&mut self, at: u64) {
-        self.count += 1;
-        self.oldest = self.oldest.min(at);
-    }
-
-    /// Compresses all complete blocks.
-    #[inline]
-    pub(super) fn pack(&mut self, snappy: &mut Snappy) {
-        if self.entries.len() >= BLOCK {
-            self.pack_blocks(snappy);
+    pub(super) fn added(&mut self, (at, counted_bytes): (u64, usize), block_bytes: usize, snappy: &mut Snappy) {
+        self.open = self.open.plus(Amount { entries: 1, raw_bytes: 0, counted_bytes, oldest: at });
+        if self.entries.len() >= block_bytes {
+            self.end_block(snappy);
         }
     }
 
-    fn pack_blocks(&mut self, snappy: &mut Snappy) {
-        let whole = self.entries.len() / BLOCK * BLOCK;
-        snappy.blocks(&self.entries[..whole], &mut self.packed);
-        self.packed_raw_bytes += whole;
-        self.entries.drain(..whole);
+    /// Compresses the open entries, if there are any.
+    pub(super) fn end_block(&mut self, snappy: &mut Snappy) {
+        if self.entries.is_empty() {
+            return;
+        }
+        let start = self.packed.len();
+        snappy.blocks(&self.entries, &mut self.packed);
+        let amount = Amount { raw_bytes: self.entries.len(), ..std::mem::take(&mut self.open) };
+        self.blocks.push(Block { amount, packed: start..self.packed.len() });
+        self.entries.clear();
     }
 
-    /// Encodes the key, length and labels of this stream as a field of `PushRequest`.
-    pub(super) fn head(&self) -> Vec<u8> {
-        const STREAM: u8 = 1;
-        let labels = self.labels.as_bytes();
-        let fields = 1 + varint_len(labels.len() as u64) + labels.len() + self.packed_raw_bytes + self.entries.len();
-        let mut head = Vec::with_capacity(labels.len() + 24);
-        head.push(crate::wire::len_key(STREAM));
-        put_varint(&mut head, fields as u64);
-        crate::wire::put_bytes(&mut head, 1, labels);
-        head
+    pub(super) fn is_empty(&self) -> bool {
+        self.blocks.is_empty() && self.entries.is_empty()
     }
 
-    pub(super) fn raw_bytes(&self) -> usize {
-        self.packed_raw_bytes + self.entries.len()
-    }
-
-    /// Appends the compressed entries to `body`.
-    pub(super) fn write(&self, snappy: &mut Snappy, body: &mut Vec<u8>) {
-        body.extend_from_slice(&self.packed);
-        snappy.blocks(&self.entries, body);
+    /// Returns all blocks that have been ended.
+    pub(super) fn whole(&self) -> Part<'_> {
+        Part::new(self, &self.blocks)
     }
 
     /// Resets the stream for another label set, and keeps its buffers.
@@ -88,6 +98,62 @@ impl Stream {
             buffer.clear();
             buffer.shrink_to(KEPT_BYTES);
         }
-        (self.count, self.oldest, self.packed_raw_bytes, self.labels) = (0, u64::MAX, 0, Arc::default());
+        self.blocks.clear();
+        (self.open, self.labels) = Default::default();
+    }
+}
+
+/// A stream, or consecutive entries of one, that is ready to be sent.
+#[derive(Clone, Copy)]
+pub struct Part<'a> {
+    stream: &'a Stream,
+    blocks: &'a [Block],
+    pub amount: Amount,
+}
+
+impl<'a> Part<'a> {
+    fn new(stream: &'a Stream, blocks: &'a [Block]) -> Part<'a> {
+        Part { stream, blocks, amount: blocks.iter().fold(Amount::default(), |sum, block| sum.plus(block.amount)) }
+    }
+
+    pub fn labels(&self) -> &'a str {
+        &self.stream.labels
+    }
+
+    /// The maximum size that the part adds to a push before compression.
+    pub(super) fn push_bytes(&self) -> usize {
+        /// The keys and lengths of the stream and of its labels.
+        const HEAD_BYTES_MAX: usize = 12;
+        HEAD_BYTES_MAX + self.labels().len() + self.amount.raw_bytes
+    }
+
+    /// Removes and returns the first blocks, as many as fit into `room` bytes of a push, but at least `blocks_min`.
+    pub(super) fn take_front(&mut self, room: usize, blocks_min: usize) -> Part<'a> {
+        let mut bytes = self.push_bytes() - self.amount.raw_bytes;
+        let fitting = self.blocks.iter().take_while(|block| {
+            bytes += block.amount.raw_bytes;
+            bytes <= room
+        });
+        let (front, rest) = self.blocks.split_at(fitting.count().max(blocks_min).min(self.blocks.len()));
+        *self = Part::new(self.stream, rest);
+        Part::new(self.stream, front)
+    }
+
+    /// Encodes the key, length and labels of this part as a field of `PushRequest`.
+    pub(super) fn head(&self) -> Vec<u8> {
+        const STREAM: u8 = 1;
+        let labels = self.labels().as_bytes();
+        let fields = 1 + varint_len(labels.len() as u64) + labels.len() + self.amount.raw_bytes;
+        let mut head = Vec::with_capacity(labels.len() + 24);
+        head.push(len_key(STREAM));
+        put_varint(&mut head, fields as u64);
+        put_bytes(&mut head, 1, labels);
+        head
+    }
+
+    /// Returns the compressed entries.
+    pub(super) fn packed(&self) -> &'a [u8] {
+        let ends = self.blocks.first().zip(self.blocks.last());
+        ends.map_or(&[], |(first, last)| &self.stream.packed[first.packed.start..last.packed.end])
     }
 }

@@ -55,6 +55,11 @@ impl RequestMemory {
         grown
     }
 
+    /// Reserves `more` bytes only if they are free now.
+    pub(crate) fn try_grow(&mut self, more: u64) -> bool {
+        self.permit.try_grow(more)
+    }
+
     pub(crate) fn shrink_to(&mut self, bytes: u64) {
         self.permit.shrink_to(bytes);
     }

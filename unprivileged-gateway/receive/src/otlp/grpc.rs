@@ -6,11 +6,12 @@
 //! Limitation: only the parts of gRPC that OTLP needs are implemented. Methods are unary, and responses are not
 //! compressed.
 
+use super::original::{Message, decompress};
 use super::request::{Accepted, ReceiverContext};
 use super::via;
 use crate::listener::body::{Reader, STEP};
 use crate::listener::call::Call;
-use crate::listener::decompress::{ContentCoding, GRPC_ENCODINGS, inflate};
+use crate::listener::decompress::{ContentCoding, GRPC_ENCODINGS};
 use crate::listener::errors::RequestError;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -128,7 +129,7 @@ where
 }
 
 /// Reads and decompresses the single message of a request.
-async fn message<B>(reader: &mut Reader<B>, coding: Option<ContentCoding>, max: usize) -> Result<Bytes, RequestError>
+async fn message<B>(reader: &mut Reader<B>, coding: Option<ContentCoding>, max: usize) -> Result<Message, RequestError>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
@@ -149,8 +150,8 @@ where
         return Err(RequestError::Malformed("the unary request has more than one message".into()));
     }
     match (prefix[0], coding) {
-        (0, _) => Ok(message),
-        (1, Some(coding)) => inflate(coding, message, max, &mut reader.memory).await,
+        (0, _) => Ok(message.into()),
+        (1, Some(coding)) => decompress(coding, message, max, &mut reader.memory).await,
         (1, None) => Err(RequestError::Malformed("the message is compressed, but grpc-encoding is not set".into())),
         _ => Err(RequestError::Malformed("invalid gRPC message: the compression flag must be 0 or 1".into())),
     }

@@ -1,5 +1,6 @@
 //! Receives OTLP over HTTP. Responses use the encoding of the request, and the same statuses as other OTLP receivers.
 
+use super::original::decompress;
 use super::request::{Accepted, ReceiverContext};
 use super::{cors, ingest, json, via};
 use crate::listener::body::{RequestMemory, read_whole};
@@ -176,15 +177,24 @@ where
     let max = shared.max_request;
     let sender = Sender::new(peer, via::of(request.headers()));
     let connection = via::own_connection(&request, sender.via);
-    let (mut body, mut memory) = body_of(shared, request, call).await?;
+    let coding = coding_of(request.headers())?;
+    let (body, mut memory) = read_whole(request.into_body(), None, max, &shared.budget, call).await?;
+    let mut body = match coding.filter(|_| !body.is_empty()) {
+        Some(coding) => decompress(coding, body, max, &mut memory).await?,
+        None => body.into(),
+    };
     let mut repair = None;
     if encoding == Encoding::Json {
-        let text = body.len() as u64;
+        let text = body.bytes.len() as u64;
         memory.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
-        let converted = json::convert(signal, &body, max)?;
-        (body, repair) = (converted.0.into(), converted.1);
+        let converted = json::convert(signal, &body.bytes, max)?;
+        (body, repair) = (Bytes::from(converted.0).into(), converted.1);
     }
     shared.offer(Source::OtlpHttp, signal, (sender, connection, tenant), body, repair, memory).await
+}
+
+fn coding_of(headers: &HeaderMap) -> Result<Option<ContentCoding>, RequestError> {
+    ContentCoding::of_http(headers.get(header::CONTENT_ENCODING).map_or("", |value| value.to_str().unwrap_or("?")))
 }
 
 /// Reads and decompresses the whole body, and returns it with the memory that it holds.
@@ -197,8 +207,7 @@ where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
-    let named = request.headers().get(header::CONTENT_ENCODING).map_or("", |value| value.to_str().unwrap_or("?"));
-    let coding = ContentCoding::of_http(named)?;
+    let coding = coding_of(request.headers())?;
     read_whole(request.into_body(), coding, shared.max_request, &shared.budget, call).await
 }
 

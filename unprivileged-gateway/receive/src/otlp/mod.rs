@@ -11,6 +11,7 @@ mod grpc;
 mod http;
 mod ingest;
 pub(crate) mod json;
+mod original;
 mod request;
 mod via;
 

@@ -3,6 +3,7 @@
 //! Limitation: validation reads every byte on the thread that read the socket, so a 16 MiB request blocks that thread
 //! for a few milliseconds.
 
+use super::original::Message;
 use crate::listener::auth::Authorizer;
 use crate::listener::body::RequestMemory;
 use crate::listener::counters::{Counters, reason};
@@ -72,7 +73,7 @@ impl<I: Intake> ReceiverContext<I> {
         source: Source,
         signal: Signal,
         (sender, connection, tenant): (Sender, Option<u64>, String),
-        bytes: Bytes,
+        Message { bytes, original }: Message,
         repair: Option<Repair>,
         mut memory: RequestMemory,
     ) -> Result<Accepted, RequestError> {
@@ -84,12 +85,13 @@ impl<I: Intake> ReceiverContext<I> {
         };
         let Validated { items, bytes, repair } =
             validate(request, bytes, repair, self.max_request, &mut memory).await?;
+        let original = original.filter(|_| repair.is_none());
         let accepted = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
         if items == 0 {
             return Ok(accepted); // An empty request succeeds at once, as with other receivers.
         }
         let length = bytes.len() as u64;
-        memory.shrink_to(length);
+        memory.shrink_to(length + original.as_ref().map_or(0, |original| original.len() as u64));
         let received_at = now_ns();
         let RequestMetadata { resources, promoted } =
             self.attribute(sender, bytes.len(), |finder| enrich::otlp::metadata(finder, signal, &bytes)).await;
@@ -103,7 +105,7 @@ impl<I: Intake> ReceiverContext<I> {
             ..IntakeMetadata::default()
         };
         let frame = IncomingFrame { signal, kind, items, intake_meta, body: vec![bytes], source, origin: None };
-        match self.intake.accept(frame).await {
+        match self.intake.accept_compressed(frame, original).await {
             Ok(()) => {
                 self.counters.accepted(source, signal, items, length);
                 Ok(accepted)

@@ -210,7 +210,7 @@ pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) 
 
 fn part_of(frame: &Frame, payload: Vec<u8>, items: u32) -> Frame {
     let raw_len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    Frame { items, codec: Codec::Raw, raw_len, payload: Bytes::from(payload), ..frame.clone() }
+    Frame { items, codec: Codec::Raw, raw_len, payload: Bytes::from(payload), original: None, ..frame.clone() }
 }
 
 /// Collects the lines that one frame holds or closes.

@@ -108,6 +108,77 @@ async fn busy_and_quiet(shard_streams: bool, more: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn busy_streams_that_share_a_push_lose_nothing_at_their_limit() {
+    let _guard = shared().await;
+    let (per_stream_rate_limit, per_stream_rate_limit_burst) = (400 << 10, 100 << 10);
+    let limits = Loki { per_stream_rate_limit, per_stream_rate_limit_burst, shard_streams: false, ..unlimited() };
+    let (setup, gateway, sink) = scenario(limits).await;
+    let streams = (0..4).map(|n| request(&format!("busy-{n}"), &lines(BAD + n, 1_000, 200)));
+    accepted(&setup, "logs", &streams.collect::<Vec<_>>().concat());
+    idle(&gateway, "loki", "logs");
+    assert_eq!([0, 1, 2, 3].map(|n| arrived(&sink, RecordKind::Loki, BAD + n).0), [1_000; 4]);
+    assert!(sink.report(false).unreported > 0, "the streams should have shared the first push");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backlog_is_sent_in_full_pushes_whatever_the_number_of_streams() {
+    const MIB: u64 = 1 << 20;
+    let _guard = shared().await;
+    for streams in [4, 20, 1_000] {
+        let limits = Loki { per_stream_rate_limit: 64 * MIB, per_stream_rate_limit_burst: 64 * MIB, ..unlimited() };
+        let (setup, gateway, sink) = scenario(limits).await;
+        sink.fault(Fault { status: Some(503), ..Fault::default() });
+        for first in (0..32_000).step_by(200) {
+            let record = |seq| request(&format!("service-{}", seq % streams), &[line(GOOD, seq, 900, &[])]);
+            accepted(&setup, "logs", &(first..first + 200).map(record).collect::<Vec<_>>().concat());
+        }
+        // After a restart the pushes depend only on the WAL, and not on how fast the records have arrived.
+        drop(gateway);
+        sink.fault(Fault::default());
+        idle(&setup.start(), "loki", "logs");
+        assert_eq!(arrived(&sink, RecordKind::Loki, GOOD).0, 32_000);
+        let counts = &sink.report(false).listeners["loki"];
+        let (pushes, mebibytes) = (counts.requests - counts.faulted.values().sum::<u64>(), counts.decoded_bytes / MIB);
+        assert!(pushes * 5 <= mebibytes * 6, "{pushes} pushes for {mebibytes} MiB of {streams} streams");
+    }
+}
+
+/// Returns a zstd frame that compresses only runs of `x`, which the gateway's own compressor would never write.
+fn simple_zstd(plain: &[u8]) -> Vec<u8> {
+    let blocks: Vec<&[u8]> = plain.chunk_by(|a, b| (*a == b'x') == (*b == b'x')).collect();
+    let mut frame = b"\x28\xb5\x2f\xfd\x00\x58".to_vec();
+    for (number, block) in blocks.iter().enumerate() {
+        let is_run = block[0] == b'x';
+        let header = block.len() << 3 | usize::from(is_run) << 1 | usize::from(number + 1 == blocks.len());
+        frame.extend([&header.to_le_bytes()[..3], if is_run { b"x" } else { block }].concat());
+    }
+    frame
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_otlp_backend_gets_the_senders_compressed_bytes_only_if_nothing_has_changed() {
+    let _guard = shared().await;
+    let body = simple_zstd(&[request("good", &lines(GOOD, 1_000, 200)), request("bad", &lines(BAD, 5, 0))].concat());
+    for (keys, is_unchanged, bad) in [
+        ("compression: zstd", true, 5),
+        ("compression: gzip", false, 5),
+        ("compression: zstd, where: { service.name: good }", false, 0),
+    ] {
+        let sink = sink().await;
+        let setup =
+            Setup::default().otlp("logs", sink.otlp_http, &format!("protocol: http, signals: [ logs ], {keys}"));
+        let gateway = setup.start();
+        let headers = [("content-type", "application/x-protobuf"), ("content-encoding", "zstd")];
+        let response = http::request(setup.otlp_http, "POST", "/v1/logs", &headers, &body);
+        assert_eq!(response.expect("send the HTTP request").status, 200);
+        idle(&gateway, "otlp", "logs");
+        assert_eq!([GOOD, BAD].map(|sender| arrived(&sink, RecordKind::OtlpLogs, sender)), [(1_000, 0), (bad, 0)]);
+        let counts = &sink.report(false).listeners["otlp/http"];
+        assert_eq!((counts.requests, counts.wire_bytes == body.len() as u64), (1, is_unchanged), "{keys}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_that_is_refused_whole_loses_nothing_beside_quiet_ones() {
     busy_and_quiet(true, "").await;
 }

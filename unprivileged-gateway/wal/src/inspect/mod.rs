@@ -190,7 +190,7 @@ impl Disk for ReadOnlyDisk {
         Err(read_only_error())
     }
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(RealFile { file: File::open(self.path.join(name))? }))
+        Ok(Arc::new(RealFile::new(File::open(self.path.join(name))?)))
     }
     fn rename(&self, _: &str, _: &str) -> io::Result<()> {
         Err(read_only_error())

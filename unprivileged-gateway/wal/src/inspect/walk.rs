@@ -194,6 +194,7 @@ impl<'a> Walk<'a> {
                 }
                 None
             }
+            scan::ScanStep::Record(r) if r.header.kind == kind::PADDING => None,
             scan::ScanStep::Record(r) => Some(locate(segment, span, &r)),
         }
     }

@@ -66,11 +66,9 @@ impl Encoder {
             return LineAdded::Entry { cut: false };
         };
         let before = stream.entries.len();
-        let cut = entry(&mut stream.entries, line, &mut header.metadata, &options.limits);
+        let (counted_bytes, cut) = entry(&mut stream.entries, line, &mut header.metadata, &options.limits);
         *bytes += stream.entries.len() - before;
-        stream.added(line.at);
-        stream.pack(snappy);
-        self.roll(index);
+        stream.added((line.at, counted_bytes), self.block_bytes, snappy);
         LineAdded::Entry { cut }
     }
 
@@ -139,8 +137,8 @@ fn render_header(line: &Line<'_>, options: &Options) -> FileStreamHeader {
 /// The maximum size of the name and value of a line's level.
 const LEVEL_BYTES: usize = 24;
 
-/// Appends the entry, and returns whether the line was truncated.
-fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limits: &Limits) -> bool {
+/// Appends the entry, and returns its [`crate::loki::Amount::counted_bytes`] and whether the line was truncated.
+fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limits: &Limits) -> (usize, bool) {
     let (before, max) = (out.len(), limits.line_bytes);
     let start = open(out, ENTRY);
     let time = reserve_timestamp(out);
@@ -159,7 +157,7 @@ fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limi
     if counted.is_some_and(|(entries, size)| entries > limits.metadata_entries || size > limits.metadata_bytes) {
         fit::fit(out, before, limits);
     }
-    was_cut
+    (line.text.len().min(max) + metadata.counted_bytes(line, counted), was_cut)
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@
 use crate::chunk::level::{self, LEVELS};
 use crate::loki::label::metadata_name;
 use crate::loki::metadata::{MetadataLevel, PAIR, name_hash, plain_pair};
+use crate::loki::severity::LEVEL;
 use crate::record::{Record, is_equal};
 use crate::wire::{is_text, len_key};
 use std::sync::LazyLock;
 
-const LEVEL: &str = "detected_level";
 const TRACE_ID: &str = "trace_id";
 const SPAN_ID: &str = "span_id";
 /// The maximum number of names that are remembered as plain.
@@ -40,6 +40,13 @@ impl SharedMetadata {
     pub(super) fn new(shared: MetadataLevel, has_level: bool) -> SharedMetadata {
         let has_reserved_name = [LEVEL, TRACE_ID, SPAN_ID].iter().any(|name| has_name(&shared, name.as_bytes()));
         SharedMetadata { shared, has_level, has_reserved_name, plain_names: Vec::new() }
+    }
+
+    /// Returns the size that Loki's rate limits count for a line's pairs, given the result of [`Self::append`].
+    #[inline]
+    pub(super) fn counted_bytes(&self, line: &Record<'_>, appended: Option<(usize, usize)>) -> usize {
+        let level_bytes = || line.level().map_or(0, |level| LEVEL.len() + level.len());
+        appended.map_or(self.shared.size, |(_, size)| size.saturating_sub(level_bytes()))
     }
 
     /// Appends the pairs of a line. Returns their number and size if the line has pairs of its own, which may exceed

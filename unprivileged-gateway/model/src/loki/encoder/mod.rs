@@ -6,15 +6,15 @@
 use super::entry::{self, EncoderCaches, EntrySize, ScopeContext};
 use super::metadata::MetadataLevel;
 use super::resource::{self, ByHash, Cache, EncodedResource, ResourceEnrichment};
-use super::stream::Stream;
+use super::stream::{BLOCK_BYTES, Stream};
 use super::value::EncodeError;
 use super::{
-    EncodeResult, LimitViolation, Limits, LineFormat, Options, Push, RejectedRecord, ResumePoint, alloy,
+    EncodeResult, LimitViolation, Limits, LineFormat, Options, Packing, Push, RejectedRecord, ResumePoint, alloy,
     duplicate_fields, fit,
 };
 use crate::envelope::IntakeMetadata;
 use crate::snappy::Snappy;
-use crate::wire::{Fields, Value, WireError, put_varint};
+use crate::wire::{Fields, Value, WireError};
 use crate::{Malformed, otlp};
 use std::sync::Arc;
 
@@ -28,8 +28,6 @@ pub struct Encoder {
     caches: EncoderCaches,
     snappy: Snappy,
     streams: Vec<Stream>,
-    /// The parts of streams that have reached the push size limit. The rest of each stream is in `streams`.
-    full: Vec<Stream>,
     by_labels: ByHash<usize>,
     /// Cleared streams whose buffers are reused.
     free_streams: Vec<Stream>,
@@ -37,31 +35,7 @@ pub struct Encoder {
     bytes: usize,
     file_headers: Vec<file_lines::FileStreamHeader>,
     push_bytes: usize,
-}
-
-/// A stream, or a part of one, that is ready to be sent.
-#[derive(Clone, Copy, Debug)]
-pub struct Filled<'a> {
-    pub labels: &'a str,
-    pub entries: u32,
-    /// The size before compression.
-    pub raw_bytes: usize,
-    /// The time of the oldest entry in Unix nanoseconds.
-    pub oldest: u64,
-}
-
-/// Controls how streams are grouped into pushes.
-pub struct Packing<'a> {
-    /// Selects the streams to send. The others are discarded; add the same frames again to send them.
-    pub keep: &'a dyn Fn(&str) -> bool,
-    /// Selects the streams that get a separate push.
-    pub alone: &'a dyn Fn(Filled<'_>) -> bool,
-}
-
-impl Default for Packing<'_> {
-    fn default() -> Self {
-        Packing { keep: &|_| true, alone: &|_| false }
-    }
+    block_bytes: usize,
 }
 
 /// The maximum number of cleared streams that are kept for reuse. Each holds at most 256 KiB.
@@ -95,19 +69,21 @@ impl Encoder {
             caches: EncoderCaches::default(),
             snappy: Snappy::default(),
             streams: Vec::new(),
-            full: Vec::new(),
             by_labels: ByHash::default(),
             free_streams: Vec::new(),
             scope: MetadataLevel::default(),
             bytes: 0,
             file_headers: Vec::new(),
             push_bytes: usize::MAX,
+            block_bytes: BLOCK_BYTES,
         }
     }
 
     /// Sets the approximate maximum size of a push before compression. A single entry may exceed it.
     pub fn set_push_bytes(&mut self, push_bytes: usize) {
         self.push_bytes = push_bytes.max(1);
+        // Pushes are filled with whole blocks.
+        self.block_bytes = BLOCK_BYTES.min(push_bytes / 16);
     }
 
     /// Disables structured metadata, for a Loki that does not store it. Returns `false` if it was already disabled.
@@ -155,7 +131,7 @@ impl Encoder {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.full.is_empty() && self.streams.iter().all(|s| s.count == 0)
+        self.streams.iter().all(Stream::is_empty)
     }
 
     fn request(
@@ -313,11 +289,11 @@ impl Encoder {
                 *bytes += out.len() - before;
                 added.entries += 1;
                 added.cut += u32::from(totals.cut);
-                stream.added(totals.at);
-                stream.pack(snappy);
-                if stream.raw_bytes() >= self.push_bytes {
-                    self.roll(index);
-                }
+                stream.added(
+                    (totals.at, totals.line_bytes + totals.size - totals.level_bytes),
+                    self.block_bytes,
+                    snappy,
+                );
                 Ok(())
             }
             totals => {
@@ -349,9 +325,7 @@ impl Encoder {
         let before = stream.entries.len();
         entry::line_entry(&mut stream.entries, &converted.line, converted.timestamp);
         self.bytes += stream.entries.len() - before;
-        stream.added(converted.timestamp);
-        stream.pack(&mut self.snappy);
-        self.roll(index);
+        stream.added((converted.timestamp, converted.line.len()), self.block_bytes, &mut self.snappy);
         context.added.entries += 1;
         context.added.cut += u32::from(converted.cut);
         Ok(())
@@ -379,52 +353,18 @@ impl Encoder {
         self.streams.len() - 1
     }
 
-    /// Closes a stream that has reached the push size limit. Its further entries go into another push.
-    fn roll(&mut self, index: usize) {
-        let Some(stream) = self.streams.get_mut(index).filter(|stream| stream.raw_bytes() >= self.push_bytes) else {
-            return;
-        };
-        let mut next = self.free_streams.pop().unwrap_or_default();
-        next.labels = stream.labels.clone();
-        self.full.push(std::mem::replace(stream, next));
-    }
-
     /// Builds pushes from all entries added since the last call, and clears the encoder. The output is deterministic.
-    ///
-    /// The entries of a stream stay in order, within and across pushes. The largest stream of a push comes last,
-    /// because Loki's response reports the result for the last stream, and the largest is the first to exceed a
-    /// per-stream limit.
     pub fn finish(&mut self, packing: &Packing<'_>) -> Vec<Push> {
-        let mut groups: Vec<Vec<&Stream>> = Vec::new();
-        // These track the group that is being filled.
-        let (mut open, mut open_bytes) = (None, 0);
-        for stream in self.full.iter().chain(&self.streams).filter(|s| s.count > 0 && (packing.keep)(&s.labels)) {
-            let raw_bytes = stream.raw_bytes();
-            let filled = Filled { labels: &stream.labels, entries: stream.count, raw_bytes, oldest: stream.oldest };
-            if raw_bytes >= self.push_bytes || (packing.alone)(filled) {
-                groups.push(vec![stream]);
-                continue;
-            }
-            let raw_bytes = raw_bytes + stream.labels.len();
-            if open.is_none() || open_bytes + raw_bytes > self.push_bytes {
-                (open, open_bytes) = (Some(groups.len()), 0);
-                groups.push(Vec::new());
-            }
-            open_bytes += raw_bytes;
-            if let Some(group) = open.and_then(|open| groups.get_mut(open)) {
-                group.push(stream);
-            }
-        }
-        let snappy = &mut self.snappy;
-        let pushes = groups.iter_mut().map(|streams| {
-            streams.sort_by_key(|stream| stream.raw_bytes());
-            push(streams, snappy)
+        let kept = self.streams.iter_mut().filter(|stream| !stream.is_empty() && (packing.keep)(&stream.labels));
+        let streams = kept.map(|stream| {
+            stream.end_block(&mut self.snappy);
+            stream.whole()
         });
-        let pushes = pushes.collect();
+        let pushes = packing.pushes(streams, self.push_bytes);
         self.bytes = 0;
         self.by_labels.clear();
         self.caches.severities.release_oversized();
-        for mut stream in self.full.drain(..).chain(self.streams.drain(..)) {
+        for mut stream in self.streams.drain(..) {
             if self.free_streams.len() < SPARE_STREAMS {
                 stream.clear();
                 self.free_streams.push(stream);
@@ -453,24 +393,6 @@ fn violation(error: Option<EncodeError>, encoded: &EncodedResource) -> LimitViol
         (None, None) => "the record cannot be encoded",
     };
     LimitViolation { reason: "malformed", detail: detail.to_owned() }
-}
-
-/// Concatenates streams into one snappy block.
-fn push(streams: &[&Stream], snappy: &mut Snappy) -> Push {
-    let heads: Vec<Vec<u8>> = streams.iter().map(|s| s.head()).collect();
-    let raw_bytes = heads.iter().map(Vec::len).sum::<usize>() + streams.iter().map(|s| s.raw_bytes()).sum::<usize>();
-    let mut body = Vec::new();
-    put_varint(&mut body, raw_bytes as u64);
-    for (head, stream) in heads.iter().zip(streams) {
-        Snappy::literal(head, &mut body);
-        stream.write(snappy, &mut body);
-    }
-    Push {
-        body,
-        raw_bytes,
-        entries: streams.iter().map(|s| s.count).sum(),
-        streams: streams.iter().map(|s| s.labels.to_string()).collect(),
-    }
 }
 
 /// Returns field 1 of a `ResourceLogs` or `ScopeLogs`. Repeated occurrences are concatenated in `merged`, which is how

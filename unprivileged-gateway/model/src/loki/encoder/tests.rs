@@ -99,37 +99,44 @@ fn unreadable_record_is_rejected_and_the_others_are_sent() {
     assert!(added.malformed.is_some());
 }
 
-#[test]
-fn pushes_are_filled_to_the_limit_with_the_largest_stream_last() {
+/// Returns the pushes of at most 100,000 bytes for services with these numbers of entries of 18 bytes.
+fn pushes_of(services: &[(&str, usize)], packing: &Packing<'_>) -> Vec<Push> {
     let mut encoder = Encoder::new(Options::default());
-    encoder.set_push_bytes(10_000);
-    let mut lines = std::collections::BTreeMap::new();
-    for (service, records) in [("busy", 900), ("quiet", 3), ("middle", 40), ("late", 5)] {
-        let (mut scope_logs, mut resource, mut resource_logs, mut bytes) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        (0..records).for_each(|_| put_bytes(&mut scope_logs, 2, &[]));
+    encoder.set_push_bytes(100_000);
+    for (service, records) in services {
+        let (mut resource, mut resource_logs, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
         put_bytes(&mut resource, 1, &resource::encode("service.name", service));
         put_bytes(&mut resource_logs, 1, &resource);
-        put_bytes(&mut resource_logs, 2, &scope_logs);
+        put_bytes(&mut resource_logs, 2, &[0x12, 0].repeat(*records));
         put_bytes(&mut bytes, 1, &resource_logs);
         encoder.add(1, &IntakeMetadata::default(), &bytes);
-        lines.insert(service, records);
     }
-    let alone = |stream: Filled<'_>| stream.labels.contains("late");
-    let pushes = encoder.finish(&Packing { alone: &alone, ..Packing::default() });
-    assert!(
-        pushes.iter().all(|push| push.raw_bytes < 10_200),
-        "{:?}",
-        pushes.iter().map(|p| p.raw_bytes).collect::<Vec<_>>()
-    );
-    let with =
-        |service: &str| pushes.iter().filter(|p| p.streams.iter().any(|s| s.contains(service))).collect::<Vec<_>>();
-    assert!(with("busy").len() > 1 && with("busy").iter().map(|p| p.entries).sum::<u32>() >= 900);
-    assert_eq!((with("late").len(), with("late")[0].streams.len()), (1, 1));
-    let shared = with("quiet")[0];
-    let order: Vec<_> = ["quiet", "middle", "busy"].into_iter().zip(&shared.streams).collect();
-    assert!(shared.streams.len() == 3 && order.iter().all(|(service, s)| s.contains(service)), "{:?}", shared.streams);
-    assert_eq!(pushes.iter().map(|p| p.entries).sum::<u32>(), lines.values().sum::<u32>());
+    let pushes = encoder.finish(packing);
+    assert!(pushes.iter().all(|push| push.raw_bytes <= 100_000));
+    let entries = pushes.iter().map(|push| push.entries as usize);
+    assert_eq!(entries.sum::<usize>(), services.iter().map(|(_, records)| records).sum::<usize>());
+    pushes
+}
+
+#[test]
+fn streams_are_split_only_to_save_a_push() {
+    let names: Vec<String> = (0..20).map(|n| format!("service-{n}")).collect();
+    for (streams, parts) in [(1, 4), (4, 4), (5, 8), (6, 10), (20, 20)] {
+        let services: Vec<_> = names[..streams].iter().map(|name| (name.as_str(), 20_000 / streams)).collect();
+        let pushes = pushes_of(&services, &Packing::default());
+        assert_eq!(pushes.len(), 4, "{streams} streams");
+        assert!(pushes.iter().map(|push| push.streams.len()).sum::<usize>() <= parts, "{streams} streams");
+    }
+}
+
+#[test]
+fn a_stream_that_must_be_alone_shares_no_push() {
+    let alone = |stream: crate::loki::Part<'_>| stream.labels().contains("late");
+    let pushes =
+        pushes_of(&[("busy", 40), ("late", 9_000), ("quiet", 3)], &Packing { alone: &alone, ..Packing::default() });
+    let service = |labels: &String| labels.rsplit('"').nth(1).unwrap_or_default().to_owned();
+    let services: Vec<Vec<String>> = pushes.iter().map(|push| push.streams.iter().map(service).collect()).collect();
+    assert_eq!(services, [&["late"][..], &["late"], &["quiet", "busy"]]);
 }
 
 #[test]

@@ -1,0 +1,60 @@
+//! Scenario: large groups are padded and written without the page cache.
+//! Guarantee: they survive power cuts like any other group, and the cache is kept for frames that will be read from it.
+
+mod sim;
+
+use sim::*;
+use std::sync::Arc;
+use wal::simulated_disk::SimulatedDisk;
+use wal::{Destination, Epoch, Log, LogOptions, NewFrame, NodeId, Space};
+
+const BLOCK_BYTES: usize = 64;
+
+#[test]
+fn padded_groups_survive_power_cuts_and_failed_writes() {
+    let weights = Weights {
+        append: 30,
+        commit: 14,
+        deliver: 20,
+        configure: 1,
+        time: 2,
+        crash: 3,
+        fail: 3,
+        kill: 1,
+        power: 3,
+        full: 2,
+        b_takes: true,
+    };
+    let mut direct_writes = 0;
+    for seed in 1..=100 {
+        let mut sim = Sim::new(seed, 8192, 1 << 30);
+        sim.disk.set_block_bytes(BLOCK_BYTES);
+        assert_eq!(sim.run(&history(&mut Prng(seed), 60, &weights)), Ok(()), "seed {seed}");
+        direct_writes += sim.disk.direct_writes();
+    }
+    assert!(direct_writes > 50, "only {direct_writes} writes were direct");
+}
+
+/// Commits ten groups of 1,000 bytes for a destination that reads nothing, and returns the number of direct writes.
+fn direct_writes(tail_bytes: usize, retain_ns: u64) -> u64 {
+    let disk = SimulatedDisk::new(1);
+    disk.set_block_bytes(BLOCK_BYTES);
+    let (epoch, space) = (Epoch { counter: 1, random: 1 }, Space::new(1 << 30, &["logs"]));
+    let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(|| 7));
+    let (log, _) = Log::open(Arc::new(disk.clone()), LogOptions { tail_bytes, retain_ns, ..options }, 1).unwrap();
+    log.register(&[Destination { kind: "loki".into(), name: "a".into(), ..Destination::default() }], 1).unwrap();
+    let before = disk.direct_writes();
+    for _ in 0..10 {
+        log.append(NewFrame { parts: &[&[7; 1_000]], items: 1, ..NewFrame::default() }).unwrap();
+        assert_eq!(log.commit(2).unwrap().frames(), 1);
+    }
+    disk.direct_writes() - before
+}
+
+#[test]
+fn the_page_cache_is_used_only_for_a_lagging_destination_or_for_retention() {
+    // The first group may begin within a block.
+    assert!(direct_writes(1 << 20, 0) >= 9);
+    assert!((3..=4).contains(&direct_writes(2_000, 0)));
+    assert_eq!(direct_writes(1 << 20, 1), 0);
+}
