@@ -13,7 +13,7 @@ from pathlib import Path
 from testkit.process import output
 
 # These are the instructions per record of two functions in the example `transcode_bench`.
-RECORDED = {"validate": 4221, "transcode": 6983}
+RECORDED = {"validate": 2893, "transcode": 6303}
 ALLOWED = 1.2
 # The example runs two warm-up rounds and one more, each with 8 requests of 1,000 records.
 RECORDS = 3 * 8 * 1000

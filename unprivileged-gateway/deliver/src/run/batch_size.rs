@@ -21,6 +21,7 @@ const FRAMES_MIN: usize = 8;
 
 #[derive(Default)]
 pub(super) struct BatchSize {
+    planned_bytes_max: usize,
     /// The stored and the encoded size of recent batches for Loki. Each batch halves the weight of the earlier ones.
     stored_bytes: usize,
     pushed_bytes: usize,
@@ -31,6 +32,12 @@ pub(super) struct BatchSize {
 }
 
 impl BatchSize {
+    /// Waiting for a batch must not fill a small WAL, so a batch is at most half of [`retry::Options::lead_bytes`].
+    pub(super) fn new(lead_bytes: u64) -> BatchSize {
+        let planned_bytes_max = (lead_bytes / 2).clamp(1, PLANNED_BYTES_MAX as u64) as usize;
+        BatchSize { planned_bytes_max, ..BatchSize::default() }
+    }
+
     pub(super) fn note_batch(&mut self, frames: &[Frame]) {
         self.last_bytes = frames.iter().map(|frame| frame.payload.len()).sum();
         self.frame_bytes = self.last_bytes / frames.len().max(1);
@@ -45,7 +52,7 @@ impl BatchSize {
     fn push_worth(&self) -> Option<usize> {
         let bytes = || PLANNED_FILL * PUSH_BYTES as f64 * self.stored_bytes as f64 / self.pushed_bytes as f64;
         let is_known = self.pushed_bytes > 0 && self.last_tenants <= FEW_TENANTS;
-        is_known.then(|| (bytes() as usize).clamp(1, PLANNED_BYTES_MAX))
+        is_known.then(|| (bytes() as usize).clamp(1, self.planned_bytes_max))
     }
 
     /// Returns the unread size that ends the wait for more. `has_queue` means that the backend is the bottleneck.
@@ -53,7 +60,7 @@ impl BatchSize {
         // Without a plan, this is less than a batch, so that no small second batch follows.
         let Some(worth) = self.push_worth() else { return self.to_read(None) * 3 / 4 };
         let wanted = (FRAMES_MIN * self.frame_bytes).div_ceil(worth).max(self.last_tenants);
-        worth * if has_queue { pushes_max(worth) } else { wanted.clamp(1, pushes_max(worth)) }
+        worth * if has_queue { self.pushes_max(worth) } else { wanted.clamp(1, self.pushes_max(worth)) }
     }
 
     /// Returns the size to read. `unread` is `None` for a reader that is far behind.
@@ -65,13 +72,13 @@ impl BatchSize {
             // The wait has ended before enough had arrived.
             unread if unread < self.enough(false) => self.enough(false),
             // A read ends with the frame that exceeds its size.
-            unread => ((unread / worth).min(pushes_max(worth)) * worth).saturating_sub(self.frame_bytes).max(1),
+            unread => ((unread / worth).min(self.pushes_max(worth)) * worth).saturating_sub(self.frame_bytes).max(1),
         }
     }
-}
 
-fn pushes_max(push_worth: usize) -> usize {
-    PUSHES_MAX.min(PLANNED_BYTES_MAX / push_worth)
+    fn pushes_max(&self, push_worth: usize) -> usize {
+        PUSHES_MAX.min(self.planned_bytes_max / push_worth)
+    }
 }
 
 #[cfg(test)]
@@ -79,10 +86,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_small_wal_gets_small_batches() {
+        let size = BatchSize { stored_bytes: 1, pushed_bytes: 1, ..BatchSize::new(2 << 20) };
+        assert!(size.enough(true) <= 1 << 20 && size.to_read(None) <= 1 << 20);
+    }
+
+    #[test]
     fn batches_fill_their_pushes_whatever_the_ratio_of_the_sizes() {
         for (ratio, frame_bytes) in [0.5, 1.1, 1.45, 8.0].into_iter().flat_map(|r| [(r, 1_600), (r, 30_000)]) {
             let pushed_bytes = (1e6 * ratio) as usize;
-            let size = BatchSize { stored_bytes: 1_000_000, pushed_bytes, frame_bytes, ..BatchSize::default() };
+            let size = BatchSize { stored_bytes: 1_000_000, pushed_bytes, frame_bytes, ..BatchSize::new(u64::MAX) };
             for unread in [Some(size.enough(false) as u64), Some(size.enough(true) as u64 + 1), None] {
                 let read = size.to_read(unread).next_multiple_of(frame_bytes);
                 let pushes = read as f64 * ratio / PUSH_BYTES as f64;

@@ -193,6 +193,7 @@ impl DestinationLoop {
         DestinationLoop {
             tenants: Tenants::new(setup.options, patience, (cursor.seq, saved.unwrap_or_default()), fastrand::u64(..)),
             sent_upto: if setup.signal == Signal::Logs { cursor.sent_upto } else { 0 },
+            batch_size: BatchSize::new(setup.options.lead_bytes),
             setup,
             tracker: CursorTracker::default(),
             rereader: None,
@@ -204,7 +205,6 @@ impl DestinationLoop {
             idle_lines: IdleLineTimer::default(),
             is_caught_up: false,
             read_at: None,
-            batch_size: BatchSize::default(),
             reported_at: None,
         }
     }

@@ -239,7 +239,9 @@ async fn with_the_rule_to_drop_a_full_quarantine_keeps_its_records_and_stops_not
     let gateway = setup.start();
     let sent = flood(&setup, || gateway.destination("loki", "l").dropped > 0);
     idle(&gateway, "loki", "l");
-    accepted(&setup, "logs", &request("shop", &lines(GOOD, 1, 0)));
+    // The delivered segments are deleted only when the cursor has been synced.
+    let good = request("shop", &lines(GOOD, 1, 0));
+    eventually("the WAL has space again", PROMPT, || post(&setup, "logs", &good).status == 200);
     eventually("a good line", PROMPT, || arrived(&sink, RecordKind::Loki, GOOD) == (1, 0));
     let dropped = setup.metric("bulkhead_destination_dropped_records_total", "quarantine_full").unwrap() as u64;
     sink.fault(Fault::default());
