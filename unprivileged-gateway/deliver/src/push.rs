@@ -169,6 +169,13 @@ impl Request for Push {
         &self.queues
     }
 
+    /// Without its original last stream, a part of a push would not learn that Loki has limited the others (ADR 34).
+    fn solitary_sources(&self) -> Vec<u64> {
+        let Unconfirmed { by_rate, by_count, last } = &*self.unconfirmed;
+        let Some((_, preceding)) = self.queues.split_last().filter(|(own, _)| *own != last) else { return Vec::new() };
+        preceding.iter().copied().filter(|stream| by_rate.contains(stream) || by_count.contains(stream)).collect()
+    }
+
     fn records(&self) -> Vec<Record> {
         let record = |source, stream| Record { source, stream, time_s: 0 };
         match &self.form {
@@ -217,5 +224,45 @@ impl Request for Push {
         };
         let part_of_this = |push: Push| Push { batch: self.batch, ..push.holding(self.content) };
         (pushes.len() == parts).then(|| pushes.into_iter().map(part_of_this).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::wire::put_bytes;
+    use retry::{Engine, Next, Options, Order};
+    use std::time::{Duration, Instant};
+
+    #[test]
+    fn a_busy_stream_is_sent_alone_if_a_split_has_removed_the_last_stream() {
+        let streams = ["quiet", "calm", "busy", "next", "fifth", "sixth", "other", "last"].map(str::to_owned);
+        let mut raw = Vec::new();
+        for labels in &streams {
+            let mut stream = Vec::new();
+            put_bytes(&mut stream, 1, labels.as_bytes());
+            put_bytes(&mut stream, 2, &[2 << 3 | 2, 1, b'x']);
+            put_bytes(&mut raw, 1, &stream);
+        }
+        let body = snap::raw::Encoder::new().compress_vec(&raw).expect("the push is small");
+        let encoded = model::loki::Push { body, entries: 8, raw_bytes: raw.len(), streams: streams.into() };
+        let by_rate = vec![source_of("busy"), source_of("other")];
+        let unconfirmed = Arc::new(Unconfirmed { by_rate, by_count: Vec::new(), last: source_of("last") });
+        let options = Options {
+            order: Order::Any,
+            is_idempotent: false,
+            concurrency: 8,
+            request_bytes: raw.len() - 1,
+            window_bytes: 1 << 20,
+            lead_bytes: 1 << 20,
+            patience: Duration::from_secs(60),
+        };
+        let (mut engine, now, mut sent) = (Engine::new(options, 1), Instant::now(), Vec::new());
+        engine.push(Push { unconfirmed, ..Push::loki(encoded, false, 0..1) }, now);
+        while let Next::Send(ticket) = engine.next(now) {
+            sent.push(ticket.request().streams.join(" "));
+        }
+        sent.sort();
+        assert_eq!(sent, ["busy", "fifth sixth other last", "quiet calm next"]);
     }
 }

@@ -246,7 +246,7 @@ impl<R: Request> Engine<R> {
         }
         let mut wake = None;
         while let Some((key, slot)) = self.choose(now, &mut wake) {
-            if !self.backlog.route(key, now) && !self.split_if_large(key) {
+            if !self.backlog.route(key, now) && !self.backlog.separate(key) && !self.split_if_large(key) {
                 let entry = &self.backlog.entries[&key];
                 let (request, retries) = (entry.request.clone(), entry.failures.count);
                 return self.send(request, Purpose::Entry(key), slot, retries, now);

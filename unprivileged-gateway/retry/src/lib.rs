@@ -69,6 +69,10 @@ pub trait Request: Clone {
     fn records(&self) -> Vec<Record>;
     /// Returns `parts` requests, where record `i` is in request `part_of[i]`. Each part gets at least one record.
     fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Self>>;
+    /// Returns the sources that must be split off into a request each before this one is sent.
+    fn solitary_sources(&self) -> Vec<u64> {
+        Vec::new()
+    }
 }
 
 /// The properties of a record that the engine needs.

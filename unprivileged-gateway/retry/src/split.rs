@@ -100,6 +100,21 @@ impl<R: Request> Backlog<R> {
         true
     }
 
+    /// Splits off the [`Request::solitary_sources`] of an entry. Returns whether there were any.
+    pub(crate) fn separate(&mut self, key: Key) -> bool {
+        let Some(request) = self.entries.get(&key).map(|entry| &entry.request) else { return false };
+        let solitary = request.solitary_sources();
+        if solitary.is_empty() {
+            return false;
+        }
+        let sources = request.records().into_iter().map(|record| record.source);
+        let (part_of, parts) = number(sources.map(|source| solitary.contains(&source).then_some(source)));
+        let parts = (parts.len() > 1).then(|| request.partition(&part_of, parts.len())).flatten();
+        let Some((parts, entry)) = parts.and_then(|parts| Some((parts, self.remove(key)?))) else { return false };
+        parts.into_iter().for_each(|part| self.insert(key, entry.part(part)));
+        true
+    }
+
     fn may_hold_isolated(&self, entry: &Entry<R>) -> bool {
         match (entry.group, entry.request.queues()) {
             (None, []) => !self.groups.is_empty(),

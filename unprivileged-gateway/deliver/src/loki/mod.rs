@@ -91,7 +91,7 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
 pub(crate) fn unconfirmed_entries(push: &Push, named: &[Named], is_rate_limited: bool) -> Option<Named> {
     let is_count_limited = named.iter().any(|named| named.reason == STREAM_LIMIT);
     let is_doubtful = |labels: &str| {
-        let Unconfirmed { by_rate, by_count } = &*push.unconfirmed;
+        let Unconfirmed { by_rate, by_count, .. } = &*push.unconfirmed;
         let mut lists = [(is_rate_limited, by_rate), (is_count_limited, by_count)].into_iter();
         lists.any(|(applies, streams)| applies && streams.contains(&source_of(labels)))
             && push.streams.last().is_some_and(|last| last != labels)

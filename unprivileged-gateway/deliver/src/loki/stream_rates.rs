@@ -78,6 +78,8 @@ pub(crate) struct Unconfirmed {
     pub(crate) by_rate: Vec<u64>,
     /// These may be new to Loki, and so exceed its number of streams.
     pub(crate) by_count: Vec<u64>,
+    /// The last stream, which reaches a limit no later than they do.
+    pub(crate) last: u64,
 }
 
 /// What is known about the limit of one tenant.
@@ -205,7 +207,9 @@ impl Round<'_> {
 
     pub(crate) fn unconfirmed(&mut self, arranged: &[String]) -> Unconfirmed {
         let (mut unconfirmed, now, knows_limit) = (Unconfirmed::default(), self.now, self.limit.is_some());
-        for labels in arranged.iter().rev().skip(1) {
+        let Some((last, preceding)) = arranged.split_last() else { return unconfirmed };
+        unconfirmed.last = source_of(last);
+        for labels in preceding.iter().rev() {
             let stream = self.stream(labels);
             if !knows_limit && !stream.load.is_within(Load::QUIET) {
                 unconfirmed.by_rate.push(source_of(labels));
