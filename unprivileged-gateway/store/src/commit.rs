@@ -5,9 +5,13 @@
 //! one sync. Records that need no acknowledgement, such as scraped samples, wait up to [`DEFERRED_WAIT_MAX`] for
 //! another commit. Cursors are committed every second even without requests. This thread also reopens a closed intake.
 //!
+//! Two things move a commit. Under a steady load, the receiving threads start it ([`crate::read_pause`]). And a full
+//! group waits for the rest of the maximum window while delivery is about to fall behind ([`Log::is_outrunning`]).
+//!
 //! Limitation: the window applies per WAL, not per device, so five WALs on one disk may sync five times per window.
 
 use crate::commit_window::{Arrivals, CommitWindow};
+use crate::read_pause::{CommitEnded, NextRead};
 use parking_lot::{Condvar, Mutex};
 use retry::Backoff;
 use std::collections::BTreeMap;
@@ -25,6 +29,10 @@ const FULL_GROUP_BYTES: usize = 1 << 20;
 /// The maximum delay of records that need no acknowledgement. Five commits per second suffice for thousands of targets;
 /// two hundred would add a fifth to the CPU time of scraping.
 const DEFERRED_WAIT_MAX: Duration = Duration::from_millis(200);
+/// A group of this size does not wait for delivery, because its buffer would be too large to be reused.
+const WAITING_GROUP_BYTES_MAX: usize = 4 << 20;
+/// How often a full group checks whether delivery has caught up.
+const CATCH_UP_CHECK: Duration = Duration::from_millis(2);
 /// The maximum time before a changed cursor is committed.
 const IDLE_COMMIT: Duration = Duration::from_secs(1);
 /// The initial and the maximum delay between attempts to reopen a closed intake.
@@ -54,6 +62,11 @@ struct WindowState {
     /// The number of urgent requests since the last commit began.
     requests: u64,
     last_request: Instant,
+    /// The start of the last commit.
+    committed: Instant,
+    /// Whether a receiving thread has paused for this WAL since then, and whether all have finished reading.
+    has_reader: bool,
+    is_read: bool,
 }
 
 /// A handle to the commit thread of a WAL. Dropping it does not stop the thread; call [`Committer::stop`].
@@ -64,8 +77,14 @@ pub struct Committer {
 
 impl Committer {
     /// Fails if the thread cannot be spawned.
-    pub fn start(name: &'static str, log: Log, window: Duration, telemetry: Telemetry) -> std::io::Result<Committer> {
-        Committer::with_timing(name, log, (window, DEFERRED_WAIT_MAX), telemetry)
+    pub(crate) fn start(
+        name: &'static str,
+        log: Log,
+        window: Duration,
+        telemetry: Telemetry,
+        ended: Arc<CommitEnded>,
+    ) -> std::io::Result<Committer> {
+        Committer::with_timing(name, log, (window, DEFERRED_WAIT_MAX), telemetry, ended)
     }
 
     fn with_timing(
@@ -73,6 +92,7 @@ impl Committer {
         log: Log,
         (window, max_wait): (Duration, Duration),
         telemetry: Telemetry,
+        ended: Arc<CommitEnded>,
     ) -> std::io::Result<Committer> {
         let shared = Arc::new(Shared {
             stop: Mutex::new(false),
@@ -84,11 +104,14 @@ impl Committer {
                 window: CommitWindow::new(window),
                 requests: 0,
                 last_request: Instant::now(),
+                committed: Instant::now(),
+                has_reader: false,
+                is_read: false,
             }),
             read_pause_ns: AtomicU64::new(NO_READ_PAUSE),
         });
         let thread = std::thread::Builder::new().name(format!("wal-{}", log.name()));
-        let worker = Worker { name, log, window, max_wait, telemetry, shared: shared.clone() };
+        let worker = Worker { name, log, window, max_wait, telemetry, ended, shared: shared.clone() };
         let thread = thread.spawn(move || {
             // After a panic in this thread, only recovery can determine the state on disk (ADR 12).
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run())).is_err() {
@@ -117,6 +140,20 @@ impl Committer {
         Some(self.shared.read_pause_ns.load(Relaxed)).filter(|ns| *ns != NO_READ_PAUSE).map(Duration::from_nanos)
     }
 
+    /// Starts the commit if it is due and this is the last receiving thread to become idle.
+    pub(super) fn next_read(&self, now: Instant, is_last: bool) -> NextRead {
+        let mut state = self.shared.window_state.lock();
+        let next = NextRead::of(&state.window, state.committed, state.last_request, now);
+        state.has_reader |= next != NextRead::AnyTime;
+        if next == NextRead::AfterCommit && is_last {
+            state.is_read = true;
+            drop(state);
+            let _held = self.shared.stop.lock();
+            self.shared.wake.notify_one();
+        }
+        next
+    }
+
     /// Returns a counter that changes after every commit, successful or not. [`Log::outcome`] has the result.
     pub fn rounds(&self) -> watch::Receiver<u64> {
         self.shared.rounds.subscribe()
@@ -140,6 +177,7 @@ struct Worker {
     window: Duration,
     max_wait: Duration,
     telemetry: Telemetry,
+    ended: Arc<CommitEnded>,
     shared: Arc<Shared>,
 }
 
@@ -147,9 +185,11 @@ impl Worker {
     fn run(self) {
         let mut last = Instant::now().checked_sub(self.window).unwrap_or_else(Instant::now);
         let (mut reopen, mut damage) = (Reopen::default(), BTreeMap::new());
-        let mut checked_at = last;
+        let (mut checked_at, mut had_reader) = (last, false);
         loop {
-            let stopping = self.wait(last);
+            let ended = Instant::now();
+            let stopping = self.wait(last, had_reader);
+            had_reader = self.adapt_window(ended);
             last = Instant::now();
             // `Log::stats` allocates a list of destinations, so it is called only once per second.
             if last.duration_since(checked_at) >= IDLE_COMMIT {
@@ -158,6 +198,9 @@ impl Worker {
             }
             self.commit(last);
             self.shared.rounds.send_modify(|n| *n += 1);
+            if had_reader {
+                self.ended.notify();
+            }
             if stopping && self.log.pending().frames == 0 {
                 if !self.log.is_writable() {
                     // This saves the cursors if it can, so that the next start does not repeat what was delivered.
@@ -212,11 +255,11 @@ impl Worker {
     }
 
     /// Blocks until a commit is due. Returns `true` if the thread should exit.
-    fn wait(&self, last: Instant) -> bool {
+    fn wait(&self, last: Instant, had_reader: bool) -> bool {
         let mut stop = self.shared.stop.lock();
-        let (window, ended) = (self.shared.window_state.lock().window, Instant::now());
+        let window = self.shared.window_state.lock().window;
         self.shared.phase.store(IDLE, SeqCst);
-        let idle_until = ended + IDLE_COMMIT;
+        let idle_until = Instant::now() + IDLE_COMMIT;
         // At the widest window more requests are expected, and the first need not wake this thread.
         self.shared.urgent.fetch_or(window.is_widest(), SeqCst);
         while !*stop && !window.is_widest() && self.log.pending().frames == 0 {
@@ -225,24 +268,38 @@ impl Worker {
         }
         self.shared.phase.store(GATHERING, SeqCst);
         let begun = Instant::now();
-        while !*stop && self.log.pending().bytes < FULL_GROUP_BYTES {
-            let urgent = self.shared.urgent.load(SeqCst) || self.log.pending().frames == 0;
-            let due = if urgent { last + window.current } else { begun + self.max_wait.max(self.window) };
-            let Some(rest) = due.checked_duration_since(Instant::now()) else { break };
-            if rest.is_zero() {
+        // A pausing reader starts the commit itself, so this thread only needs to wake if it is late.
+        let grace = window.read_pause().filter(|_| had_reader && window.is_steady()).unwrap_or_default();
+        while !*stop && !self.shared.window_state.lock().is_read {
+            let (pending, now) = (self.log.pending(), Instant::now());
+            let due = if pending.bytes >= FULL_GROUP_BYTES {
+                let may_wait = pending.bytes < WAITING_GROUP_BYTES_MAX && self.log.is_outrunning();
+                if may_wait { (last + self.window).min(now + CATCH_UP_CHECK) } else { now }
+            } else if self.shared.urgent.load(SeqCst) || pending.frames == 0 {
+                last + window.current + grace
+            } else {
+                begun + self.max_wait.max(self.window)
+            };
+            if due <= now {
                 break;
             }
-            self.shared.wake.wait_for(&mut stop, rest);
+            self.shared.wake.wait_until(&mut stop, due);
         }
         self.shared.phase.store(BUSY, SeqCst);
         // This is reset before the commit, because an urgent request that arrives from now on may miss it.
         self.shared.urgent.store(false, SeqCst);
-        let (bytes, mut window_state) = (self.log.pending().bytes, self.shared.window_state.lock());
-        let (requests, silence) = (std::mem::take(&mut window_state.requests), window_state.last_request.elapsed());
-        window_state.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
-        let pause = window_state.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);
-        self.shared.read_pause_ns.store(pause, Relaxed);
         *stop
+    }
+
+    /// Begins the next window. `ended` is the end of the last commit. Returns whether a receiving thread has paused.
+    fn adapt_window(&self, ended: Instant) -> bool {
+        let (bytes, mut state) = (self.log.pending().bytes, self.shared.window_state.lock());
+        let (requests, silence) = (std::mem::take(&mut state.requests), state.last_request.elapsed());
+        state.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
+        (state.committed, state.is_read) = (Instant::now(), false);
+        let pause = state.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);
+        self.shared.read_pause_ns.store(pause, Relaxed);
+        std::mem::take(&mut state.has_reader)
     }
 }
 
@@ -283,36 +340,62 @@ mod tests {
     use super::*;
     use wal::{Appended, Epoch, LogOptions, NewFrame, NodeId, Outcome, RealDisk, Space};
 
-    #[test]
-    fn records_that_are_not_urgent_join_the_next_urgent_commit() {
-        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+    const HOUR: Duration = Duration::from_secs(3600);
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    fn start(dir: &tempfile::TempDir, window: Duration) -> (Log, Committer) {
         let disk = Arc::new(RealDisk::open(dir.path()).expect("failed to open the directory"));
         let space = Space::new(64 << 20, &["metrics"]);
         let epoch = Epoch { counter: 1, random: 1 };
         let options = LogOptions::new("metrics", NodeId([1; 16]), epoch, space, Box::new(|| fastrand::u64(..)));
         let (log, _) = Log::open(disk, options, 1).expect("failed to open the WAL");
-        let hour = Duration::from_secs(3600);
-        let committer = Committer::with_timing("metrics", log.clone(), (Duration::ZERO, hour), Telemetry::new())
-            .expect("failed to start the commit thread");
-        let append_frames = |urgent| {
-            let Ok(Appended::New { seq }) = log.append(NewFrame { parts: &[b"x"], items: 1, ..NewFrame::default() })
-            else {
-                panic!("failed to append to an empty WAL")
-            };
-            committer.wake(1, urgent);
-            seq
+        let committer =
+            Committer::with_timing("metrics", log.clone(), (window, HOUR), Telemetry::new(), Arc::default())
+                .expect("failed to start the commit thread");
+        (log, committer)
+    }
+
+    fn append(log: &Log, committer: &Committer, urgent: bool) -> u64 {
+        let Ok(Appended::New { seq }) = log.append(NewFrame { parts: &[b"x"], items: 1, ..NewFrame::default() }) else {
+            panic!("failed to append to an empty WAL")
         };
-        let timeout = Duration::from_secs(30);
-        testkit::eventually("the thread is idle", timeout, || committer.shared.phase.load(SeqCst) == IDLE);
+        committer.wake(1, urgent);
+        seq
+    }
+
+    #[test]
+    fn records_that_are_not_urgent_join_the_next_urgent_commit() {
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+        let (log, committer) = start(&dir, Duration::ZERO);
+        testkit::eventually("the thread is idle", TIMEOUT, || committer.shared.phase.load(SeqCst) == IDLE);
         let before = log.stats().commits;
-        let scraped = append_frames(false);
-        testkit::eventually("the thread is gathering frames", timeout, || {
+        let scraped = append(&log, &committer, false);
+        testkit::eventually("the thread is gathering frames", TIMEOUT, || {
             committer.shared.phase.load(SeqCst) == GATHERING
         });
-        let pushed = append_frames(true);
-        testkit::eventually("the urgent frame is synced", timeout, || log.outcome(pushed) == Outcome::Synced);
+        let pushed = append(&log, &committer, true);
+        testkit::eventually("the urgent frame is synced", TIMEOUT, || log.outcome(pushed) == Outcome::Synced);
         assert_eq!(log.outcome(scraped), Outcome::Synced);
         assert_eq!(log.stats().commits - before, 1, "both frames should share one sync");
+        committer.stop();
+    }
+
+    #[test]
+    fn the_last_idle_reader_starts_a_steady_commit() {
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+        let (log, committer) = start(&dir, HOUR);
+        // The first commit may be due anyway.
+        for _ in 0..2 {
+            let arrivals = Arrivals { requests: 9, bytes: 100, waited: HOUR, silence: Duration::ZERO };
+            let mut state = committer.shared.window_state.lock();
+            while !state.window.is_steady() {
+                state.window.adapt(&arrivals);
+            }
+            drop(state);
+            let seq = append(&log, &committer, true);
+            committer.next_read(Instant::now() + HOUR, true);
+            testkit::eventually("the frame is synced", TIMEOUT, || log.outcome(seq) == Outcome::Synced);
+        }
         committer.stop();
     }
 }

@@ -8,7 +8,11 @@ use std::time::Duration;
 /// A group of this size is large enough to amortise its sync.
 const LARGE_GROUP_BYTES: usize = 512 << 10;
 /// The pause is capped because a handshake or a flow-controlled body incurs it several times.
-const READ_PAUSE_MAX: Duration = Duration::from_millis(25);
+pub(super) const READ_PAUSE_MAX: Duration = Duration::from_millis(25);
+/// The number of commits at the widest window after which the arrivals count as steady.
+const STEADY_FROM: u32 = 4;
+/// Requests that are read just before a commit do not show when they arrived, so one window in this many is not steady.
+const OBSERVED_EVERY: u32 = 16;
 
 /// How the requests of one commit arrived.
 pub(super) struct Arrivals {
@@ -22,14 +26,16 @@ pub(super) struct Arrivals {
 
 #[derive(Clone, Copy)]
 pub(super) struct CommitWindow {
-    max: Duration,
+    pub(super) max: Duration,
     pub(super) current: Duration,
+    /// The number of consecutive commits at the widest window.
+    widest_commits: u32,
     is_group_large: bool,
 }
 
 impl CommitWindow {
     pub(super) fn new(max: Duration) -> CommitWindow {
-        CommitWindow { max, current: max / 4, is_group_large: false }
+        CommitWindow { max, current: max / 4, widest_commits: 0, is_group_large: false }
     }
 
     pub(super) fn adapt(&mut self, arrivals: &Arrivals) {
@@ -37,6 +43,7 @@ impl CommitWindow {
         let keep_arriving = arrivals.requests > 1 && arrivals.silence < arrivals.waited * 2 / 5;
         let wanted = if keep_arriving && !self.is_group_large { self.current * 2 } else { self.current / 2 };
         self.current = wanted.clamp(self.max / 4, self.max);
+        self.widest_commits = if self.is_widest() { self.widest_commits.wrapping_add(1) } else { 0 };
     }
 
     /// Whether the window is at its maximum: many small requests arrive without waiting for responses.
@@ -44,7 +51,12 @@ impl CommitWindow {
         self.current == self.max && self.max / 4 < self.max
     }
 
-    /// See [`crate::Store::read_pause`]. Returns `None` if a pause makes no difference to this WAL.
+    /// Whether the window has been the widest for so long that the requests of the next commit may be read together.
+    pub(super) fn is_steady(&self) -> bool {
+        self.widest_commits >= STEADY_FROM && !self.widest_commits.is_multiple_of(OBSERVED_EVERY)
+    }
+
+    /// The time between two reads while the window is not steady. Returns `None` if a pause makes no difference to this WAL.
     pub(super) fn read_pause(&self) -> Option<Duration> {
         if self.is_group_large {
             Some(Duration::ZERO)
@@ -73,5 +85,17 @@ mod tests {
         assert_eq!(after_two(9, 100, 0.8), (5, None), "all senders wait for their responses");
         assert_eq!(after_two(9, 1 << 20, 0.0), (5, Some(0)));
         assert!(!CommitWindow::new(Duration::ZERO).is_widest(), "the commit thread would never sleep");
+    }
+
+    #[test]
+    fn a_steady_window_is_interrupted_to_observe_the_arrivals() {
+        let mut window = CommitWindow::new(Duration::from_millis(20));
+        let mut is_steady_after = |silence| {
+            window.adapt(&Arrivals { requests: 9, bytes: 100, waited: window.current, silence });
+            window.is_steady()
+        };
+        let unsteady: Vec<u32> = (0..40).filter(|_| !is_steady_after(Duration::ZERO)).collect();
+        assert_eq!(unsteady, [0, 1, 2, 3, 16, 32]);
+        assert!(!is_steady_after(Duration::from_millis(15)), "the senders wait for their responses");
     }
 }

@@ -25,6 +25,7 @@ pub mod operations;
 pub mod process;
 pub mod profiles;
 pub mod quarantine;
+mod read_pause;
 pub mod reader;
 mod relay;
 pub mod release;
@@ -44,6 +45,7 @@ use crate::process::Stages;
 use arc_swap::ArcSwap;
 use config::Config;
 use model::signal::Signal;
+use read_pause::CommitEnded;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -109,6 +111,7 @@ struct Inner {
     stages: ArcSwap<Stages>,
     spans: Arc<spans::Spans>,
     releases: release::Releases,
+    commit_ended: Arc<CommitEnded>,
 }
 
 /// A cheaply cloneable handle to all WALs.
@@ -128,9 +131,15 @@ impl Store {
         names.push(QUARANTINE);
         let later: Vec<&str> = later.iter().map(|s| s.name()).collect();
         let space = Space::with_later(config.storage.max, &names, &later);
-        let intake_shards = config.storage.shards.into();
-        let location =
-            LogLocation { path: &shown, directory: &directory, space: &space, telemetry: &telemetry, intake_shards };
+        let (intake_shards, commit_ended) = (config.storage.shards.into(), Arc::default());
+        let location = LogLocation {
+            path: &shown,
+            directory: &directory,
+            space: &space,
+            telemetry: &telemetry,
+            intake_shards,
+            commit_ended: &commit_ended,
+        };
         let logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
         for signal in served {
             let _ = logs[&signal].set(location.signal(signal, config)?);
@@ -157,6 +166,7 @@ impl Store {
             stages,
             spans: Arc::new(spans::Spans::new(config)),
             releases: release::Releases::open(path),
+            commit_ended,
         }));
         store.0.releases.notes.follow(&store, config);
         store.configure_spans(config);
@@ -173,8 +183,14 @@ impl Store {
             match slot.get() {
                 Some(shards) => shards.iter().try_for_each(|shard| shard.register(config, telemetry))?,
                 None if serves(config, *signal) => {
-                    let location =
-                        LogLocation { path, directory, space, telemetry, intake_shards: self.0.intake_shards };
+                    let location = LogLocation {
+                        path,
+                        directory,
+                        space,
+                        telemetry,
+                        intake_shards: self.0.intake_shards,
+                        commit_ended: &self.0.commit_ended,
+                    };
                     let shards = location.signal(*signal, config)?;
                     shards.iter().for_each(|shard| indexer_thread.add(shard.log.clone()));
                     let _ = slot.set(shards);
@@ -230,12 +246,6 @@ impl Store {
         self.0.logs.values().filter_map(OnceLock::get).flatten()
     }
 
-    /// Returns how long an idle receiver should pause before reading. While many small requests wait for the next
-    /// commit anyway, reading several together is much cheaper than waking for each.
-    pub fn read_pause(&self) -> Duration {
-        self.logs().filter_map(|l| l.committer.read_pause()).min().unwrap_or_default()
-    }
-
     pub(crate) fn telemetry(&self) -> &Telemetry {
         &self.0.telemetry
     }
@@ -268,6 +278,7 @@ struct LogLocation<'a> {
     space: &'a Arc<Space>,
     telemetry: &'a Telemetry,
     intake_shards: usize,
+    commit_ended: &'a Arc<CommitEnded>,
 }
 
 impl LogLocation<'_> {
@@ -315,9 +326,9 @@ impl LogLocation<'_> {
     ) -> Result<SignalLog, StoreError> {
         let log = self.open(signal.name(), shard, retain(config, signal))?;
         log.inherit(absent, now_ns());
-        let committer =
-            Committer::start(signal.name(), log.clone(), config.storage.commit_window, self.telemetry.clone())
-                .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
+        let (window, ended) = (config.storage.commit_window, self.commit_ended.clone());
+        let committer = Committer::start(signal.name(), log.clone(), window, self.telemetry.clone(), ended)
+            .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let (ledgers, draining) = Default::default();
         let (wanted, compresses, is_forwarded, keeps_originals) = Default::default();
         let served = SignalLog {

@@ -28,7 +28,7 @@ const SPARES_MAX: usize = 2;
 const REFUSED_MAX: usize = 4_096;
 /// A destination whose cursor lags by more than this many times `tail_bytes` is assumed to read from the disk. The
 /// cursor follows the reader only when the backend has responded.
-const LAGGING_TAILS: u64 = 2;
+pub(crate) const LAGGING_TAILS: u64 = 2;
 /// The name of the reserve file.
 pub(crate) const RESERVE: &str = "reserve";
 

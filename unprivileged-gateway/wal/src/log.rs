@@ -4,7 +4,7 @@
 //! readers see nothing past the synced end. Locks are taken in the order `committer`, `intake`, `registry`, `visible`.
 //! Appends are serialised by one lock.
 
-use crate::commit::{Committer, Synced};
+use crate::commit::{Committer, LAGGING_TAILS, Synced};
 use crate::disk::Disk;
 use crate::group::{Group, RunningTotals};
 use crate::origin::{NodeId, Origin, ReceivedRange, Stream, Watermark, Watermarks};
@@ -308,6 +308,16 @@ impl Log {
         };
         let cursors = self.0.registry.lock().by_uid.values().any(RegisteredDestination::has_unsaved_cursor);
         PendingBytes { bytes, frames, cursors }
+    }
+
+    /// Whether a destination will soon have to read from the disk, but could still catch up in memory. Evictable ones
+    /// do not count.
+    pub fn is_outrunning(&self) -> bool {
+        let (synced, tail) = (self.0.visible.lock().totals.bytes, self.0.tail_bytes as u64);
+        let registry = self.0.registry.lock();
+        let needed = registry.by_uid.values().filter(|destination| !self.0.evictable.contains(&destination.kind));
+        let mut lags = needed.map(|destination| synced.saturating_sub(destination.cursor.bytes));
+        lags.any(|lag| (tail / 2..=LAGGING_TAILS * tail).contains(&lag))
     }
 
     /// Returns whether a sequence number may be acknowledged now. 0 is always synced; see [`Appended::Duplicate`].

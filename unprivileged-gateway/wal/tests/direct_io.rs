@@ -35,19 +35,27 @@ fn padded_groups_survive_power_cuts_and_failed_writes() {
     assert!(direct_writes > 50, "only {direct_writes} writes were direct");
 }
 
-/// Commits ten groups of 1,000 bytes for a destination that reads nothing, and returns the number of direct writes.
-fn direct_writes(tail_bytes: usize, retain_ns: u64) -> u64 {
+/// Opens a WAL with one destination, which reads nothing.
+fn open(kind: &str, tail_bytes: usize, retain_ns: u64) -> (Log, SimulatedDisk) {
     let disk = SimulatedDisk::new(1);
     disk.set_block_bytes(BLOCK_BYTES);
     let (epoch, space) = (Epoch { counter: 1, random: 1 }, Space::new(1 << 30, &["logs"]));
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(|| 7));
     let (log, _) = Log::open(Arc::new(disk.clone()), LogOptions { tail_bytes, retain_ns, ..options }, 1).unwrap();
-    log.register(&[Destination { kind: "loki".into(), name: "a".into(), ..Destination::default() }], 1).unwrap();
+    log.register(&[Destination { kind: kind.into(), name: "a".into(), ..Destination::default() }], 1).unwrap();
+    (log, disk)
+}
+
+fn commit_1000_bytes(log: &Log) {
+    log.append(NewFrame { parts: &[&[7; 1_000]], items: 1, ..NewFrame::default() }).unwrap();
+    assert_eq!(log.commit(2).unwrap().frames(), 1);
+}
+
+/// Commits ten groups, and returns the number of direct writes.
+fn direct_writes(tail_bytes: usize, retain_ns: u64) -> u64 {
+    let (log, disk) = open("loki", tail_bytes, retain_ns);
     let before = disk.direct_writes();
-    for _ in 0..10 {
-        log.append(NewFrame { parts: &[&[7; 1_000]], items: 1, ..NewFrame::default() }).unwrap();
-        assert_eq!(log.commit(2).unwrap().frames(), 1);
-    }
+    (0..10).for_each(|_| commit_1000_bytes(&log));
     disk.direct_writes() - before
 }
 
@@ -57,4 +65,18 @@ fn the_page_cache_is_used_only_for_a_lagging_destination_or_for_retention() {
     assert!(direct_writes(1 << 20, 0) >= 9);
     assert!((3..=4).contains(&direct_writes(2_000, 0)));
     assert_eq!(direct_writes(1 << 20, 1), 0);
+}
+
+#[test]
+fn a_destination_is_outrun_only_while_it_could_catch_up_in_memory() {
+    let outrunning_after = |kind| {
+        let (log, _) = open(kind, 3_300, 0);
+        let is_outrunning = |_: &u32| {
+            commit_1000_bytes(&log);
+            log.is_outrunning()
+        };
+        (1..=10).filter(is_outrunning).collect::<Vec<_>>()
+    };
+    assert_eq!(outrunning_after("loki"), [2, 3, 4, 5, 6]);
+    assert_eq!(outrunning_after("view"), [0; 0], "the local view must not delay commits");
 }

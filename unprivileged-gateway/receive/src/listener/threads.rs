@@ -1,17 +1,29 @@
 //! The threads of the listeners: one per CPU for those on HTTP, and a thread of its own for each syslog address.
 //!
-//! They are separate from the main runtime because they sleep for [`Store::read_pause`], which must not delay scrapes,
-//! gossip or health checks.
+//! They are separate from the main runtime because they sleep in [`Store::pause_reading`], which must not delay
+//! scrapes, gossip or health checks.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use store::Store;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 /// Starts the threads, which run until the process exits.
 pub fn start_threads(store: Store) -> io::Result<Handle> {
-    let pause = move || std::thread::sleep(store.read_pause());
-    let runtime = Builder::new_multi_thread().enable_all().thread_name("otlp").on_thread_park(pause).build()?;
+    let idle_threads = Arc::new(AtomicUsize::new(0));
+    let still_idle = idle_threads.clone();
+    let pause = move || {
+        let idle = idle_threads.fetch_add(1, Ordering::Relaxed) + 1;
+        store.pause_reading(idle == Handle::current().metrics().num_workers());
+    };
+    let runtime = Builder::new_multi_thread()
+        .enable_all()
+        .thread_name("otlp")
+        .on_thread_park(pause)
+        .on_thread_unpark(move || _ = still_idle.fetch_sub(1, Ordering::Relaxed))
+        .build()?;
     // The runtime is leaked because dropping it would block its owner, a task of the main runtime.
     Ok(Box::leak(Box::new(runtime)).handle().clone())
 }

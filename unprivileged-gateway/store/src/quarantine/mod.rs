@@ -177,7 +177,7 @@ pub struct QuarantineLog(Arc<Inner>);
 impl QuarantineLog {
     /// Starts the commit thread of `log`, in which [`QuarantineLog::retaining_destination`] must be registered.
     pub fn start(log: wal::Log, node: &str, window: Duration, telemetry: Telemetry) -> std::io::Result<QuarantineLog> {
-        let committer = Committer::start(QUARANTINE, log.clone(), window, telemetry.clone())?;
+        let committer = Committer::start(QUARANTINE, log.clone(), window, telemetry.clone(), Arc::default())?;
         Ok(QuarantineLog(Arc::new(Inner {
             log,
             summary: Mutex::default(),
