@@ -5,7 +5,7 @@ use crate::loki::{self, StreamRates};
 use crate::pyroscope::Packer;
 use crate::remote_write::series::SeriesEncoder;
 use crate::series_as_otlp::SeriesAsOtlp;
-use crate::transform::{EncodePosition, PushBatch, RecipientFilter, SpecialStreams};
+use crate::transform::{EncodePosition, LokiEncoders, PushBatch, RecipientFilter, SpecialStreams};
 use config::{Compression, Config, DestinationRef};
 use model::chunk::join::LineAssembler;
 use model::signal::Signal;
@@ -25,7 +25,7 @@ const LEAD_BYTES_MAX: u64 = 64 << 20;
 const MEMBERS_ASSUMED: usize = 6;
 
 pub(crate) enum Encoding {
-    Loki(Box<model::loki::Encoder>, StreamRates),
+    Loki(Box<LokiEncoders>, StreamRates),
     /// The translator is present if the destination has `series` enabled.
     Otlp(Option<Box<SeriesAsOtlp>>, Compression),
     Pyroscope(Packer),
@@ -42,7 +42,8 @@ impl Encoding {
     ) -> Option<Encoding> {
         match to {
             DestinationRef::Loki(to) => {
-                let encoder = Box::new(loki::encoder(to, file_lines::labels(config)));
+                let cores = std::thread::available_parallelism().map_or(1, usize::from);
+                let encoder = Box::new(LokiEncoders::new(loki::encoder(to, file_lines::labels(config)), cores));
                 let gateways = if config.cluster.is_some() { MEMBERS_ASSUMED } else { 1 };
                 Some(Encoding::Loki(encoder, StreamRates::new(store.shards(signal).len() * gateways)))
             }

@@ -3,7 +3,10 @@
 //! The same records and configuration always give the same entries, whether for a retry, a part of a batch or a restart
 //! after a crash. Only the grouping of streams into pushes depends on their rates.
 
-use crate::loki::StreamRates;
+mod loki;
+
+pub(crate) use loki::LokiEncoders;
+
 use crate::otlp::{REQUEST_BYTES, is_compressed_with};
 use crate::push::{Content, Push};
 use crate::pyroscope::Packer;
@@ -17,25 +20,20 @@ use model::chunk::join::LineAssembler;
 use model::chunk::otlp::Requests;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
-use model::loki::{self, Encoder, LineAdded, Packing, ResumePoint};
+use model::loki::ResumePoint;
 use model::otlp;
 use model::record::Line;
 use model::signal::Signal;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Instant;
 use store::QuarantineItem;
 use store::frame_codec::{self, DecodedFrame};
 use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES, Place};
 use telemetry::destination::NOT_OTLP;
-use telemetry::now_ns;
 use wal::{DestinationId, Frame};
 
 /// The uncompressed size at which a round ends, however large the original request was.
 const PUSH_BYTES: usize = 4 << 20;
-/// A round also ends after this many rejected lines, because each has its own payload.
-const REJECTED_LINES_MAX: usize = 4 << 10;
 /// The approximate size that encoding adds to a line of a file.
 const LINE_OVERHEAD_BYTES: usize = 64;
 /// The approximate size of a pod's attributes.
@@ -75,13 +73,24 @@ pub(super) struct EncodePosition {
     /// The unfinished lines of files. `lines` is the position of the next line within a chunk.
     assembler: LineAssembler,
     lines: Option<Place>,
+    /// Whether a part of the next frame has been encoded.
+    is_within_frame: bool,
 }
 
 impl EncodePosition {
     /// `assembler` must have the state from just before the part's first frame.
     pub(super) fn new(part: Part, assembler: LineAssembler) -> EncodePosition {
         let (place, resource, point) = Default::default();
-        EncodePosition { at: part.frames.start, place, resource, point, part, assembler, lines: None }
+        EncodePosition {
+            at: part.frames.start,
+            place,
+            resource,
+            point,
+            part,
+            assembler,
+            lines: None,
+            is_within_frame: false,
+        }
     }
 
     /// Returns the assembler with the lines that are unfinished at this position.
@@ -102,6 +111,7 @@ impl EncodePosition {
 
     /// Advances to the next frame unless `more` of the current one remains.
     fn step(&mut self, more: bool) {
+        self.is_within_frame = more;
         if !more {
             (self.at, self.lines) = (self.at + 1, None);
             (self.place, self.resource, self.point) = Default::default();
@@ -362,94 +372,6 @@ impl RecipientFilter<'_> {
             out.pushes.push(Push::profile(request, Packer::length(&raw), shown, frame));
         }
         Some(out)
-    }
-
-    /// Encodes the next round for Loki. A large request may span several rounds. Returns `None` after the last.
-    pub(super) fn loki(
-        self,
-        encoder: &mut Encoder,
-        rates: &mut StreamRates,
-        frames: &[Frame],
-        position: &mut EncodePosition,
-        (tenant, deferred, is_isolated): SpecialStreams<'_>,
-    ) -> Option<PushBatch> {
-        let first = frames[..position.part.frames.end].get(position.at)?.seq;
-        let mut last = first;
-        let mut out = PushBatch::default();
-        while position.at < position.part.frames.end {
-            let frame = &frames[position.at];
-            last = frame.seq;
-            let more = !frame.is_done(self.id) && self.encode(encoder, frame, position, &mut out);
-            position.step(more);
-            if more || encoder.bytes() >= PUSH_BYTES {
-                break;
-            }
-        }
-        let skipped = RefCell::new(BTreeSet::new());
-        let keep = |labels: &str| match (deferred.contains(labels), &position.part.streams) {
-            (true, _) => {
-                skipped.borrow_mut().insert(labels.to_owned());
-                false
-            }
-            (false, Some(only)) => only.contains(labels),
-            (false, None) => true,
-        };
-        let round = RefCell::new(rates.round(tenant, Instant::now(), now_ns()));
-        let alone = |stream: loki::Part<'_>| {
-            round.borrow_mut().is_alone(stream.labels(), stream.amount) || is_isolated(stream.labels())
-        };
-        let packing = Packing { keep: &keep, alone: &alone, arrange: &|parts| round.borrow_mut().arrange(parts) };
-        for encoded in encoder.finish(&packing) {
-            let mut push = Push::loki(encoded, false, first..last + 1);
-            push.unconfirmed = round.borrow_mut().unconfirmed(&push.streams).into();
-            out.pushes.push(push);
-        }
-        out.skipped_deferred = skipped.into_inner();
-        Some(out)
-    }
-
-    /// Encodes a frame from the current position. Returns `true` if the encoder fills before the frame ends.
-    fn encode(self, encoder: &mut Encoder, frame: &Frame, position: &mut EncodePosition, out: &mut PushBatch) -> bool {
-        let chunk = match Chunk::read(frame) {
-            Ok(chunk) => chunk,
-            Err(e) => {
-                out.rejected.push(self.malformed(frame, &e.to_string()));
-                return false;
-            }
-        };
-        let PushBatch { rejected, cut, .. } = &mut *out;
-        let mut take = |line: Line<'_>| {
-            match encoder.add_line(&line) {
-                LineAdded::Entry { cut: was } => *cut += u64::from(was),
-                LineAdded::Refused(why) => rejected.push(self.refused(frame, &line, &why)),
-            }
-            encoder.bytes() < PUSH_BYTES && rejected.len() < REJECTED_LINES_MAX
-        };
-        if chunk.walk(&mut position.assembler, &mut position.lines, &mut take) {
-            return true;
-        }
-        let Some(raw) = chunk.otlp() else { return false };
-        let added = encoder.add_from(frame.seq, &chunk.decoded.intake_meta, raw, position.place, PUSH_BYTES);
-        out.cut += u64::from(added.cut);
-        if let Some(e) = added.malformed {
-            out.rejected.push(self.malformed(frame, &e.to_string()));
-        }
-        for offender in added.rejected_records {
-            let item = QuarantineItem::new(self.id, self.signal, frame.seq, offender.reason, &offender.detail, "otlp");
-            out.rejected.push(item.with_labels(offender.labels.to_string()).with_payload(offender.request().into(), 1));
-        }
-        position.place = added.next.unwrap_or_default();
-        added.next.is_some()
-    }
-
-    /// Wraps a line that exceeds Loki's limits in an OTLP request, so that it can be replayed once the limit is raised.
-    fn refused(self, frame: &Frame, line: &Line<'_>, why: &model::loki::RefusedLine) -> QuarantineItem {
-        let mut builder = Requests::default();
-        builder.add(line, self.files, OTLP_LINE_BYTES, usize::MAX);
-        let body = builder.finish(self.files).map(|r| r.body).unwrap_or_default();
-        QuarantineItem::new(self.id, self.signal, frame.seq, why.reason, &why.detail, "otlp")
-            .with_labels(why.labels.to_string())
-            .with_payload(body.into(), 1)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Encoding in rounds yields every record once, whatever its kind and however often it is repeated.
 
 use super::*;
+use crate::loki::StreamRates;
 use model::envelope::{self, FileRef, FrameKind, IntakeMetadata};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -43,7 +44,11 @@ fn frame(seq: u64, records: u32, padding: usize) -> Frame {
     }
 }
 
-fn loki() -> Encoder {
+fn loki() -> LokiEncoders {
+    loki_on(1)
+}
+
+fn loki_on(cores: usize) -> LokiEncoders {
     let config = config::Loki {
         url: "http://127.0.0.1:1/loki/api/v1/push".into(),
         tenant: None,
@@ -52,7 +57,7 @@ fn loki() -> Encoder {
         limits: config::LokiLimits::default(),
         common: config::Common::default(),
     };
-    crate::loki::encoder(&config, Default::default())
+    LokiEncoders::new(crate::loki::encoder(&config, Default::default()), cores)
 }
 
 #[test]
@@ -131,7 +136,7 @@ fn record(tag: &str, text: &str) -> String {
 
 /// Encodes all rounds, and returns the uncompressed pushes and the numbers of records and rounds.
 fn sent(
-    to: &mut Encoder,
+    to: &mut LokiEncoders,
     filter: RecipientFilter<'_>,
     frames: &[Frame],
     position: &mut EncodePosition,
@@ -152,6 +157,63 @@ fn sent(
 
 fn new_assembler() -> LineAssembler {
     LineAssembler::new(1 << 20, 1 << 20)
+}
+
+fn children(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+    model::wire::Fields(message).filter_map(move |field| match field.expect("the message should be valid") {
+        (found, model::wire::Value::Bytes(bytes)) if found == number => Some(bytes),
+        _ => None,
+    })
+}
+
+/// Returns the entries of each stream in order, the number of rounds, and the first frame of an unfinished line.
+fn streams_on(cores: usize, frames: &[Frame]) -> (BTreeMap<String, Vec<u8>>, usize, Option<u64>) {
+    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let mut position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, new_assembler());
+    let (mut to, mut streams, mut rounds) = (loki_on(cores), BTreeMap::<_, Vec<u8>>::new(), 0);
+    while let Some(round) =
+        filter.loki(&mut to, &mut StreamRates::default(), frames, &mut position, ("", &BTreeSet::new(), &|_| false))
+    {
+        rounds += 1;
+        for push in round.pushes {
+            let raw = snap::raw::Decoder::new().decompress_vec(&push.body).expect("the push should be valid snappy");
+            let mut entries = 0;
+            for (labels, stream) in push.streams.iter().zip(children(&raw, 1)) {
+                entries += children(stream, 2).count() as u64;
+                streams.entry(labels.clone()).or_default().extend(children(stream, 2).flatten());
+            }
+            assert_eq!(entries, push.items);
+        }
+    }
+    assert_eq!(to.helpers_used(), if cores > 1 { cores } else { 0 });
+    (streams, rounds, position.into_assembler().first_needed_frame())
+}
+
+#[test]
+fn several_cores_give_each_stream_the_same_entries_as_one() {
+    // With the padding, the first or the last section expands beyond its limit.
+    for (padded, padding) in [(0, 10), (1, 4000), (58, 4000)] {
+        let (mut frames, mut offset) = (Vec::new(), 0);
+        for seq in 0..60 {
+            let lines: String = (0..300).map(|line| record("F", &format!("{seq}/{line} {}", "y".repeat(90)))).collect();
+            // The last line of each chunk ends in the next one, so a line spans every boundary between sections.
+            let text = lines + &record("P", &format!("begun in {seq} "));
+            let next = match seq % 3 {
+                1 => frame(seq, 1500, if seq == padded { padding } else { 10 }),
+                _ => chunk(seq, 1, offset, &text),
+            };
+            offset += if seq % 3 == 1 { 0 } else { text.len() as u64 };
+            frames.push(Frame { raw_len: next.payload.len() as u32, ..next });
+        }
+        let (expected, _, unfinished) = streams_on(1, &frames);
+        assert_eq!((expected.len(), unfinished), (2, Some(59)));
+        for cores in [2, 5] {
+            let (streams, rounds, open) = streams_on(cores, &frames);
+            assert!(streams == expected && open == unfinished, "{cores} cores, frame {padded} is padded");
+            assert!(padding > 10 || rounds == 1, "{rounds} rounds");
+        }
+    }
 }
 
 #[test]

@@ -83,6 +83,19 @@ impl Stream {
         self.entries.clear();
     }
 
+    /// Appends the entries of another stream with the same labels.
+    pub(super) fn append(&mut self, later: &Stream, block_bytes: usize, snappy: &mut Snappy) {
+        // Open entries are joined if they fit into a block, because small blocks compress badly.
+        if !later.blocks.is_empty() || self.entries.len() + later.entries.len() >= block_bytes {
+            self.end_block(snappy);
+        }
+        let shift = |range: &Range<usize>| range.start + self.packed.len()..range.end + self.packed.len();
+        self.blocks.extend(later.blocks.iter().map(|block| Block { packed: shift(&block.packed), ..*block }));
+        self.packed.extend_from_slice(&later.packed);
+        self.entries.extend_from_slice(&later.entries);
+        self.open = self.open.plus(later.open);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.blocks.is_empty() && self.entries.is_empty()
     }

@@ -31,6 +31,7 @@ pub struct Encoder {
     by_labels: ByHash<usize>,
     /// Cleared streams whose buffers are reused.
     free_streams: Vec<Stream>,
+    spare_streams: usize,
     scope: MetadataLevel,
     bytes: usize,
     file_headers: Vec<file_lines::FileStreamHeader>,
@@ -71,6 +72,7 @@ impl Encoder {
             streams: Vec::new(),
             by_labels: ByHash::default(),
             free_streams: Vec::new(),
+            spare_streams: SPARE_STREAMS,
             scope: MetadataLevel::default(),
             bytes: 0,
             file_headers: Vec::new(),
@@ -361,16 +363,38 @@ impl Encoder {
             stream.whole()
         });
         let pushes = packing.pushes(streams, self.push_bytes);
+        self.clear();
+        pushes
+    }
+
+    /// Returns an empty encoder with the same settings, whose entries this one can [`Encoder::append`].
+    pub fn helper(&self) -> Encoder {
+        let Encoder { push_bytes, block_bytes, .. } = *self;
+        Encoder { push_bytes, block_bytes, spare_streams: SPARE_STREAMS / 4, ..Encoder::new(self.options.clone()) }
+    }
+
+    /// Adds the entries of a helper after those of this encoder.
+    pub fn append(&mut self, later: &Encoder) {
+        self.bytes += later.bytes;
+        for stream in &later.streams {
+            // `Encoder::stream` counts the labels if they are new.
+            self.bytes -= stream.labels.len();
+            let index = self.stream(&stream.labels, resource::labels_hash(&stream.labels));
+            self.streams[index].append(stream, self.block_bytes, &mut self.snappy);
+        }
+    }
+
+    /// Discards all entries.
+    pub fn clear(&mut self) {
         self.bytes = 0;
         self.by_labels.clear();
         self.caches.severities.release_oversized();
         for mut stream in self.streams.drain(..) {
-            if self.free_streams.len() < SPARE_STREAMS {
+            if self.free_streams.len() < self.spare_streams {
                 stream.clear();
                 self.free_streams.push(stream);
             }
         }
-        pushes
     }
 }
 
