@@ -31,6 +31,7 @@
         {
           default = pkgs.bulkhead-gateway;
           gateway = pkgs.bulkhead-gateway;
+          gateway-pgo = pkgs.bulkhead-gateway-pgo;
           probe = pkgs.bulkhead-probe;
           loadgen = pkgs.bulkhead-loadgen;
           options = pkgs.callPackage ./nix/options.nix { };

@@ -4,6 +4,7 @@ final: _: {
     package = "gateway";
     description = "Telemetry gateway that syncs data to disk before acknowledging it";
   };
+  bulkhead-gateway-pgo = final.callPackage ./pgo.nix { };
   bulkhead-probe = final.callPackage ./program.nix {
     package = "privileged-probe";
     program = "probe";

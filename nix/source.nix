@@ -1,5 +1,5 @@
-# Exactly the files that cargo reads, so that editing a chart, a module or an image causes no rebuild. `nix/tests`
-# checks that cargo can build from this set alone.
+# Exactly the files that the build reads, so that editing a chart, a module or an image causes no rebuild.
+# `nix/tests` checks that cargo can build from this set alone.
 { lib }:
 lib.fileset.toSource {
   root = ../.;
@@ -11,6 +11,9 @@ lib.fileset.toSource {
     ../ebpf
     ../ipc
     ../privileged-probe
+    ../scripts/lib.sh
+    ../scripts/pgo.sh
+    ../scripts/testkit
     ../unprivileged-gateway/admin
     ../unprivileged-gateway/api
     ../unprivileged-gateway/benches

@@ -83,7 +83,7 @@ def dockerfile():
         check(not re.search(r"^RUN ", body, re.M), f"the image {name} runs a command, but its base has no shell")
         check(re.search(r"^USER \d+:\d+$", body, re.M), f"the image {name} has no numeric USER")
         check(f'ENTRYPOINT [ "{program}" ]' in body, f"the image {name} does not start {program}")
-        copied = re.search(rf"^COPY --from=(\S+) /bulkhead/target/release/{name} {program}$", body, re.M)
+        copied = re.search(rf"^COPY --from=(\S+) \S*/{name} {program}$", body, re.M)
         check(
             copied and f"--bin {name}" in stages.get(copied[1], ""),
             f"no stage builds the binary that the image {name} copies to {program}",

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# `make bench` fetches the programs to compare with, builds a release and runs the benchmarks. Arguments go to bench.py.
+# `make bench` fetches the programs to compare with, builds the gateway as it is released, and runs the benchmarks.
+# Arguments go to bench.py. BENCH_BIN_DIR names a directory with programs that are already built.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -11,10 +12,12 @@ CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
 tools=$ROOT/target/tools
 
-# victoria NAME APP: builds a program of VictoriaLogs. Like the releases, it is optimised and uses zstd's C library.
+OPTIMISED=-gcflags=all=-dwarf=false
+
+# victoria NAME PROJECT APP VERSION: like the project's releases, the program is optimised and uses zstd's C library.
 victoria() {
-    CGO=1 go_program "$1" "github.com/VictoriaMetrics/VictoriaLogs/app/$2@v1.52.2" -gcflags=all=-dwarf=false \
-        -ldflags="-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=$2-v1.52.2"
+    CGO=1 go_program "$1" "github.com/VictoriaMetrics/$2/app/$3@$4" "$OPTIMISED" \
+        -ldflags="-s -X github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version=$3-$4"
 }
 
 rotel() {
@@ -35,17 +38,25 @@ used_by BENCH_OTELCOL_SYSLOG syslog
 used_by BENCH_OTELCOL_SPANMETRICS spans
 used_by BENCH_VLAGENT 'records|syslog|push'
 used_by BENCH_VICTORIALOGS search
+used_by BENCH_PROMETHEUS scrape
+used_by BENCH_VMAGENT scrape
 
 # A program that is missing gets the row "not measured".
 : "${BENCH_OTELCOL=$(otelcol otelcol)}" "${BENCH_ROTEL=$(rotel)}"
 : "${BENCH_OTELCOL_FILELOG=$(otelcol otelcol-filelog)}" "${BENCH_OTELCOL_SYSLOG=$(otelcol otelcol-syslog)}"
 : "${BENCH_OTELCOL_SPANMETRICS=$(otelcol otelcol-spanmetrics)}"
-: "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && victoria vlagent vlagent)}"
-: "${BENCH_VICTORIALOGS=$(victoria victoria-logs-optimised victoria-logs)}"
-: "${BENCH_PROMETHEUS=$(unpacked prometheus usr/bin/prometheus)}"
-: "${BENCH_VMAGENT=$(unpacked victoria-metrics usr/bin/vmagent)}"
+: "${BENCH_VLAGENT=$(need zstd zstd "reading vlagent's requests" >&2 && victoria vlagent VictoriaLogs vlagent v1.52.2)}"
+: "${BENCH_VICTORIALOGS=$(victoria victoria-logs-optimised VictoriaLogs victoria-logs v1.52.2)}"
+: "${BENCH_PROMETHEUS=$(prometheus_3 prometheus-optimised "$OPTIMISED")}"
+: "${BENCH_VMAGENT=$(victoria vmagent VictoriaMetrics vmagent v1.151.0)}"
 export BENCH_OTELCOL{,_FILELOG,_SYSLOG,_SPANMETRICS} BENCH_{VLAGENT,VICTORIALOGS,ROTEL,PROMETHEUS,VMAGENT}
 need_rsyslog BENCH_RSYSLOG || true
 need_snappy || true
-[ -n "${BENCH_BIN_DIR:-}" ] || cargo build --locked --release -p gateway -p privileged-probe -p loadgen -p floor-twin
-exec python3 -B unprivileged-gateway/benches/bench.py --bin-dir "${BENCH_BIN_DIR:-$CARGO_TARGET_DIR/release}" "$@"
+if [ -z "${BENCH_BIN_DIR:-}" ]; then
+    BENCH_BIN_DIR=$CARGO_TARGET_DIR/bench-bin
+    cargo build --locked --release -p privileged-probe -p loadgen -p floor-twin
+    install -D -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR"/release/{probe,loadgen,floor-twin,scrape-rate}
+    PGO_BIN_DIR=$BENCH_BIN_DIR scripts/pgo.sh
+    install -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR/$(rustc -vV | sed -n 's/^host: //p')/dist/gateway"
+fi
+exec python3 -B unprivileged-gateway/benches/bench.py --bin-dir "$BENCH_BIN_DIR" "$@"

@@ -16,7 +16,7 @@ local_cluster=helm/tests/local-cluster/cluster.sh
 case " $* " in *" --list "* | *" --help "* | *" -h "*) exec "${runner[@]}" ;; esac
 selected=$("${runner[@]}" --list)
 if [[ " $selected " == *" roles "* ]] && [ -z "${BULKHEAD_PROMETHEUS_BIN+set}" ]; then
-    BULKHEAD_PROMETHEUS_BIN=$(prometheus_3) || true
+    BULKHEAD_PROMETHEUS_BIN=$(prometheus_3 prometheus) || true
     export BULKHEAD_PROMETHEUS_BIN
 fi
 

@@ -4,9 +4,11 @@
 # `make static` builds an archive with a statically linked gateway and probe.
 # `make dist-check` builds the release files in two directories and compares their checksums.
 #
-# The build is reproducible for the same sources, compiler and C library. Paths are remapped, the date is that of the
-# last commit, and `clean` passes on only a few environment variables. For a quicker, partial build, set PROGRAMS="probe
-# loadgen" and PROFILE=ci.
+# Except with `make deb`, the gateway is built by pgo.sh, and its profile is kept as gateway.profdata.
+#
+# The build is reproducible for the same sources, compiler, C library and PGO_PROFILE. Paths are remapped, the date is
+# that of the last commit, and `clean` passes on only a few environment variables. For a quicker, partial build, set
+# PROGRAMS="probe loadgen" and PROFILE=ci.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -14,7 +16,8 @@ cd "$ROOT"
 need_build_tools
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need python3 python3 "writing the SBOM" || fail "python3 is missing: apt-get install python3"
-PROFILE=${PROFILE:-release}
+[ "${1:-}" != deb ] || PROFILE=${PROFILE:-release}
+PROFILE=${PROFILE:-dist}
 PROGRAMS=${PROGRAMS:-gateway probe loadgen}
 CARGO_TARGET_DIR=$(target_dir)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
@@ -32,7 +35,7 @@ clean() {
 
 # The last matching rule applies, so the target directory comes after the directory that may contain it.
 build() { # build DIRECTORY [RUSTC_FLAG]
-    local sysroot flags program package
+    local sysroot flags program package command
     sysroot=$(rustc --print sysroot)
     flags=("--remap-path-prefix=$sysroot=/rust" "--remap-path-prefix=$cargo_home=/cargo"
         "--remap-path-prefix=$ROOT=/bulkhead" "--remap-path-prefix=$CARGO_TARGET_DIR=/bulkhead/target")
@@ -42,10 +45,14 @@ build() { # build DIRECTORY [RUSTC_FLAG]
         package=$program
         [ "$program" != probe ] || package=privileged-probe
         # Build each program separately, because cargo would otherwise unify the features of shared dependencies.
+        command=(cargo build --frozen --target "$host" --profile "$PROFILE" -p "$package" --bin "$program")
+        if [ "$program $PROFILE" = "gateway dist" ]; then
+            command=(PGO_PROFILE="${PGO_PROFILE:-$dist/gateway.profdata}" scripts/pgo.sh --offline)
+        fi
         clean CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf '%s' "${flags[*]}")" \
             "CARGO_PROFILE_${PROFILE^^}_STRIP=debuginfo" \
             CFLAGS="-ffile-prefix-map=$cargo_home=/cargo -ffile-prefix-map=$ROOT=/bulkhead" \
-            cargo build --frozen --target "$host" --profile "$PROFILE" -p "$package" --bin "$program"
+            "${command[@]}"
         install -D -m 0755 "$CARGO_TARGET_DIR/$host/$PROFILE/$program" "$1/$program"
     done
 }
@@ -85,7 +92,7 @@ check() {
     for place in one another/and/deeper; do
         say "building in $place"
         env -u CARGO_TARGET_DIR CI= CARGO_HOME="$work/$place/cargo" PROFILE="$PROFILE" PROGRAMS="$PROGRAMS" \
-            "$work/$place/sources/scripts/dist.sh"
+            PGO_PROFILE="${PGO_PROFILE:-$work/gateway.profdata}" "$work/$place/sources/scripts/dist.sh"
     done
     say "comparing the builds"
     if diff "$work/one/sources/target/dist/SHA256SUMS" "$work/another/and/deeper/sources/target/dist/SHA256SUMS"; then

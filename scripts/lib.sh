@@ -124,9 +124,9 @@ otelcol() {
     [ -x "$directory/otelcol" ] && printf '%s' "$directory/otelcol"
 }
 
-# Prints the path of Prometheus 3 with Kubernetes and DNS discovery, as go_program does.
+# prometheus_3 NAME [FLAG...]: prints the path of Prometheus 3 with Kubernetes and DNS discovery, as go_program does.
 prometheus_3() {
-    go_program prometheus github.com/prometheus/prometheus/cmd/prometheus@v0.316.0 \
+    go_program "$1" github.com/prometheus/prometheus/cmd/prometheus@v0.316.0 "${@:2}" \
         -tags=remove_all_sd,enable_kubernetes_sd,enable_dns_sd \
         -ldflags='-s -X github.com/prometheus/common/version.Version=3.16.0'
 }

@@ -28,13 +28,14 @@ jobs:
         run: |
           docker run --rm -v "$PWD:/bulkhead" -w /bulkhead -e SOURCE_DATE_EPOCH="$(git log -1 --format=%ct)" "rust:$RUSTUP_TOOLCHAIN-bookworm" make dist static
           mkdir out && cp target/dist/*.deb target/dist/*.tar.gz out && cp target/dist/bulkhead.cdx.json out/bulkhead-${{ matrix.arch }}.cdx.json
+          cp target/dist/gateway.profdata out/gateway-${{ matrix.arch }}.profdata
       - uses: actions/upload-artifact@v4
         with: { name: "${{ matrix.arch }}", path: out }
       - name: Images
         run: |
           docker login ghcr.io -u "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           for program in gateway probe; do
-            docker build --push --target "$program" -t "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/bulkhead-$program:${GITHUB_REF_NAME#v}-${{ matrix.arch }}" .
+            docker build --push --build-arg PGO=on --target "$program" -t "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/bulkhead-$program:${GITHUB_REF_NAME#v}-${{ matrix.arch }}" .
           done
 
   nix:

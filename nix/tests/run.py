@@ -103,6 +103,7 @@ class Flake(unittest.TestCase):
                 "probe",
                 "loadgen",
                 "gateway-image",
+                "gateway-pgo",
                 "probe-image",
                 "options",
                 "vm-smoke",

@@ -21,6 +21,7 @@ from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import cores
 import lanes
 import listeners
 import pod_files
@@ -34,14 +35,14 @@ from far import far
 from reading import calibrate
 from report import OUT, ROOT, identity, machine, markdown
 from scraping import scrapers, scraping
-from stage import SUT_CORE, VARIANTS, Row, Stage, System, collectors
+from stage import SHARED_TMP, SUT_CORE, VARIANTS, Row, Stage, System, collectors
 from testkit.checks import Failed, expect
 from testkit.process import output
 
 # A round is repeated if it exceeds one of these limits.
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
-LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans"]
+LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "cores"]
 LANES += ["stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
 
 
@@ -114,7 +115,7 @@ class Bench:
     def run(self, lane: str) -> None:
         settings, installed = self.settings, [system for system in self.collectors if system.binary]
         products = [system for system in installed if system.kind != "twin" and system.name not in VARIANTS]
-        gateway = products[0]
+        gateway, rounds = products[0], range(1, settings.rounds + 1)
         match lane:
             case "kill" | "stall":
                 for system in products:
@@ -125,17 +126,21 @@ class Bench:
                 for rotate_mib in (10, 50):
                     self.once(lane, gateway, lanes.pod_logs, rotate_mib)
             case "records" | "where":
-                # The probe's user may be unable to reach the project's directory.
-                with TemporaryDirectory(dir="/var/tmp") as root, on_load_core():
+                with TemporaryDirectory(dir=SHARED_TMP) as root, on_load_core():
                     (self.run_records if lane == "records" else self.run_where)(Path(root))
             case "syslog" | "push":
                 with on_load_core():
                     self.run_listener(lane)
             case "spans":
                 pairs = [*((gateway, work) for work in spans.WORKS), (self.span_collector, spans.SPAN_METRICS)]
-                for round, (system, work) in product(range(1, settings.rounds + 1), pairs):
+                for round, (system, work) in product(rounds, pairs):
                     if system.binary:
                         self.once(work.name, system, spans.measure, work, round=round)
+            case "cores":
+                requests, builds = prepared.otlp(settings.records), [one for one in products if one.kind == "ours"]
+                with on_load_core():
+                    for round, job, count, system in product(rounds, cores.WORKS, cores.CORE_SETS, builds):
+                        self.once(lane, system, cores.measure, job, count, requests, round=round)
             case "search":
                 lines = searching.Lines(settings.search_gib)
                 with on_load_core():
@@ -160,7 +165,7 @@ class Bench:
             case _:
                 if lane in ("traces", "gzip", "zstd"):
                     installed = [system for system in products if system.kind in ("ours", "otelcol")]
-                for round, system in product(range(1, settings.rounds + 1), installed):
+                for round, system in product(rounds, installed):
                     self.once(lane, system, lanes.throughput, lane, round=round)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from reading import Meter, machine_busy, memory, reset_peak, scheduled_seconds
-from stage import SUT_CORE, Row, Stage
+from stage import SHARED_TMP, SUT_CORE, Row, Stage
 from testkit.checks import expect, wait_for
 from testkit.net import Json, free_address
 from testkit.process import output
@@ -138,8 +138,7 @@ def kill(stage: Stage, settings: Namespace) -> Row:
 
 def pod_logs(stage: Stage, settings: Namespace, rotate_mib: int) -> Row:
     """Reads 100 rotating files of numbered lines, with the probe and the gateway on one core."""
-    # The probe's user may be unable to reach the project's directory.
-    root = Path(stage.enter_context(TemporaryDirectory(dir="/var/tmp")))
+    root = Path(stage.enter_context(TemporaryDirectory(dir=SHARED_TMP)))
     (root / "pods").mkdir()
     probe = stage.start(Probe(stage.binary.with_name("probe"), root, "--no-cpu", "--log-root", root / "pods"), SUT_CORE)
     stage.start_collector(probe={"socket": probe.socket}, logs={"pods": {}})

@@ -10,6 +10,7 @@ from argparse import Namespace
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
+from shutil import which
 from statistics import median
 
 import spans
@@ -58,6 +59,14 @@ SPANS = {
     "work": "{work}",
     "CPU-s/M": "{cpu_s_per_m:.3f} ({min_cost:.3f}-{max_cost:.3f})",
     "CPU relative to bulkhead forwarding only": "{ratio}",
+    "peak MiB": "{VmHWM:.0f}",
+}
+CORES = {
+    "system": "{system}",
+    "work": "{work}",
+    "cores": "{cores:.0f}",
+    "records/s": "{records_per_s:,.0f}",
+    "CPU-s/M": "{cpu_s_per_m:.2f}",
     "peak MiB": "{VmHWM:.0f}",
 }
 SEARCH_TABLES = {
@@ -138,7 +147,7 @@ def machine() -> Row:
         "cores": os.cpu_count(),
         "kernel": platform.release(),
         "disk": " on ".join(run("df", "--output=fstype,source", OUT).stdout.split()[-2:]),
-        "commit": run("git", "rev-parse", "--short", "HEAD", cwd=ROOT).stdout.strip(),
+        "commit": run("git", "rev-parse", "--short", "HEAD", cwd=ROOT).stdout.strip() if which("git") else "",
         "python": platform.python_version(),
         "date": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
     }
@@ -237,6 +246,8 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
     lines += table("`where` and tenants", WHERE, work_rows(routed, [route.name for route in ROUTES if not route.keys]))
     counted = [row for work in spans.WORKS for row in rows_of(work.name)]
     lines += table(f"Span metrics, {spans.INPUT}", SPANS, work_rows(counted, [spans.PLAIN.name]))
+    by_cores = (row for row, _ in medians(rows_of("cores"), "system", "work", "cores"))
+    lines += table("One core and two, with one sender", CORES, by_cores)
     for key, (title, columns) in SEARCH_TABLES.items():
         searched = [part for row in rows_of("search") for part in row.get(key, [])]
         lines += table(title.format(**vars(settings)), columns, searched)

@@ -44,7 +44,7 @@ def scraper(stage: Stage, targets: Path, interval_s: int) -> Server:
         flags += f" -httpListenAddr=127.0.0.1:{port} -loggerLevel=WARN"
     else:
         config["remote_write"] = [{"url": url}]
-        flags = "--enable-feature=agent --config.file=scrape.yaml --storage.agent.path=data"
+        flags = "--agent --config.file=scrape.yaml --storage.agent.path=data"
         flags += f" --web.listen-address=127.0.0.1:{port} --log.level=warn"
     write_json(stage.directory / "scrape.yaml", config)
     return Server(stage.binary, stage.directory, *flags.split(), port=port)

@@ -18,6 +18,8 @@ P = TypeVar("P", bound=Process)
 Row = dict[str, Json]
 
 SUT_CORE, LOAD_CORE = 0, 1
+# The probe's user may be unable to reach the project's directory. Nix's sandbox has no /var/tmp.
+SHARED_TMP = "/var/tmp" if os.path.isdir("/var/tmp") else None
 # These systems are the gateway with additional keys of `storage`.
 VARIANTS: dict[str, Json] = {
     "bulkhead, storage.compress": {"compress": True},
@@ -102,7 +104,7 @@ class Stage(ExitStack):
         directory.mkdir(parents=True)
         self.callback(shutil.rmtree, self.data, ignore_errors=True)
 
-    def start(self, process: P, core: int, *wrapper: object) -> P:
+    def start(self, process: P, core: int | str, *wrapper: object) -> P:
         process.stop_signal = signal.SIGTERM
         self.enter_context(process)
         return process.start(*wrapper, "taskset", "-c", core, "env", "GOMAXPROCS=1")

@@ -119,7 +119,7 @@ let
 in
 lib.genAttrs [
   "bpftools" "cargo" "clippy" "curl" "installShellFiles" "iproute2" "jq" "kubeconform" "kubernetes-helm" "libbpf"
-  "nixfmt-tree" "nodejs" "openssl" "pkg-config" "rust-analyzer" "rustfmt" "systemd" "util-linux"
+  "nixfmt-tree" "nodejs" "openssl" "pkg-config" "python3" "rust-analyzer" "rustfmt" "snappy" "systemd" "util-linux"
 ] tool
 // {
   inherit lib system runCommand;
@@ -131,7 +131,7 @@ lib.genAttrs [
     buildPlatform = hostPlatform;
   };
   # The packages assert a minimum Rust version.
-  rustc = tool "rustc" // { version = "99"; };
+  rustc = tool "rustc" // { version = "99"; inherit (self) llvmPackages; };
   rustPlatform = { inherit buildRustPackage; };
   llvmPackages = { clang-unwrapped = tool "clang"; llvm = tool "llvm"; };
   dockerTools = {

@@ -56,7 +56,7 @@ impl CommitWindow {
         self.widest_commits >= STEADY_FROM && !self.widest_commits.is_multiple_of(OBSERVED_EVERY)
     }
 
-    /// The time between two reads while the window is not steady. Returns `None` if a pause makes no difference to this WAL.
+    /// The time between two reads while the window is not steady. It is `None` if this WAL is indifferent.
     pub(super) fn read_pause(&self) -> Option<Duration> {
         if self.is_group_large {
             Some(Duration::ZERO)

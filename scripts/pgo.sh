@@ -1,0 +1,70 @@
+#!/usr/bin/env bash
+# Builds the gateway with full LTO and profile-guided optimisation, as TARGET_DIR/HOST/dist/gateway. Arguments go to
+# cargo. It needs two CPUs, and no network or privileges once the tools and the crates are present.
+#
+# An instrumented gateway runs the benchmark's smoke test, and its counters guide the second build. They differ a little
+# between runs, so a build is reproducible only with the same profile.
+#
+#   PGO_PROFILE=FILE    use this profile, or create it if it does not exist
+#   PGO_BIN_DIR=DIR     train with the loadgen and probe in this directory instead of building them
+set -euo pipefail
+ROOT=$(cd "$(dirname "$0")/.." && pwd)
+. "$ROOT/scripts/lib.sh"
+cd "$ROOT"
+need_build_tools
+CARGO_TARGET_DIR=$(target_dir)
+export CARGO_TARGET_DIR
+host=$(rustc -vV | sed -n 's/^host: //p')
+work=$CARGO_TARGET_DIR/pgo
+profile=${PGO_PROFILE:-$work/gateway.profdata}
+LANES=saturation,50k,10k,traces,gzip,zstd,records,syslog,push,where,spans,scrape,hop,search
+
+# with_flags FLAG... -- COMMAND...: runs a command with these compiler flags added to the caller's.
+with_flags() {
+    local flags=()
+    if [ -n "${CARGO_ENCODED_RUSTFLAGS:-}" ]; then
+        flags=("$CARGO_ENCODED_RUSTFLAGS")
+    else
+        read -ra flags <<<"${RUSTFLAGS:-}"
+    fi
+    while [ "$1" != -- ]; do flags+=("$1") && shift; done
+    CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && printf '%s' "${flags[*]}") "${@:2}"
+}
+
+# Prints the llvm-profdata that matches the compiler.
+merger() {
+    local own
+    own=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
+    [ -x "$own" ] || rustup component add llvm-tools >&2 || true
+    command -v "$own" || command -v llvm-profdata
+}
+
+train() {
+    local llvm_profdata programs=${PGO_BIN_DIR:-$CARGO_TARGET_DIR/release}
+    llvm_profdata=$(merger) || fail "llvm-profdata is missing: install that of the LLVM which \`rustc -vV\` names"
+    need python3 python3 "training the optimiser" || fail "python3 is missing: apt-get install python3"
+    [ -n "${BULKHEAD_LIBSNAPPY:-}" ] || need_snappy || true
+    if [ -z "${PGO_BIN_DIR:-}" ]; then
+        need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
+        cargo build --locked --release -p loadgen -p privileged-probe --bin loadgen --bin probe
+    fi
+    say "building the instrumented gateway"
+    # The counters are already in the crates' code, so the last step is not worth optimising.
+    with_flags "-Cprofile-generate=$work/raw" -- cargo rustc "$@" -- -Copt-level=0
+    rm -rf "$work"
+    install -D -t "$work/bin" "$CARGO_TARGET_DIR/$host/dist/gateway" "$programs"/{loadgen,probe}
+    say "training"
+    env -i PATH="$PATH" PYTHONPATH="$PYTHONPATH" ${BULKHEAD_LIBSNAPPY:+BULKHEAD_LIBSNAPPY="$BULKHEAD_LIBSNAPPY"} \
+        python3 -B unprivileged-gateway/benches/bench.py --short --systems bulkhead --lanes "$LANES" \
+        --bin-dir "$work/bin" >"$work/log" || fail "the training failed: $(grep invalid: "$work/log")"
+    # Functions that never ran are omitted, so that they are optimised as usual and not as rarely used ones.
+    mkdir -p "$(dirname "$profile")"
+    "$llvm_profdata" merge --sparse --output "$profile" "$work/raw"
+}
+
+arguments=(--locked --target "$host" --profile dist -p gateway --bin gateway "$@")
+[ -e "${PGO_PROFILE:-}" ] || train "${arguments[@]}"
+say "building the optimised gateway"
+# The linker keeps the code that runs often together, which lowers both cache misses and resident memory.
+with_flags "-Cprofile-use=$profile" -Cllvm-args=-pgso-cold-code-only -Clink-arg=-Wl,-z,keep-text-section-prefix -- \
+    cargo build "${arguments[@]}"
