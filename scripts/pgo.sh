@@ -65,6 +65,7 @@ train() {
 arguments=(--locked --target "$host" --profile dist -p gateway --bin gateway "$@")
 [ -e "${PGO_PROFILE:-}" ] || train "${arguments[@]}"
 say "building the optimised gateway"
-# The linker keeps the code that runs often together, which lowers both cache misses and resident memory.
-with_flags "-Cprofile-use=$profile" -Cllvm-args=-pgso-cold-code-only -Clink-arg=-Wl,-z,keep-text-section-prefix -- \
-    cargo build "${arguments[@]}"
+# The linker keeps the code that runs often together, which lowers both cache misses and resident memory. The counters
+# of main.rs do not fit, because it was not optimised.
+with_flags "-Cprofile-use=$profile" -Cllvm-args=-pgso-cold-code-only -Cllvm-args=-no-pgo-warn-mismatch \
+    -Clink-arg=-Wl,-z,keep-text-section-prefix -- cargo build "${arguments[@]}"

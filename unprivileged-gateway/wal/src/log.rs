@@ -14,11 +14,11 @@ use crate::space::Space;
 use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination};
 use crate::stats::{Stats, Waiting};
 use crate::visible::VisibleState;
+use Ordering::*;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The maximum size of the frames that are appended but not yet committed. Further frames are refused.
@@ -178,6 +178,8 @@ pub(crate) struct Inner {
     pub(crate) visible: Mutex<VisibleState>,
     /// All frames below this number are synced or refused.
     pub(crate) synced_seq: AtomicU64,
+    /// The payload bytes up to the newest frame that any reader has read.
+    pub(crate) read_bytes: AtomicU64,
     /// The index speeds up seeks, but may be missing or wrong.
     pub(crate) index: Mutex<Option<Arc<crate::Index>>>,
     /// Whether a frame was refused for lack of space, or the disk is full. The next commit then tries to free space.
@@ -311,9 +313,12 @@ impl Log {
     }
 
     /// Whether a destination will soon have to read from the disk, but could still catch up in memory. Evictable ones
-    /// do not count.
+    /// do not count. A cursor also lags while its reader waits for more, so there must be enough that nobody has read.
     pub fn is_outrunning(&self) -> bool {
         let (synced, tail) = (self.0.visible.lock().totals.bytes, self.0.tail_bytes as u64);
+        if synced.saturating_sub(self.0.read_bytes.load(Relaxed)) < tail / 2 {
+            return false;
+        }
         let registry = self.0.registry.lock();
         let needed = registry.by_uid.values().filter(|destination| !self.0.evictable.contains(&destination.kind));
         let mut lags = needed.map(|destination| synced.saturating_sub(destination.cursor.bytes));

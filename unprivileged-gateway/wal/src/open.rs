@@ -36,6 +36,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
         tail_bytes: options.tail_bytes,
         retain_ns: options.retain_ns,
         evictable: options.evictable,
+        read_bytes: AtomicU64::new(0),
         payload_max: PAYLOAD_BYTES_MAX.min(capacity / 2),
         committer: Mutex::new(Committer {
             nonce: options.nonce,

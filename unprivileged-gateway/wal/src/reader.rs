@@ -17,6 +17,7 @@ use crate::visible::{SyncedGroup, VisibleState};
 use bytes::Bytes;
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// A frame as it was appended.
 #[derive(Clone, Debug)]
@@ -217,6 +218,9 @@ impl Reader {
             if !more || bytes_left == 0 {
                 break;
             }
+        }
+        if !self.is_search {
+            self.inner.read_bytes.fetch_max(self.bytes, Ordering::Relaxed);
         }
         Ok(batch)
     }

@@ -79,4 +79,9 @@ fn a_destination_is_outrun_only_while_it_could_catch_up_in_memory() {
     };
     assert_eq!(outrunning_after("loki"), [2, 3, 4, 5, 6]);
     assert_eq!(outrunning_after("view"), [0; 0], "the local view must not delay commits");
+
+    let (log, _) = open("loki", 3_300, 0);
+    (0..3).for_each(|_| commit_1000_bytes(&log));
+    assert_eq!(log.reader(0).read(usize::MAX).unwrap().frames.len(), 3);
+    assert!(!log.is_outrunning(), "the frames are being sent, and the reader needs more");
 }
