@@ -20,7 +20,7 @@ from testkit.process import Server
 from testkit.programs import write_json
 
 # Each scraper adds this many series, such as `up`, to those of a target.
-REPORT_SERIES = {"ours": 5, "prometheus": 5, "vmagent": 6}
+REPORT_SERIES = {"ours": 5, "prometheus": 5, "vmagent": 7}
 
 
 def scrapers(bin_dir: Path) -> list[System]:
@@ -42,6 +42,8 @@ def scraper(stage: Stage, targets: Path, interval_s: int) -> Server:
     if stage.system.kind == "vmagent":
         flags = f"-promscrape.config=scrape.yaml -remoteWrite.tmpDataPath=data -remoteWrite.url={url}"
         flags += f" -httpListenAddr=127.0.0.1:{port} -loggerLevel=WARN"
+        # The sink requires remote write as it is specified: with snappy, and with sorted labels.
+        flags += " -remoteWrite.forcePromProto -sortLabels"
     else:
         config["remote_write"] = [{"url": url}]
         flags = "--agent --config.file=scrape.yaml --storage.agent.path=data"
