@@ -126,7 +126,7 @@ prometheus=$(unpacked prometheus usr/bin/prometheus) && export BULKHEAD_PROMETHE
 exporter=$(unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter) &&
     export BULKHEAD_NODE_EXPORTER=$exporter
 need_journal_remote || true
-prometheus3=$(prometheus_3) && export BULKHEAD_PROMETHEUS_3=$prometheus3
+prometheus3=$(prometheus_3 prometheus) && export BULKHEAD_PROMETHEUS_3=$prometheus3
 
 # A test binary that hangs is killed and counted as failed. The slowest one takes 3 minutes on 2 cores.
 host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')

@@ -14,11 +14,11 @@ use crate::space::Space;
 use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination};
 use crate::stats::{Stats, Waiting};
 use crate::visible::VisibleState;
-use Ordering::*;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The maximum size of the frames that are appended but not yet committed. Further frames are refused.
