@@ -5,8 +5,8 @@
 //! one sync. Records that need no acknowledgement, such as scraped samples, wait up to [`DEFERRED_WAIT_MAX`] for
 //! another commit. Cursors are committed every second even without requests. This thread also reopens a closed intake.
 //!
-//! Two things move a commit. Under a steady load, the receiving threads start it ([`crate::read_pause`]). And a full
-//! group waits for the rest of the maximum window while delivery is about to fall behind ([`Log::is_outrunning`]).
+//! Under a steady load, the receiving threads start each commit ([`crate::read_pause`]). A full group waits for up to
+//! the maximum window while delivery is about to fall behind ([`Log::is_outrunning`]).
 //!
 //! Limitation: the window applies per WAL, not per device, so five WALs on one disk may sync five times per window.
 

@@ -312,8 +312,9 @@ impl Log {
         PendingBytes { bytes, frames, cursors }
     }
 
-    /// Whether a destination will soon have to read from the disk, but could still catch up in memory. Evictable ones
-    /// do not count. A cursor also lags while its reader waits for more, so there must be enough that nobody has read.
+    /// Whether a destination will soon have to read from the disk, but could still catch up in memory. Evictable
+    /// destinations are ignored. It is false while less than half of `tail_bytes` is unread, because a cursor also lags
+    /// while its reader waits for a full batch.
     pub fn is_outrunning(&self) -> bool {
         let (synced, tail) = (self.0.visible.lock().totals.bytes, self.0.tail_bytes as u64);
         if synced.saturating_sub(self.0.read_bytes.load(Relaxed)) < tail / 2 {
