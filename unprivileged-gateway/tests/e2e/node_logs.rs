@@ -160,6 +160,14 @@ async fn each_journal_source_has_its_own_filter_labels_and_parser() {
     });
 }
 
+/// Returns the resource version up to which the Lease shows the events as read.
+fn saved_position(api: &Api) -> Option<u64> {
+    let lease = http::get(api.address(), "/apis/coordination.k8s.io/v1/namespaces/own/leases/e").ok()?;
+    let lease: Value = serde_json::from_str(&lease.text()).ok()?;
+    let positions = lease["metadata"]["annotations"]["bulkhead/event-positions"].as_str()?;
+    serde_json::from_str::<Value>(positions).ok()?["*"].as_u64()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_arrive_once_although_their_reader_is_killed_and_replaced() {
     let _guard = shared().await;
@@ -189,9 +197,9 @@ async fn events_arrive_once_although_their_reader_is_killed_and_replaced() {
     };
     block_in_place(|| {
         let reader = first.start();
-        let position = format!(":{}}}", emit());
-        let lease = || http::get(api.address(), "/apis/coordination.k8s.io/v1/namespaces/own/leases/e");
-        eventually("the position is saved", TIMEOUT, || lease().is_ok_and(|lease| lease.text().contains(&position)));
+        let version = emit();
+        // A list ends at the server's newest version, which is that of the Lease if it was created after the event.
+        eventually("the position is saved", TIMEOUT, || saved_position(&api) >= Some(version));
         // The Lease now misses the second event, so only the WAL shows that it is stored.
         let leases = Some("leases".to_owned());
         api.fault(loadgen::sink::fault::Fault { listener: leases, status: Some(503), ..Default::default() });
