@@ -40,13 +40,14 @@ merger() {
 }
 
 train() {
-    local llvm_profdata programs=${PGO_BIN_DIR:-$CARGO_TARGET_DIR/release}
+    local llvm_profdata programs=${PGO_BIN_DIR:-$CARGO_TARGET_DIR/$host/release}
     llvm_profdata=$(merger) || fail "llvm-profdata is missing: install that of the LLVM which \`rustc -vV\` names"
     need python3 python3 "training the optimiser" || fail "python3 is missing: apt-get install python3"
     [ -n "${BULKHEAD_LIBSNAPPY:-}" ] || need_snappy || true
     if [ -z "${PGO_BIN_DIR:-}" ]; then
         need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
-        cargo build --locked --release -p loadgen -p privileged-probe --bin loadgen --bin probe
+        # Naming the target keeps the caller's flags away from macros, which cannot be linked statically.
+        cargo build --locked --target "$host" --release -p loadgen -p privileged-probe --bin loadgen --bin probe
     fi
     say "building the instrumented gateway"
     # The counters are already in the crates' code, so the last step is not worth optimising.
