@@ -139,9 +139,12 @@ class Release:
         """Returns the active targets of all replicas."""
         return [target for pod in self.pods() for target in self.api(pod, "/api/v1/targets")["data"]["activeTargets"]]
 
-    def check_log(self, component: str = "gateway") -> None:
-        """The chart's configuration must not cause a warning, or need a right that the chart does not grant."""
+    def check_log(self, component: str = "gateway", expected_warning: str | None = None) -> None:
+        """The chart's configuration must not cause another warning, or need a right that the chart does not grant."""
         for pod in self.pods(component):
             lines = self.trial.log(pod, "gateway").splitlines()
-            warnings = [line for line in lines if "10-chart.yaml" in line or "is forbidden" in line]
+            # The file is named on the line after the warning.
+            warnings = [text for text, place in zip(lines, lines[1:]) if "10-chart.yaml" in place]
+            warnings = [text for text in warnings if not (expected_warning and expected_warning in text)]
+            warnings += [line for line in lines if "is forbidden" in line]
             self.trial.check(not warnings, f"{pod} warns about the chart's configuration or rights: {warnings}")

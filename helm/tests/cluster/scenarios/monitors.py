@@ -169,7 +169,8 @@ def kubelet(trial: Trial) -> None:
         expect(any(wanted.items() <= labels.items() for labels in containers), f"no series of cAdvisor has {wanted}")
 
     wait_until_passes("samples at the backend", check_delivery, SECONDS_TO_SCRAPE)
-    release.check_log()
+    # Many kubelets sign their own certificates, so the chart does not verify them by default, and the gateway says so.
+    release.check_log(expected_warning=".tls.insecure` accepts any certificate")
 
 
 @scenario()
