@@ -74,12 +74,13 @@ def manual(trial: Trial) -> None:
     trial.kubectl("rollout", "status", "daemonset/bulkhead-collector", TIMEOUT)
     release.check_log()
     release.check_log("collector")
-    # These are the situations that some commands are for: an enforced level, a failed check, and Alloy's objects.
+    # These are the situations that some commands are for: an enforced level, a failed check, and other objects.
     trial.kubectl("label", "namespace", "telemetry", "pod-security.kubernetes.io/enforce=restricted")
     release.refusal("gateway.config.memory.budget=1B")
     selector = {"app.kubernetes.io/name": "alloy", "app.kubernetes.io/instance": "alloy"}
     trial.create("Service", "alloy", spec={"selector": selector, "ports": [{"port": 4317}]})
     trial.create("ConfigMap", "k8s-monitoring-alloy-metrics", data={"config.alloy": ""})
+    trial.create("Lease", "bulkhead-events")
 
     remaining = [command for command in dict.fromkeys(notes + commands) if command not in installs]
     # Commands that change the release come last, because they remove the failed check and end a forward.
