@@ -140,7 +140,7 @@ class Release:
         return [target for pod in self.pods() for target in self.api(pod, "/api/v1/targets")["data"]["activeTargets"]]
 
     def check_log(self, component: str = "gateway", expected_warning: str | None = None) -> None:
-        """The chart's configuration must not cause another warning, or need a right that the chart does not grant."""
+        """The chart's configuration must cause no unexpected warning, and need only rights that the chart grants."""
         for pod in self.pods(component):
             lines = self.trial.log(pod, "gateway").splitlines()
             # The file is named on the line after the warning.
