@@ -11,11 +11,12 @@ COPY . .
 FROM sources AS build-gateway
 # `--build-arg PGO=on` adds profile-guided optimisation, which builds twice and needs two CPUs without emulation.
 ARG PGO=off
-RUN if [ "$PGO" = on ]; then scripts/pgo.sh; else cargo build --locked --profile dist -p gateway --bin gateway; fi && \
-    find target -path '*/dist/gateway' -exec cp {} /gateway ';' && mkdir /state
+RUN if [ "$PGO" = on ]; then scripts/pgo.sh; \
+    else cargo build --locked --profile optimised -p gateway --bin gateway; fi && \
+    find target -path '*/optimised/gateway' -exec cp {} /gateway ';' && mkdir /state
 
 FROM sources AS build-probe
-RUN cargo build --locked --profile dist -p privileged-probe --bin probe
+RUN cargo build --locked --profile optimised -p privileged-probe --bin probe
 
 # `logs.journal` runs journalctl. Its libraries are copied too, except those of the base image.
 FROM sources AS journalctl
@@ -25,7 +26,7 @@ RUN apt-get install --yes --no-install-recommends systemd && mkdir /out && cp --
 
 # The base image has Debian 12's libc, libgcc and CA certificates, and no shell.
 FROM gcr.io/distroless/cc-debian12 AS probe
-COPY --from=build-probe /bulkhead/target/dist/probe /usr/bin/probe
+COPY --from=build-probe /bulkhead/target/optimised/probe /usr/bin/probe
 # Containers have no ambient capabilities, so the probe starts as root and immediately switches to an unprivileged user.
 USER 0:0
 ENTRYPOINT [ "/usr/bin/probe" ]

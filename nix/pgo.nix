@@ -11,7 +11,7 @@
   profile ? null,
 }:
 bulkhead-gateway.overrideAttrs (old: {
-  cargoBuildType = "dist";
+  cargoBuildType = "optimised";
   nativeBuildInputs = old.nativeBuildInputs ++ [ python3 rustc.llvmPackages.llvm util-linux ];
   env =
     old.env

@@ -57,6 +57,6 @@ if [ -z "${BENCH_BIN_DIR:-}" ]; then
     cargo build --locked --release -p privileged-probe -p loadgen -p floor-twin
     install -D -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR"/release/{probe,loadgen,floor-twin,scrape-rate}
     PGO_BIN_DIR=$BENCH_BIN_DIR scripts/pgo.sh
-    install -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR/$(rustc -vV | sed -n 's/^host: //p')/dist/gateway"
+    install -t "$BENCH_BIN_DIR" "$CARGO_TARGET_DIR/$(rustc -vV | sed -n 's/^host: //p')/optimised/gateway"
 fi
 exec python3 -B unprivileged-gateway/benches/bench.py --bin-dir "$BENCH_BIN_DIR" "$@"

@@ -17,7 +17,7 @@ need_build_tools
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need python3 python3 "writing the SBOM" || fail "python3 is missing: apt-get install python3"
 [ "${1:-}" != deb ] || PROFILE=${PROFILE:-release}
-PROFILE=${PROFILE:-dist}
+PROFILE=${PROFILE:-optimised}
 PROGRAMS=${PROGRAMS:-gateway probe loadgen}
 CARGO_TARGET_DIR=$(target_dir)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
@@ -46,7 +46,7 @@ build() { # build DIRECTORY [RUSTC_FLAG]
         [ "$program" != probe ] || package=privileged-probe
         # Build each program separately, because cargo would otherwise unify the features of shared dependencies.
         command=(cargo build --frozen --target "$host" --profile "$PROFILE" -p "$package" --bin "$program")
-        if [ "$program $PROFILE" = "gateway dist" ]; then
+        if [ "$program $PROFILE" = "gateway optimised" ]; then
             command=(PGO_PROFILE="${PGO_PROFILE:-$dist/gateway.profdata}" scripts/pgo.sh --offline)
         fi
         clean CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf '%s' "${flags[*]}")" \

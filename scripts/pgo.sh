@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the gateway with full LTO and profile-guided optimisation, as TARGET_DIR/HOST/dist/gateway. Arguments go to
-# cargo. It needs two CPUs, and no network or privileges once the tools and the crates are present.
+# Builds the gateway with full LTO and profile-guided optimisation, as TARGET_DIR/HOST/optimised/gateway. Arguments go
+# to cargo. It needs two CPUs, and no network or privileges once the tools and the crates are present.
 #
 # An instrumented gateway runs the benchmark's smoke test, and its counters guide the second build. They differ a little
 # between runs, so a build is reproducible only with the same profile.
@@ -15,6 +15,7 @@ need_build_tools
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
 host=$(rustc -vV | sed -n 's/^host: //p')
+llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 work=$CARGO_TARGET_DIR/pgo
 profile=${PGO_PROFILE:-$work/gateway.profdata}
 LANES=saturation,50k,10k,traces,gzip,zstd,records,syslog,push,where,spans,scrape,hop,search
@@ -31,17 +32,19 @@ with_flags() {
     CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && printf '%s' "${flags[*]}") "${@:2}"
 }
 
-# Prints the llvm-profdata that matches the compiler.
+# Prints the llvm-profdata of the compiler's LLVM. That of another version cannot read the counters.
 merger() {
-    local own
-    own=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
-    [ -x "$own" ] || rustup component add llvm-tools >&2 || true
-    command -v "$own" || command -v llvm-profdata
+    local program
+    for program in "$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata" llvm-profdata{"-$llvm",}; do
+        [[ $("$program" merge --version 2>/dev/null) == *"version $llvm."* ]] && command -v "$program" && return 0
+    done
+    return 1
 }
 
 train() {
     local llvm_profdata programs=${PGO_BIN_DIR:-$CARGO_TARGET_DIR/$host/release}
-    llvm_profdata=$(merger) || fail "llvm-profdata is missing: install that of the LLVM which \`rustc -vV\` names"
+    merger >/dev/null || rustup component add llvm-tools || true
+    llvm_profdata=$(merger) || fail "llvm-profdata $llvm is missing: install rustup's llvm-tools, or llvm-$llvm"
     need python3 python3 "training the optimiser" || fail "python3 is missing: apt-get install python3"
     [ -n "${BULKHEAD_LIBSNAPPY:-}" ] || need_snappy || true
     if [ -z "${PGO_BIN_DIR:-}" ]; then
@@ -53,7 +56,7 @@ train() {
     # The counters are already in the crates' code, so the last step is not worth optimising.
     with_flags "-Cprofile-generate=$work/raw" -- cargo rustc "$@" -- -Copt-level=0
     rm -rf "$work"
-    install -D -t "$work/bin" "$CARGO_TARGET_DIR/$host/dist/gateway" "$programs"/{loadgen,probe}
+    install -D -t "$work/bin" "$CARGO_TARGET_DIR/$host/optimised/gateway" "$programs"/{loadgen,probe}
     say "training"
     env -i PATH="$PATH" PYTHONPATH="$PYTHONPATH" ${BULKHEAD_LIBSNAPPY:+BULKHEAD_LIBSNAPPY="$BULKHEAD_LIBSNAPPY"} \
         python3 -B unprivileged-gateway/benches/bench.py --short --systems bulkhead --lanes "$LANES" \
@@ -63,7 +66,7 @@ train() {
     "$llvm_profdata" merge --sparse --output "$profile" "$work/raw"
 }
 
-arguments=(--locked --target "$host" --profile dist -p gateway --bin gateway "$@")
+arguments=(--locked --target "$host" --profile optimised -p gateway --bin gateway "$@")
 [ -e "${PGO_PROFILE:-}" ] || train "${arguments[@]}"
 say "building the optimised gateway"
 # The linker keeps the code that runs often together, which lowers both cache misses and resident memory. The counters
