@@ -200,6 +200,7 @@ impl Encoder {
         encoded: &Arc<EncodedResource>,
         from: usize,
     ) -> Result<Option<usize>, EncodeError> {
+        load_into_cache(b);
         let mut merged = Vec::new();
         let scope = singular(b, &mut merged)?;
         let mut level = std::mem::take(&mut self.scope);
@@ -417,6 +418,14 @@ fn violation(error: Option<EncodeError>, encoded: &EncodedResource) -> LimitViol
         (None, None) => "the record cannot be encoded",
     };
     LimitViolation { reason: "malformed", detail: detail.to_owned() }
+}
+
+/// Reads one byte of each cache line. The CPU overlaps these reads, whereas a walk from one record's length to the next
+/// would wait for the memory at every record.
+#[inline]
+fn load_into_cache(bytes: &[u8]) {
+    const CACHE_LINE_BYTES: usize = 64;
+    std::hint::black_box(bytes.iter().step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all | byte));
 }
 
 /// Returns field 1 of a `ResourceLogs` or `ScopeLogs`. Repeated occurrences are concatenated in `merged`, which is how
