@@ -92,20 +92,21 @@ fn in_line(line: &[u8]) -> Option<&'static str> {
 
 /// Whether three letters of any level occur. This lets most lines without a level skip the scan.
 fn may_name_level(line: &[u8]) -> bool {
-    const IN_CAPITALS: [&str; 2] = ["log", "fin"];
-    const IN_ANY_CASE: [&str; 18] = [
-        "inf", "not", "war", "wrn", "err", "deb", "dbg", "tra", "trc", "fat", "pan", "cri", "eme", "ale", "sev", "ftl",
-        "vrb", "erb",
+    const IN_CAPITALS: &[&str] = &["LOG", "FIN"];
+    // A searcher tells eight patterns apart. With many more, it stops at so many other letters that two are faster.
+    const IN_ANY_CASE: [&[&str]; 2] = [
+        &["err", "inf", "not", "war", "wrn", "deb", "dbg", "fat", "erb"],
+        &["tra", "pan", "cri", "eme", "ale", "sev", "ftl", "vrb", "trc"],
     ];
     // There is no searcher on a CPU without vector instructions.
-    static SEARCHER: LazyLock<Option<Searcher>> =
-        LazyLock::new(|| Searcher::new(IN_CAPITALS.into_iter().chain(IN_ANY_CASE)));
+    static SEARCHERS: LazyLock<[Option<Searcher>; 3]> =
+        LazyLock::new(|| [IN_ANY_CASE[0], IN_ANY_CASE[1], IN_CAPITALS].map(Searcher::new));
     let mut buffer = [0; SCAN_BYTES];
-    let (Some(searcher), Some(lower)) = (&*SEARCHER, buffer.get_mut(..line.len())) else { return true };
+    let ([Some(first), Some(second), Some(capitals)], Some(lower)) = (&*SEARCHERS, buffer.get_mut(..line.len())) else {
+        return true;
+    };
     lower.iter_mut().zip(line).for_each(|(lower, byte)| *lower = byte | 0x20);
-    searcher.find_iter(lower).any(|found| {
-        found.pattern().as_usize() >= IN_CAPITALS.len() || line[found.range()].iter().all(u8::is_ascii_uppercase)
-    })
+    first.find(&lower).or_else(|| second.find(&lower)).or_else(|| capitals.find(line)).is_some()
 }
 
 /// Returns Loki's canonical name for a word that always means a level, ignoring case.
