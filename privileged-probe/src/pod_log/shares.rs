@@ -19,8 +19,10 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(2);
 const WORKERS: usize = 8;
 /// The file systems that do not depend on a server or on another process.
-const LOCAL: [&str; 12] =
-    ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs", "ramfs", "rootfs", "overlay"];
+const LOCAL: [&str; 13] = [
+    "ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs", "devtmpfs", "ramfs", "rootfs",
+    "overlay",
+];
 
 type Job = Box<dyn FnOnce() + Send>;
 
