@@ -116,6 +116,7 @@ class Bench:
         settings, installed = self.settings, [system for system in self.collectors if system.binary]
         products = [system for system in installed if system.kind != "twin" and system.name not in VARIANTS]
         gateway, rounds = products[0], range(1, settings.rounds + 1)
+        builds = [system for system in products if system.kind == "ours"]
         match lane:
             case "kill" | "stall":
                 for system in products:
@@ -123,8 +124,8 @@ class Bench:
             case "backlog" | "small-disk":
                 self.once(lane, gateway, lanes.backlog if lane == "backlog" else lanes.small_disk)
             case "pod-logs":
-                for rotate_mib in (10, 50):
-                    self.once(lane, gateway, lanes.pod_logs, rotate_mib)
+                for round, rotate_mib, system in product(rounds, settings.rotate_mib, builds):
+                    self.once(lane, system, lanes.pod_logs, rotate_mib, round=round)
             case "records" | "where":
                 with TemporaryDirectory(dir=SHARED_TMP) as root, on_load_core():
                     (self.run_records if lane == "records" else self.run_where)(Path(root))
@@ -137,7 +138,7 @@ class Bench:
                     if system.binary:
                         self.once(work.name, system, spans.measure, work, round=round)
             case "cores":
-                requests, builds = prepared.otlp(settings.records), [one for one in products if one.kind == "ours"]
+                requests = prepared.otlp(settings.records)
                 with on_load_core():
                     for round, job, count, system in product(rounds, cores.WORKS, cores.CORE_SETS, builds):
                         self.once(lane, system, cores.measure, job, count, requests, round=round)
@@ -184,6 +185,8 @@ def parse_arguments() -> Namespace:
     add("--batch", type=int, default=1000, help="records per request in `saturation`")
     add("--outage", type=int, default=3600, help="seconds of backlog in `backlog`; an hour takes 6 GB")
     add("--line-rate", type=int, default=700_000, help="lines per second in `pod-logs`")
+    add("--rotate-mib", type=int, nargs="+", default=[10, 50], help="sizes at which `pod-logs` rotates its files")
+    add("--pod-dir", default=SHARED_TMP, help="directory for the files of `pod-logs`; /dev/shm spares the WAL's disk")
     add("--events", type=int, default=1_500_000, help="log events that each system reads in `records`")
     add("--records", type=int, default=800_000, help="records of each round in `syslog`, `push` and `where`")
     add("--search-gib", type=float, default=8, help="size of the WAL in `search`")

@@ -8,7 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from reading import Meter, machine_busy, memory, reset_peak, scheduled_seconds
-from stage import SHARED_TMP, SUT_CORE, Row, Stage
+from stage import SUT_CORE, Row, Stage
 from testkit.checks import expect, wait_for
 from testkit.net import Json, free_address
 from testkit.process import output
@@ -138,7 +138,7 @@ def kill(stage: Stage, settings: Namespace) -> Row:
 
 def pod_logs(stage: Stage, settings: Namespace, rotate_mib: int) -> Row:
     """Reads 100 rotating files of numbered lines, with the probe and the gateway on one core."""
-    root = Path(stage.enter_context(TemporaryDirectory(dir=SHARED_TMP)))
+    root = Path(stage.enter_context(TemporaryDirectory(dir=settings.pod_dir)))
     (root / "pods").mkdir()
     probe = stage.start(Probe(stage.binary.with_name("probe"), root, "--no-cpu", "--log-root", root / "pods"), SUT_CORE)
     stage.start_collector(probe={"socket": probe.socket}, logs={"pods": {}})
@@ -153,13 +153,15 @@ def pod_logs(stage: Stage, settings: Namespace, rotate_mib: int) -> Row:
     expect(not verdict["lost"] + verdict["duplicated"], f"lines are missing or repeated: {verdict}")
     is_intact = not arrived["unnumbered"] and arrived["line_bytes"] == written["acked"] * POD_LINE_BYTES
     expect(is_intact, f"lines are corrupt: {arrived}")
+    cpu_s = measured["cpu_s"] + scheduled_seconds(probe)
     return measured | {
         "rotate_mib": rotate_mib,
         "lines": written["acked"],
         "written_per_s": written["acked_rate"],
         "delivered_per_s": written["acked"] / measured["seconds"],
         "peak_mib": measured["VmHWM"] + memory(probe)["VmHWM"],
-        "cpu_s_per_m": (measured["cpu_s"] + scheduled_seconds(probe)) / written["acked"] * 1e6,
+        "cpu_s_per_m": cpu_s / written["acked"] * 1e6,
+        "core_share": cpu_s / measured["seconds"],
     }
 
 

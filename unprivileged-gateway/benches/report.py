@@ -37,6 +37,16 @@ THROUGHPUT = {
     "bytes per line: disk / sent": "{disk_per_line:.0f} / {wire_bytes_per_line:.0f}",
     "KiB per request to the backend": "{kib_per_request:,.0f}",
 }
+POD_LOGS = {
+    "system": "{system}",
+    "rotation MiB": "{rotate_mib:.0f}",
+    "lines": "{lines:,.0f}",
+    "written/s": "{written_per_s:,.0f}",
+    "delivered/s": "{delivered_per_s:,.0f}",
+    "CPU-s/M": "{cpu_s_per_m:.2f} ({min_cost:.2f}-{max_cost:.2f})",
+    "share of the core": "{core_share:.0%}",
+    "peak MiB": "{peak_mib:.0f}",
+}
 RECORDS = {
     "lines": "{input}",
     "work": "{work}",
@@ -101,11 +111,6 @@ FAR = {
 }
 # These scenarios print their rows as they are. Each has a title, and a format for each column.
 PLAIN_TABLES = {
-    "pod-logs": (
-        "Pod logs, with the probe and the gateway on one core",
-        {"rotation MiB": "{rotate_mib}", "lines": "{lines:,}", "written/s": "{written_per_s:,.0f}"}
-        | {"delivered/s": "{delivered_per_s:,.0f}", "CPU-s/M": "{cpu_s_per_m:.2f}", "peak MiB": "{peak_mib:.0f}"},
-    ),
     "stall": (
         "Sink stalled for {stall} s, 20,000 records/s, 100 per request",
         {"system": "{system}", "peak MiB": "{VmHWM}", "refused requests": "{refused_calls}", **ACKED}
@@ -237,6 +242,8 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
         lines += table(title.format(batch=settings.batch), THROUGHPUT, throughput_rows(rows_of(lane)))
     for lane, (title, columns) in PLAIN_TABLES.items():
         lines += table(title.format(**vars(settings)), columns, rows_of(lane))
+    by_size = (row for _, rounds in medians(rows_of("pod-logs"), "rotate_mib") for row in system_rows(rounds))
+    lines += table(f"Pod logs in {settings.pod_dir}, with the probe and the gateway on one core", POD_LOGS, by_size)
     title = f"Parsing and joining {settings.events:,} events of pods on one core"
     parsed = [row for work in WORKS for row in rows_of(work.name)]
     lines += table(title, RECORDS, work_rows(parsed, [work.name for work in WORKS if not work.parse]))
