@@ -211,6 +211,8 @@ def sbom() -> None:
 def main():
     ok, text = run("python3", "packaging/units.py")
     check(ok, text)
+    profiles = tomllib.loads((ROOT / "Cargo.toml").read_text())["profile"]
+    check("dist" not in profiles, "a cargo profile named dist would write into the directory of the release files")
     dockerfile()
     sbom()
     with tempfile.TemporaryDirectory() as work:
