@@ -282,7 +282,8 @@ impl Inner {
         visible.totals = visible_totals;
         visible.segments = segments;
         visible.segments.extend(begun);
-        while visible.remove_oldest_group_if(|_, _| true).is_some() {}
+        visible.chunks.clear();
+        visible.chunk_bytes = 0;
         visible.known_positions.clear();
         visible.rolls += 1;
         let bytes = visible.bytes();
