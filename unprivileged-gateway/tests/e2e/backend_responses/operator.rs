@@ -33,7 +33,7 @@ async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_healthy_one_none() {
-    const REQUESTS: u32 = 32;
+    const REQUESTS: u32 = 64;
     const LINES: u64 = 250;
     let _guard = shared().await;
     let (main, archive) = (sink().await, sink().await);
@@ -44,8 +44,10 @@ async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_health
         accepted(&setup, "logs", &request("shop", &lines(sender, LINES, 1_000)));
     }
     let all = u64::from(REQUESTS) * LINES;
+    // The batch in which the limit falls is kept whole. It has up to 3 MiB and one more request.
+    let kept_max = ((4 + 3) << 20) / 1_000 + LINES;
     eventually("the backlog shrinks to its limit", SETTLED, || {
-        gateway.destination("loki", "archive").waiting <= all * 2 / 3
+        gateway.destination("loki", "archive").waiting <= kept_max
     });
     archive.fault(Fault::default());
     idle(&gateway, "loki", "archive");
