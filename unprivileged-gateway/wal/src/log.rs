@@ -40,7 +40,7 @@ pub struct LogOptions {
     pub segment_bytes: u64,
     /// Generates random numbers for segment nonces and destination UIDs.
     pub nonce: Box<dyn FnMut() -> u64 + Send>,
-    /// The maximum size of the recent commits that are kept in memory for readers.
+    /// The maximum size of the recent commits that are kept in memory for readers. Their buffers may be twice as large.
     pub tail_bytes: usize,
     /// How long delivered segments are kept while there is space.
     pub retain_ns: u64,
@@ -358,9 +358,7 @@ impl Log {
         }
         let passed = self.0.registry.lock().passed();
         let mut visible = self.0.visible.lock();
-        while let Some(group) = visible.chunks.pop_front_if(|group| group.next_seq <= passed) {
-            visible.chunk_bytes -= group.capacity;
-        }
+        while visible.remove_oldest_group_if(|_, group| group.next_seq <= passed).is_some() {}
     }
 
     pub fn cursor(&self, d: &DestinationId) -> Option<Cursor> {

@@ -282,8 +282,7 @@ impl Inner {
         visible.totals = visible_totals;
         visible.segments = segments;
         visible.segments.extend(begun);
-        visible.chunks.clear();
-        visible.chunk_bytes = 0;
+        while visible.remove_oldest_group_if(|_, _| true).is_some() {}
         visible.known_positions.clear();
         visible.rolls += 1;
         let bytes = visible.bytes();

@@ -22,6 +22,9 @@ const SPARE_BYTES_MAX: usize = 8 << 20;
 const COPY_OUT_RATIO: usize = 4;
 /// This fraction of the limit is kept although every destination has passed it, for readers that have no cursor.
 const KEPT_DIVISOR: usize = 8;
+/// Groups that a destination still needs may hold this multiple of the limit, if their records fit within the limit.
+/// Reused buffers are often half empty, and a reader would otherwise reach the disk before commits wait for it.
+const NEEDED_MEMORY_FACTOR: usize = 2;
 
 /// A written group, kept for readers.
 pub(crate) struct SyncedGroup {
@@ -47,7 +50,9 @@ impl SyncedGroup {
 pub(crate) struct VisibleState {
     pub(crate) segments: Vec<Segment>,
     pub(crate) chunks: VecDeque<Arc<SyncedGroup>>,
+    /// The memory that `chunks` hold, and the part of it that their records fill.
     pub(crate) chunk_bytes: usize,
+    filled_bytes: usize,
     /// The totals of the synced frames.
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
@@ -173,6 +178,7 @@ impl VisibleState {
         };
         let capacity = capacity + originals.iter().map(|(_, original)| original.len()).sum::<usize>();
         self.chunk_bytes += capacity;
+        self.filled_bytes += bytes.len();
         self.chunks.push_back(Arc::new(SyncedGroup {
             base,
             records_at,
@@ -183,16 +189,27 @@ impl VisibleState {
             originals,
         }));
         // Each commit needs one buffer. If it takes that of a finished group, the memory follows the readers' lag.
-        while let Some(old) = self.chunks.pop_front_if(|old| {
-            let is_surplus = old.next_seq <= passed && self.chunk_bytes - old.capacity >= limit / KEPT_DIVISOR;
-            self.chunk_bytes > limit || is_surplus && spares.is_empty()
+        while let Some(old) = self.remove_oldest_group_if(|all, old| {
+            if old.next_seq > passed {
+                return all.filled_bytes > limit || all.chunk_bytes > NEEDED_MEMORY_FACTOR * limit;
+            }
+            all.chunk_bytes > limit || spares.is_empty() && all.chunk_bytes - old.capacity >= limit / KEPT_DIVISOR
         }) {
-            self.chunk_bytes -= old.capacity;
             if let Some(Ok(buf)) = Arc::into_inner(old).map(|c| c.bytes.try_into_mut()) {
                 spares.extend(reusable_buffer(buf));
             }
         }
         spares
+    }
+
+    pub(crate) fn remove_oldest_group_if(
+        &mut self,
+        condition: impl FnOnce(&VisibleState, &SyncedGroup) -> bool,
+    ) -> Option<Arc<SyncedGroup>> {
+        let oldest = self.chunks.front().filter(|oldest| condition(self, oldest))?;
+        self.chunk_bytes -= oldest.capacity;
+        self.filled_bytes -= oldest.bytes.len();
+        self.chunks.pop_front()
     }
 }
 

@@ -85,3 +85,18 @@ fn a_destination_is_outrun_only_while_it_could_catch_up_in_memory() {
     assert_eq!(log.reader(0).read(usize::MAX).unwrap().frames.len(), 3);
     assert!(!log.is_outrunning(), "the frames are being sent, and the reader needs more");
 }
+
+#[test]
+fn unread_groups_stay_in_memory_until_their_records_reach_the_limit_or_their_buffers_twice_that() {
+    let groups_in_memory = |original: Option<&[u8]>| {
+        let (log, _) = open("loki", 1_000_000, 0);
+        for _ in 0..20 {
+            log.append(NewFrame { parts: &[&[7; 100_000]], items: 1, original, ..NewFrame::default() }).unwrap();
+            assert_eq!(log.commit(2).unwrap().frames(), 1);
+        }
+        (1..=20).filter(|seq| log.reader(*seq).unread_bytes().is_some()).count()
+    };
+    // Each buffer is at least a quarter larger than its group.
+    assert_eq!(groups_in_memory(None), 9);
+    assert_eq!(groups_in_memory(Some(&[7; 300_000])), 4);
+}
