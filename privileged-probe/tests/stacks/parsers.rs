@@ -134,7 +134,8 @@ fn endless(sandbox: &ParserSandbox) {
     let took = begun.elapsed();
     assert!(took > Duration::from_millis(500), "{took:?}: the file was rejected before the time limit");
     assert!(took < Duration::from_secs(u64::from(PARSER_SECONDS) + 3), "{took:?}");
-    assert_eq!(parsers_at_work(), 0, "the parser should have been killed");
+    // The kernel closes the pipe of a killed parser before the process becomes a zombie.
+    testkit::eventually("the parser's exit", Duration::from_secs(30), || parsers_at_work() == 0);
     assert_eq!(sandbox.counts().killed, before + 1);
     assert!(sandbox.alive());
 }
