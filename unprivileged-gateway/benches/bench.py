@@ -12,6 +12,7 @@ receiver's work runs on the sender's core, which is the same for all systems.
 import json
 import os
 import re
+import signal
 import statistics
 import sys
 import time
@@ -243,6 +244,8 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    # Exiting by an exception removes the round's files, which can hold gigabytes of memory in /dev/shm.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         sys.exit(main())
     except Failed as failure:
