@@ -3,7 +3,7 @@
 //! It reads in one pass without copying, and checks every length. Unknown fields are skipped, and a group is an error.
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use std::fmt;
 
 /// The data is not valid protobuf, or is truncated.
@@ -93,9 +93,9 @@ pub fn base64_decode(text: &[u8]) -> Option<Vec<u8>> {
     STANDARD_NO_PAD.decode(text.split(|byte| *byte == b'=').next()?).ok()
 }
 
-/// The counterpart of [`base64_decode`], without padding.
+/// The counterpart of [`base64_decode`]. It adds padding, which a kubeconfig requires.
 pub fn base64_encode(bytes: &[u8]) -> String {
-    STANDARD_NO_PAD.encode(bytes)
+    STANDARD.encode(bytes)
 }
 
 pub fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
@@ -145,6 +145,8 @@ mod tests {
             let bytes: Vec<u8> = (0..n).map(|i| i.wrapping_mul(37)).collect();
             assert_eq!(base64_decode(base64_encode(&bytes).as_bytes()).as_deref(), Some(&bytes[..]));
         }
+        assert_eq!(base64_encode(b"a"), "YQ==");
+        assert_eq!(base64_decode(b"YQ"), Some(b"a".to_vec()));
         assert_eq!(base64_decode(b"a\n"), None);
     }
 }

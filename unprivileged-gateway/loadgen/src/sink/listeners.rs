@@ -388,7 +388,8 @@ pub(super) fn grpc(code: u16, text: &str, retry_after_s: Option<u64>) -> SinkRes
         headers.insert("grpc-message", text);
     }
     if let Some(seconds) = retry_after_s {
-        let details = HeaderValue::from_str(&wire::base64_encode(&retry_info(code, seconds)));
+        // gRPC servers omit the padding.
+        let details = HeaderValue::from_str(wire::base64_encode(&retry_info(code, seconds)).trim_end_matches('='));
         details.map(|v| headers.insert(HeaderName::from_static("grpc-status-details-bin"), v)).ok();
     }
     headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
