@@ -1,7 +1,5 @@
 // Placeholders for the loading, error and empty states. Errors and empty states tell the user what to do next.
-import { ApiError } from './api/client';
-import { RETRY_MS } from './api/stream';
-import { h, type Child } from './dom/element';
+import { h } from './dom/element';
 import { messageOf } from './dom/format';
 import { link, copyableBlock } from './dom/parts';
 
@@ -27,20 +25,13 @@ export async function dimmed<T>(el: HTMLElement, request: Promise<T>): Promise<T
   }
 }
 
-/** Shows the gateway's error message, with a retry button or a note that it is retried automatically. */
+/** Shows the gateway's error message, with a button if the request can be retried. */
 export function errorNotice(cause: unknown, retry?: () => void): HTMLElement {
-  const message = messageOf(cause);
-  const isUnreachable = cause instanceof ApiError && cause.kind === 'gone';
-  const next: Child = isUnreachable
-    ? `Retrying every ${RETRY_MS / 1000} s.`
-    : retry
-      ? h('button.linklike', { onclick: retry }, 'Retry')
-      : null;
   return h(
     'div.empty',
     { role: 'alert', testid: 'trouble' },
-    h('p', h('b', 'Request failed: '), message),
-    h('p.dim', next),
+    h('p', h('b', 'Request failed: '), messageOf(cause)),
+    retry && h('p.dim', h('button.linklike', { onclick: retry }, 'Retry')),
   );
 }
 

@@ -4,6 +4,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { chromium } from 'playwright-core';
 
+/** How long a test waits for an event. Only a failing test waits this long, so it allows for a busy machine. */
+export const WAIT_MAX_MS = 120_000;
+
 const FLAGS = [
   '--headless',
   '--no-sandbox',
@@ -34,6 +37,7 @@ export async function startBrowser(executablePath, options = {}) {
     headless: true,
     ...options,
   });
+  context.setDefaultTimeout(WAIT_MAX_MS);
   return {
     context,
     async close() {

@@ -201,7 +201,7 @@ test('metrics of the host and the gateway are charted without an exporter', { sk
       await page.getByRole('heading', { name: 'This host' }).waitFor();
       for (const title of ['CPU', 'Load', 'Memory', 'Accepted']) await chart(title).waitFor();
       // Rates need two scrapes, 15 s apart.
-      await chart('CPU').locator('.legend').getByText('user').waitFor({ timeout: 60_000 });
+      await chart('CPU').locator('.legend').getByText('user').waitFor();
       await chart('Memory').locator('.legend').getByText('available').waitFor();
       assert.match(await chart('Memory').locator('.v').innerText(), /iB$/);
     },
@@ -215,7 +215,7 @@ test('the detail view of a metric can be split by a label', { skip }, () =>
     async (page) => {
       const full = page.getByTestId('metric-detail');
       await full.getByRole('combobox', { name: 'Split by' }).selectOption('mode');
-      await full.locator('tbody tr', { hasText: 'idle' }).waitFor({ timeout: 60_000 });
+      await full.locator('tbody tr', { hasText: 'idle' }).waitFor();
     },
     'metric',
   ),
@@ -225,7 +225,7 @@ test('commits and pushes of the gateway appear as traces', { skip }, () =>
   visit(
     '#/traces?q=bulkhead',
     async (page) => {
-      await page.getByTestId('trace-row').first().waitFor({ timeout: 60_000 });
+      await page.getByTestId('trace-row').first().waitFor();
       await page.getByTestId('waterfall').waitFor();
     },
     'traces-own',
@@ -321,7 +321,7 @@ test('programs of this machine appear in a flame graph', { skip }, async (t) => 
     '#/profiles',
     async (page) => {
       // The probe sends a profile every 15 s.
-      await page.getByTestId('function-row').first().waitFor({ timeout: 60_000 });
+      await page.getByTestId('function-row').first().waitFor();
       assert.ok(Number(await page.getByTestId('flamegraph').getAttribute('data-drawn')) > 10);
       assert.ok((await page.getByTestId('process').count()) > 2);
     },

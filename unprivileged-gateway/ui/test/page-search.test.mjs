@@ -45,6 +45,37 @@ test('a typed range is searched on disk and fills in, newest first, and a change
     assert.match(await page.locator('.facet').innerText(), /Counts of the lines found.*error\s+2\b/s);
   }));
 
+/** Makes the timeouts of a tab's further requests expire only when the returned function is called. */
+async function manualTimeouts(page) {
+  await page.evaluate(() => {
+    const timeouts = new Map();
+    AbortSignal.timeout = (ms) => {
+      const controller = new AbortController();
+      timeouts.set(controller, ms);
+      return controller.signal;
+    };
+    globalThis.elapse = (elapsed_ms) => timeouts.forEach((ms, controller) => ms <= elapsed_ms && controller.abort());
+  });
+  return (ms) => page.evaluate((ms) => globalThis.elapse(ms), ms);
+}
+
+test('a slow search is awaited for two minutes, and can then be retried', () =>
+  on('well', 'config', { prepare: alone, expect: /404/ }, async (page, mock) => {
+    await page.locator(id('config')).waitFor();
+    const elapse = await manualTimeouts(page);
+    mock.disks.holds = (params) => params.has('trace_id');
+    await page.goto(`${mock.url}/#/traces?id=${OLD_TRACE}`);
+    await until('the spans are requested', () => mock.disks.held.length === 1);
+    await elapse(120_000);
+    const notice = page.locator('.detail').locator(id('trouble'));
+    assert.match(await notice.innerText(), /did not respond within 120 s\s+Retry$/);
+    await press(notice, 'Retry');
+    await until('the spans are requested again', () => mock.disks.held.length === 2);
+    await elapse(119_000);
+    mock.disks.resume();
+    await page.locator(id('waterfall')).waitFor();
+  }));
+
 test('a search can be stopped and continued, and ends when the user leaves', () => {
   const prepare = (mock) => (alone(mock).holds = (params) => params.has('cursor'));
   return on('well', 'logs?range=21600', { prepare }, async (page, mock) => {

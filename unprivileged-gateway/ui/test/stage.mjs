@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import axeCore from 'axe-core';
 import { Mock } from '../mock/server.mjs';
-import { findChromium, openPage, startBrowser } from './browser.mjs';
+import { findChromium, openPage, startBrowser, WAIT_MAX_MS } from './browser.mjs';
 
 export let browser;
 before(async () => (browser = await startBrowser(await findChromium())));
@@ -30,7 +30,7 @@ export async function on(scenario, route, options, run) {
 }
 
 export async function until(what, condition) {
-  const end = Date.now() + 10_000;
+  const end = Date.now() + WAIT_MAX_MS;
   while (!(await condition())) {
     if (Date.now() > end) throw new Error(`timed out waiting for: ${what}`);
     await new Promise((go) => setTimeout(go, 20));

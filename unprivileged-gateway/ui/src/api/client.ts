@@ -20,6 +20,8 @@ export class ApiError extends Error {
 }
 
 const QUERY_TIMEOUT_MS = 10_000;
+/** A search of the WALs has a low priority, so on a busy node a page takes many times its usual second. */
+const SEARCH_TIMEOUT_MS = 120_000;
 const COMMAND_TIMEOUT_MS = 600_000;
 
 export type Query = Record<string, string | number | undefined>;
@@ -37,7 +39,9 @@ export function address(path: string, query: Query = {}): string {
 /** Only a page's own requests have a signal, and only those belong to a saved view. */
 export async function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal, isSaved = true): Promise<T> {
   const url = address(path, query);
-  const timeout_ms = QUERY_TIMEOUT_MS + Number(query['wait_ms'] ?? 0);
+  // A request that only asks what is held reads no records, and the local view is not shown before its response.
+  const isSearch = path.startsWith('search/') && !query['held'];
+  const timeout_ms = (isSearch ? SEARCH_TIMEOUT_MS : QUERY_TIMEOUT_MS) + Number(query['wait_ms'] ?? 0);
   const response = (await (saved?.answers[keyOf(url)] ?? fetchJson(url, {}, timeout_ms, signal))) as T;
   signal?.throwIfAborted();
   if (signal && isSaved) remember(url, signal);
@@ -65,9 +69,9 @@ async function fetchJson<T>(url: string, init: RequestInit, timeout_ms: number, 
     return (await response.json()) as T;
   } catch (cause) {
     signal?.throwIfAborted();
-    throw cause instanceof ApiError
-      ? cause
-      : new ApiError('refused', `the response from ${url.split('?')[0]} is not valid JSON`);
+    if (timeout.aborted) throw new ApiError('gone', `the gateway did not respond within ${timeout_ms / 1000} s`);
+    if (cause instanceof ApiError) throw cause;
+    throw new ApiError('refused', `the response from ${url.split('?')[0]} is incomplete or not valid JSON`);
   }
 }
 
