@@ -81,9 +81,14 @@ class Release:
         # Deleting the namespace would leave the release's ClusterRoles behind.
         self.trial.cleanup.callback(self.helm, "uninstall", "--ignore-not-found")
 
-    def upgrade(self, settings: str, *flags: str) -> None:
+    def upgrade(self, settings: str, *flags: str) -> str:
         # With --reuse-values, the values that an earlier chart lacks have no defaults, which the templates must allow.
-        self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, *flags)
+        return self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, *flags)
+
+    def limit_autoscaler(self, minimum: int, maximum: int) -> None:
+        """Changes the limits without Helm, which would scale the workload before the autoscaler does."""
+        change = json.dumps({"spec": {"minReplicas": minimum, "maxReplicas": maximum}})
+        self.trial.kubectl("patch", "horizontalpodautoscaler", "bulkhead", "--patch", change)
 
     def refusal(self, settings: str) -> str:
         """Returns the error of an upgrade that has to fail."""

@@ -22,10 +22,10 @@ def scaling(trial: Trial) -> None:
     release.install("alloy-gateway")
     release.wait_for_replicas(2)
     sender = Sender(trial, backend)
-    release.upgrade("gateway.autoscaling.min=6")
+    release.limit_autoscaler(6, 6)
     release.wait_for_replicas(6)
     fill_every_replica(release, sender)
-    release.upgrade("gateway.autoscaling.min=2,gateway.autoscaling.max=2")
+    release.limit_autoscaler(2, 2)
     release.wait_for_replicas(2)
     sender.finish()
 

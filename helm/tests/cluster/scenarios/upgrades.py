@@ -82,7 +82,12 @@ def keep_replicas(trial: Trial, *flags: str) -> None:
         expect(replicas == count and release.uids() == pods, f"{settings} changed {count} replicas to {replicas}")
 
     upgrade_keeps(2, "gateway.autoscaling.max=5")
-    release.upgrade("gateway.autoscaling.min=3")
+    # The autoscaler may enforce a new minimum during the upgrade, and any other number would then be a conflict.
+    planned = release.upgrade("gateway.autoscaling.min=4", "--dry-run=server")
+    expect("\n  replicas: 4\n" in planned, "an upgrade would apply fewer replicas than the new minimum")
+    release.limit_autoscaler(3, 5)
+    release.wait_for_replicas(3)
+    release.limit_autoscaler(2, 5)
     upgrade_keeps(3, "gateway.autoscaling.min=2")
     upgrade_keeps(3, "gateway.autoscaling.max=6")
     upgrade_keeps(3, "gateway.autoscaling.enabled=false,gateway.replicas=3")
