@@ -14,17 +14,19 @@ started=$(date +%s)
 log=$scratch/log
 : >"$scratch/failed"
 
-# step NAME COMMAND...: runs COMMAND, and also writes its output to a file for the list of skipped tests.
+# step NAME COMMAND...: runs COMMAND, and also writes its output to files for the summary.
 step() {
-    local name=$1 begin
+    local name=$1 begin output
     shift
+    output=$(mktemp -p "$scratch")
     say "$name"
     begin=$(date +%s)
-    if "$@" 2>&1 | tee -a "$log"; then
+    if "$@" 2>&1 | tee -a "$log" "$output"; then
         printf -- '-- %s: ok in %s s\n' "$name" "$(($(date +%s) - begin))"
     else
         printf -- '-- %s: FAILED after %s s\n' "$name" "$(($(date +%s) - begin))"
         echo "$name" >>"$scratch/failed"
+        { say "the last lines of the failed step: $name" && tail -n 40 "$output"; } >>"$scratch/reasons" 2>&1
     fi
 }
 
@@ -128,9 +130,9 @@ exporter=$(unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter) &
 need_journal_remote || true
 prometheus3=$(prometheus_3 prometheus) && export BULKHEAD_PROMETHEUS_3=$prometheus3
 
-# A test binary that hangs is killed and counted as failed. The slowest one takes 3 minutes on 2 cores.
+# A test binary that hangs is killed and counted as failed. The slowest one takes 9 minutes on 2 cores.
 host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')
-export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 900"
+export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 1800"
 
 # These steps have no deadlines, so they run at low priority next to the scenarios.
 static_checks() {
@@ -183,6 +185,7 @@ mapfile -t failed <"$scratch/failed"
 say "skipped tests"
 grep -h '^ *SKIP ' "$log" | sed 's/^ *//' | sort -u || true
 grep -q '^ *SKIP ' "$log" || echo "none"
+[ ${#failed[@]} -eq 0 ] || cat "$scratch/reasons"
 say "$(($(date +%s) - started)) s in total"
 passed=$(grep -hoE '^test result: .* ([0-9]+) passed' "$log" | grep -oE '[0-9]+ passed' |
     awk '{n += $1} END {print n + 0}')
