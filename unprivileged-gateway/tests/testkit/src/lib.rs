@@ -12,7 +12,10 @@ pub use process::Process;
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+const PORTS: Range<u16> = 20_000..32_700;
 
 /// Prints why a test, or a part of it, does not run. `make test` collects these lines.
 pub fn skip(name: &str, reason: &str) {
@@ -35,10 +38,14 @@ pub fn now_ms() -> u64 {
 
 /// Returns a free port below the kernel's ephemeral range, so that no outgoing connection takes it.
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 20_000 + (std::process::id() % 500) as u16 * 24;
-    let mut ports = (0..2_000).map(|_| base.wrapping_add(NEXT.fetch_add(1, Relaxed)).clamp(1_024, 32_700));
-    ports.find(|port| TcpListener::bind(local(*port)).is_ok()).unwrap_or_else(|| panic!("no free port near {base}"))
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    let mut ports = PORTS.map(|_| nth_port(std::process::id(), NEXT.fetch_add(1, Relaxed)));
+    ports.find(|port| TcpListener::bind(local(*port)).is_ok()).unwrap_or_else(|| panic!("no free port in {PORTS:?}"))
+}
+
+/// Processes begin at different ports, and each uses the whole range before it repeats a port.
+fn nth_port(pid: u32, n: usize) -> u16 {
+    PORTS.start + ((pid as usize * 24 + n) % PORTS.len()) as u16
 }
 
 pub fn local(port: u16) -> SocketAddr {
@@ -47,4 +54,18 @@ pub fn local(port: u16) -> SocketAddr {
 
 pub fn free_address() -> SocketAddr {
     local(free_port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_gets_every_port_once_wherever_it_begins() {
+        for pid in [0, 495, 529, 4_194_304] {
+            let mut ports: Vec<u16> = (0..PORTS.len()).map(|n| nth_port(pid, n)).collect();
+            ports.sort_unstable();
+            assert!(ports.into_iter().eq(PORTS), "PID {pid}");
+        }
+    }
 }
