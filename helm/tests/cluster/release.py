@@ -81,9 +81,13 @@ class Release:
         # Deleting the namespace would leave the release's ClusterRoles behind.
         self.trial.cleanup.callback(self.helm, "uninstall", "--ignore-not-found")
 
-    def upgrade(self, settings: str, *flags: str) -> str:
+    def upgrade(self, settings: str, *flags: str) -> None:
         # With --reuse-values, the values that an earlier chart lacks have no defaults, which the templates must allow.
-        return self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, *flags)
+        self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, *flags)
+
+    def plan(self, settings: str) -> str:
+        """Returns the manifests that an upgrade would apply."""
+        return self.helm("upgrade", CHART, "--reuse-values", "--set", settings, TIMEOUT, "--dry-run=server")
 
     def limit_autoscaler(self, minimum: int, maximum: int) -> None:
         """Changes the limits without Helm, which would scale the workload before the autoscaler does."""

@@ -83,7 +83,7 @@ def keep_replicas(trial: Trial, *flags: str) -> None:
 
     upgrade_keeps(2, "gateway.autoscaling.max=5")
     # The autoscaler may enforce a new minimum during the upgrade, and any other number would then be a conflict.
-    planned = release.upgrade("gateway.autoscaling.min=4", "--dry-run=server")
+    planned = release.plan("gateway.autoscaling.min=4")
     expect("\n  replicas: 4\n" in planned, "an upgrade would apply fewer replicas than the new minimum")
     release.limit_autoscaler(3, 5)
     release.wait_for_replicas(3)
