@@ -9,7 +9,7 @@ mod common;
 use common::{Event, FakeGateway, Node, Reader};
 use loadgen::payload::find_id;
 use loadgen::pod_logs::{Behaviour, Kubelet, Lines, Options, STREAMS, Written};
-use model::chunk::join::{FileChunk, LineAssembler};
+use logs::chunk::join::{FileChunk, LineAssembler};
 use model::envelope::FileRef;
 use std::collections::BTreeMap;
 use std::time::Duration;

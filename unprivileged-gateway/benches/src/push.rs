@@ -1,8 +1,8 @@
 //! The thread that reads the WAL, transcodes it with the product's codec and posts it, one blocking request at a time.
 
 use crate::log::Reader;
+use logs::loki::{Encoder, Options};
 use model::envelope::IntakeMetadata;
-use model::loki::{Encoder, Options};
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(crate) fn run(mut log: Reader, sink: SocketAddr) {
             }
             left = left.saturating_sub(log.position - before);
         }
-        for push in loki.finish(&model::loki::Packing::default()) {
+        for push in loki.finish(&logs::loki::Packing::default()) {
             while let Err(e) = client.post(&push.body) {
                 eprintln!("floor-twin: push failed: {e}");
                 client.stream = None;

@@ -5,8 +5,8 @@ use crate::checker::Checker;
 use crate::connection::{check_route, check_tls, split_dns_target};
 use crate::validate::join;
 use crate::{HttpSdJob, KubernetesJob, Relabel, Role, Scheme, Scrape, ScrapeSettings, TargetAccess};
+use metrics::relabel::Rules;
 use model::names::Names;
-use model::relabel::Rules;
 use std::path::Path;
 use std::time::Duration;
 

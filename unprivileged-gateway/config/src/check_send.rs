@@ -9,8 +9,8 @@ use crate::{
     Pyroscope, RemoteWrite, SecretSource,
 };
 use http::{HeaderName, HeaderValue, Uri};
+use metrics::relabel::{Rule, Rules};
 use model::quantity::print_size;
-use model::relabel::{Rule, Rules};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

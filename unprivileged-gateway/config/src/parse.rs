@@ -1,12 +1,12 @@
-//! The settings of `parse`, for sources of logs and for stages; `model::parse` applies them.
+//! The settings of `parse`, for sources of logs and for stages; `logs::parse` applies them.
 
 use crate::checker::Checker;
 use crate::unit::{self, DurationText, SizeText};
 use crate::{Config, Logs, StrictYaml};
-use model::parse::time::{self, TimeZone};
-use model::parse::{Choice, Format, MultilineSettings, Parser, Settings};
-use model::record::multiline::{MAX_BYTES, MAX_LINES, WAIT};
-use model::relabel::Budget;
+use logs::multiline::{MAX_BYTES, MAX_LINES, WAIT};
+use logs::parse::{Choice, Format, MultilineSettings, Parser, Settings};
+use logs::time::{self, TimeZone};
+use model::pattern::Budget;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Reads and checks the stages of `process`; `model::process` applies them.
+//! Reads and checks the stages of `process`; `process` applies them.
 //!
 //! An attribute may have any name, so only near misses of `line` and `level` get a warning.
 
@@ -6,8 +6,8 @@ use crate::checker::Checker;
 use crate::suggest::nearest;
 use crate::unit::{self, FreeText, SizeText};
 use crate::{Config, Parse, Relabel};
-use model::process::Comparison::{AtLeast, AtMost, Equal, Greater, Less};
-use model::process::{Action, FieldConditions, Hasher, Pairs, QuotaSettings, Replacement, StagePipeline, StageSignal};
+use process::Comparison::{AtLeast, AtMost, Equal, Greater, Less};
+use process::{Action, FieldConditions, Hasher, Pairs, QuotaSettings, Replacement, StagePipeline, StageSignal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,7 +186,7 @@ pub(crate) fn conditions(map: &BTreeMap<String, Condition>) -> FieldConditions {
             let bounds = [(Greater, gt), (AtLeast, ge), (Less, lt), (AtMost, le), (Equal, eq)];
             let bounds =
                 bounds.into_iter().filter_map(|(comparison, bound)| Some((comparison, bound?.into_text()))).collect();
-            model::process::Condition { matches: None, not, bounds }
+            process::Condition { matches: None, not, bounds }
         }
     };
     map.iter().map(|(name, condition)| (name.clone(), compiled(condition))).collect()
@@ -252,9 +252,9 @@ impl Stage {
         self.redact.as_ref().and_then(|redact| redact.get(WITH)).is_some_and(|with| with == HASH)
     }
 
-    /// Converts the stage for `model::process`, or returns `None` if it has no action. `hasher` is used by `with:
+    /// Converts the stage for `process`, or returns `None` if it has no action. `hasher` is used by `with:
     /// hash`.
-    pub fn compiled(&self, hasher: Hasher) -> Option<model::process::Stage> {
+    pub fn compiled(&self, hasher: Hasher) -> Option<process::Stage> {
         let action = if let Some(parse) = &self.parse {
             Action::Parse(Box::new(parse.of_stage()))
         } else if let Some(tests) = &self.drop {
@@ -282,12 +282,7 @@ impl Stage {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
         };
         let chosen = conditions(&self.chosen);
-        Some(model::process::Stage {
-            name: self.name.clone(),
-            signal: self.signal.stage_signal(),
-            selector: chosen,
-            action,
-        })
+        Some(process::Stage { name: self.name.clone(), signal: self.signal.stage_signal(), selector: chosen, action })
     }
 }
 

@@ -7,7 +7,7 @@ use crate::source::{Layer, Source, Sources};
 use crate::unit::FreeText;
 use crate::validate::walk_part;
 use crate::yaml_tree::{Value, parse_value};
-use model::relabel::{Action, Rule, Rules};
+use metrics::relabel::{Action, Rule, Rules};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ impl Default for Relabel {
 }
 
 impl Relabel {
-    /// Converts the rule for `model::relabel`.
+    /// Converts the rule for `metrics::relabel`.
     pub fn rule(&self) -> Rule {
         Rule {
             source_labels: self.source_labels.clone(),

@@ -1,13 +1,13 @@
-//! Reads and checks the keys `where`, `release_ignores` and `tenant` of destinations; `model::process::route` applies
+//! Reads and checks the keys `where`, `release_ignores` and `tenant` of destinations; `process::route` applies
 //! them.
 
 use crate::checker::Checker;
 use crate::process::{Condition, conditions};
 use crate::unit::{self, DurationText};
 use crate::{Auth, Config, DestinationKind, DestinationRef};
-use model::process::route::{self, Route, RouteSettings, SENDER_TENANT};
 use model::signal::Signal;
 use model::tenant;
+use process::route::{self, Route, RouteSettings, SENDER_TENANT};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 use crate::Relabel;
 use crate::check_send::is_label;
 use crate::checker::Checker;
-use model::process::source_labels::SourceLabels;
-use model::relabel::{Rule, RuleError, Rules};
+use metrics::relabel::{Rule, RuleError, Rules};
+use process::source_labels::SourceLabels;
 use std::collections::BTreeMap;
 
 /// The values of the three keys in one section.

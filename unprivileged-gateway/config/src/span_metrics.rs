@@ -3,9 +3,9 @@
 use crate::Config;
 use crate::checker::Checker;
 use crate::unit::{self, DurationText, FreeText};
+use metrics::spans::{self, CallSettings, DEFAULT_DIMENSIONS, INSTANCE, NAMES_MAX};
 use model::metric_names::label;
 use model::signal::Signal;
-use model::spans::{self, CallSettings, DEFAULT_DIMENSIONS, INSTANCE, NAMES_MAX};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use crate::check_send::is_name;
 use crate::checker::Checker;
 use crate::unit::{self, AddressOrOffText, SizeText};
 use crate::{Access, Auth, Config, LabelKeys, Listener, Otlp, Relabel, ServerTls, TimeSource, nearest};
-use model::parse::time::{self, TimeZone};
+use logs::time::{self, TimeZone};
 use model::quantity::print_size;
 use model::signal::Signal;
 use schemars::JsonSchema;

@@ -2,8 +2,8 @@
 
 use crate::checker::Checker;
 use crate::{Config, RemoteWrite};
+use metrics::translate::{ALL_ATTRIBUTES, StartZeros, TranslateOptions};
 use model::signal::Signal;
-use model::translate::{ALL_ATTRIBUTES, StartZeros, TranslateOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

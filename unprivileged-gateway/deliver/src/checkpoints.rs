@@ -5,8 +5,8 @@
 //!
 //! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile.
 
+use metrics::translate::EMPTY_CHECKPOINT_BYTES;
 use model::Malformed;
-use model::translate::EMPTY_CHECKPOINT_BYTES;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@ use crate::remote_write::series::SeriesEncoder;
 use crate::series_as_otlp::SeriesAsOtlp;
 use crate::transform::{EncodePosition, LokiEncoders, PushBatch, RecipientFilter, SpecialStreams};
 use config::{Compression, Config, DestinationRef};
-use model::chunk::join::LineAssembler;
+use logs::chunk::join::LineAssembler;
 use model::signal::Signal;
 use retry::{Options, Order};
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use crate::loki::Unconfirmed;
 use bytes::Bytes;
+use logs::loki::pushed::{Change, Pushed};
+use metrics::remote_write::{self, ItemCounts, Protocol};
+use metrics::translate::to_otlp::samples_in;
 use model::divide;
-use model::loki::pushed::{Change, Pushed};
 use model::otlp::RequestKind;
-use model::remote_write::{self, ItemCounts, Protocol};
-use model::translate::to_otlp::samples_in;
 use retry::{Placed, Record, Request};
 use std::ops::Range;
 use std::sync::Arc;
@@ -86,8 +86,8 @@ impl Push {
         Push { content, items, ..self }
     }
 
-    pub(crate) fn loki(push: model::loki::Push, is_late: bool, seqs: Range<u64>) -> Push {
-        let model::loki::Push { body, entries, raw_bytes, streams } = push;
+    pub(crate) fn loki(push: logs::loki::Push, is_late: bool, seqs: Range<u64>) -> Push {
+        let logs::loki::Push { body, entries, raw_bytes, streams } = push;
         let queues = streams.iter().map(|labels| source_of(labels)).collect();
         let push = Push::new(Form::Loki { is_late }, body.into(), entries.into(), seqs);
         Push { bytes: raw_bytes, streams: streams.into(), queues, ..push }
@@ -145,7 +145,7 @@ impl Push {
     }
 
     /// Returns a Loki push with some entries of this one.
-    pub(crate) fn with_entries(&self, push: model::loki::Push, is_late: bool) -> Push {
+    pub(crate) fn with_entries(&self, push: logs::loki::Push, is_late: bool) -> Push {
         Push {
             batch: self.batch,
             unconfirmed: self.unconfirmed.clone(),
@@ -245,7 +245,7 @@ mod tests {
             put_bytes(&mut raw, 1, &stream);
         }
         let body = snap::raw::Encoder::new().compress_vec(&raw).expect("the push is small");
-        let encoded = model::loki::Push { body, entries: 8, raw_bytes: raw.len(), streams: streams.into() };
+        let encoded = logs::loki::Push { body, entries: 8, raw_bytes: raw.len(), streams: streams.into() };
         let by_rate = vec![source_of("busy"), source_of("other")];
         let unconfirmed = Arc::new(Unconfirmed { by_rate, by_count: Vec::new(), last: source_of("last") });
         let options = Options {

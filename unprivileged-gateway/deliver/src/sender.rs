@@ -7,7 +7,7 @@ use bytes::Bytes;
 use config::{Compression, DestinationRef, SecretMask};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use model::remote_write::Protocol;
+use metrics::remote_write::Protocol;
 use model::signal::Signal;
 use net::client_tls::Alpn;
 use net::http::{

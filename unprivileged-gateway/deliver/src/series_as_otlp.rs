@@ -4,9 +4,9 @@
 
 use crate::checkpoints::Checkpoints;
 use crate::otlp::REQUEST_BYTES;
+use metrics::translate::to_otlp::{Origin, Round, SeriesTranslator};
 use model::Malformed;
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::translate::to_otlp::{Origin, Round, SeriesTranslator};
 use std::path::PathBuf;
 use store::frame_codec::{self, DecodedFrame};
 use wal::{DestinationId, Frame, Log};

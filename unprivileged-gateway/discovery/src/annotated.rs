@@ -18,8 +18,8 @@ use crate::relabel_cache::{Identified, Identity, RelabelCache};
 use crate::role::labels::{Attached, sanitised, write_address};
 use crate::role::pod::PodPort;
 use crate::{Access, Job, Settings, TargetDefaults};
+use metrics::relabel::{Rule, Rules};
 use model::labels::LabelsBuilder;
-use model::relabel::{Rule, Rules};
 use pods::object::Pod;
 use std::sync::Arc;
 

@@ -14,8 +14,8 @@ use crate::role::labels::{Attached, write_address};
 use crate::role::pod::PodPort;
 use crate::{Job, Jobs, Settings, TargetDefaults};
 use config::Pull;
+use metrics::relabel::Rules;
 use model::labels::LabelsBuilder;
-use model::relabel::Rules;
 use pods::object::Pod;
 use std::sync::Arc;
 

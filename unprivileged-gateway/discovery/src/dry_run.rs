@@ -10,8 +10,8 @@ use crate::provider::{self, Inputs};
 use crate::role::RoleQuery;
 use crate::{Job, Jobs, file_sd, http_sd, static_targets, synthetic_pods};
 use config::{Scrape, Secret};
+use metrics::relabel::RuleError;
 use model::labels::Labels;
-use model::relabel::RuleError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

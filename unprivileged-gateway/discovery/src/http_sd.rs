@@ -14,8 +14,8 @@ use crate::{
 use config::HttpSdJob;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use metrics::relabel::{RuleError, Rules};
 use model::labels::{Labels, LabelsBuilder};
-use model::relabel::{RuleError, Rules};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

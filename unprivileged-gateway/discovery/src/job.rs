@@ -3,9 +3,9 @@
 //! A job holds its targets and settings by value, so it can be compared and outlives its provider.
 
 use crate::{Access, DiscoveredTarget};
+use metrics::relabel::{Rule, RuleError, Rules};
 use model::labels::Labels;
 use model::names::Names;
-use model::relabel::{Rule, RuleError, Rules};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -6,8 +6,8 @@ use crate::relabel::{self, TargetDefaults};
 use crate::relabel_cache::{Identified, RelabelCache};
 use crate::{Job, Limits, Settings};
 use config::{Relabel, Scheme, ScrapeSettings};
+use metrics::relabel::{RuleError, Rules};
 use model::labels::Labels;
-use model::relabel::{RuleError, Rules};
 use std::sync::Arc;
 
 /// A job without its targets.

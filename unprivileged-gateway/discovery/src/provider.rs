@@ -13,7 +13,7 @@ use crate::object_cache::Caches;
 use crate::role::RoleJob;
 use crate::{Jobs, Settings};
 use config::{Pull, Scrape};
-use model::relabel::RuleError;
+use metrics::relabel::RuleError;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A source of jobs. It caches its results from one round to the next.

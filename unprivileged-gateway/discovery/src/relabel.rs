@@ -5,10 +5,10 @@
 
 use crate::target_groups::odd_character;
 use crate::{Dropped, Job, Settings, Target, TargetOptions, duration};
+use metrics::relabel::Rules;
+use metrics::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
 use model::labels::{Labels, LabelsBuilder};
 use model::names::Names;
-use model::relabel::Rules;
-use model::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;
@@ -345,7 +345,7 @@ fn query_escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::relabel::Rule;
+    use metrics::relabel::Rule;
 
     fn relabelled(labels: &[(&str, &str)], rules: &[(&str, &str)]) -> Outcome {
         let rule = |(target, text): &(&str, &str)| Rule {
@@ -428,7 +428,7 @@ mod tests {
         let drop = Rule {
             source_labels: vec![ADDRESS.to_owned()],
             regex: "b:1".to_owned(),
-            action: model::relabel::Action::Drop,
+            action: metrics::relabel::Action::Drop,
             ..Rule::default()
         };
         let (settings, rules) = (Settings::default(), Rules::new(&[drop]).expect("the rule is valid"));

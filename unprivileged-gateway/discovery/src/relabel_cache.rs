@@ -3,7 +3,7 @@
 //! Objects are immutable and shared, so their addresses identify a target's labels without building them.
 
 use crate::relabel::{self, Collector, DiscoveredTarget, Outcome, Source, TargetDefaults};
-use model::relabel::Rules;
+use metrics::relabel::Rules;
 use std::collections::HashMap;
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@
 use crate::job_template::JobTemplate;
 use crate::{JobRegistry, Jobs};
 use config::{IpFamily, StaticJob, split_dns_target};
+use metrics::relabel::RuleError;
 use model::labels::Labels;
-use model::relabel::RuleError;
 use net::dns::DnsResolver;
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! An arbitrary OTLP request is rejected, repaired or accepted, and the Loki encoder can read the accepted logs.
 
+use logs::loki::{Encoder, Options, Packing};
 use model::envelope::IntakeMetadata;
-use model::loki::{Encoder, Options, Packing};
 use model::otlp::{Repair, RequestKind, check, repaired};
 
 const GROWTH_MAX: usize = 4096;

@@ -1,8 +1,8 @@
 //! An arbitrary response of a target either fails the scrape or gives frames that hold every counted sample.
 
+use metrics::scrape::{Format, ScrapeOptions, ScrapeTime, TargetCache, frames};
+use metrics::series::{Part, parts};
 use model::labels::Labels;
-use model::scrape::{Format, ScrapeOptions, ScrapeTime, TargetCache, frames};
-use model::series::{Part, parts};
 
 /// A form feed separates the responses of consecutive scrapes, so that the series cache is exercised too.
 pub(crate) fn responses(data: &[u8]) {

@@ -7,9 +7,9 @@
 //! Network, disk and TLS are excluded, because they cost the same in both variants and would flatter the ratio.
 
 use bytes::Bytes;
+use logs::loki::{Encoder, Options};
 use model::attributes::{ResumePoint, splice};
 use model::envelope::{self, FrameKind, IntakeMetadata};
-use model::loki::{Encoder, Options};
 use model::otlp::{RequestKind, check};
 use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -118,7 +118,7 @@ fn loki(pods: &Attributor, request: &[u8], encoder: &mut Encoder) -> usize {
         let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         black_box(encoder.add(seq as u64, &intake_meta, raw));
     }
-    encoder.finish(&model::loki::Packing::default()).iter().map(|push| push.body.len()).sum()
+    encoder.finish(&logs::loki::Packing::default()).iter().map(|push| push.body.len()).sum()
 }
 
 fn cluster() -> PodIndex {

@@ -6,8 +6,8 @@
 use config::Config;
 use discovery::kubernetes::Status;
 use discovery::kubernetes::events::{Entry, EventReader, EventSink, Timing};
+use logs::record::Record;
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::record::Record;
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use store::intake::{IncomingFrame, Refusal};

@@ -204,6 +204,17 @@ fn add_attributes(content: &[u8], extra: &[u8], out: &mut Vec<u8>) -> Result<(),
     Ok(())
 }
 
+/// Appends a string attribute as the field `number`.
+pub fn append(message: &mut Vec<u8>, number: u8, name: &str, value: &str) {
+    let mut pair = Vec::with_capacity(name.len() + value.len() + 16);
+    put(&mut pair, name, value);
+    // `put` writes it as field 1.
+    if let Some(key) = pair.first_mut() {
+        *key = len_key(number);
+    }
+    message.extend_from_slice(&pair);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

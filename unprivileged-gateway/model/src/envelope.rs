@@ -17,8 +17,8 @@
 
 use crate::Malformed;
 use crate::attributes::{self, ResourceAttributes, TABLE_BYTES_MAX};
+use crate::counted::Counted;
 use crate::pod_metadata::RULES_MAX;
-use crate::spans::Counted;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -35,7 +35,7 @@ pub enum FrameKind {
     Quarantined = 7,
     /// The body of a request to `/ingest`, in any format.
     PyroscopeIngest = 8,
-    /// Records of a log file that were assembled and parsed on receipt; see [`crate::record`].
+    /// Records of a log file that were assembled and parsed on receipt; see [`logs::record`].
     LogRecords = 9,
 }
 
@@ -109,7 +109,7 @@ impl IntakeMetadata {
     pub fn source_name(&self, kind: FrameKind) -> Cow<'_, str> {
         match (&self.file, kind) {
             _ if !self.source.is_empty() => self.source.as_str().into(),
-            (Some(file), _) => crate::chunk::source_name(&file.root),
+            (Some(file), _) => crate::file_roots::source_name(&file.root),
             (None, FrameKind::Series) if self.is_pushed() => "remote_write".into(),
             (None, FrameKind::Series) => "scrape".into(),
             (None, _) if ["journal", "probe"].contains(&self.peer.as_str()) => self.peer.as_str().into(),

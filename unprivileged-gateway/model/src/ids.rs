@@ -5,7 +5,7 @@
 //! dropped.
 
 /// Converts an ID to `length` bytes. The result is empty if the ID is unset or cannot be recognised.
-pub(crate) fn id(given: &[u8], length: usize) -> Vec<u8> {
+pub fn id(given: &[u8], length: usize) -> Vec<u8> {
     if given.len() == length || given.is_empty() {
         return given.to_vec();
     }

@@ -1,43 +1,33 @@
 #![forbid(unsafe_code)]
-//! Pure codecs for telemetry, without sockets, clocks, disks or tasks.
+//! What the codecs of all signals share, without sockets, clocks, disks or tasks.
 //!
 //! Codecs walk their input and write the next form directly (ADR 8); tests compare them with generated decoders.
 //!
-//! [`envelope`] defines the payload of a frame, [`wire`] reads protobuf, and [`labels`] holds label sets. Input is
-//! parsed by [`otlp`], [`exposition`], [`scrape`], [`chunk`], [`record`] and [`parse`], transformed by [`process`],
-//! [`relabel`] and [`translate`], and encoded by [`loki`], [`remote_write`] and [`pprof`]. [`spans`] derives metrics
-//! from traces.
+//! [`envelope`] defines the payload of a frame. [`wire`] reads and writes protobuf, [`edit`] changes it, and [`otlp`]
+//! validates requests. [`labels`] holds label sets, and [`pattern`] matches the regular expressions of users.
 
-pub mod ansi;
+pub mod aliases;
+pub mod any_value;
 pub mod attributes;
 pub mod base64;
-pub mod chunk;
-pub mod cri;
+pub mod counted;
 pub mod divide;
+pub mod edit;
 pub mod envelope;
-pub mod exposition;
+pub mod file_roots;
 pub mod ids;
 pub mod labels;
-pub mod loki;
+pub mod metadata_names;
 pub mod metric_names;
 pub mod names;
 pub mod otlp;
-pub mod parse;
-mod passthrough_hasher;
+pub mod passthrough_hasher;
+pub mod pattern;
 pub mod pod_metadata;
-pub mod pprof;
-pub mod process;
 pub mod quantity;
-pub mod record;
-pub mod relabel;
-pub mod remote_write;
-pub mod scrape;
-pub mod series;
 pub mod signal;
-mod snappy;
-pub mod spans;
+pub mod snappy;
 pub mod tenant;
-pub mod translate;
 pub mod visible;
 pub mod wire;
 

@@ -6,7 +6,7 @@
 //!
 //! Limitation: two metrics whose names differ only in invalid characters become one.
 
-use crate::loki::metadata_name;
+use crate::metadata_names::metadata_name;
 use std::borrow::Cow;
 
 /// The property of a metric that determines its suffix, in addition to the unit.
@@ -169,6 +169,15 @@ pub fn put_label(out: &mut Vec<u8>, name: &[u8]) {
         _ => return,
     };
     out.splice(from..from, prefix.iter().copied());
+}
+
+/// Returns `service.namespace/service.name`, only the name if there is no namespace, or nothing if there is no name.
+pub fn job(namespace: &[u8], name: &[u8]) -> Vec<u8> {
+    match (namespace.is_empty(), name.is_empty()) {
+        (_, true) => Vec::new(),
+        (true, false) => name.to_vec(),
+        (false, false) => [namespace, b"/", name].concat(),
+    }
 }
 
 #[cfg(test)]

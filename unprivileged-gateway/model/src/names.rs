@@ -1,9 +1,8 @@
-//! Checks the characters of metric and label names, and implements Prometheus' three escaping schemes.
+//! Implements Prometheus' three escaping schemes for metric and label names.
 //!
-//! A legacy name has ASCII letters, digits and `_`, and does not begin with a digit; a metric's name may also have `:`.
 //! Escaping never changes a legacy name, so it is idempotent.
 
-use crate::labels::{LabelsBuilder, NAME};
+use crate::labels::{LabelsBuilder, NAME, is_legacy, is_legacy_char, is_legacy_pair};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -19,24 +18,6 @@ pub enum Names {
     Utf8,
     Dots,
     Values,
-}
-
-fn is_legacy_char((at, c): (usize, char), is_metric: bool) -> bool {
-    c.is_ascii_alphabetic() || c == '_' || (c == ':' && is_metric) || (c.is_ascii_digit() && at > 0)
-}
-
-fn is_legacy(name: &str, is_metric: bool) -> bool {
-    name.bytes().enumerate().all(|(at, byte)| is_legacy_char((at, byte.into()), is_metric))
-}
-
-/// Whether every receiver accepts this as the name of a label.
-pub fn is_legacy_label(name: &str) -> bool {
-    !name.is_empty() && is_legacy(name, false)
-}
-
-/// Whether every receiver accepts the name of this label or, if it is `__name__`, its value.
-pub fn is_legacy_pair((name, value): (&str, &str)) -> bool {
-    if name == NAME { is_legacy(value, true) } else { is_legacy(name, false) }
 }
 
 impl Names {

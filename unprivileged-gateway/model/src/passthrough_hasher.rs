@@ -4,7 +4,7 @@ use std::hash::Hasher;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 #[derive(Default)]
-pub(crate) struct PassthroughHasher(u64);
+pub struct PassthroughHasher(u64);
 
 impl Hasher for PassthroughHasher {
     #[inline]

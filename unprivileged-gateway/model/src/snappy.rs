@@ -6,9 +6,9 @@
 use crate::wire::varint_len;
 
 /// Snappy's block size. Back-references never cross a block boundary.
-pub(crate) const BLOCK: usize = 64 << 10;
+pub const BLOCK: usize = 64 << 10;
 
-pub(crate) struct Snappy {
+pub struct Snappy {
     encoder: snap::raw::Encoder,
     scratch: Vec<u8>,
 }
@@ -22,7 +22,7 @@ impl Default for Snappy {
 
 impl Snappy {
     /// Appends the compressed blocks, without the length that begins a complete message.
-    pub(crate) fn blocks(&mut self, raw: &[u8], out: &mut Vec<u8>) {
+    pub fn blocks(&mut self, raw: &[u8], out: &mut Vec<u8>) {
         for block in raw.chunks(BLOCK) {
             match self.encoder.compress(block, &mut self.scratch) {
                 Ok(n) => out.extend_from_slice(&self.scratch[varint_len(block.len() as u64)..n]),
@@ -33,7 +33,7 @@ impl Snappy {
     }
 
     /// Appends the bytes uncompressed, as literal elements with a two-byte length.
-    pub(crate) fn literal(raw: &[u8], out: &mut Vec<u8>) {
+    pub fn literal(raw: &[u8], out: &mut Vec<u8>) {
         const LITERAL_TWO_BYTES: u8 = 61 << 2;
         for part in raw.chunks(BLOCK) {
             out.push(LITERAL_TWO_BYTES);

@@ -131,21 +131,21 @@ pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], WireError> {
 
 /// Returns the content of a length-delimited field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
-pub(crate) fn only_bytes(message: &[u8], field: u8) -> Option<&[u8]> {
+pub fn only_bytes(message: &[u8], field: u8) -> Option<&[u8]> {
     let mut rest = message.strip_prefix(&[len_key(field)])?;
     (varint(&mut rest).ok()? == rest.len() as u64).then_some(rest)
 }
 
 /// Returns the value of a varint field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
-pub(crate) fn only_varint(message: &[u8], field: u8) -> Option<u64> {
+pub fn only_varint(message: &[u8], field: u8) -> Option<u64> {
     let mut rest = message.strip_prefix(&[field << 3 | VARINT])?;
     varint(&mut rest).ok().filter(|_| rest.is_empty())
 }
 
 /// Whether the bytes are valid UTF-8. Most strings are short and ASCII, for which `is_ascii` would check byte by byte.
 #[inline(always)]
-pub(crate) fn is_text(bytes: &[u8]) -> bool {
+pub fn is_text(bytes: &[u8]) -> bool {
     let bits = match bytes.last_chunk() {
         Some(last) => {
             bytes.as_chunks().0.iter().fold(u64::from_ne_bytes(*last), |bits, word| bits | u64::from_ne_bytes(*word))
@@ -187,7 +187,7 @@ pub enum Value<'a> {
 }
 
 /// Appends the fields of a message whose numbers `is_kept` selects, up to the first error.
-pub(crate) fn copy_fields(out: &mut Vec<u8>, message: &[u8], is_kept: impl Fn(u32) -> bool) {
+pub fn copy_fields(out: &mut Vec<u8>, message: &[u8], is_kept: impl Fn(u32) -> bool) {
     let mut fields = Fields(message);
     loop {
         let before = fields.0;
@@ -303,21 +303,21 @@ fn widen(out: &mut Vec<u8>, start: usize, len: usize) {
 
 /// Appends a varint field whose number is below 16.
 #[inline]
-pub(crate) fn put_number(out: &mut Vec<u8>, field: u8, value: u64) {
+pub fn put_number(out: &mut Vec<u8>, field: u8, value: u64) {
     out.push(field << 3 | VARINT);
     put_varint(out, value);
 }
 
 /// Appends a double field whose number is below 16.
 #[inline]
-pub(crate) fn put_double(out: &mut Vec<u8>, field: u8, value: f64) {
+pub fn put_double(out: &mut Vec<u8>, field: u8, value: f64) {
     out.push(field << 3 | FIXED64);
     out.extend(value.to_le_bytes());
 }
 
 /// Applies the zigzag encoding of `sint64`.
 #[inline]
-pub(crate) fn zigzag(value: i64) -> u64 {
+pub fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 

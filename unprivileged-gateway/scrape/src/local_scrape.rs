@@ -5,8 +5,8 @@
 
 use crate::unsynced::{self, Unsynced};
 use bytes::Bytes;
+use metrics::series::{self, Part, SeriesWriter, Type, parts};
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::series::{self, Part, SeriesWriter, Type, parts};
 use model::signal::Signal;
 use std::collections::HashSet;
 use std::sync::Arc;

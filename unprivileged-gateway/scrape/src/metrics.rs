@@ -1,6 +1,6 @@
 //! Scrapes one target's metrics and appends them.
 //!
-//! `model::scrape` parses the body. If the WAL refuses the record, the series cache is rolled back
+//! `metrics::scrape` parses the body. If the WAL refuses the record, the series cache is rolled back
 //! ([`TargetCache::roll_back`]), so that staleness markers stay correct. Bodies above [`INLINE_BYTES`] are parsed on a
 //! blocking thread.
 
@@ -10,11 +10,11 @@ use crate::skipped;
 use crate::unsynced::{self, Unsynced};
 use bytes::Bytes;
 use discovery::{Settings, Target};
-use model::envelope::{FrameKind, IntakeMetadata};
-use model::scrape::{
+use metrics::scrape::{
     FailureReason, Format, Limits, ScrapeCounts, ScrapeOptions, ScrapeTime, TargetCache, finish_truncated_response,
     frames,
 };
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,9 +3,9 @@
 //! It prints and parses the whole exposition of a few hundred KiB, so the result cannot differ from an external scrape.
 
 use crate::LocalTarget;
-use model::exposition::ParseError;
-use model::exposition::text::{Line, Lines};
-use model::series::SeriesWriter;
+use metrics::exposition::ParseError;
+use metrics::exposition::text::{Line, Lines};
+use metrics::series::SeriesWriter;
 use std::sync::Arc;
 use telemetry::source::Source;
 use telemetry::{Format, StatusSource, Telemetry};
@@ -64,7 +64,7 @@ fn copy(body: &[u8], writer: &mut SeriesWriter, at_ms: i64) -> Result<(), ParseE
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::series::{Part, parts};
+    use metrics::series::{Part, parts};
     use model::signal::Signal;
     use telemetry::StatusSnapshot;
 

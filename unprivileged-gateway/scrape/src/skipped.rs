@@ -1,7 +1,7 @@
 //! Describes which samples of a successful scrape were skipped, and what to do about it.
 
-use model::scrape::ScrapeCounts;
-use model::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
+use metrics::scrape::ScrapeCounts;
+use metrics::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
 
 /// Returns `None` if nothing was skipped. `too_large` is the name of a series that was too large, if there was one.
 pub(super) fn describe(sums: &ScrapeCounts, is_cut: bool, too_large: &str) -> Option<String> {

@@ -12,7 +12,7 @@ use discovery::file_sd::FileSdProvider;
 use discovery::http_sd::HttpSdProvider;
 use discovery::static_targets::StaticProvider;
 use discovery::{JobRegistry, LookupClients, TargetOwnership};
-use model::relabel::RuleError;
+use metrics::relabel::RuleError;
 use net::dns::DnsResolver;
 use std::future::Future;
 use std::sync::atomic::AtomicBool;

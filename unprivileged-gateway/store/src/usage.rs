@@ -2,7 +2,7 @@
 //! of several resources.
 
 use crate::intake::IncomingFrame;
-use model::chunk::LogFileInfo;
+use logs::file::LogFileInfo;
 use model::envelope::FrameKind;
 use model::wire::{Fields, Value};
 use std::collections::HashMap;

@@ -8,7 +8,7 @@ use crate::alloy::with;
 use crate::destination::{Destination, ExportProtocol};
 use crate::exposition::{Family, Labels};
 use crate::{LedgerSnapshot, StatusSnapshot, buckets};
-use model::remote_write::{CUSTOM_BUCKETS_DROPPED, HISTOGRAMS_OFF, ItemCounts, RELABELLED};
+use metrics::remote_write::{CUSTOM_BUCKETS_DROPPED, HISTOGRAMS_OFF, ItemCounts, RELABELLED};
 use model::signal::Signal;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
@@ -159,7 +159,7 @@ impl RemoteStorage {
         self.retried.add(counts);
     }
 
-    /// Counts items that a rule of `model::remote_write` dropped.
+    /// Counts items that a rule of `metrics::remote_write` dropped.
     pub fn dropped(&self, rule: &'static str, count: u32) {
         *self.dropped.lock().entry(rule).or_default() += u64::from(count);
     }

@@ -6,7 +6,7 @@
 use crate::alloy::component;
 use crate::buckets;
 use crate::exposition::{Family, Labels};
-use model::scrape::ScrapeCounts;
+use metrics::scrape::ScrapeCounts;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,7 +1,7 @@
 //! The sizes and losses of span metrics and of the service graph.
 
 use crate::exposition::Family;
-use model::spans::Statistics;
+use metrics::spans::Statistics;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -5,8 +5,8 @@
 
 use crate::View;
 use crate::reader::first_since;
+use metrics::spans::Input;
 use model::envelope::FrameKind;
-use model::spans::Input;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::release::is_copy;

@@ -31,6 +31,8 @@ pub use services::combined::{COUNTS_VERSION, ServiceCounts};
 pub use tail::Tail;
 pub use traces::{SPANS_MAX, TRACES_MAX, TraceOrder, TraceQuery};
 
+use ::logs::chunk::FileLabels;
+use ::metrics::translate::{ResumePoint, TranslateOptions, Translator};
 use api::{
     AroundResponse, CoveredRange, LogsResponse, PatternsResponse, RangeResponse, SeriesResponse, ServiceMapResponse,
     ServiceResponse, ServicesResponse, TraceResponse, TracesResponse,
@@ -38,9 +40,7 @@ use api::{
 use log_line::Chunk;
 use logs::{CompiledFilter, Logs};
 use metrics::Metrics;
-use model::chunk::FileLabels;
 use model::envelope::IntakeMetadata;
-use model::translate::{ResumePoint, TranslateOptions, Translator};
 use parking_lot::{Mutex, MutexGuard};
 use profiles::Profiles;
 use services::Snapshot;
@@ -159,7 +159,7 @@ impl View {
         &self,
         (seq, first): (u64, u32),
         received_at: u64,
-        lines: &[model::record::Line<'_>],
+        lines: &[::logs::record::Line<'_>],
         labels: &FileLabels,
     ) -> u64 {
         let seen = {
@@ -218,7 +218,7 @@ impl View {
     }
 
     /// Adds requests and calls to the figures of the services. [`View::traces`] only stores the spans.
-    pub fn facts(&self, facts: &model::spans::Facts, now: u64) {
+    pub fn facts(&self, facts: &::metrics::spans::Facts, now: u64) {
         self.buffers().services.add_facts(facts, now);
     }
 

@@ -6,10 +6,10 @@ use crate::View;
 use crate::figures_reader::FiguresReader;
 use config::Config;
 use futures_util::future::select_all;
-use model::chunk::FileLabels;
-use model::chunk::join::LineAssembler;
+use logs::chunk::FileLabels;
+use logs::chunk::join::LineAssembler;
+use logs::record::Line;
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::record::Line;
 use model::signal::Signal;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -226,7 +226,7 @@ pub(super) fn is_time_profile(intake_meta: &IntakeMetadata) -> bool {
     !intake_meta
         .enrichment
         .iter()
-        .any(|(name, value)| name == "__name__" && ![model::pprof::CPU, model::pprof::OFF_CPU].contains(&&**value))
+        .any(|(name, value)| name == "__name__" && ![pprof::CPU, pprof::OFF_CPU].contains(&&**value))
 }
 
 /// Returns the first frame appended at or after `since` (Unix nanoseconds), by binary search. If the clock was set

@@ -104,7 +104,7 @@ pub(super) fn object(attributes: &[KeyValue], depth: usize) -> Map<String, Value
 
 /// Converts an attribute name to its form in Loki's structured metadata.
 pub(super) fn metadata_name(name: &str) -> String {
-    let name = model::loki::metadata_name(head(name, VALUE_BYTES_MAX).as_bytes());
+    let name = model::metadata_names::metadata_name(head(name, VALUE_BYTES_MAX).as_bytes());
     String::from_utf8_lossy(&name).into_owned()
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use model::envelope::IntakeMetadata;
-use model::pprof::{Limits, Location, LocationKind, ProfileHeader, Stack, Tables, build, period_ns};
+use pprof::{Limits, Location, LocationKind, ProfileHeader, Stack, Tables, build, period_ns};
 use serde_json::json;
 use std::io::Write as _;
 

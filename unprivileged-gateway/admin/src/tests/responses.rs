@@ -312,8 +312,8 @@ async fn series_and_their_points_have_the_format_that_the_web_ui_expects() {
     let fixture = fixture().await;
     let now = unix_ms() as i64;
     for (seq, (at_ms, value)) in [(now - 2000, 10.0), (now - 1000, 14.0), (now, 3.0)].into_iter().enumerate() {
-        let mut writer = model::series::SeriesWriter::new(&[("job", "host"), ("instance", "n1")]);
-        writer.family("node_cpu_seconds_total", model::series::Type::Counter, "Seconds the CPUs spent.");
+        let mut writer = metrics::series::SeriesWriter::new(&[("job", "host"), ("instance", "n1")]);
+        writer.family("node_cpu_seconds_total", metrics::series::Type::Counter, "Seconds the CPUs spent.");
         writer.sample("node_cpu_seconds_total", &[("cpu", "0")], value, at_ms);
         fixture.view.series(seq as u64 + 1, &intake_meta(), &writer.finish()).unwrap();
     }

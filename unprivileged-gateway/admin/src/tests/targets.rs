@@ -3,8 +3,8 @@
 use super::*;
 use discovery::relabel::{self, TargetDefaults};
 use discovery::{Job, Settings};
+use metrics::relabel::{Action, Rule, Rules};
 use model::labels::Labels;
-use model::relabel::{Action, Rule, Rules};
 use scrape::scrape_loop::LoopStatus;
 use scrape::{ActiveTarget, LastScrape};
 

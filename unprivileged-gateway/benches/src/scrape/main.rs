@@ -10,9 +10,9 @@
 
 mod naive;
 
+use metrics::scrape::{Format, REPORT, ScrapeOptions, ScrapeTime, TargetCache};
+use metrics::series::{Part, parts};
 use model::labels::Labels;
-use model::scrape::{Format, REPORT, ScrapeOptions, ScrapeTime, TargetCache};
-use model::series::{Part, parts};
 use naive::Naive;
 use std::collections::BTreeSet;
 use std::hint::black_box;

@@ -3,7 +3,7 @@
 //! Every line is split, every label becomes two `String`s in a `BTreeMap`, and the maps are compared with those of the
 //! previous scrape. It supports neither escapes nor timestamps, and is correct otherwise.
 
-use model::series::{STALE, SeriesWriter, Type};
+use metrics::series::{STALE, SeriesWriter, Type};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 type Labels = BTreeMap<String, String>;

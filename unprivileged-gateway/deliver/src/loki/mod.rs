@@ -7,10 +7,10 @@ pub(crate) use stream_rates::{StreamRates, Unconfirmed};
 
 use crate::push::{Form, Push, source_of};
 use crate::response::Response;
-use model::chunk::FileLabels;
-use model::loki::push_response::{self, NO_METADATA, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};
-use model::loki::pushed::{Change, Pushed};
-use model::loki::{Encoder, Options};
+use logs::chunk::FileLabels;
+use logs::loki::push_response::{self, NO_METADATA, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};
+use logs::loki::pushed::{Change, Pushed};
+use logs::loki::{Encoder, Options};
 use retry::{Failure, Meaning, Override, Status, Throttle};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -117,10 +117,10 @@ pub fn options(config: &config::Loki, files: Arc<FileLabels>) -> Options {
         files,
         external_labels: config.external_labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         line: match config.line {
-            config::LineFormat::Body => model::loki::LineFormat::Body,
-            config::LineFormat::AlloyJson => model::loki::LineFormat::AlloyJson,
+            config::LineFormat::Body => logs::loki::LineFormat::Body,
+            config::LineFormat::AlloyJson => logs::loki::LineFormat::AlloyJson,
         },
-        limits: model::loki::Limits {
+        limits: logs::loki::Limits {
             line_bytes: config.limits.line as usize,
             label_names: config.limits.label_names as usize,
             label_name_bytes: config.limits.label_name as usize,

@@ -13,7 +13,7 @@
 //! Limits below [`RATE_MIN`] are not expected. Other senders of the same stream are only estimated.
 
 use crate::push::source_of;
-use model::loki::{Amount, Part};
+use logs::loki::{Amount, Part};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 

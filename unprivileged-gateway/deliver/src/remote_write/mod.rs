@@ -14,7 +14,7 @@ pub use series::options;
 
 use crate::response::Response;
 use http::HeaderMap;
-use model::remote_write::Protocol;
+use metrics::remote_write::Protocol;
 use retry::{ERRORS, Meaning, Override};
 
 const OUT_OF_ORDER: Meaning = Meaning::Invalid("out_of_order");

@@ -1,9 +1,9 @@
 //! Translates the OTLP metrics of one remote-write destination, with running sums that survive a restart.
 
 use crate::checkpoints::Checkpoints;
+use metrics::translate::{Collision, ResumePoint, STATE_BYTES_MAX, TranslateOptions, Translator};
 use model::Malformed;
 use model::envelope::IntakeMetadata;
-use model::translate::{Collision, ResumePoint, STATE_BYTES_MAX, TranslateOptions, Translator};
 use model::visible::escape_string;
 use std::collections::HashSet;
 use std::path::PathBuf;

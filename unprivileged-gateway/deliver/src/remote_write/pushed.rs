@@ -11,7 +11,7 @@
 //! after [`SIDE`] waves, and the waves in between order those two.
 
 use crate::push::{Push, TargetPart};
-use model::remote_write::{Part, Protocol};
+use metrics::remote_write::{Part, Protocol};
 use std::collections::HashMap;
 
 /// The side of the square of queues, which is also the maximum number of requests in flight.

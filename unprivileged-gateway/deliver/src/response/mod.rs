@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// How much of a body is searched for phrases.
-const SEARCHED_BYTES: usize = model::loki::push_response::TEXT_BYTES_MAX;
+const SEARCHED_BYTES: usize = logs::loki::push_response::TEXT_BYTES_MAX;
 /// A body up to this size, such as `OK`, is not a web page, although some frameworks label it as HTML.
 const WORD_BYTES_MAX: usize = 16;
 

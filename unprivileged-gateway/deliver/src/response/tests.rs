@@ -4,7 +4,7 @@ use super::*;
 use crate::push::Push;
 use crate::sender::Backend;
 use config::Compression;
-use model::remote_write::Protocol;
+use metrics::remote_write::Protocol;
 use model::wire::put_bytes;
 
 fn backends() -> [Backend; 4] {
@@ -28,7 +28,7 @@ fn loki_push() -> Push {
     let entry = [field(2, b"line"), field(3, &[field(1, b"k"), field(2, b"v")].concat())].concat();
     let raw = field(1, &[field(1, b"{app=\"a\"}"), field(2, &entry)].concat());
     let body = snap::raw::Encoder::new().compress_vec(&raw).unwrap();
-    Push::loki(model::loki::Push { body, entries: 1, raw_bytes: raw.len(), streams: Vec::new() }, false, 0..1)
+    Push::loki(logs::loki::Push { body, entries: 1, raw_bytes: raw.len(), streams: Vec::new() }, false, 0..1)
 }
 
 fn means(backend: &Backend, reply: &Reply) -> String {

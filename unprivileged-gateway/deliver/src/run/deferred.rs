@@ -6,8 +6,8 @@
 use super::DestinationLoop;
 use crate::push::{Push, source_of};
 use crate::transform::{EncodePosition, Part};
-use model::chunk::join::LineAssembler;
-use model::process::route::Target;
+use logs::chunk::join::LineAssembler;
+use process::route::Target;
 use retry::{Engine, TenantName};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;

@@ -28,8 +28,8 @@ use config::OnQuarantineFull;
 use deferred::Deferred;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use model::chunk::FileLabels;
-use model::chunk::join::LineAssembler;
+use logs::chunk::FileLabels;
+use logs::chunk::join::LineAssembler;
 use model::signal::Signal;
 use outcome::{Exchange, Rejected};
 use read::Rereader;
@@ -330,7 +330,7 @@ impl DestinationLoop {
             let (sender, ledger, stop) =
                 (self.setup.sender.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
             work.push(Box::pin(async move {
-                let (body, remote) = (model::remote_write::body([&part].into_iter()), &ledger.account().remote);
+                let (body, remote) = (metrics::remote_write::body([&part].into_iter()), &ledger.account().remote);
                 remote.entered(part.tally);
                 match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, (0, 0))).await {
                     Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),

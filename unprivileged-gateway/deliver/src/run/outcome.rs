@@ -7,7 +7,7 @@ use crate::loki;
 use crate::push::{Content, Form, Push};
 use crate::response::Response;
 use config::OnQuarantineFull;
-use model::loki::push_response::STREAM_RATE;
+use logs::loki::push_response::STREAM_RATE;
 use net::http::Stage;
 use retry::{Failure, Fate, Meaning, Settled, Tenant, TenantName, Ticket, Verdict};
 use std::time::{Duration, Instant};

@@ -6,9 +6,9 @@
 use super::{EncodePosition, PUSH_BYTES, Part, PushBatch, RecipientFilter, SpecialStreams};
 use crate::loki::StreamRates;
 use crate::push::Push;
-use model::chunk::otlp::Requests;
-use model::loki::{self, Encoder, LineAdded, Packing};
-use model::record::Line;
+use logs::chunk::otlp::Requests;
+use logs::loki::{self, Encoder, LineAdded, Packing};
+use logs::record::Line;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -231,7 +231,7 @@ impl RecipientFilter<'_> {
     }
 
     /// Wraps a line that exceeds Loki's limits in an OTLP request, so that it can be replayed once the limit is raised.
-    fn refused(self, frame: &Frame, line: &Line<'_>, why: &model::loki::RefusedLine) -> QuarantineItem {
+    fn refused(self, frame: &Frame, line: &Line<'_>, why: &logs::loki::RefusedLine) -> QuarantineItem {
         let mut builder = Requests::default();
         builder.add(line, self.files, OTLP_LINE_BYTES, usize::MAX);
         let body = builder.finish(self.files).map(|r| r.body).unwrap_or_default();

@@ -40,7 +40,7 @@ use crate::relabel_cache::{Identified, RelabelCache};
 use crate::{Job, Jobs, Settings, TargetDefaults};
 use config::{Scrape, Secret};
 use endpoint_settings::EndpointSettings;
-use model::relabel::{RuleError, Rules};
+use metrics::relabel::{RuleError, Rules};
 use rules::Step;
 use select_targets::Ports;
 use selector::LabelSelector;

@@ -6,7 +6,7 @@
 
 use super::spec::{Monitor, PodEndpoint, Port, Relabeling, Selector, ServiceEndpoint, filled};
 use crate::role::labels::sanitised;
-use model::relabel::{Action, Rule};
+use metrics::relabel::{Action, Rule};
 
 /// One generated rule.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use crate::objects::{self, Endpoint, EndpointSet, Service};
 use crate::role::View;
 use crate::role::endpoints::{self, EndpointTarget, Filter, LabelNames, is_second_family};
 use crate::role::pod::PodPort;
-use model::relabel::{Budget, Pattern};
+use model::pattern::{Budget, Pattern};
 use pods::object::{ContainerPort, Pod};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! treat values as regular expressions, so the value `v1.2` matches `v1x2` here too.
 
 use super::spec::Selector;
-use model::relabel::{Budget, Pattern};
+use model::pattern::{Budget, Pattern};
 use pods::object::Map;
 
 /// A compiled label selector.

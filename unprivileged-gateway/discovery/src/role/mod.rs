@@ -24,8 +24,8 @@ use crate::relabel_cache::{Identified, Identity, RelabelCache, address_of};
 use crate::{Job, Jobs};
 use config::{AttachMetadata, KubernetesJob, LabelSelector, Role, RoleSelector};
 use labels::Attached;
+use metrics::relabel::RuleError;
 use model::labels::{Labels, LabelsBuilder};
-use model::relabel::RuleError;
 use pods::object::{Meta, Pod};
 use std::sync::Arc;
 

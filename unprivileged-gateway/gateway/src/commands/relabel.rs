@@ -5,8 +5,8 @@
 
 use crate::cli::{Exit, Format};
 use config::{Findings, read_rules};
+use metrics::relabel::Rule;
 use model::labels::Labels;
-use model::relabel::Rule;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -6,7 +6,7 @@ use super::{TIMEOUT, faulted, missing, receiver, settle, url};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::series::{Family, OrderingRules, identity};
-use model::series::{SeriesWriter, Type};
+use metrics::series::{SeriesWriter, Type};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::{

@@ -2,8 +2,8 @@
 
 use config::{FakeEnvironment, Request, load};
 use deliver::start;
+use metrics::series::SeriesWriter;
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::series::SeriesWriter;
 use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use prost::Message;

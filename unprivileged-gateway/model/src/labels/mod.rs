@@ -3,9 +3,12 @@
 //! [`Labels`] is immutable, and relabelling works on a [`LabelsBuilder`]. Names are unique and sorted bytewise, as
 //! remote-write receivers require. A label with an empty value is treated as absent. Lookup in [`Labels`] is linear.
 
+mod legacy;
 mod text;
 
-pub(crate) use text::quote;
+pub(crate) use legacy::{is_legacy, is_legacy_char};
+pub use legacy::{is_legacy_label, is_legacy_pair};
+pub use text::quote;
 pub use text::{Unreadable, is_invisible};
 
 use std::fmt;

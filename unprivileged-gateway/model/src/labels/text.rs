@@ -3,7 +3,7 @@
 //! Values and UTF-8 names are quoted as in Go and Prometheus. The parser reads this form, with or without braces.
 
 use super::Labels;
-use crate::names::is_legacy_label;
+use crate::labels::is_legacy_label;
 use std::fmt::{self, Write};
 use std::iter::Peekable;
 use std::str::{Chars, FromStr};
@@ -31,7 +31,7 @@ impl fmt::Debug for Labels {
 }
 
 /// Quotes text in Go's syntax. `is_printable` decides which characters outside ASCII need no escape.
-pub(crate) fn quote(text: &str, is_printable: impl Fn(char) -> bool, out: &mut impl Write) -> fmt::Result {
+pub fn quote(text: &str, is_printable: impl Fn(char) -> bool, out: &mut impl Write) -> fmt::Result {
     out.write_char('"')?;
     for c in text.chars() {
         match c {

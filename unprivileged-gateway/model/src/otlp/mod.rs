@@ -15,7 +15,7 @@ mod times;
 
 pub use repair::{Repair, repaired};
 pub use shape::{FieldLimit, Shape, occurrences, put_field};
-pub use times::{ORIGINAL_TIME, has_impossible_times, with_possible_times};
+pub use times::{AHEAD_NS_MAX, EARLIEST_NS, ORIGINAL_TIME, has_impossible_times, with_possible_times};
 
 use crate::Malformed;
 use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError, is_text};
@@ -199,7 +199,7 @@ fn is_plain_value(any: &[u8]) -> bool {
 
 /// Returns the key and value of a `KeyValue` that holds only these, in this order, with a key shorter than 128 bytes.
 #[inline(always)]
-pub(crate) fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
+pub fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
     const KEY: u8 = wire::len_key(1);
     let [KEY, length @ ..0x80, rest @ ..] = attribute else { return None };
     let (key, rest) = rest.split_at_checked(usize::from(*length))?;
@@ -445,27 +445,27 @@ static EXEMPLAR: MessageSchema =
     shape("Exemplar", &[(2, F64), (3, Time), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
 
 /// Merges the duplicate singular fields of a log record. This is slow, but no known encoder produces such fields.
-pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
+pub fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &LOG_RECORD, NESTING_MAX)
 }
 
 /// Merges the duplicate singular fields of a resource.
-pub(crate) fn merged_resource(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
+pub fn merged_resource(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &RESOURCE, NESTING_MAX)
 }
 
 /// Merges the duplicate singular fields of an instrumentation scope.
-pub(crate) fn merged_scope(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
+pub fn merged_scope(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &SCOPE, NESTING_MAX)
 }
 
 /// Merges the duplicate singular fields of an attribute.
-pub(crate) fn merged_attribute(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
+pub fn merged_attribute(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &KEY_VALUE, NESTING_MAX)
 }
 
 /// Merges the duplicate singular fields of an `AnyValue`.
-pub(crate) fn merged_value(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
+pub fn merged_value(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &ANY_VALUE, NESTING_MAX)
 }
 

@@ -5,12 +5,15 @@
 //! recent in another unit, because a new attribute would be a new series and equal times would be duplicates.
 
 use super::{Counts, RequestKind};
-use crate::parse::time::{AHEAD_NS_MAX, EARLIEST_NS};
-use crate::process::attributes;
-use crate::process::edit::{EditError, edit};
+use crate::attributes;
+use crate::edit::{EditError, edit};
 use crate::wire::{FIXED64, Fields, Value};
 use std::ops::RangeInclusive;
 
+/// A number is a Unix time only from the year 2000 on, so that durations and counters are not mistaken for one.
+pub const EARLIEST_NS: u64 = 946_684_800_000_000_000;
+/// A time may be this far ahead of its receipt. Loki rejects later ones by default.
+pub const AHEAD_NS_MAX: u64 = 600_000_000_000;
 /// The attribute that keeps the time which a log record had.
 pub const ORIGINAL_TIME: &str = "original_time_unix_nano";
 /// A data point's time in another unit is converted if the result is at most this old.

@@ -8,7 +8,7 @@ use super::Cluster;
 use super::transport::ExchangeError;
 use ::cluster::{CALLS_BYTES_MAX, MemberState, Name, Ring};
 use futures_util::future::join_all;
-use model::spans::Batch;
+use metrics::spans::Batch;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

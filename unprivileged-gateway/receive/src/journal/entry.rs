@@ -5,12 +5,12 @@
 
 use super::export::{Fields, Wanted};
 use super::labels::{EntryLabels, Labelled};
-use model::loki::{JOURNAL, JOURNAL_LABELS};
-use model::process::Pairs;
+use logs::loki::{JOURNAL, JOURNAL_LABELS};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use process::Pairs;
 use std::sync::Arc;
 
 /// The default of the label `job`.

@@ -3,7 +3,7 @@
 //!
 //! A field is `NAME=value\n`, or `NAME\n`, a length of 64 bits, that many bytes and `\n`. An empty line ends an entry.
 
-use model::loki::CUT_MARKER;
+use logs::loki::CUT_MARKER;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Read};
 

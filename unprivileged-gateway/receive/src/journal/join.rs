@@ -4,8 +4,8 @@
 //! Limitation: lines are joined only if no entry of another process stands between them.
 
 use super::entry::Entry;
-use model::process::stream::PART;
-use model::record::multiline::{Joiner, Multiline};
+use logs::multiline::{Joiner, Multiline};
+use process::stream::PART;
 use std::time::Duration;
 
 pub(super) struct EntryJoiner<'a> {
@@ -68,7 +68,7 @@ impl<'a> EntryJoiner<'a> {
 mod tests {
     use super::*;
     use crate::journal::entry::tests::parse;
-    use model::record::multiline::Rule;
+    use logs::multiline::Rule;
 
     #[test]
     fn consecutive_lines_of_one_process_are_joined_and_the_open_entry_stays_out_of_the_batch() {

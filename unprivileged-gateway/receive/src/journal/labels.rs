@@ -8,9 +8,9 @@
 
 use super::export::{Fields, Wanted};
 use config::{Journal, Priority, RelabelAction};
-use model::process::Pairs;
-use model::process::source_labels::SourceLabels;
-use model::relabel::RuleError;
+use metrics::relabel::RuleError;
+use process::Pairs;
+use process::source_labels::SourceLabels;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;

@@ -6,8 +6,8 @@
 //! An error is returned only if the streams cannot be found. The writer counts what is invalid within them.
 
 use super::writer::{SenderTime, Writer};
+use logs::json;
 use model::labels::{Labels, LabelsBuilder};
-use model::parse::json;
 use model::wire::{Fields, Value, WireError};
 use serde::de::IgnoredAny;
 
@@ -172,7 +172,7 @@ fn json_entry(entry: json::Value<'_>, writer: &mut Writer<'_>) {
 /// Reads Unix nanoseconds or RFC 3339. Some languages write a large number with an exponent.
 fn json_time(text: &[u8]) -> Option<u64> {
     let number = str::from_utf8(text).ok()?;
-    let at = number.parse().ok().or_else(|| model::cri::time_ns(text));
+    let at = number.parse().ok().or_else(|| logs::cri::time_ns(text));
     let at = at.or_else(|| number.parse::<f64>().ok().map(|at| at as u64));
     at.filter(|at| (1..i64::MAX as u64).contains(at))
 }

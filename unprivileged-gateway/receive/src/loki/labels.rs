@@ -1,11 +1,11 @@
 //! Applies `labels` and `relabel` to the labels of a pushed stream, and caches the result by their text.
 
-use model::chunk::level;
+use logs::level;
 use model::envelope::LABELS_BYTES_MAX;
 use model::labels::LabelsBuilder;
-use model::process::Pairs;
-use model::process::source_labels::SourceLabels;
 use parking_lot::Mutex;
+use process::Pairs;
+use process::source_labels::SourceLabels;
 use std::collections::HashMap;
 use std::sync::Arc;
 

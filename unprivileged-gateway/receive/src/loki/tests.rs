@@ -4,7 +4,7 @@ use super::decode::{Format, decode};
 use super::labels::LabelCache;
 use super::writer::{Decoded, METADATA_PAIRS_MAX, Writer};
 use config::{LokiReceiver, Relabel, RelabelAction, TimeSource};
-use model::record::stored;
+use logs::record::stored;
 use model::wire::{put_bytes, put_varint};
 
 const NOW: u64 = 9_000;

@@ -5,11 +5,11 @@
 use super::labels::{LEVEL_NAMES, LabelCache, LabelError, StreamLabels};
 use bytes::Bytes;
 use config::TimeSource;
-use model::chunk::level::{self, LEVELS};
+use logs::level::{self, LEVELS};
+use logs::record::{Record, stored};
 use model::envelope::LABELS_BYTES_MAX;
 use model::labels::LabelsBuilder;
-use model::process::Pairs;
-use model::record::{Record, stored};
+use process::Pairs;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

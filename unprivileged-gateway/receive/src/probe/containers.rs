@@ -4,9 +4,9 @@
 //! its name, and no rule drops it, because the rules would decide without the fields that they are about.
 
 use ipc::{Container, ContainerDetails};
-use model::process::Pairs;
-use model::process::source_labels::SourceLabels;
-use model::relabel::RuleError;
+use metrics::relabel::RuleError;
+use process::Pairs;
+use process::source_labels::SourceLabels;
 use store::enrich::lines::FileMetadata;
 
 /// The name under which the lines of dropped containers are counted.

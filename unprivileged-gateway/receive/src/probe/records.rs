@@ -10,11 +10,11 @@
 use super::files::{ChunkContext, LogFile};
 use bytes::Bytes;
 use ipc::{KEEP_NOTHING, KEPT_BYTES_MAX};
+use logs::chunk::assemble::Times;
 use model::envelope::FrameKind;
-use model::process::Tally;
-use model::process::lines::FileRules;
-use model::process::stream::RecordStream;
-use model::record::assemble::Times;
+use process::Tally;
+use process::lines::FileRules;
+use process::stream::RecordStream;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use store::enrich::lines::FileMetadata;

@@ -1,4 +1,4 @@
-//! Turns the probe's stack tables ([`ipc::stacks`]) into gzipped pprof ([`model::pprof`]).
+//! Turns the probe's stack tables ([`ipc::stacks`]) into gzipped pprof ([`pprof`]).
 //!
 //! A table that is too large for Pyroscope is split into several profiles. The last one carries the window's sequence
 //! number. The others carry the same number in streams of their own, so that every duplicate is recognised.
@@ -11,9 +11,9 @@ use bytes::Bytes;
 use ipc::Stacks;
 use ipc::stacks::{self, Table};
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::pprof::{self, Limits, Location, Mapping, ProfileHeader, Stack, Tables};
 use model::signal::Signal;
 use pods::PodIndex;
+use pprof::{Limits, Location, Mapping, ProfileHeader, Stack, Tables};
 use store::enrich;
 use store::intake::IncomingFrame;
 use store::profiles::gzip;

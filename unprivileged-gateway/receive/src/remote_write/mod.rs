@@ -1,6 +1,6 @@
 //! Receives Prometheus remote write 1.0 and 2.0.
 //!
-//! A request is read and decompressed within the memory budget, converted by [`model::remote_write::incoming`], and
+//! A request is read and decompressed within the memory budget, converted by [`metrics::remote_write::incoming`], and
 //! appended as one frame of series. [`protocol`] holds the paths, headers and statuses.
 //!
 //! Invariants: success is reported only after the sync. Nothing temporary gets a 4xx, because senders then discard the
@@ -26,9 +26,9 @@ use config::RemoteWriteReceiver;
 use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use metrics::remote_write::Protocol;
+use metrics::remote_write::incoming::{self, Catalog, Decoded, Overflow};
 use model::envelope::{FrameKind, IntakeMetadata};
-use model::remote_write::Protocol;
-use model::remote_write::incoming::{self, Catalog, Decoded, Overflow};
 use model::signal::Signal;
 use net::bind::BindError;
 use newcomers::Newcomers;

@@ -10,8 +10,8 @@ use crate::listener::http::{response, text};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
-use model::remote_write::incoming::{Flaw, Skipped};
-use model::remote_write::{ItemCounts, Protocol};
+use metrics::remote_write::incoming::{Flaw, Skipped};
+use metrics::remote_write::{ItemCounts, Protocol};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 

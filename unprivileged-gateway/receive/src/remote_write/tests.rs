@@ -5,7 +5,7 @@ use crate::listener::DRAIN;
 use crate::otlp::tests::{FakeIntake, Outcome, SOON, Tally, dial, post, send, zstd};
 use config::{Auth, Secret, SecretSource};
 use http::{HeaderMap, Method, StatusCode};
-use model::series::{SeriesWriter, put_label, put_sample};
+use metrics::series::{SeriesWriter, put_label, put_sample};
 use model::wire::put_bytes;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -3,10 +3,11 @@
 use super::message::Message;
 use super::streams::{Header, Placed, Streams};
 use config::{SyslogReceiver, TimeSource};
-use model::parse::Failure;
-use model::parse::time::{EARLIEST_NS, Reference, TimeZone, Written};
-use model::process::{Pairs, Tally};
-use model::record::{Fields, Record, stored};
+use logs::parse::Failure;
+use logs::record::{Fields, Record, stored};
+use logs::time::{Reference, TimeZone, Written};
+use model::otlp::EARLIEST_NS;
+use process::{Pairs, Tally};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::panic::catch_unwind;

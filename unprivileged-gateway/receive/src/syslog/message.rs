@@ -3,8 +3,8 @@
 //! Invariant: parsing never fails, and whatever is not understood stays in the text of the message.
 
 use super::rfc3164;
-use model::parse::time::Written;
-use model::record::Fields;
+use logs::record::Fields;
+use logs::time::Written;
 use std::borrow::Cow;
 use syslog_loose::{ProcId, StructuredElement, Variant};
 

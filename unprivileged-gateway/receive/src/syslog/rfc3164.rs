@@ -2,12 +2,12 @@
 //! any part, and Cisco's `SEQUENCE: HOST: TIME: %MNEMONIC: TEXT`.
 //!
 //! The parser of `syslog_loose` is not used for these. It requires a time, knows no fractions or zones in it, and takes
-//! the tag for the host if the host is missing. Times are read by [`model::parse::time`], like those of log files.
+//! the tag for the host if the host is missing. Times are read by [`logs::time`], like those of log files.
 //!
 //! Limitation: without a tag, the first word of the text can be mistaken for a host name.
 
 use super::message::Message;
-use model::parse::time::{self, Written};
+use logs::time::{self, Written};
 
 const HOSTNAME_BYTES_MAX: usize = 255;
 const TAG_BYTES_MAX: usize = 64;

@@ -5,10 +5,10 @@
 //! and its other labels become metadata.
 
 use config::{RelabelAction, SyslogReceiver};
-use model::parse::time::timeline::Timeline;
-use model::process::Pairs;
-use model::process::source_labels::SourceLabels;
-use model::record::Fields;
+use logs::record::Fields;
+use logs::time::timeline::Timeline;
+use process::Pairs;
+use process::source_labels::SourceLabels;
 use std::collections::HashMap;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};

@@ -3,8 +3,8 @@
 use super::batch::{Batch, Encoder, Sender};
 use super::streams::{HOST_STREAMS_MAX, UNUSED_NS};
 use config::{Relabel, RelabelAction, SyslogReceiver, TimeSource};
-use model::cri::{time_ns, time_text};
-use model::record::stored;
+use logs::cri::{time_ns, time_text};
+use logs::record::stored;
 use std::collections::BTreeMap;
 
 fn now() -> u64 {
@@ -197,7 +197,7 @@ fn a_message_that_is_not_syslog_arrives_as_text_and_is_counted() {
         shown(encoder.batch()).iter().filter_map(|it| Some(it.split_once(' ')?.1.into())).collect();
     let expected = ["Dec 31 23:59:59 h a: x", "<192>a: x", "<>", "<1234>", "caf\u{fffd}\nau lait"];
     assert_eq!(texts, expected.map(|text| format!("host=192.0.2.7 |{text}|")));
-    assert_eq!(encoder.batch().tally.failed, [(("receive.syslog.a".into(), model::parse::Failure::Format), 5)]);
+    assert_eq!(encoder.batch().tally.failed, [(("receive.syslog.a".into(), logs::parse::Failure::Format), 5)]);
 }
 
 #[test]

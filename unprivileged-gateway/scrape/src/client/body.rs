@@ -12,8 +12,8 @@
 use super::connection::{RequestPhase, TargetConnection};
 use super::{FetchError, ScrapeResponse, http1};
 use bytes::{Buf, Bytes};
+use metrics::scrape::FailureReason;
 use model::quantity::print_size;
-use model::scrape::FailureReason;
 use net::connect::ByteStream;
 use std::future::poll_fn;
 use std::io::Read;

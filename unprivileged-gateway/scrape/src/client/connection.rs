@@ -3,8 +3,8 @@
 use super::FetchError;
 use super::connection_limit::ConnectionSlot;
 use futures_util::FutureExt;
+use metrics::scrape::FailureReason;
 use model::quantity::print_duration;
-use model::scrape::FailureReason;
 use net::connect::{ByteStream, Connection, Connector, Dialer, Origin, Step};
 use net::proxy::Proxy;
 use std::net::SocketAddr;

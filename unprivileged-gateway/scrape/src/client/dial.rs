@@ -6,7 +6,7 @@
 use super::FetchError;
 use super::connection::{RequestPhase, TargetConnection};
 use discovery::Access;
-use model::scrape::FailureReason;
+use metrics::scrape::FailureReason;
 use net::connect::{Cause, ConnectError, Connection, Connector, Dialer, Progress, Step};
 use net::dns::{DnsResolver, Freshness};
 use parking_lot::Mutex;

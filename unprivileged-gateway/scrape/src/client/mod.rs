@@ -23,7 +23,7 @@ use discovery::http_sd::{ListBody, ListClient};
 use discovery::{Access, Settings, Target};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, StatusCode, header};
-use model::scrape::FailureReason;
+use metrics::scrape::FailureReason;
 use net::client_tls::Alpn;
 use net::connect::{Dialer, Origin};
 use net::dns::DnsResolver;

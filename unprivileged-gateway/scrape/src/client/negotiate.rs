@@ -2,8 +2,8 @@
 
 use super::FetchError;
 use discovery::Protocol;
+use metrics::scrape::{FailureReason, Format};
 use model::names::Names;
-use model::scrape::{FailureReason, Format};
 use std::borrow::Cow;
 use std::sync::LazyLock;
 

@@ -5,7 +5,7 @@
 
 use super::SampleWriter;
 use super::files::{HostReadError, Root, malformed, number};
-use model::series::Type::{self, Counter, Gauge};
+use metrics::series::Type::{self, Counter, Gauge};
 
 /// The maximum number of disks, and of network interfaces, that become series.
 const DEVICES_MAX: usize = 1024;

@@ -7,7 +7,7 @@
 
 use super::SampleWriter;
 use super::files::{HostReadError, Root, malformed, number};
-use model::series::Type::{Counter, Gauge, Unknown};
+use metrics::series::Type::{Counter, Gauge, Unknown};
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 

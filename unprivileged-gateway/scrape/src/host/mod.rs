@@ -17,7 +17,7 @@ pub use files::{Reason, Root};
 
 use crate::LocalTarget;
 use files::HostReadError;
-use model::series::{SeriesWriter, Type};
+use metrics::series::{SeriesWriter, Type};
 use mounts::Mounts;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 
 use super::SampleWriter;
 use super::files::{HostReadError, Reason, Root, malformed};
-use model::series::Type::Gauge;
+use metrics::series::Type::Gauge;
 use nix::sys::statfs::{Statfs, statfs};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -182,7 +182,7 @@ mod tests {
     fn no_second_thread_starts_while_one_is_running() {
         let mounts = Mounts::default();
         mounts.is_querying.store(true, Ordering::SeqCst);
-        let mut writer = model::series::SeriesWriter::new(&[]);
+        let mut writer = metrics::series::SeriesWriter::new(&[]);
         let unread = mounts.collect(&Root::default(), &mut SampleWriter { writer: &mut writer, at_ms: 0 }).unwrap_err();
         assert_eq!((unread.reason, writer.samples()), (Reason::Stuck, 0));
     }

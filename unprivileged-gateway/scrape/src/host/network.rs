@@ -6,7 +6,7 @@
 use super::SampleWriter;
 use super::files::{HostReadError, Reason, Root, malformed, number};
 use super::kernel::is_name;
-use model::series::Type::{Gauge, Unknown};
+use metrics::series::Type::{Gauge, Unknown};
 
 /// The protocol fields that node-exporter exports by default.
 const PROTOCOL_FIELDS: [(&str, &[&str]); 10] = [

@@ -1,7 +1,7 @@
 //! Tests the host metrics with fake files, and compares them with Debian's node-exporter on the same machine.
 
 use super::*;
-use model::series::{Part, parts};
+use metrics::series::{Part, parts};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -152,7 +152,7 @@ impl Exporter {
         let (mut values, mut types) = (Values::new(), Types::new());
         for line in text.lines() {
             if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
-                let kind = if kind == "untyped" { "" } else { model::series::Type::of_name(kind).name() };
+                let kind = if kind == "untyped" { "" } else { metrics::series::Type::of_name(kind).name() };
                 types.insert(name.to_owned(), kind);
             } else if let (false, Some((series, value))) = (line.starts_with('#'), line.rsplit_once(' ')) {
                 let series = if series.contains('{') { series.to_owned() } else { format!("{series}{{}}") };

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use discovery::annotated_profiles::Profile;
-use model::pprof::{ExternalProfile, Limits, PreviousProfile};
+use pprof::{ExternalProfile, Limits, PreviousProfile};
 use std::io::{Read, Write};
 
 /// The maximum size of a profile after decompression.

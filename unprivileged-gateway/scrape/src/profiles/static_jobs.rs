@@ -6,8 +6,8 @@ use config::Pull;
 use discovery::Jobs;
 use discovery::annotated_profiles::{settings, types};
 use discovery::relabel::{self, TargetDefaults};
+use metrics::relabel::Rules;
 use model::labels::Labels;
-use model::relabel::Rules;
 use std::sync::Arc;
 
 pub(super) fn jobs(config: &Pull) -> Jobs {

@@ -10,7 +10,7 @@ use crate::target_set::{ActiveTarget, DueAction, LastScrape, SavedState, TargetS
 use arc_swap::ArcSwap;
 use discovery::job::IsBehind;
 use discovery::{JobRegistry, TargetOwnership};
-use model::scrape::FailureReason;
+use metrics::scrape::FailureReason;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;

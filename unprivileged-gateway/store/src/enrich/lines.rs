@@ -7,7 +7,7 @@
 //! Waiting delays later lines, so it is suspended for a while after a timeout.
 
 use super::names;
-use model::chunk::{POD_NAME, POD_UID, PodLogPath};
+use logs::file::{POD_NAME, POD_UID, PodLogPath};
 use model::pod_metadata::MetadataTarget;
 use pods::PodIndex;
 use std::time::{Duration, Instant};

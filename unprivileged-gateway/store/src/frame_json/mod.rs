@@ -10,9 +10,9 @@ mod records;
 use crate::{frame_codec, quarantine};
 use api::{Epoch, ExportedFrame};
 use bytes::Bytes;
+use metrics::series::Part;
 use model::attributes;
 use model::envelope::{self, FrameKind};
-use model::series::Part;
 use model::signal::Signal;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -221,12 +221,12 @@ fn otlp(signal: Signal, bytes: &Bytes) -> Result<Payload, String> {
 }
 
 fn series(bytes: &Bytes) -> Result<Payload, String> {
-    model::series::parts(bytes).try_for_each(|part| part.map(drop)).map_err(|e| e.to_string())?;
+    metrics::series::parts(bytes).try_for_each(|part| part.map(drop)).map_err(|e| e.to_string())?;
     Ok(Payload::Series(bytes.clone()))
 }
 
 fn write_series<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(model::series::parts(bytes).flatten().filter_map(|part| match part {
+    serializer.collect_seq(metrics::series::parts(bytes).flatten().filter_map(|part| match part {
         Part::Series(series) => {
             Some(SeriesLine { labels: series.labels.into_iter().collect(), samples: series.samples })
         }
@@ -275,8 +275,8 @@ fn origin(origin: &Origin) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use metrics::series::SeriesWriter;
     use model::envelope::IntakeMetadata;
-    use model::series::SeriesWriter;
     use serde_json::json;
 
     #[test]

@@ -193,7 +193,7 @@ impl Serialize for Part<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use metrics::metric::Data;
+    use opentelemetry_proto::tonic::metrics::v1::metric::Data;
     use opentelemetry_proto::tonic::resource::v1::Resource;
 
     /// A number of empty messages that is too large to decode at once.

@@ -1,8 +1,8 @@
 //! Converts log records that come from no file to JSON, decoding one record at a time.
 
 use bytes::Bytes;
+use logs::record::{Record, stored};
 use model::envelope::IntakeMetadata;
-use model::record::{Record, stored};
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;

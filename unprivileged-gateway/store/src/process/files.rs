@@ -6,15 +6,17 @@
 use super::Stages;
 use crate::reader::file_lines;
 use config::{Config, DestinationKind, Parse};
-use model::chunk::{DOCKER, FileLabels, LogFileInfo, PODS};
-use model::parse::{Format, Parser, Settings};
-use model::process::lines::{FileRules, FileSource};
-use model::process::route::Route;
-use model::process::{Pairs, StagePipeline, StageSignal};
-use model::relabel::Budget;
+use logs::chunk::FileLabels;
+use logs::file::LogFileInfo;
+use logs::parse::{Format, Parser, Settings};
+use model::file_roots::{DOCKER, PODS};
+use model::pattern::Budget;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use pods::PodIndex;
+use process::lines::{FileRules, FileSource};
+use process::route::Route;
+use process::{Pairs, StagePipeline, StageSignal};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 

@@ -122,7 +122,7 @@ impl<'a> Converter<'a> {
             labels.extend((!value.is_empty()).then(|| (label_name(key), value.to_owned())));
         }
         let name = match sample_type {
-            "cpu" => model::pprof::CPU,
+            "cpu" => ::pprof::CPU,
             "alloc_objects" | "alloc_space" | "inuse_objects" | "inuse_space" => {
                 // Pyroscope would otherwise treat the values as cumulative.
                 labels.insert("__delta__".into(), "false".into());

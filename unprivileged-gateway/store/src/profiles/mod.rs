@@ -9,7 +9,7 @@ pub use from_otlp::{LabelledProfile, from_otlp, memory_to_convert};
 pub use to_otlp::to_otlp;
 
 use model::Malformed;
-use model::pprof::PROFILE_BYTES_MAX;
+use pprof::PROFILE_BYTES_MAX;
 use std::io::{Read, Write};
 
 /// Each profile label with its equivalent OTLP attribute.
@@ -51,8 +51,8 @@ pub fn inflate(gzip: &[u8]) -> Result<Vec<u8>, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::pprof::{self, Limits, Location, LocationKind, ProfileHeader, Stack, Tables};
     use opentelemetry_proto::tonic::profiles::v1development::{ProfilesData, Sample};
+    use pprof::{Limits, Location, LocationKind, ProfileHeader, Stack, Tables};
     use prost::Message;
 
     fn profile() -> (Vec<(String, String)>, Vec<u8>) {

@@ -1,4 +1,4 @@
-//! Reads frames as the records of log files: chunks through [`model::chunk::join`], and stored records as they are.
+//! Reads frames as the records of log files: chunks through [`logs::chunk::join`], and stored records as they are.
 //!
 //! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`]
 //! appends an empty one, so the result depends on the WAL alone.
@@ -7,11 +7,12 @@ use crate::destinations_of;
 use crate::frame_codec::{self, DecodedFrame};
 use bytes::Bytes;
 use config::Config;
+use logs::chunk::FileLabels;
+use logs::chunk::join::{self, FileChunk, LineAssembler, OPEN_NS};
+use logs::file::LogFileInfo;
+use logs::record::{Line, stored};
 use model::Malformed;
-use model::chunk::join::{self, FileChunk, LineAssembler, OPEN_NS};
-use model::chunk::{FileLabels, LogFileInfo};
 use model::envelope::{self, FrameKind, IntakeMetadata};
-use model::record::{Line, stored};
 use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -10,13 +10,15 @@ use crate::frame_codec::{self, DecodedFrame};
 use crate::release;
 use bytes::Bytes;
 use config::{Config, DestinationRef};
-use model::chunk::join::LineAssembler;
-use model::chunk::{self, FileLabels, LogFileInfo, Pairs};
+use logs::chunk::FileLabels;
+use logs::chunk::join::LineAssembler;
+use logs::file::{LogFileInfo, Pairs};
+use logs::record::{Line, stored};
 use model::envelope::{self, FrameKind, IntakeMetadata, QUERY};
-use model::process::StageSignal;
-use model::process::route::{FrameFields, Route, Routed, Target};
-use model::record::{Line, stored};
+use model::file_roots;
 use model::signal::Signal;
+use process::StageSignal;
+use process::route::{FrameFields, Route, Routed, Target};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wal::{Codec, DestinationId, Frame};
@@ -193,7 +195,7 @@ pub(crate) fn labels_of(files: &FileLabels, source: &LogFileInfo) -> Pairs {
 pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) -> IntakeMetadata {
     let (file, enrichment) = source.to_reference();
     let (name, tenant) = match source.is_file() {
-        true => (chunk::source_name(&source.root).into_owned(), String::new()),
+        true => (file_roots::source_name(&source.root).into_owned(), String::new()),
         false => (closing.source.clone(), closing.tenant.clone()),
     };
     IntakeMetadata {

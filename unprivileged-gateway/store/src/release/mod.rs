@@ -11,7 +11,7 @@ mod notes;
 mod recipient;
 mod search;
 
-pub use model::process::release::{Selection, trace_id};
+pub use process::release::{Selection, trace_id};
 pub use recipient::{Recipient, forwarded, is_copy};
 
 pub(crate) use recipient::{addressee, mark};

@@ -9,7 +9,7 @@ use super::table::{self, Table};
 use super::walk::Walker;
 use super::worker::{Stopped, Turn};
 use config::Config;
-use model::chunk::FileLabels;
+use logs::chunk::FileLabels;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 use super::filter::{BLOCKS_MAX, FilterWriter, Key};
 use super::walk::{self, Content, Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
-use model::ansi;
+use logs::ansi;
 use model::otlp::RequestKind;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;

@@ -14,8 +14,8 @@ pub use sum::Sum;
 use crate::log_line::ALLOCATION_BYTES;
 use crate::text_search::Needle;
 use api::{CoveredRange, RangeResponse, RangeSeries, SeriesName, SeriesResponse};
+use metrics::series::{Part, Type, parts};
 use model::labels::NAME;
-use model::series::{Part, Type, parts};
 use points::Window;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -156,7 +156,13 @@ impl Metrics {
         self.first.wrapping_add(self.timestamps.len() as u32 - 1)
     }
 
-    fn add(&mut self, name: &str, series: &model::series::Series<'_>, (timestamp, value): (u32, f64), has_space: bool) {
+    fn add(
+        &mut self,
+        name: &str,
+        series: &metrics::series::Series<'_>,
+        (timestamp, value): (u32, f64),
+        has_space: bool,
+    ) {
         let labels = series.labels.iter().filter(|(label, _)| *label != NAME);
         let labels: Labels = labels.map(|(label, value)| ((*label).into(), (*value).into())).collect();
         if !self.names.contains_key(name) {

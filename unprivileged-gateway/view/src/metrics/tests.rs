@@ -1,7 +1,7 @@
 use super::*;
 use crate::View;
+use metrics::series::SeriesWriter;
 use model::envelope::IntakeMetadata;
-use model::series::SeriesWriter;
 use std::time::Duration;
 
 const T0_MS: i64 = 1_700_000_000_000;

@@ -5,7 +5,7 @@
 //! changes the total of a function that stays. Stored and delivered profiles are not affected.
 
 use api::ProfileResponse;
-use model::pprof::{Frame, LocationKind, Profile};
+use pprof::{Frame, LocationKind, Profile};
 
 /// The beginnings of the file names of interpreters and virtual machines, without `lib`.
 const INTERPRETERS: [&str; 7] = ["python", "node", "php", "ruby", "java", "jvm", "jli"];

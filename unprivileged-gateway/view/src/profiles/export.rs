@@ -2,7 +2,7 @@
 
 use super::MergedProfile;
 use super::tree::Step;
-use model::pprof::{self, Limits, Location, Stack, Tables};
+use pprof::{Limits, Location, Stack, Tables};
 use std::collections::HashMap;
 
 const BYTES_MAX: usize = 64 << 20;

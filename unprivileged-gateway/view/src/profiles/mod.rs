@@ -17,7 +17,7 @@ use condense::{Condenser, LIBRARY_PATHS};
 use ipc::stacks::UnwindEnd;
 use model::Malformed;
 use model::envelope::IntakeMetadata;
-use model::pprof::{self, LocationKind, Profile};
+use pprof::{LocationKind, Profile};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use store::profiles::inflate;

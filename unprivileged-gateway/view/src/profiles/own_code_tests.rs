@@ -4,10 +4,10 @@ use super::*;
 use crate::View;
 use ipc::stacks::StringTable;
 use model::envelope::FrameKind;
-use model::pprof::{Limits, Location, ProfileHeader, Stack, Tables};
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
+use pprof::{Limits, Location, ProfileHeader, Stack, Tables};
 use prost::Message;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::View;
-use model::pprof::{Limits, Location, ProfileHeader, Stack, Tables, build, period_ns};
+use pprof::{Limits, Location, ProfileHeader, Stack, Tables, build, period_ns};
 use std::io::Write;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 //! A tree that is too large loses its smallest nodes, which never orphans a child. While it is built it holds at most
 //! [`BUILD_NODES_MAX`] nodes; beyond that a stack ends at its last known frame.
 
-use model::pprof::{Frame, LocationKind, Profile, Sample, UNKNOWN};
+use pprof::{Frame, LocationKind, Profile, Sample, UNKNOWN};
 use std::collections::HashMap;
 
 /// The maximum number of nodes in a response.

@@ -15,7 +15,7 @@ mod track;
 
 use crate::UnknownService;
 use api::{Cause, Instance, NodeKind, NodeName, ServiceResponse, ServiceSummary, ServicesResponse, Symptom};
-use model::spans::{Call, Connection, Facts};
+use metrics::spans::{Call, Connection, Facts};
 use serde::{Deserialize, Serialize};
 use service::{Readings, Service};
 use std::collections::BTreeMap;

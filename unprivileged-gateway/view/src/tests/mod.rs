@@ -468,11 +468,11 @@ fn varied() -> Vec<u8> {
 #[test]
 fn the_view_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
     let (raw, intake_meta) = (varied(), intake_meta(T0));
-    let mut encoder = model::loki::Encoder::new(model::loki::Options::default());
+    let mut encoder = ::logs::loki::Encoder::new(::logs::loki::Options::default());
     let added = encoder.add(1, &intake_meta, &raw);
     assert!(added.rejected_records.is_empty() && added.malformed.is_none());
     let mut sent = Vec::new();
-    for push in encoder.finish(&model::loki::Packing::default()) {
+    for push in encoder.finish(&::logs::loki::Packing::default()) {
         let body = snap::raw::Decoder::new().decompress_vec(&push.body).unwrap();
         for stream in push::Request::decode(&*body).unwrap().streams {
             for entry in stream.entries {

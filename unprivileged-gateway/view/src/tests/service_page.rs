@@ -1,8 +1,8 @@
 //! Tests the details of one service and the map from OTLP requests, and that each search finds what was counted.
 
 use super::*;
+use ::metrics::spans::{Analyzer, Input};
 use api::{NodeKind, ServiceResponse};
-use model::spans::{Analyzer, Input};
 use opentelemetry_proto::tonic::trace::v1::span::Event;
 
 const CLIENT: i32 = 3;

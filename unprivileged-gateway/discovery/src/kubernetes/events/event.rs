@@ -82,7 +82,7 @@ impl Event {
         };
         Entry {
             namespace: self.namespace().to_owned(),
-            at: TIMES.into_iter().find_map(|pointer| model::cri::time_ns(self.text(pointer).as_bytes())),
+            at: TIMES.into_iter().find_map(|pointer| logs::cri::time_ns(self.text(pointer).as_bytes())),
             level: if self.text("/type") == "Warning" { "warn" } else { "info" },
             line,
         }

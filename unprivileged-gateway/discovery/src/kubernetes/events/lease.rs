@@ -182,6 +182,6 @@ fn is_lease(object: &Value) -> bool {
 /// Returns the time with exactly six fractional digits, which the API requires.
 fn now() -> String {
     let now = telemetry::now_ns();
-    let second = model::cri::time_text(now - now % 1_000_000_000).to_string();
+    let second = logs::cri::time_text(now - now % 1_000_000_000).to_string();
     format!("{}.{:06}Z", second.trim_end_matches('Z'), now % 1_000_000_000 / 1_000)
 }

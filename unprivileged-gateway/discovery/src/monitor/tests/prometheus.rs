@@ -4,7 +4,7 @@ use super::super::fixtures::*;
 use crate::monitor::spec::Monitor;
 use crate::monitor::{Cluster, CompiledEndpoint, Kind};
 use crate::{DiscoveredTarget, Jobs, Settings};
-use model::relabel::Rule;
+use metrics::relabel::Rule;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use crate::monitor::spec::{Monitor, ServiceEndpoint};
 use crate::monitor::{Cluster, CompiledEndpoint, Kind};
 use crate::relabel::{Outcome, target};
 use crate::{DiscoveredTarget, Settings};
-use model::relabel::{Rule, Rules};
+use metrics::relabel::{Rule, Rules};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::sync::Arc;

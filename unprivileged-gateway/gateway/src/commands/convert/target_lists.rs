@@ -7,8 +7,8 @@ use discovery::kubernetes::kubectl_output;
 use discovery::monitor::Cluster;
 use discovery::relabel::{self, TargetDefaults};
 use discovery::{Settings, Target};
+use metrics::relabel::Rules;
 use model::labels::Labels;
-use model::relabel::Rules;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@
 
 use config::unit::FreeText;
 use config::{Config, SemanticError, Stage, nearest};
-use model::relabel::{Budget, Pattern};
+use model::pattern::{Budget, Pattern};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -43,7 +43,7 @@ fn frames_are_stored_in_order_and_acknowledged_after_the_sync() {
     );
     let mut pprof = Vec::new();
     flate2::read::GzDecoder::new(&profiles[0].1[..]).read_to_end(&mut pprof).expect("the profile is gzipped");
-    let profile = model::pprof::read(&pprof).expect("the profile is valid");
+    let profile = pprof::read(&pprof).expect("the profile is valid");
     assert_eq!((profile.period_ns, profile.samples[0].pid, profile.samples[0].count), (10_309_278, 7, 97));
     assert_eq!((profile.samples[0].end, profile.processes[0]), (UnwindEnd::Gap as u32, (7, "app")));
     gateway.end();

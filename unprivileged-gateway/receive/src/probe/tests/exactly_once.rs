@@ -9,7 +9,7 @@ fn windows(held: &[(IntakeMetadata, Vec<u8>)]) -> Vec<u64> {
     let time = |raw: &Vec<u8>| {
         let mut pprof = Vec::new();
         flate2::read::GzDecoder::new(&raw[..]).read_to_end(&mut pprof).expect("the profile is gzipped");
-        model::pprof::read(&pprof).expect("the profile is valid").time_ns / 1_000_000_000
+        pprof::read(&pprof).expect("the profile is valid").time_ns / 1_000_000_000
     };
     held.iter().map(|(_, raw)| time(raw)).collect()
 }
@@ -140,7 +140,7 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
         pods: &pods,
         received_at: 1,
     };
-    let limits = model::pprof::Limits { samples: 30, ..Default::default() };
+    let limits = pprof::Limits { samples: 30, ..Default::default() };
     let window = super::super::stacks::window(&head, &table.encode(), &from, limits).expect("the window is valid");
     let origins: Vec<_> = window.pieces.iter().filter_map(|p| p.origin.clone()).collect();
     let distinct: BTreeSet<String> = origins.iter().map(|o| format!("{o:?}")).collect();

@@ -2,7 +2,7 @@
 
 use super::*;
 use ipc::KEEP_NOTHING;
-use model::record::stored;
+use logs::record::stored;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use store::process::Stages;
@@ -29,7 +29,7 @@ impl Gateway {
     /// Returns the text of each record as a destination reads it.
     fn records(&self) -> Vec<String> {
         let log = &self.store.log(Signal::Logs).expect("logs have a WAL").log;
-        let (mut assembler, mut texts) = (model::chunk::join::LineAssembler::new(1 << 20, 1 << 20), Vec::new());
+        let (mut assembler, mut texts) = (logs::chunk::join::LineAssembler::new(1 << 20, 1 << 20), Vec::new());
         for frame in log.reader(0).read(usize::MAX).expect("the WAL is readable").frames {
             Chunk::read(&frame).expect("the frame is valid").walk(&mut assembler, &mut None, &mut |line| {
                 texts.push(String::from_utf8_lossy(&line.text).into_owned());
@@ -124,7 +124,7 @@ fn a_record_continues_across_a_rotation() {
 fn a_record_is_not_repeated_if_a_crash_has_lost_the_empty_frame_of_the_rotated_file() {
     let (_fixture, mut probe, gateway) = setup_with(RULES);
     let mut body = Vec::new();
-    stored::write(&mut body, &model::record::Record { text: b"ERROR a\n\tat b".into(), ..Default::default() });
+    stored::write(&mut body, &logs::record::Record { text: b"ERROR a\n\tat b".into(), ..Default::default() });
     let origin = Some(wal::Origin::LogBytes {
         file: wal::FileKey { id: [8; 16], generation: 0 },
         offset: 0,

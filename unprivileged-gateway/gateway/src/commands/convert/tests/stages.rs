@@ -2,16 +2,16 @@
 
 use config::{FakeEnvironment, Request, Stage, load, read_section};
 use convert::{Input, SourceFormat};
-use model::cri::Stream;
+use logs::cri::Stream;
+use logs::record::Record;
 use model::envelope::IntakeMetadata;
-use model::process::lines::{Draft, FileSource};
-use model::process::{Hasher, StagePipeline, StageSignal, Tally};
-use model::record::Record;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use process::lines::{Draft, FileSource};
+use process::{Hasher, StagePipeline, StageSignal, Tally};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

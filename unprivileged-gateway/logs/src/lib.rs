@@ -1,0 +1,17 @@
+#![forbid(unsafe_code)]
+//! The codecs of logs, without sockets, clocks, disks or tasks.
+//!
+//! [`chunk`] turns the bytes of a [`mod@file`] into a [`record`], with the help of [`cri`] and [`multiline`]. [`parse`] reads
+//! its fields, and [`level`] and [`time`] interpret them. [`loki`] encodes records and OTLP requests as pushes.
+
+pub mod ansi;
+pub mod chunk;
+pub mod cri;
+pub mod file;
+pub mod json;
+pub mod level;
+pub mod loki;
+pub mod multiline;
+pub mod parse;
+pub mod record;
+pub mod time;

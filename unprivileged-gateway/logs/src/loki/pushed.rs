@@ -1,0 +1,239 @@
+//! Parses a push that was sent, in order to split it or to remove the entries that Loki rejected.
+//!
+//! This is only used for failed pushes. Entries keep their order and their exact bytes.
+
+use super::Push;
+use model::wire::{Fields, Value, WireError, put_bytes};
+use std::ops::Range;
+
+/// The maximum uncompressed size of a push that is parsed. The gateway's own pushes are smaller.
+const RAW_BYTES_MAX: usize = 64 << 20;
+
+/// The entries of a push, numbered from 0 across its streams.
+#[derive(Debug, Default)]
+pub struct Pushed {
+    raw: Vec<u8>,
+    streams: Vec<PushedStream>,
+}
+
+#[derive(Debug, Default)]
+struct PushedStream {
+    labels: Range<usize>,
+    entries: Vec<Entry>,
+}
+
+/// One entry of a push, with the fields by which a response can identify it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Entry {
+    /// The position of the encoded entry in the push.
+    content: Range<usize>,
+    /// The entry's time in Unix nanoseconds.
+    pub at: u64,
+    pub line_bytes: usize,
+    /// The number of structured metadata pairs; `pairs_bytes` is the total length of their names and values.
+    pub pairs: usize,
+    pub pairs_bytes: usize,
+}
+
+/// The changes to the selected entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Change<'a> {
+    /// The name and value of a label to add to their streams.
+    pub label: Option<(&'a str, &'a str)>,
+    pub without_metadata: bool,
+}
+
+impl Pushed {
+    /// Parses a snappy-compressed `PushRequest`. Returns `None` if it is invalid or has no entries.
+    pub fn read(body: &[u8]) -> Option<Pushed> {
+        snap::raw::decompress_len(body).ok().filter(|length| *length <= RAW_BYTES_MAX)?;
+        let raw = snap::raw::Decoder::new().decompress_vec(body).ok()?;
+        let streams = read(&raw).ok()?;
+        Some(Pushed { raw, streams }).filter(|push| push.entries() > 0)
+    }
+
+    pub fn raw_bytes(&self) -> usize {
+        self.raw.len()
+    }
+
+    /// Returns the labels, the index of the first entry, and the entries of each stream.
+    pub fn streams(&self) -> impl Iterator<Item = (&str, usize, &[Entry])> {
+        let mut first = 0;
+        self.streams.iter().map(move |stream| {
+            let number = first;
+            first += stream.entries.len();
+            (str::from_utf8(&self.raw[stream.labels.clone()]).unwrap_or_default(), number, &stream.entries[..])
+        })
+    }
+
+    pub fn entries(&self) -> usize {
+        self.streams.iter().map(|stream| stream.entries.len()).sum()
+    }
+
+    /// Builds a push of the entries whose index `chosen` accepts, or returns `None` if there are none.
+    pub fn select(&self, change: Change<'_>, chosen: impl Fn(usize) -> bool) -> Option<Push> {
+        let (mut out, mut entries, mut labels) = (Vec::new(), 0, Vec::new());
+        for (text, first, all) in self.streams() {
+            let mut content = Vec::new();
+            let text = match change.label {
+                Some((name, value)) => with_label(text, name, value),
+                None => text.to_owned(),
+            };
+            put_bytes(&mut content, 1, text.as_bytes());
+            let before = entries;
+            for (_, entry) in all.iter().enumerate().filter(|(i, _)| chosen(first + i)) {
+                let whole = &self.raw[entry.content.clone()];
+                match change.without_metadata {
+                    true => put_bytes(&mut content, 2, &without_metadata(whole)),
+                    false => put_bytes(&mut content, 2, whole),
+                }
+                entries += 1;
+            }
+            if entries > before {
+                put_bytes(&mut out, 1, &content);
+                labels.push(text);
+            }
+        }
+        let body = snap::raw::Encoder::new().compress_vec(&out).ok()?;
+        (entries > 0).then_some(Push { body, entries, raw_bytes: out.len(), streams: labels })
+    }
+}
+
+fn read(raw: &[u8]) -> Result<Vec<PushedStream>, WireError> {
+    let range_of = |part: &[u8]| {
+        let start = part.as_ptr() as usize - raw.as_ptr() as usize;
+        start..start + part.len()
+    };
+    let mut streams = Vec::new();
+    for field in Fields(raw) {
+        let (1, Value::Bytes(content)) = field? else { continue };
+        let mut stream = PushedStream::default();
+        for field in Fields(content) {
+            match field? {
+                (1, Value::Bytes(labels)) => stream.labels = range_of(labels),
+                (2, Value::Bytes(entry)) => {
+                    stream.entries.push(Entry { content: range_of(entry), ..read_entry(entry)? })
+                }
+                _ => {}
+            }
+        }
+        streams.push(stream);
+    }
+    Ok(streams)
+}
+
+fn read_entry(content: &[u8]) -> Result<Entry, WireError> {
+    const SECOND_NS: u64 = 1_000_000_000;
+    let mut entry = Entry::default();
+    for field in Fields(content) {
+        match field? {
+            (1, Value::Bytes(stamp)) => {
+                for field in Fields(stamp) {
+                    match field? {
+                        (1, Value::Varint(seconds)) => entry.at += seconds.wrapping_mul(SECOND_NS),
+                        (2, Value::Varint(nanos)) => entry.at += nanos,
+                        _ => {}
+                    }
+                }
+            }
+            (2, Value::Bytes(line)) => entry.line_bytes = line.len(),
+            (3, Value::Bytes(pair)) => {
+                entry.pairs += 1;
+                for field in Fields(pair) {
+                    if let (_, Value::Bytes(text)) = field? {
+                        entry.pairs_bytes += text.len();
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(entry)
+}
+
+fn without_metadata(content: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(content.len());
+    for field in Fields(content).flatten() {
+        if let (number @ (1 | 2), Value::Bytes(value)) = field {
+            put_bytes(&mut out, number as u8, value);
+        }
+    }
+    out
+}
+
+/// Adds a label to a rendered label set, keeping it sorted. An existing label with that name is not changed.
+fn with_label(labels: &str, name: &str, value: &str) -> String {
+    let mut set: Vec<&str> =
+        super::push_response::label_set(labels.get(1..).unwrap_or_default()).map_or(Vec::new(), |s| s.0);
+    let label = format!("{name}={value:?}");
+    let name_of = |pair: &str| pair.split('=').next().unwrap_or_default().to_owned();
+    if set.iter().all(|pair| name_of(pair) != name) {
+        set.push(&label);
+        set.sort_by_key(|pair| name_of(pair));
+    }
+    format!("{{{}}}", set.join(", "))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::super::label::Labels;
+    use super::*;
+    use model::wire::put_varint;
+
+    /// Builds a push from streams, each given as an app name and pairs of Unix seconds and line.
+    pub(in crate::loki) fn push(streams: &[(&str, &[(u64, &str)])]) -> Vec<u8> {
+        let mut raw = Vec::new();
+        for (app, lines) in streams {
+            let mut labels = Labels::default();
+            labels.set("app", app.as_bytes());
+            let mut stream = Vec::new();
+            put_bytes(&mut stream, 1, labels.finish(&Default::default()).0.as_bytes());
+            for (second, line) in *lines {
+                let (mut stamp, mut pair, mut entry) = (vec![8], Vec::new(), Vec::new());
+                put_varint(&mut stamp, *second);
+                put_bytes(&mut pair, 1, b"k");
+                put_bytes(&mut pair, 2, b"value");
+                put_bytes(&mut entry, 1, &stamp);
+                put_bytes(&mut entry, 2, line.as_bytes());
+                put_bytes(&mut entry, 3, &pair);
+                put_bytes(&mut stream, 2, &entry);
+            }
+            put_bytes(&mut raw, 1, &stream);
+        }
+        snap::raw::Encoder::new().compress_vec(&raw).expect("the push is below snappy's size limit")
+    }
+
+    #[test]
+    fn a_selection_holds_its_entries_in_order() {
+        let body =
+            push(&[("a", &[(1, "one"), (2, "two")]), ("b", &[(3, "three"), (4, "a much longer line than others")])]);
+        let whole = Pushed::read(&body).expect("the push is valid");
+        assert_eq!((whole.entries(), whole.streams().count()), (4, 2));
+        let part = |numbers: Range<usize>| whole.select(Change::default(), |number| numbers.contains(&number));
+        let [first, second] = [0..3, 3..4].map(|numbers| part(numbers).expect("the selection is not empty"));
+        assert_eq!((first.entries, second.entries), (3, 1));
+        assert_eq!(first.streams, [r#"{app="a"}"#, r#"{app="b"}"#]);
+        let times = |push: &Push| {
+            let read = Pushed::read(&push.body).expect("the push is valid");
+            read.streams().flat_map(|(_, _, entries)| entries.iter().map(|e| e.at / 1_000_000_000)).collect::<Vec<_>>()
+        };
+        assert_eq!([times(&first), times(&second)].concat(), [1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn selection_can_add_a_label_and_remove_metadata() {
+        let whole = Pushed::read(&push(&[("b", &[(1, "one"), (2, "two")])])).expect("the push is valid");
+        let change = Change { label: Some(("late", "node \"1\"")), without_metadata: true };
+        let push = whole.select(change, |number| number == 1).expect("the selection is not empty");
+        assert_eq!(push.streams, [r#"{app="b", late="node \"1\""}"#]);
+        let read = Pushed::read(&push.body).expect("the push is valid");
+        let (_, _, entries) = read.streams().next().expect("the push has a stream");
+        assert_eq!((entries[0].at, entries[0].line_bytes, entries[0].pairs), (2_000_000_000, 3, 0));
+        assert!(whole.select(change, |_| false).is_none());
+    }
+
+    #[test]
+    fn invalid_push_is_read_as_none() {
+        assert!(Pushed::read(b"").is_none() && Pushed::read(&[0xff; 30]).is_none());
+    }
+}

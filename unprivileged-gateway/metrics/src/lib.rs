@@ -1,0 +1,14 @@
+#![forbid(unsafe_code)]
+//! The codecs of metrics, without sockets, clocks, disks or tasks.
+//!
+//! [`series`] is the stored form of samples. [`scrape`] writes it from an [`exposition`] and applies [`relabel`], and
+//! [`remote_write`] reads and writes the protocol. [`translate`] converts between OTLP metrics and series, and
+//! [`spans`] derives metrics from traces.
+
+pub mod exposition;
+pub mod relabel;
+pub mod remote_write;
+pub mod scrape;
+pub mod series;
+pub mod spans;
+pub mod translate;

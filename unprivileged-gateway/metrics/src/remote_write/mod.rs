@@ -1,0 +1,443 @@
+//! Converts a WAL record of series to Prometheus remote-write requests.
+//!
+//! Series are copied unchanged where possible. They are decoded only for relabelling, for histograms that the protocol
+//! does not support, and for the symbol table of protocol 2.
+//!
+//! The same record and [`Options`] always produce the same parts. Retries and crash recovery depend on that. With
+//! protocol 1, parts of different records can be sent in one request ([`body`]).
+//!
+//! Limitation: parts are compressed separately, so two targets in one request cannot share compressed labels.
+
+mod escape;
+mod families;
+pub mod incoming;
+mod partition;
+mod pushed;
+mod v2;
+
+pub use partition::SeriesId;
+
+use crate::relabel::Rules;
+use crate::series::put_label;
+use model::Malformed;
+use model::labels::{LabelsBuilder, is_legacy_pair};
+use model::names::Names;
+use model::snappy::Snappy;
+use model::wire::{self, Fields, Value, WireError};
+use std::collections::{BTreeMap, HashSet};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The maximum uncompressed size of a part. A larger series gets a separate part.
+const PART_BYTES: usize = 2 << 20;
+/// The `Histogram.schema` of custom buckets (-53, zigzag-encoded), which remote write 1.0 does not support.
+const CUSTOM_BUCKETS: u64 = 105;
+
+/// The rule under which histograms with custom buckets are dropped. The name is Alloy's.
+pub const CUSTOM_BUCKETS_DROPPED: &str = "nhcb_in_rw1_not_supported";
+/// The rule under which native histograms are dropped if they are disabled for the destination.
+pub const HISTOGRAMS_OFF: &str = "native_histograms_off";
+/// The rule under which relabelling drops series.
+pub const RELABELLED: &str = "write_relabel";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    /// Remote write 1.0, with `prometheus.WriteRequest`.
+    #[default]
+    One,
+    /// Remote write 2.0, with `io.prometheus.write.v2.Request`.
+    Two,
+}
+
+/// The settings of one destination.
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub protocol: Protocol,
+    /// These labels are added to every series that has no label with the same name.
+    pub external_labels: BTreeMap<String, String>,
+    /// These rules are applied after the external labels.
+    pub relabel: Rules,
+    /// The escaping of names, which is applied last.
+    pub names: Names,
+    pub native_histograms: bool,
+    /// The maximum number of samples and histograms in one part. A series with more is not split.
+    pub samples_max: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ItemCounts {
+    pub samples: u32,
+    pub histograms: u32,
+    pub exemplars: u32,
+    /// The number of family metadata entries.
+    pub families: u32,
+}
+
+impl ItemCounts {
+    /// Returns the number of records, which are samples and histograms.
+    pub fn items(self) -> u32 {
+        self.samples + self.histograms
+    }
+}
+
+impl std::ops::AddAssign for ItemCounts {
+    fn add_assign(&mut self, other: ItemCounts) {
+        self.samples += other.samples;
+        self.histograms += other.histograms;
+        self.exemplars += other.exemplars;
+        self.families += other.families;
+    }
+}
+
+/// A compressed part of a record, ready to be sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Part {
+    /// The snappy elements, without the leading length of a block.
+    packed: Vec<u8>,
+    raw_bytes: usize,
+    pub tally: ItemCounts,
+    /// The hash of each series. It is only set with [`SplitOptions::once`].
+    pub series: Vec<u64>,
+    /// The samples are older than those sent before, so a receiver may reject them. The part needs a separate request.
+    pub is_late: bool,
+}
+
+impl Part {
+    /// Returns the compressed size.
+    pub fn bytes(&self) -> usize {
+        self.packed.len()
+    }
+
+    pub fn raw_bytes(&self) -> usize {
+        self.raw_bytes
+    }
+}
+
+/// Builds a request body, which is one snappy block. Only protocol 1 allows several parts.
+pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
+    let (raw, packed) = parts.clone().fold((0, 0), |(raw, packed), p| (raw + p.raw_bytes, packed + p.packed.len()));
+    let mut body = Vec::with_capacity(packed + 10);
+    wire::put_varint(&mut body, raw as u64);
+    parts.for_each(|part| body.extend_from_slice(&part.packed));
+    body
+}
+
+/// Controls how a record is split.
+#[derive(Clone, Copy, Default)]
+pub struct SplitOptions {
+    /// No series occurs twice in a part.
+    pub once: bool,
+    /// The record holds late samples, which go into separate parts. Their metadata is in the previous record.
+    pub late: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct SplitRecord {
+    /// The parts in order. The receiver must have stored each part before the next is sent.
+    pub parts: Vec<Part>,
+    /// The number of dropped samples and histograms, by rule.
+    pub dropped: BTreeMap<&'static str, u32>,
+}
+
+impl SplitRecord {
+    fn count_dropped(&mut self, dropped: Option<(&'static str, u32)>) {
+        if let Some((rule, count)) = dropped {
+            *self.dropped.entry(rule).or_default() += count;
+        }
+    }
+}
+
+fn labels_end(series: &[u8]) -> usize {
+    let (mut fields, mut end) = (Fields(series), 0);
+    while let Some(Ok((number, _))) = fields.next() {
+        if number == 1 {
+            end = series.len() - fields.0.len();
+        }
+    }
+    end
+}
+
+/// Splits records for one destination, and reuses its buffers between records.
+pub struct Encoder {
+    options: Options,
+    snappy: Snappy,
+    open: OpenPart,
+    symbols: v2::Symbols,
+    families: families::Families,
+    exemplars: pushed::WaitingExemplars,
+    /// Whether the current record's histograms with custom buckets are sent.
+    sends_custom_buckets: bool,
+}
+
+#[derive(Default)]
+struct OpenPart {
+    raw: Vec<u8>,
+    tally: ItemCounts,
+    series: Vec<u64>,
+    seen: HashSet<u64>,
+}
+
+/// The result of scanning a series.
+#[derive(Default)]
+struct SeriesSummary {
+    /// The counts, excluding dropped histograms.
+    tally: ItemCounts,
+    /// The rule under which histograms are dropped, and their number.
+    dropped_histograms: Option<(&'static str, u32)>,
+    /// The offset at which the series' labels end.
+    labels_end: usize,
+}
+
+impl Encoder {
+    pub fn new(options: Options) -> Encoder {
+        Encoder {
+            options,
+            snappy: Snappy::default(),
+            open: OpenPart::default(),
+            symbols: v2::Symbols::default(),
+            families: families::Families::default(),
+            exemplars: pushed::WaitingExemplars::default(),
+            sends_custom_buckets: false,
+        }
+    }
+
+    pub fn protocol(&self) -> Protocol {
+        self.options.protocol
+    }
+
+    pub fn has_families(&self) -> bool {
+        !self.families.is_empty()
+    }
+
+    /// Returns the metadata of all records since the last call, as protocol 1 requests without series. Protocol 2 sends
+    /// metadata with the series instead.
+    pub fn families(&mut self) -> Vec<Part> {
+        self.families.take()
+    }
+
+    /// Splits a `prometheus.WriteRequest`. Fails if it is malformed; none of it may be sent then.
+    pub fn split(&mut self, record: &[u8], split_options: SplitOptions) -> Result<SplitRecord, Malformed> {
+        let mut result = SplitRecord::default();
+        self.sends_custom_buckets = self.options.protocol == Protocol::Two;
+        if self.options.protocol == Protocol::Two && !split_options.late {
+            self.symbols.begin(record);
+        }
+        self.walk(record, split_options, &mut result)?;
+        result.parts.iter_mut().for_each(|part| part.is_late = split_options.late);
+        Ok(result)
+    }
+
+    fn walk(&mut self, record: &[u8], split_options: SplitOptions, result: &mut SplitRecord) -> Result<(), Malformed> {
+        let mut fields = Fields(record);
+        loop {
+            let (before, at) = (fields.0, record.len() - fields.0.len());
+            let Some(field) = fields.next() else { break };
+            let whole = &before[..before.len() - fields.0.len()];
+            if let Err(error) = field.and_then(|field| self.field(field, whole, split_options, result)) {
+                self.close(&mut SplitRecord::default());
+                return Err(Malformed { part: "remote-write request", what: error.text(), at });
+            }
+        }
+        self.close(result);
+        Ok(())
+    }
+
+    fn field(
+        &mut self,
+        field: (u32, Value<'_>),
+        whole: &[u8],
+        split_options: SplitOptions,
+        result: &mut SplitRecord,
+    ) -> Result<(), WireError> {
+        match field {
+            (1, Value::Bytes(series)) => self.series(series, whole, split_options, result),
+            (3, Value::Bytes(_)) => {
+                if self.options.protocol == Protocol::One {
+                    self.families.add(&escape::family(whole, self.options.names));
+                }
+                Ok(())
+            }
+            (1 | 3, _) => Err(WireError::Type),
+            _ => Ok(()),
+        }
+    }
+
+    fn series(
+        &mut self,
+        series: &[u8],
+        whole: &[u8],
+        split_options: SplitOptions,
+        result: &mut SplitRecord,
+    ) -> Result<(), WireError> {
+        let summary = summarize(self.histogram_rules(), series)?;
+        let tally = summary.tally;
+        // A series with only exemplars is skipped if its histograms were dropped, or if protocol 2 is used.
+        let exemplars_fit = summary.dropped_histograms.is_none() && self.options.protocol == Protocol::One;
+        if tally.items() == 0 && (tally.exemplars == 0 || !exemplars_fit) {
+            result.count_dropped(summary.dropped_histograms);
+            return Ok(());
+        }
+        let escaped = escape::exemplars(series, tally.exemplars, self.options.names)?;
+        let Options { external_labels, relabel, names, .. } = &self.options;
+        let untouched = external_labels.is_empty() && relabel.is_empty() && *names == Names::Utf8;
+        let hash = split_options.once.then(|| xxh3_64(&series[..summary.labels_end]));
+        let full = self.open.tally.items() + tally.items() > self.options.samples_max
+            || self.open.raw.len() + self.symbols.bytes() + whole.len() > PART_BYTES;
+        let begun = self.open.tally.items() + self.open.tally.exemplars > 0;
+        if begun && (full || hash.is_some_and(|hash| self.open.seen.contains(&hash))) {
+            self.close(result);
+        }
+        if untouched && summary.dropped_histograms.is_none() && self.options.protocol == Protocol::One {
+            self.open.raw.extend_from_slice(whole);
+        } else if !self.rewrite(&escaped)? {
+            result.count_dropped(summary.dropped_histograms);
+            result.count_dropped(Some((RELABELLED, tally.items())));
+            return Ok(());
+        }
+        result.count_dropped(summary.dropped_histograms);
+        self.open.tally += tally;
+        if let Some(hash) = hash {
+            self.open.seen.insert(hash);
+            self.open.series.push(hash);
+        }
+        Ok(())
+    }
+
+    /// Writes a series with the labels for this destination. Returns `false` if a rule drops it.
+    fn rewrite(&mut self, series: &[u8]) -> Result<bool, WireError> {
+        let rules = self.histogram_rules();
+        let Encoder { options, open, symbols, .. } = self;
+        let mut labels = Vec::new();
+        for field in Fields(series) {
+            if let (1, Value::Bytes(label)) = field? {
+                labels.push(read_label(label)?);
+            }
+        }
+        let family = symbols.family_of(&labels);
+        let own_count = labels.len();
+        for (name, value) in &options.external_labels {
+            if !labels[..own_count].iter().any(|(label, _)| label == name) {
+                labels.push((name, value));
+            }
+        }
+        labels.sort_unstable();
+        let mut builder = LabelsBuilder::default();
+        if !options.relabel.is_empty() || (options.names != Names::Utf8 && !labels.iter().copied().all(is_legacy_pair))
+        {
+            labels.iter().for_each(|(name, value)| builder.set(name, value));
+            if !options.relabel.apply(&mut builder) {
+                return Ok(false);
+            }
+            options.names.escape_all(&mut builder);
+            labels = builder.iter().collect();
+        }
+        if labels.is_empty() {
+            return Ok(false);
+        }
+        match options.protocol {
+            Protocol::One => write_v1(&mut open.raw, &labels, series, rules)?,
+            Protocol::Two => symbols.write(&mut open.raw, &labels, series, family, rules)?,
+        }
+        Ok(true)
+    }
+
+    fn histogram_rules(&self) -> HistogramRules {
+        HistogramRules { native: self.options.native_histograms, custom_buckets: self.sends_custom_buckets }
+    }
+
+    /// Finishes the open part, unless it is empty.
+    fn close(&mut self, result: &mut SplitRecord) {
+        let OpenPart { raw, tally, series, seen } = &mut self.open;
+        let symbols = self.symbols.take();
+        if !raw.is_empty() {
+            let mut packed = Vec::with_capacity(raw.len() / 6);
+            self.snappy.blocks(&symbols, &mut packed);
+            self.snappy.blocks(raw, &mut packed);
+            let raw_bytes = symbols.len() + raw.len();
+            let series = std::mem::take(series);
+            result.parts.push(Part { packed, raw_bytes, tally: *tally, series, is_late: false });
+        }
+        raw.clear();
+        seen.clear();
+        *tally = ItemCounts::default();
+    }
+}
+
+/// Selects the histograms that are sent.
+#[derive(Clone, Copy)]
+struct HistogramRules {
+    native: bool,
+    custom_buckets: bool,
+}
+
+fn summarize(rules: HistogramRules, series: &[u8]) -> Result<SeriesSummary, WireError> {
+    let mut summary = SeriesSummary::default();
+    let mut fields = Fields(series);
+    while let Some(field) = fields.next() {
+        match field? {
+            (1, Value::Bytes(_)) => summary.labels_end = series.len() - fields.0.len(),
+            (2, Value::Bytes(_)) => summary.tally.samples += 1,
+            (3, Value::Bytes(_)) => summary.tally.exemplars += 1,
+            (4, Value::Bytes(histogram)) => match fits(rules, histogram)? {
+                Ok(()) => summary.tally.histograms += 1,
+                Err(rule) => {
+                    summary.dropped_histograms =
+                        Some((rule, summary.dropped_histograms.map_or(1, |(_, count)| count + 1)))
+                }
+            },
+            (1..=4, _) => return Err(WireError::Type),
+            _ => {}
+        }
+    }
+    Ok(summary)
+}
+
+/// Checks whether a histogram can be sent. The inner `Err` is the rule that drops it.
+fn fits(rules: HistogramRules, histogram: &[u8]) -> Result<Result<(), &'static str>, WireError> {
+    if !rules.native {
+        return Ok(Err(HISTOGRAMS_OFF));
+    }
+    if rules.custom_buckets {
+        return Ok(Ok(()));
+    }
+    for field in Fields(histogram) {
+        if let (4, Value::Varint(CUSTOM_BUCKETS)) = field? {
+            return Ok(Err(CUSTOM_BUCKETS_DROPPED));
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// Writes a `prometheus.TimeSeries` with new labels, and copies its other fields.
+fn write_v1(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], rules: HistogramRules) -> Result<(), WireError> {
+    let at = wire::open(out, 1);
+    labels.iter().for_each(|(name, value)| put_label(out, name, value));
+    for field in Fields(series) {
+        match field? {
+            (4, Value::Bytes(histogram)) if fits(rules, histogram)?.is_err() => {}
+            (number @ 2..=4, Value::Bytes(bytes)) => wire::put_bytes(out, number as u8, bytes),
+            _ => {}
+        }
+    }
+    wire::close(out, at);
+    Ok(())
+}
+
+fn read_label(raw: &[u8]) -> Result<(&str, &str), WireError> {
+    let (mut name, mut value) = ("", "");
+    for field in Fields(raw) {
+        match field? {
+            (1, Value::Bytes(bytes)) => name = text(bytes)?,
+            (2, Value::Bytes(bytes)) => value = text(bytes)?,
+            (1 | 2, _) => return Err(WireError::Type),
+            _ => {}
+        }
+    }
+    Ok((name, value))
+}
+
+fn text(bytes: &[u8]) -> Result<&str, WireError> {
+    std::str::from_utf8(bytes).map_err(|_| WireError::Text)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,165 @@
+//! Lists the series of a part and partitions them, keeping their order, to find the series that a receiver rejects.
+
+use super::{ItemCounts, Part, Protocol, labels_end, put_label, read_label, text};
+use model::snappy::Snappy;
+use model::wire::{self, Fields, Value, WireError};
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Identifies a series and its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SeriesId {
+    /// A hash of the labels `job` and `instance`.
+    pub target: u64,
+    /// A hash of all labels.
+    pub series: u64,
+}
+
+impl Protocol {
+    /// Returns the number of the request field that holds the series.
+    pub(super) const fn series(self) -> u32 {
+        match self {
+            Protocol::One => 1,
+            Protocol::Two => 5,
+        }
+    }
+}
+
+impl Part {
+    fn raw(&self) -> Vec<u8> {
+        let mut message = Vec::with_capacity(self.packed.len() + 10);
+        wire::put_varint(&mut message, self.raw_bytes as u64);
+        message.extend_from_slice(&self.packed);
+        // This process compressed the part itself, so decompression cannot fail in practice.
+        snap::raw::Decoder::new().decompress_vec(&message).unwrap_or_default()
+    }
+
+    /// Identifies each series, in order.
+    pub fn series_ids(&self, protocol: Protocol) -> Vec<SeriesId> {
+        let id = |series: &[u8]| {
+            let of_target = labels_of(series).filter(|(name, _)| matches!(*name, "job" | "instance"));
+            let target = of_target.fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash));
+            SeriesId { target, series: xxh3_64(&series[..labels_end(series)]) }
+        };
+        first_fields(&self.plain(protocol)).map(id).collect()
+    }
+
+    /// Splits the part by the group number that `part_of` yields for each series, and returns one part per group.
+    pub fn partition(&self, protocol: Protocol, part_of: &mut impl Iterator<Item = usize>) -> BTreeMap<usize, Part> {
+        let (raw, mut symbols) = (self.raw(), Vec::new());
+        let mut parts: BTreeMap<usize, (Vec<u8>, ItemCounts)> = BTreeMap::new();
+        let mut fields = Fields(&raw);
+        loop {
+            let before = fields.0;
+            let Some(Ok((number, value))) = fields.next() else { break };
+            let whole = &before[..before.len() - fields.0.len()];
+            if number == protocol.series() {
+                let (series, tally) = parts.entry(part_of.next().unwrap_or_default()).or_default();
+                series.extend_from_slice(whole);
+                *tally += count(protocol, value);
+            } else if protocol == Protocol::Two {
+                symbols.extend_from_slice(whole);
+            }
+        }
+        let mut snappy = Snappy::default();
+        let pack = |(number, (series, tally)): (usize, (Vec<u8>, ItemCounts))| {
+            let mut packed = Vec::new();
+            snappy.blocks(&symbols, &mut packed);
+            snappy.blocks(&series, &mut packed);
+            let raw_bytes = symbols.len() + series.len();
+            (number, Part { packed, raw_bytes, tally, series: Vec::new(), is_late: self.is_late })
+        };
+        parts.into_iter().map(pack).collect()
+    }
+
+    /// Returns the part as an uncompressed `prometheus.WriteRequest`, whatever the protocol.
+    pub fn plain(&self, protocol: Protocol) -> Vec<u8> {
+        match protocol {
+            Protocol::One => self.raw(),
+            Protocol::Two => plain(&self.raw()).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the labels of the first series as text.
+    pub fn first_labels(&self, protocol: Protocol) -> String {
+        let plain = self.plain(protocol);
+        let labels: Vec<_> = labels_of(first_fields(&plain).next().unwrap_or_default()).collect();
+        model::labels::Labels::new(labels).to_string()
+    }
+}
+
+/// Returns the messages in field 1, which are the series of a request or the labels of a series.
+fn first_fields(message: &[u8]) -> impl Iterator<Item = &[u8]> {
+    Fields(message).flatten().filter_map(|field| match field {
+        (1, Value::Bytes(content)) => Some(content),
+        _ => None,
+    })
+}
+
+fn labels_of(series: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+    first_fields(series).filter_map(|label| read_label(label).ok())
+}
+
+fn count(protocol: Protocol, series: Value<'_>) -> ItemCounts {
+    let mut tally = ItemCounts::default();
+    let Value::Bytes(series) = series else { return tally };
+    for (number, _) in Fields(series).flatten() {
+        match (protocol, number) {
+            (_, 2) => tally.samples += 1,
+            (Protocol::One, 3) | (Protocol::Two, 4) => tally.exemplars += 1,
+            (Protocol::One, 4) | (Protocol::Two, 3) => tally.histograms += 1,
+            _ => {}
+        }
+    }
+    tally
+}
+
+/// Converts a 2.0 request to a 1.0 request by expanding its symbols.
+fn plain(request: &[u8]) -> Result<Vec<u8>, WireError> {
+    let mut symbols = Vec::new();
+    for field in Fields(request) {
+        if let (4, Value::Bytes(symbol)) = field? {
+            symbols.push(text(symbol)?);
+        }
+    }
+    let mut out = Vec::new();
+    for field in Fields(request) {
+        let (5, Value::Bytes(series)) = field? else { continue };
+        let at = wire::open(&mut out, 1);
+        for field in Fields(series) {
+            match field? {
+                (1, Value::Bytes(references)) => labels(&mut out, &symbols, references)?,
+                (2, Value::Bytes(sample)) => wire::put_bytes(&mut out, 2, sample),
+                (3, Value::Bytes(histogram)) => wire::put_bytes(&mut out, 4, histogram),
+                (4, Value::Bytes(exemplar)) => exemplar_of(&mut out, &symbols, exemplar)?,
+                _ => {}
+            }
+        }
+        wire::close(&mut out, at);
+    }
+    Ok(out)
+}
+
+fn labels(out: &mut Vec<u8>, symbols: &[&str], mut references: &[u8]) -> Result<(), WireError> {
+    let symbol = |number: u64| usize::try_from(number).ok().and_then(|at| symbols.get(at)).copied().unwrap_or_default();
+    while !references.is_empty() {
+        let name = symbol(wire::varint(&mut references)?);
+        put_label(out, name, symbol(wire::varint(&mut references)?));
+    }
+    Ok(())
+}
+
+fn exemplar_of(out: &mut Vec<u8>, symbols: &[&str], exemplar: &[u8]) -> Result<(), WireError> {
+    let at = wire::open(out, 3);
+    let mut fields = Fields(exemplar);
+    loop {
+        let before = fields.0;
+        match fields.next().transpose()? {
+            None => break,
+            Some((1, Value::Bytes(references))) => labels(out, symbols, references)?,
+            Some(_) => out.extend_from_slice(&before[..before.len() - fields.0.len()]),
+        }
+    }
+    wire::close(out, at);
+    Ok(())
+}

@@ -1,0 +1,204 @@
+//! Writes a [`Table`] as OTLP metric requests of about [`REQUEST_BYTES`], each for one tenant.
+//!
+//! A new cumulative series begins with a point of zero, so that `increase()` sees its first spans. A series that ends
+//! gets a point without a value, which Prometheus knows as a stale marker.
+
+use super::distribution::Distribution;
+use super::read::children;
+use super::table::{Metric, STEP_NS, Series, Table};
+use super::{Histogram, INSTANCE};
+use model::attributes::put;
+use model::wire::{FIXED64, close, open, put_bytes, put_double, put_number, put_varint, zigzag};
+
+const REQUEST_BYTES: usize = 1 << 20;
+/// A resource with more series is repeated, so that requests can end between its parts.
+const SERIES_PER_RESOURCE: usize = 128;
+/// The flag of a data point that has no value.
+const NO_RECORDED_VALUE: u64 = 1;
+
+/// An `ExportMetricsServiceRequest`.
+#[derive(Debug)]
+pub struct Export {
+    pub tenant: String,
+    pub request: Vec<u8>,
+    pub points: u32,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Point {
+    Zero,
+    Current,
+    Stale,
+}
+
+/// The field numbers of one kind of metric: its data in `Metric`, and three fields of its points.
+struct Layout {
+    data: u8,
+    attributes: u8,
+    exemplars: u8,
+    flags: u8,
+}
+
+const SUM: Layout = Layout { data: 7, attributes: 7, exemplars: 5, flags: 8 };
+const EXPLICIT: Layout = Layout { data: 9, attributes: 9, exemplars: 8, flags: 10 };
+const EXPONENTIAL: Layout = Layout { data: 10, attributes: 1, exemplars: 11, flags: 10 };
+
+impl Table {
+    /// Writes all series. Those that are idle, and all deltas, are then removed.
+    pub(super) fn export(&mut self, now: u64, out: &mut Vec<Export>) {
+        self.write(now, self.settings.expire_ns, out);
+    }
+
+    /// Writes and ends all series, and returns the time from which another table may continue them.
+    pub(super) fn finish(mut self, now: u64, out: &mut Vec<Export>) -> u64 {
+        self.write(now, 0, out);
+        self.exported_at
+    }
+
+    fn write(&mut self, now: u64, expire_ns: u64, out: &mut Vec<Export>) {
+        // The start of a new series and its zero lie between two exports, even if the clock is set back.
+        self.exported_at = now.max(self.exported_at + 4 * STEP_NS);
+        let mut all = self.take();
+        all.sort_by(|a, b| (&a.labels.tenant, a.key.group).cmp(&(&b.labels.tenant, b.key.group)));
+        let mut instance = Vec::new();
+        if !self.settings.instance.is_empty() {
+            put(&mut instance, INSTANCE, &self.settings.instance);
+        }
+        let is_idle = |series: &Series| now.saturating_sub(series.changed_at) >= expire_ns;
+        let writer = Writer { table: self, instance: &instance, is_idle: &is_idle };
+        for group in all.chunk_by(|a, b| a.key.group == b.key.group).flat_map(|all| all.chunks(SERIES_PER_RESOURCE)) {
+            let tenant = &group[0].labels.tenant;
+            let open = out.pop_if(|last| last.tenant == *tenant && last.request.len() < REQUEST_BYTES);
+            let mut export = open.unwrap_or_else(|| Export { tenant: tenant.clone(), request: Vec::new(), points: 0 });
+            writer.resource(group, &mut export);
+            out.push(export);
+        }
+        let is_cumulative = !self.settings.is_delta;
+        for mut series in all.into_iter().filter(|series| is_cumulative && !is_idle(series)) {
+            series.is_new = false;
+            series.distributions.iter_mut().for_each(|distribution| distribution.exemplars = None);
+            self.push(series);
+        }
+    }
+}
+
+struct Writer<'a> {
+    table: &'a Table,
+    instance: &'a [u8],
+    is_idle: &'a dyn Fn(&Series) -> bool,
+}
+
+impl Writer<'_> {
+    fn resource(&self, group: &[Series], Export { request: out, points, .. }: &mut Export) {
+        let resource = open(out, 1);
+        put_bytes(out, 1, &group[0].labels.resource);
+        let scope_metrics = open(out, 2);
+        let scope = open(out, 1);
+        put_bytes(out, 1, self.table.scope.as_bytes());
+        close(out, scope);
+        for (bit, metric) in self.table.metrics.iter().enumerate() {
+            let series = group.iter().filter(|series| series.key.metrics >> bit & 1 == 1);
+            if series.clone().next().is_some() {
+                *points += self.metric(metric, series, out);
+            }
+        }
+        close(out, scope_metrics);
+        close(out, resource);
+    }
+
+    /// Returns the number of points.
+    fn metric<'s>(&self, metric: &Metric, all: impl Iterator<Item = &'s Series>, out: &mut Vec<u8>) -> u32 {
+        let layout = match (metric.distribution, &self.table.settings.histogram) {
+            (None, _) => &SUM,
+            (Some(_), Histogram::Off) => return 0,
+            (Some(_), Histogram::Explicit(_)) => &EXPLICIT,
+            (Some(_), Histogram::Exponential(_)) => &EXPONENTIAL,
+        };
+        let whole = open(out, 2);
+        put_bytes(out, 1, metric.name.as_bytes());
+        if metric.distribution.is_some() {
+            put_bytes(out, 3, self.table.unit.0.as_bytes());
+        }
+        let (data, is_cumulative, mut points) = (open(out, layout.data), !self.table.settings.is_delta, 0);
+        for series in all {
+            let zero = (is_cumulative && series.is_new).then_some(Point::Zero);
+            let stale = (is_cumulative && (self.is_idle)(series)).then_some(Point::Stale);
+            for point in [zero, Some(Point::Current), stale].into_iter().flatten() {
+                self.point(series, point, (metric, layout), out);
+                points += 1;
+            }
+        }
+        put_number(out, 2, if is_cumulative { 2 } else { 1 });
+        if metric.distribution.is_none() {
+            // The sum is monotonic.
+            put_number(out, 3, 1);
+        }
+        close(out, data);
+        close(out, whole);
+        points
+    }
+
+    fn point(&self, series: &Series, point: Point, (metric, layout): (&Metric, &Layout), out: &mut Vec<u8>) {
+        let (empty, unit_ns) = (Distribution::default(), self.table.unit.1);
+        let (at, count, distribution) = match point {
+            Point::Zero => (series.started_at + STEP_NS, 0, &empty),
+            Point::Current => {
+                (self.table.exported_at, series.count, &series.distributions[metric.distribution.unwrap_or(0)])
+            }
+            Point::Stale => (self.table.exported_at + STEP_NS, 0, &empty),
+        };
+        let whole = open(out, 1);
+        for pair in children(&series.labels.attributes, 1).chain(children(self.instance, 1)) {
+            put_bytes(out, layout.attributes, pair);
+        }
+        put_fixed(out, 2, series.started_at);
+        put_fixed(out, 3, at);
+        if metric.distribution.is_none() {
+            put_fixed(out, 6, count.min(i64::MAX as u64));
+        } else {
+            put_fixed(out, 4, count);
+            put_double(out, 5, distribution.sum_ns / unit_ns);
+            self.buckets(distribution, out);
+        }
+        if let Some(both @ [first, slowest]) = distribution.exemplars.as_ref() {
+            let count = if self.table.settings.has_exemplars { 1 + usize::from(first.id != slowest.id) } else { 0 };
+            for exemplar in &both[..count] {
+                let whole = open(out, layout.exemplars);
+                put_fixed(out, 2, at);
+                put_double(out, 3, exemplar.duration_ns as f64 / unit_ns);
+                put_bytes(out, 4, &exemplar.id.span);
+                put_bytes(out, 5, &exemplar.id.trace);
+                close(out, whole);
+            }
+        }
+        if point == Point::Stale {
+            put_number(out, layout.flags, NO_RECORDED_VALUE);
+        }
+        close(out, whole);
+    }
+
+    fn buckets(&self, distribution: &Distribution, out: &mut Vec<u8>) {
+        if let Histogram::Explicit(bounds) = &self.table.settings.histogram {
+            let counts = open(out, 6);
+            let count = |at| distribution.buckets.get(at).copied().unwrap_or(0u64);
+            out.extend((0..=bounds.len()).flat_map(|at| count(at).to_le_bytes()));
+            close(out, counts);
+            let limits = open(out, 7);
+            out.extend(bounds.iter().flat_map(|bound| (*bound as f64 / self.table.unit.1).to_le_bytes()));
+            return close(out, limits);
+        }
+        put_number(out, 6, zigzag(distribution.scale().into()));
+        put_fixed(out, 7, distribution.zeros);
+        let positive = open(out, 8);
+        put_number(out, 1, zigzag(distribution.offset.into()));
+        let counts = open(out, 2);
+        distribution.buckets.iter().for_each(|count| put_varint(out, *count));
+        close(out, counts);
+        close(out, positive);
+    }
+}
+
+fn put_fixed(out: &mut Vec<u8>, field: u8, value: u64) {
+    out.push(field << 3 | FIXED64);
+    out.extend(value.to_le_bytes());
+}

@@ -1,0 +1,255 @@
+//! Derives span metrics, the service graph and the figures of the local view from OTLP trace requests (ADR 29).
+//!
+//! An [`Analyzer`] walks a request once and in place ([`read`]). It counts each span ([`span_metrics`]), pairs the two
+//! halves of each call ([`half`], [`pairing`]) and counts the calls ([`call`], [`graph`]). Series live in a bounded
+//! [`table`], which [`export`] writes as OTLP metrics. The local view gets the same requests and calls as [`Facts`].
+//!
+//! Invariants: every span is counted in exactly one series, and every call at most once. The caller supplies the time,
+//! and must pass each request once.
+//!
+//! Limitation: series and halves are identified by a seeded 64-bit hash, so a collision would merge two of them.
+
+mod call;
+mod distribution;
+mod export;
+mod facts;
+mod graph;
+mod half;
+mod pairing;
+mod read;
+mod settings;
+mod span_metrics;
+mod table;
+
+pub use call::{Call, Connection};
+pub use export::Export;
+pub use facts::{Facts, Request};
+pub use half::Batch;
+pub use read::Kind;
+pub use settings::*;
+
+use graph::Graph;
+use half::{Half, Parties};
+use model::counted::Counted;
+use model::envelope::IntakeMetadata;
+use model::passthrough_hasher::PassthroughHasher;
+use pairing::Pairing;
+use read::{Attributes, Names, Resource, Span};
+use span_metrics::SpanMetrics;
+use std::collections::{HashMap, HashSet};
+use std::hash::BuildHasherDefault;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The value of the field `source` for the exported metrics.
+pub const SOURCE: &str = "span_metrics";
+
+/// A map whose keys are seeded hashes.
+type ByHash<T> = HashMap<u64, T, BuildHasherDefault<PassthroughHasher>>;
+
+/// One trace request.
+pub struct Input<'a> {
+    /// The request with all its spans.
+    pub request: &'a [u8],
+    pub intake_meta: &'a IntakeMetadata,
+    /// The request as it is stored, if stages have removed spans. Only stored spans become exemplars.
+    pub stored: Option<&'a [u8]>,
+    /// The metrics in which another gateway has already counted these spans.
+    pub counted: Counted,
+}
+
+impl<'a> Input<'a> {
+    pub fn new(request: &'a [u8], intake_meta: &'a IntakeMetadata) -> Input<'a> {
+        Input { request, intake_meta, stored: None, counted: Counted::default() }
+    }
+}
+
+/// The sizes and losses of an [`Analyzer`]. Counters are totals since its creation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Statistics {
+    /// The number of label sets of span metrics and of the service graph.
+    pub series: [u64; 2],
+    /// The spans and the calls that were counted in an overflow series.
+    pub overflowed: [u64; 2],
+    pub waiting: u64,
+    /// The spans whose resource has no `service.name`.
+    pub without_service: u64,
+    /// The server spans whose client span never came.
+    pub unpaired: u64,
+    /// The halves that could not wait, because too many were waiting.
+    pub dropped: u64,
+}
+
+/// The receivers of finished calls.
+#[derive(Default)]
+struct Outputs {
+    graph: Option<Graph>,
+    facts: Option<Facts>,
+    statistics: Statistics,
+}
+
+impl Outputs {
+    fn call(&mut self, call: Call, is_exported: bool, now: u64) {
+        if let Some(graph) = self.graph.as_mut().filter(|_| is_exported) {
+            self.statistics.overflowed[1] += u64::from(graph.count(&call, now));
+        }
+        if let Some(facts) = &mut self.facts {
+            facts.add_call(call);
+        }
+    }
+
+    fn lost(&mut self, half: &Half, loss: graph::Loss, now: u64) {
+        match loss {
+            graph::Loss::Unpaired => self.statistics.unpaired += 1,
+            graph::Loss::Dropped => self.statistics.dropped += 1,
+        }
+        if let Some(graph) = self.graph.as_mut().filter(|_| half.is_exported) {
+            graph.count_loss(half, loss, now);
+        }
+    }
+}
+
+/// The state of span metrics and of the service graph. Without settings and facts it does nothing.
+pub struct Analyzer {
+    seed: u64,
+    settings: Settings,
+    names: Names,
+    span_metrics: Option<SpanMetrics>,
+    parties: Parties,
+    pairing: Pairing,
+    outputs: Outputs,
+}
+
+impl Analyzer {
+    /// `seed` must be random, so that senders cannot choose colliding names.
+    pub fn new(seed: u64, has_facts: bool) -> Analyzer {
+        let (settings, mut names) = (Settings::default(), Names::default());
+        let mut parties = Parties::new(seed);
+        parties.configure(&settings.calls, &mut names);
+        let outputs = Outputs { facts: has_facts.then(Facts::default), ..Outputs::default() };
+        Analyzer { seed, pairing: Pairing::new(seed), settings, names, span_metrics: None, parties, outputs }
+    }
+
+    /// Returns an analyzer that only produces [`Facts`].
+    pub fn for_view(seed: u64) -> Analyzer {
+        Analyzer::new(seed, true)
+    }
+
+    /// Applies new settings. Metrics whose settings have changed start again, and their last values are returned.
+    pub fn configure(&mut self, settings: Settings, now: u64) -> Vec<Export> {
+        let mut last = Vec::new();
+        if settings.span_metrics != self.settings.span_metrics {
+            let end = self.span_metrics.take().map_or(now, |old| old.table.finish(now, &mut last));
+            self.span_metrics = settings.span_metrics.as_ref().map(|new| SpanMetrics::new(new, end));
+        }
+        if settings.graph != self.settings.graph {
+            let end = self.outputs.graph.take().map_or(now, |old| old.table.finish(now, &mut last));
+            self.outputs.graph = settings.graph.as_ref().map(|new| Graph::new(new, end));
+        }
+        self.names = Names::default();
+        self.parties.configure(&settings.calls, &mut self.names);
+        if let Some(span_metrics) = &mut self.span_metrics {
+            span_metrics.register(&mut self.names);
+        }
+        self.settings = settings;
+        last
+    }
+
+    /// Counts the spans of a request. A malformed request is read up to its first error.
+    pub fn read(&mut self, input: &Input<'_>, now: u64) {
+        let Analyzer { seed, settings, names, span_metrics, parties, pairing, outputs } = self;
+        let mut span_metrics = span_metrics.as_mut().filter(|_| !input.counted.has(Counted::SPAN_METRICS));
+        let is_exported = outputs.graph.is_some() && !input.counted.has(Counted::SERVICE_GRAPH);
+        let is_paired = is_exported || outputs.facts.is_some();
+        let id_of = |span: &Span<'_>| xxh3_64_with_seed(&span.id.span, xxh3_64_with_seed(&span.id.trace, *seed));
+        let stored: Option<HashSet<u64, BuildHasherDefault<PassthroughHasher>>> = input
+            .stored
+            .map(|stored| read::resources(stored).flat_map(read::spans).map(|span| id_of(&Span::read(span))).collect());
+        let received_at = input.intake_meta.received_at;
+        let (mut resource, mut attributes) = (Resource::default(), Attributes::default());
+        for (index, content) in read::resources(input.request).enumerate() {
+            resource.read(content, (input.intake_meta, index), names, *seed);
+            if resource.service.is_empty() {
+                outputs.statistics.without_service += read::spans(content).count() as u64;
+                continue;
+            }
+            let group = span_metrics.as_ref().map_or(0, |span_metrics| span_metrics.group(&resource));
+            for span in read::spans(content).map(Span::read) {
+                let is_example = span.id.trace != [0; 16] && stored.as_ref().is_none_or(|s| s.contains(&id_of(&span)));
+                let is_half = is_paired && !matches!(span.kind, Kind::Unspecified | Kind::Internal);
+                let has_dimensions = span_metrics.as_ref().is_some_and(|span_metrics| span_metrics.has_dimensions());
+                if has_dimensions || is_half && parties.needs_attributes(span.kind) {
+                    attributes.read(span.attributes, read::SPAN_ATTRIBUTES, names);
+                }
+                if let Some(span_metrics) = &mut span_metrics {
+                    let source = span_metrics::Source { span: &span, attributes: &attributes, resource: &resource };
+                    outputs.statistics.overflowed[0] += span_metrics.count(source, group, names, is_example, now);
+                }
+                if let Some(facts) = &mut outputs.facts {
+                    facts.add_span(&resource.service, &span, received_at);
+                }
+                if is_half {
+                    let party = parties.of_span(span.kind, &resource, &attributes);
+                    let expires_at = now.saturating_add(settings.calls.wait_ns);
+                    let half = Half::new(&span, party, [received_at, expires_at], is_example, is_exported);
+                    pairing.add(half, &settings.calls, outputs, now);
+                }
+            }
+        }
+    }
+
+    /// Resolves the halves that have waited long enough. It visits all halves, so call it about once per second.
+    pub fn expire(&mut self, now: u64) {
+        self.pairing.expire(now, now, &mut self.outputs);
+        self.parties.forget_unused();
+    }
+
+    /// Resolves all halves, because no further spans will come.
+    pub fn expire_all(&mut self, now: u64) {
+        self.pairing.expire(u64::MAX, now, &mut self.outputs);
+    }
+
+    /// Removes the halves that another member should pair, and returns them in batches of at most `bytes_max`. `owner`
+    /// maps the hash of a trace, which is the same on all gateways, to the caller's number of that member.
+    pub fn take_foreign(&mut self, owner: impl Fn(u64) -> Option<usize>, bytes_max: usize, now: u64) -> Vec<Batch> {
+        half::batches(self.pairing.take_foreign(owner), bytes_max, now)
+    }
+
+    /// Adds the halves of a [`Batch`]. Returns false, and adds none, if it is invalid or would not be counted here.
+    pub fn receive(&mut self, batch: &[u8], now: u64) -> bool {
+        let Some(halves) = half::read_batch(batch, &mut self.parties, self.settings.calls.wait_ns, now) else {
+            return false;
+        };
+        let is_exported = halves.iter().any(|half| half.is_exported);
+        if self.outputs.graph.is_none() && (is_exported || self.outputs.facts.is_none()) {
+            return false;
+        }
+        halves.into_iter().for_each(|half| self.pairing.add(half, &self.settings.calls, &mut self.outputs, now));
+        true
+    }
+
+    /// Returns the requests and calls since the last call.
+    pub fn take_facts(&mut self) -> Facts {
+        self.outputs.facts.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Appends the current values of span metrics to `out`, and removes idle series.
+    pub fn export_span_metrics(&mut self, now: u64, out: &mut Vec<Export>) {
+        self.span_metrics.iter_mut().for_each(|span_metrics| span_metrics.table.export(now, out));
+    }
+
+    /// Does the same for the service graph.
+    pub fn export_graph(&mut self, now: u64, out: &mut Vec<Export>) {
+        self.outputs.graph.iter_mut().for_each(|graph| graph.table.export(now, out));
+    }
+
+    pub fn statistics(&self) -> Statistics {
+        let tables = [self.span_metrics.as_ref().map(|it| &it.table), self.outputs.graph.as_ref().map(|it| &it.table)];
+        let series = tables.map(|table| table.map_or(0, |table| table.series.len() as u64));
+        Statistics { series, waiting: self.pairing.waiting() as u64, ..self.outputs.statistics }
+    }
+}
+
+/// Combines a hash with a number.
+fn mix(hash: u64, number: u64) -> u64 {
+    xxh3_64_with_seed(&number.to_le_bytes(), hash)
+}

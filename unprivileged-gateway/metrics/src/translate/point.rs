@@ -1,0 +1,376 @@
+//! Translates data points. Each is read in place, compared with the state of its series, and written.
+
+use super::classic::{ExplicitHistogram, numbers};
+use super::generations::Key;
+use super::native::{ExponentialHistogram, Reset, unzigzag};
+use super::series_state::{Added, CumulativeSum, Order};
+use super::series_writer::{Exemplar, milliseconds};
+use super::start_zero::StartZero;
+use super::walk::Walk;
+use super::{POINT_BYTES_MAX, STALE};
+use crate::scrape::AHEAD_MAX_MS;
+use model::any_value::EncodeError;
+use model::wire::{Fields, Value, WireError};
+
+/// The `DataPointFlags` bit that marks the end of a series.
+pub(super) const NO_RECORDED_VALUE: u64 = 1;
+
+/// The properties that all points of a metric share.
+pub(super) struct Family<'a> {
+    pub(super) name: &'a str,
+    /// The number of the `Metric` field that holds the points.
+    pub(super) kind: u32,
+    pub(super) delta: bool,
+    /// Whether exemplars are written, which is the case for counters and histograms.
+    pub(super) exemplars: bool,
+    /// Whether the values count up from zero, as in counters, histograms and summaries.
+    pub(super) only_grows: bool,
+}
+
+/// The fields that every kind of point has.
+#[derive(Default)]
+pub(super) struct Common<'a> {
+    pub(super) start_ms: Option<i64>,
+    pub(super) at_ms: i64,
+    pub(super) ended: bool,
+    pub(super) exemplars: Vec<Exemplar<'a>>,
+}
+
+/// The numbers of the common fields, which differ between kinds of point.
+struct FieldNumbers {
+    attributes: u32,
+    exemplars: u32,
+    flags: u32,
+}
+
+/// A point that produces a sample.
+struct Recorded {
+    /// Whether the point starts a running sum.
+    begins: bool,
+    zero: Option<StartZero>,
+}
+
+impl Walk<'_, '_> {
+    /// Adds the point's attributes to the labels, and passes its kind-specific fields to `other`. Returns `None` if the
+    /// labels exceed the limits, the time is too far in the future, or the point is a delta that was already added.
+    fn common<'a>(
+        &mut self,
+        family: &Family<'_>,
+        point: &'a [u8],
+        field_numbers: &FieldNumbers,
+        mut other: impl FnMut(u32, Value<'a>) -> Result<(), WireError>,
+    ) -> Result<Option<Common<'a>>, EncodeError> {
+        let mut common = Common::default();
+        let mut time = None;
+        for field in Fields(point) {
+            match field? {
+                (2, Value::Fixed64(ns)) => common.start_ms = milliseconds(ns),
+                (3, Value::Fixed64(ns)) => time = milliseconds(ns),
+                (n, Value::Bytes(attribute)) if n == field_numbers.attributes => {
+                    self.writer.point_labels.attribute(attribute)?
+                }
+                (n, Value::Varint(flags)) if n == field_numbers.flags => common.ended = flags & NO_RECORDED_VALUE != 0,
+                (n, Value::Bytes(exemplar)) if n == field_numbers.exemplars => {
+                    if family.exemplars {
+                        common.exemplars.push(Exemplar::read(exemplar)?);
+                    }
+                }
+                (n, value) => other(n, value)?,
+            }
+        }
+        common.at_ms = time.unwrap_or(self.received_ms);
+        // Deltas without a time cannot be deduplicated, because two equal deltas have the same bytes.
+        if family.delta && time.is_some() && self.is_retry() {
+            self.writer.counts.repeated += 1;
+            return Ok(None);
+        }
+        // Without a receive time there is nothing to compare with.
+        if self.received_ms > 0 && common.at_ms > self.received_ms.saturating_add(AHEAD_MAX_MS) {
+            self.writer.counts.too_far_ahead += 1;
+            return Ok(None);
+        }
+        if !self.writer.point_labels.sort_and_dedup() {
+            self.reject_point("a series would have more than 128 labels, or one longer than 16 KiB");
+            return Ok(None);
+        }
+        Ok(Some(common))
+    }
+
+    /// Returns the key of the point's series in the state.
+    fn key(&mut self, family: &Family<'_>) -> Key {
+        let series = self.writer.begin((family.name, ""), None);
+        let key = self.writer.key(&series, family.kind);
+        self.writer.discard(series);
+        key
+    }
+
+    /// Records a non-delta point. Returns `None` for a duplicate. A late point is written separately from the others.
+    fn record(&mut self, key: Key, family: &Family<'_>, point: &Common<'_>) -> Option<Recorded> {
+        let (order, before) = self.series_state.observe(key, point.at_ms);
+        self.state.note_writer(before, point.at_ms);
+        self.writer.is_late = order == Order::Late;
+        if order == Order::Repeated {
+            self.writer.counts.repeated += 1;
+            return None;
+        }
+        let zero = StartZero::of_cumulative(self.options.start_zeros, family, point, before, self.received_ms);
+        Some(Recorded { begins: false, zero })
+    }
+
+    /// Adds a delta to its running sum. `add` maps the old sum to the new one, and reports whether the sum starts with
+    /// this delta. Returns `None` if the delta produces no sample, because a later sample will include it.
+    fn add_delta(
+        &mut self,
+        key: Key,
+        family: &Family<'_>,
+        point: &mut Common<'_>,
+        add: impl FnOnce(Option<CumulativeSum>) -> (CumulativeSum, bool),
+    ) -> Option<Recorded> {
+        let (own_ms, mut begins, mut was_running) = (point.at_ms, false, false);
+        let Added { is_written, before, evicted } = self.series_state.add(key, &mut point.at_ms, |before| {
+            was_running = before.as_ref().is_some_and(|before| !matches!(before, CumulativeSum::Ended));
+            let sum;
+            (sum, begins) = if point.ended { (CumulativeSum::Ended, false) } else { add(before) };
+            sum
+        });
+        let restarted = &mut self.writer.counts.restarted;
+        *restarted = restarted.saturating_add(evicted).saturating_add(u32::from(begins && was_running));
+        self.state.note_writer(before, own_ms);
+        self.writer.counts.points += u32::from(!is_written);
+        let zero = StartZero::of_delta(self.options.start_zeros, family, point, before).filter(|_| begins);
+        is_written.then_some(Recorded { begins, zero })
+    }
+
+    pub(super) fn reject_point(&mut self, why: &'static str) {
+        self.writer.counts.unfit += 1;
+        self.writer.counts.why.get_or_insert(why);
+    }
+
+    /// Translates a point of a gauge or sum.
+    pub(super) fn number(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
+        let mut value = None;
+        let field_numbers = FieldNumbers { attributes: 7, exemplars: 5, flags: 8 };
+        let common = self.common(family, point, &field_numbers, |field, found| {
+            match (field, found) {
+                (4, Value::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
+                (6, Value::Fixed64(bits)) => value = Some(bits as i64 as f64),
+                _ => {}
+            }
+            Ok(())
+        })?;
+        let Some(mut common) = common else { return Ok(()) };
+        // A point without a value is treated as if it had the no-value flag.
+        common.ended |= value.is_none();
+        let mut value = common.unless_ended(value.unwrap_or_default());
+        let mut series = self.writer.begin((family.name, ""), None);
+        // A gauge and a sum with the same name are one series.
+        let key = self.writer.key(&series, 0);
+        let recorded = if family.delta {
+            self.add_delta(key, family, &mut common, |before| match before {
+                Some(CumulativeSum::Number(sum)) => {
+                    value += sum;
+                    (CumulativeSum::Number(value), false)
+                }
+                _ => (CumulativeSum::Number(value), true),
+            })
+        } else {
+            self.record(key, family, &common)
+        };
+        let Some(Recorded { zero, .. }) = recorded else {
+            self.writer.discard(series);
+            return Ok(());
+        };
+        if let Some(zero) = zero {
+            self.writer.discard(series);
+            zero.write(&mut self.writer, |writer, zero| writer.sample((family.name, ""), None, 0.0, zero.at_ms));
+            series = self.writer.begin((family.name, ""), None);
+        }
+        self.writer.value(value, common.at_ms);
+        self.writer.exemplars(&common, |_| true)?;
+        self.writer.end(series);
+        self.writer.counts.points += 1;
+        Ok(())
+    }
+
+    /// Translates a point of a histogram with explicit bounds.
+    pub(super) fn classic(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
+        let mut histogram = std::mem::take(self.classic);
+        histogram.clear();
+        let result = self.classic_into(family, point, &mut histogram);
+        *self.classic = histogram;
+        result
+    }
+
+    fn classic_into(
+        &mut self,
+        family: &Family<'_>,
+        point: &[u8],
+        histogram: &mut ExplicitHistogram,
+    ) -> Result<(), EncodeError> {
+        let mut fits = true;
+        let field_numbers = FieldNumbers { attributes: 9, exemplars: 8, flags: 10 };
+        let common = self.common(family, point, &field_numbers, |field, found| {
+            match (field, found) {
+                (4, Value::Fixed64(count)) => histogram.count = count,
+                (5, Value::Fixed64(bits)) => histogram.sum = Some(f64::from_bits(bits)),
+                (6, counts) => fits &= numbers(&mut histogram.counts, counts, |bits| bits)?,
+                (7, bounds) => fits &= numbers(&mut histogram.bounds, bounds, f64::from_bits)?,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        let Some(mut common) = common else { return Ok(()) };
+        if !fits || self.writer.point_labels.bytes().saturating_mul(histogram.bounds.len()) > POINT_BYTES_MAX {
+            self.reject_point("a histogram has too many bounds, or its series would exceed 4 MiB");
+            return Ok(());
+        }
+        let key = self.key(family);
+        let recorded = if family.delta {
+            self.add_delta(key, family, &mut common, |before| match before {
+                Some(CumulativeSum::Classic(mut sum)) if sum.has_bounds_of(histogram) => {
+                    sum.add(histogram);
+                    (CumulativeSum::Classic(sum), false)
+                }
+                _ => (CumulativeSum::Classic(Box::new(histogram.clone())), true),
+            })
+        } else {
+            self.record(key, family, &common)
+        };
+        let Some(Recorded { zero, .. }) = recorded else { return Ok(()) };
+        if let Some(zero) = zero {
+            zero.write(&mut self.writer, |writer, zero| histogram.zeroed().put(writer, family.name, zero))?;
+        }
+        self.writer.counts.points += 1;
+        match family.delta.then(|| self.series_state.sum(key)) {
+            Some(Some(CumulativeSum::Classic(sum))) => sum.put(&mut self.writer, family.name, &common),
+            _ => histogram.put(&mut self.writer, family.name, &common),
+        }
+    }
+
+    pub(super) fn native(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
+        let mut histogram = std::mem::take(self.native);
+        let result = self.native_into(family, point, &mut histogram);
+        *self.native = histogram;
+        result
+    }
+
+    fn native_into(
+        &mut self,
+        family: &Family<'_>,
+        point: &[u8],
+        histogram: &mut ExponentialHistogram,
+    ) -> Result<(), EncodeError> {
+        (histogram.zero, histogram.sum, histogram.zero_threshold) = (0, 0.0, 0.0);
+        let (mut scale, mut positive, mut negative) = (0, Vec::new(), Vec::new());
+        let field_numbers = FieldNumbers { attributes: 1, exemplars: 11, flags: 10 };
+        let common = self.common(family, point, &field_numbers, |field, found| {
+            match (field, found) {
+                (5, Value::Fixed64(bits)) => histogram.sum = f64::from_bits(bits),
+                (6, Value::Varint(zigzagged)) => scale = unzigzag(zigzagged),
+                (7, Value::Fixed64(count)) => histogram.zero = count,
+                // Repeated messages are merged.
+                (8, Value::Bytes(buckets)) => positive.push(buckets),
+                (9, Value::Bytes(buckets)) => negative.push(buckets),
+                (14, Value::Fixed64(bits)) => histogram.zero_threshold = f64::from_bits(bits),
+                _ => {}
+            }
+            Ok(())
+        })?;
+        let Some(mut common) = common else { return Ok(()) };
+        if let Err(why) = histogram.read(scale, &positive, &negative)? {
+            self.reject_point(why);
+            return Ok(());
+        }
+        let key = self.key(family);
+        let recorded = if family.delta {
+            self.add_delta(key, family, &mut common, |before| match before {
+                Some(CumulativeSum::Native(mut sum)) if sum.zero_threshold == histogram.zero_threshold => {
+                    sum.add(histogram);
+                    (CumulativeSum::Native(sum), false)
+                }
+                _ => (CumulativeSum::Native(Box::new(histogram.clone())), true),
+            })
+        } else {
+            self.record(key, family, &common)
+        };
+        let Some(Recorded { begins, zero }) = recorded else { return Ok(()) };
+        let reset = if begins && zero.is_none() { Reset::Yes } else { Reset::Unknown };
+        if let Some(zero) = zero {
+            zero.write(&mut self.writer, |writer, zero| {
+                let series = writer.begin((family.name, ""), None);
+                histogram.zeroed().put(writer.out, Reset::Yes, zero.at_ms);
+                writer.end(series);
+            });
+        }
+        let output = match family.delta.then(|| self.series_state.sum(key)) {
+            Some(Some(CumulativeSum::Native(sum))) => &**sum,
+            _ => &*histogram,
+        };
+        let series = self.writer.begin((family.name, ""), None);
+        match common.ended {
+            true => ExponentialHistogram::put_stale(self.writer.out, common.at_ms),
+            false => output.put(self.writer.out, reset, common.at_ms),
+        }
+        self.writer.exemplars(&common, |_| true)?;
+        self.writer.end(series);
+        self.writer.counts.points += 1;
+        Ok(())
+    }
+
+    pub(super) fn summary(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
+        let (mut count, mut sum, mut quantiles) = (0, 0.0, Vec::new());
+        let field_numbers = FieldNumbers { attributes: 7, exemplars: u32::MAX, flags: 8 };
+        let common = self.common(family, point, &field_numbers, |field, found| {
+            match (field, found) {
+                (4, Value::Fixed64(n)) => count = n,
+                (5, Value::Fixed64(bits)) => sum = f64::from_bits(bits),
+                (6, Value::Bytes(quantile)) => {
+                    // A summary with more quantiles is rejected below, whatever its labels are.
+                    let has_space = quantiles.len() <= POINT_BYTES_MAX / 64;
+                    quantiles.extend(has_space.then_some(read_quantile(quantile)?));
+                }
+                _ => {}
+            }
+            Ok(())
+        })?;
+        let Some(common) = common else { return Ok(()) };
+        if self.writer.point_labels.bytes().saturating_add(64).saturating_mul(quantiles.len()) > POINT_BYTES_MAX {
+            self.reject_point("a summary has so many quantiles that its series would exceed 4 MiB");
+            return Ok(());
+        }
+        let key = self.key(family);
+        let Some(Recorded { zero, .. }) = self.record(key, family, &common) else { return Ok(()) };
+        if let Some(zero) = zero {
+            zero.write(&mut self.writer, |writer, zero| writer.totals(family.name, 0, Some(0.0), zero));
+        }
+        // A duplicate quantile would create a duplicate series.
+        quantiles.sort_by(|a: &(f64, f64), b| a.0.total_cmp(&b.0));
+        quantiles.dedup_by_key(|quantile| quantile.0);
+        for (level, value) in quantiles {
+            let level = level.to_string();
+            self.writer.sample((family.name, ""), Some(("quantile", &level)), common.unless_ended(value), common.at_ms);
+        }
+        self.writer.totals(family.name, count, Some(sum), &common);
+        self.writer.counts.points += 1;
+        Ok(())
+    }
+}
+
+/// Decodes a `ValueAtQuantile`.
+fn read_quantile(quantile: &[u8]) -> Result<(f64, f64), WireError> {
+    let (mut level, mut value) = (0.0, 0.0);
+    for field in Fields(quantile) {
+        match field? {
+            (1, Value::Fixed64(bits)) => level = f64::from_bits(bits),
+            (2, Value::Fixed64(bits)) => value = f64::from_bits(bits),
+            _ => {}
+        }
+    }
+    Ok((level, value))
+}
+
+impl Common<'_> {
+    pub(super) fn unless_ended(&self, value: f64) -> f64 {
+        if self.ended { STALE } else { value }
+    }
+}

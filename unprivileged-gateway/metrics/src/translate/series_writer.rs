@@ -1,0 +1,184 @@
+//! Writes series as `prometheus.TimeSeries` directly into the request.
+//!
+//! Labels are hashed in the output, and a series that gets no sample is removed again. Limitation: lengths are filled
+//! in afterwards, and always take three bytes.
+
+use super::TranslateCounts;
+use super::generations::Key;
+use super::label_builder::{LabelBuilder, LayerEnd, Name};
+use super::point::Common;
+use crate::series::Type;
+use model::any_value::{EncodeError, hex};
+use model::wire::{self, FIXED64, Fields, VARINT, Value, put_bytes, put_varint};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+/// The maximum number of characters in an exemplar's labels that receivers accept.
+const EXEMPLAR_CHARACTERS_MAX: usize = 128;
+
+pub(super) struct TimeSeriesWriter<'t, 'o> {
+    pub(super) point_labels: &'t mut LabelBuilder,
+    pub(super) exemplar_labels: &'t mut LabelBuilder,
+    pub(super) out: &'o mut Vec<u8>,
+    /// The zeros at start times, which are placed before all other series.
+    pub(super) zeros: &'t mut Vec<u8>,
+    /// The series of points that are older than the last one of their series.
+    pub(super) late: &'t mut Vec<u8>,
+    pub(super) is_late: bool,
+    pub(super) counts: TranslateCounts,
+}
+
+/// A series whose labels are written and whose samples are not.
+pub(super) struct OpenSeries {
+    before: usize,
+    labels: usize,
+}
+
+impl TimeSeriesWriter<'_, '_> {
+    pub(super) fn begin(&mut self, name: Name<'_>, more: Option<(&str, &str)>) -> OpenSeries {
+        let before = self.out.len();
+        let labels = wire::open(self.out, 1);
+        self.point_labels.put(self.out, name, more);
+        OpenSeries { before, labels }
+    }
+
+    /// Begins a series with labels that [`TimeSeriesWriter::labels`] returned for an earlier one.
+    pub(super) fn begin_with(&mut self, labels: &[u8]) -> OpenSeries {
+        let series = OpenSeries { before: self.out.len(), labels: wire::open(self.out, 1) };
+        self.out.extend_from_slice(labels);
+        series
+    }
+
+    /// Returns the encoded labels of a series that was just begun.
+    pub(super) fn labels(&self, series: &OpenSeries) -> &[u8] {
+        &self.out[series.labels..]
+    }
+
+    /// Hashes the labels of a series that was just begun. `kind` distinguishes metric types that share a name.
+    pub(super) fn key(&self, series: &OpenSeries, kind: u32) -> Key {
+        xxh3_128_with_seed(self.labels(series), u64::from(kind)).into()
+    }
+
+    pub(super) fn discard(&mut self, series: OpenSeries) {
+        self.out.truncate(series.before);
+    }
+
+    pub(super) fn end(&mut self, series: OpenSeries) {
+        self.counts.items += 1;
+        wire::close(self.out, series.labels);
+    }
+
+    pub(super) fn value(&mut self, value: f64, at_ms: i64) {
+        let sample = wire::open(self.out, 2);
+        self.out.push(1 << 3 | FIXED64);
+        self.out.extend(value.to_le_bytes());
+        self.out.push(2 << 3 | VARINT);
+        put_varint(self.out, at_ms as u64);
+        wire::close(self.out, sample);
+    }
+
+    /// Writes a complete series with one sample.
+    pub(super) fn sample(&mut self, name: Name<'_>, more: Option<(&str, &str)>, value: f64, at_ms: i64) {
+        let series = self.begin(name, more);
+        self.value(value, at_ms);
+        self.end(series);
+    }
+
+    /// Writes a `prometheus.MetricMetadata`.
+    pub(super) fn metadata(&mut self, name: &str, kind: Type, help: &[u8], unit: &[u8]) {
+        let at = wire::open(self.out, 3);
+        self.out.extend([1 << 3 | VARINT, kind as u8]);
+        put_bytes(self.out, 2, name.as_bytes());
+        put_bytes(self.out, 4, help);
+        put_bytes(self.out, 5, unit);
+        wire::close(self.out, at);
+    }
+
+    /// Writes `_count` and `_sum` of a histogram or summary.
+    pub(super) fn totals(&mut self, name: &str, count: u64, sum: Option<f64>, point: &Common<'_>) {
+        self.sample((name, "_count"), None, point.unless_ended(count as f64), point.at_ms);
+        // A stale point does not show whether its series had a sum.
+        if sum.is_some() || point.ended {
+            self.sample((name, "_sum"), None, point.unless_ended(sum.unwrap_or(0.0)), point.at_ms);
+        }
+    }
+
+    /// Moves the output after `from` to `late`, if the point that was just written is late.
+    pub(super) fn move_if_late(&mut self, from: usize) {
+        if std::mem::take(&mut self.is_late) {
+            self.late.extend_from_slice(&self.out[from..]);
+            self.out.truncate(from);
+        }
+    }
+
+    /// Writes the exemplars of a point that belong to the current series.
+    pub(super) fn exemplars(&mut self, point: &Common<'_>, belongs: impl Fn(f64) -> bool) -> Result<(), EncodeError> {
+        let mut exemplars: Vec<_> = point.exemplars.iter().filter(|exemplar| belongs(exemplar.value)).collect();
+        // Receivers require exemplars in time order. A delta's time is only known after it was added.
+        exemplars.sort_by_key(|exemplar| exemplar.at_ms.unwrap_or(point.at_ms));
+        exemplars.into_iter().try_for_each(|exemplar| self.exemplar(exemplar, point.at_ms))
+    }
+
+    /// Writes an exemplar of the current series. Its attributes are omitted if they exceed the limit of receivers.
+    fn exemplar(&mut self, exemplar: &Exemplar<'_>, point_ms: i64) -> Result<(), EncodeError> {
+        self.exemplar_labels.back_to(LayerEnd::default());
+        let mut id = Vec::new();
+        for (name, bytes) in [("trace_id", exemplar.trace), ("span_id", exemplar.span)] {
+            id.clear();
+            hex(&mut id, bytes);
+            self.exemplar_labels.set(name, &id);
+        }
+        let ids = self.exemplar_labels.mark();
+        for field in Fields(exemplar.whole) {
+            if let (7, Value::Bytes(attribute)) = field? {
+                self.exemplar_labels.attribute(attribute)?;
+            }
+        }
+        if !self.exemplar_labels.sort_and_dedup() || self.exemplar_labels.characters() > EXEMPLAR_CHARACTERS_MAX {
+            self.exemplar_labels.back_to(ids);
+            if !self.exemplar_labels.sort_and_dedup() || self.exemplar_labels.characters() > EXEMPLAR_CHARACTERS_MAX {
+                return Ok(());
+            }
+        }
+        let at = wire::open(self.out, 3);
+        self.exemplar_labels.put_bare(self.out);
+        self.out.push(2 << 3 | FIXED64);
+        self.out.extend(exemplar.value.to_le_bytes());
+        self.out.push(3 << 3 | VARINT);
+        put_varint(self.out, exemplar.at_ms.unwrap_or(point_ms) as u64);
+        wire::close(self.out, at);
+        self.counts.exemplars += 1;
+        Ok(())
+    }
+}
+
+/// An OTLP exemplar, which is one measurement with its trace context.
+#[derive(Clone, Copy)]
+pub(super) struct Exemplar<'a> {
+    whole: &'a [u8],
+    trace: &'a [u8],
+    span: &'a [u8],
+    pub(super) at_ms: Option<i64>,
+    value: f64,
+}
+
+impl<'a> Exemplar<'a> {
+    pub(super) fn read(whole: &'a [u8]) -> Result<Exemplar<'a>, EncodeError> {
+        let mut exemplar = Exemplar { whole, trace: &[], span: &[], at_ms: None, value: 0.0 };
+        for field in Fields(whole) {
+            match field? {
+                (2, Value::Fixed64(time)) => exemplar.at_ms = milliseconds(time),
+                (3, Value::Fixed64(bits)) => exemplar.value = f64::from_bits(bits),
+                (6, Value::Fixed64(bits)) => exemplar.value = bits as i64 as f64,
+                (4, Value::Bytes(span)) => exemplar.span = span,
+                (5, Value::Bytes(trace)) => exemplar.trace = trace,
+                _ => {}
+            }
+        }
+        Ok(exemplar)
+    }
+}
+
+/// Converts Unix nanoseconds to milliseconds. Returns `None` for 0, which means that the time is not set.
+pub(super) fn milliseconds(ns: u64) -> Option<i64> {
+    (ns != 0).then_some((ns / 1_000_000) as i64)
+}

@@ -1,0 +1,249 @@
+//! Encodes data points as an `ExportMetricsServiceRequest`.
+
+use super::distribution::{Distribution, filled_buckets};
+use super::points::{Point, PointValue, Points, SCOPE_PREFIX};
+use super::record::{Form, Metric, value_of};
+use super::state::StartTimes;
+use crate::series::{Buckets, Exemplar, Histogram, Series, Type};
+use crate::translate::point::NO_RECORDED_VALUE;
+use crate::translate::walk::{CUMULATIVE, EXPONENTIAL, GAUGE, HISTOGRAM, SUM, SUMMARY};
+use model::labels::NAME;
+use model::metric_names::otlp_unit;
+use model::wire::{self, FIXED64, put_bytes, put_double, put_number, put_varint, zigzag};
+use model::{attributes, ids};
+
+/// The scope name for series that have none.
+const OWN_SCOPE: &str = "bulkhead";
+/// The labels that identify a resource, and their attributes.
+const IDENTITY: [(&str, &str); 2] = [("job", "service.name"), ("instance", "service.instance.id")];
+
+/// Writes the points from number `from` on, until `max_bytes` are reached. Also returns the number of the next point.
+pub(super) fn request(
+    all: &Points<'_>,
+    starts: &mut StartTimes,
+    from: usize,
+    max_bytes: usize,
+) -> (Vec<u8>, Option<usize>) {
+    // `open` holds the unfinished messages: resource, scope, metric, and the metric's data.
+    let (mut out, mut open, mut last) = (Vec::new(), Vec::new(), None::<[usize; 3]>);
+    let mut next = None;
+    for (number, point) in all.points.iter().enumerate().skip(from) {
+        if number > from && out.len() >= max_bytes {
+            next = Some(number);
+            break;
+        }
+        let metric = &all.metrics[point.place[2]];
+        let shared = last.map_or(0, |last| last.iter().zip(point.place).take_while(|(a, b)| *a == b).count());
+        last = Some(point.place);
+        if shared < point.place.len() {
+            open.drain(shared..).rev().for_each(|start| wire::close(&mut out, start));
+            if shared == 0 {
+                open.push(wire::open(&mut out, 1));
+                put_resource(&mut out, point.series, all.infos.get(&point.place[0]).copied());
+            }
+            if shared <= 1 {
+                open.push(wire::open(&mut out, 2));
+                put_scope(&mut out, point.series);
+            }
+            open.push(wire::open(&mut out, 2));
+            open.push(begin_metric(&mut out, metric));
+        }
+        put_point(&mut out, metric.form, point, starts);
+    }
+    open.into_iter().rev().for_each(|start| wire::close(&mut out, start));
+    (out, next)
+}
+
+fn put_attribute(out: &mut Vec<u8>, field: u8, name: &str, value: &str) {
+    let key = out.len();
+    attributes::put(out, name, value);
+    out[key] = wire::len_key(field);
+}
+
+fn put_fixed(out: &mut Vec<u8>, field: u8, value: u64) {
+    out.push(field << 3 | FIXED64);
+    out.extend(value.to_le_bytes());
+}
+
+fn put_time(out: &mut Vec<u8>, field: u8, ms: i64) {
+    put_fixed(out, field, u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000));
+}
+
+fn put_resource(out: &mut Vec<u8>, series: &Series<'_>, info: Option<&Series<'_>>) {
+    let resource = wire::open(out, 1);
+    let own: Vec<_> = IDENTITY.iter().filter_map(|(label, name)| Some((*name, value_of(series, label)?))).collect();
+    let is_taken = |label: &str| !is_attribute(label) || own.iter().any(|(name, _)| *name == label);
+    let described = info.into_iter().flat_map(|info| &info.labels).filter(|(label, _)| !is_taken(label));
+    own.iter().chain(described).for_each(|(name, value)| put_attribute(out, 1, name, value));
+    wire::close(out, resource);
+}
+
+/// Whether a label is neither the name, nor part of the resource or the scope.
+fn is_attribute(label: &str) -> bool {
+    label != NAME && IDENTITY.iter().all(|(own, _)| *own != label) && !label.starts_with(SCOPE_PREFIX)
+}
+
+fn put_scope(out: &mut Vec<u8>, series: &Series<'_>) {
+    let labels = || series.labels.iter().filter_map(|(label, value)| Some((label.strip_prefix(SCOPE_PREFIX)?, *value)));
+    let find = |wanted| labels().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+    if let Some(url) = find("schema_url") {
+        put_bytes(out, 3, url.as_bytes());
+    }
+    let scope = wire::open(out, 1);
+    put_bytes(out, 1, find("name").unwrap_or(OWN_SCOPE).as_bytes());
+    for (name, value) in labels() {
+        match name {
+            "name" | "schema_url" => {}
+            "version" => put_bytes(out, 2, value.as_bytes()),
+            _ => put_attribute(out, 3, name, value),
+        }
+    }
+    wire::close(out, scope);
+}
+
+/// Writes the fields of a `Metric`, and opens the message that holds its points.
+fn begin_metric(out: &mut Vec<u8>, metric: &Metric<'_>) -> usize {
+    let (kind, help, unit) = metric.family.map_or((Type::Unknown, "", ""), |of| (of.kind, of.help, of.unit));
+    for (field, text) in [(1, metric.name), (2, help), (3, &otlp_unit(unit))] {
+        if !text.is_empty() {
+            put_bytes(out, field, text.as_bytes());
+        }
+    }
+    put_attribute(out, 12, "prometheus.type", if kind == Type::Unknown { "unknown" } else { kind.name() });
+    let field = match metric.form {
+        Form::Gauge => GAUGE,
+        Form::Counter | Form::UpDown => SUM,
+        Form::Histogram => HISTOGRAM,
+        Form::Exponential => EXPONENTIAL,
+        Form::Summary => SUMMARY,
+    };
+    let data = wire::open(out, field as u8);
+    if !matches!(metric.form, Form::Gauge | Form::Summary) {
+        put_number(out, 2, CUMULATIVE);
+    }
+    if metric.form == Form::Counter {
+        put_number(out, 3, 1);
+    }
+    data
+}
+
+fn put_point(out: &mut Vec<u8>, form: Form, point: &Point<'_>, starts: &mut StartTimes) {
+    let (attributes, exemplars, flags) = match form {
+        Form::Gauge | Form::Counter | Form::UpDown => (7, Some(5), 8),
+        Form::Histogram => (9, Some(8), 10),
+        Form::Exponential => (1, Some(11), 10),
+        Form::Summary => (7, None, 8),
+    };
+    let message = wire::open(out, 1);
+    for (label, value) in &point.series.labels {
+        match point.step {
+            Some((step, bound)) if step == *label => put_attribute(out, attributes, label, &bound.to_string()),
+            _ if is_attribute(label) && Some(*label) != form.step_label() => {
+                put_attribute(out, attributes, label, value)
+            }
+            _ => {}
+        }
+    }
+    if form != Form::Gauge {
+        put_time(out, 2, start_ms(form, point, starts));
+    }
+    put_time(out, 3, point.at_ms);
+    match &point.value {
+        PointValue::Number(value) => put_double(out, 4, if point.has_ended { 0.0 } else { *value }),
+        PointValue::Distribution(summary) if form == Form::Summary => put_summary(out, summary),
+        PointValue::Distribution(histogram) => put_histogram(out, histogram),
+        PointValue::Exponential(histogram) => put_exponential(out, histogram),
+    }
+    if point.has_ended {
+        put_number(out, flags, NO_RECORDED_VALUE);
+    }
+    if let Some(field) = exemplars {
+        point.exemplars.iter().for_each(|exemplar| put_exemplar(out, field, exemplar));
+    }
+    wire::close(out, message);
+}
+
+fn start_ms(form: Form, point: &Point<'_>, starts: &mut StartTimes) -> i64 {
+    if let Some(stated) = point.start_ms.filter(|stated| (1..=point.at_ms).contains(stated)) {
+        return stated;
+    }
+    let count = match &point.value {
+        PointValue::Number(_) if form == Form::UpDown => 0.0,
+        PointValue::Number(value) => *value,
+        PointValue::Distribution(distribution) => distribution.count as f64,
+        PointValue::Exponential(histogram) => histogram.count.value(),
+    };
+    // A histogram may be both classic and native.
+    let key = point.key.wrapping_add(form as u128);
+    starts.start_ms(key.into(), point.at_ms, (!point.has_ended).then_some(count))
+}
+
+fn put_summary(out: &mut Vec<u8>, summary: &Distribution) {
+    put_fixed(out, 4, summary.count);
+    put_double(out, 5, summary.sum.unwrap_or(0.0));
+    for (quantile, value) in &summary.quantiles {
+        let message = wire::open(out, 6);
+        put_double(out, 1, *quantile);
+        put_double(out, 2, *value);
+        wire::close(out, message);
+    }
+}
+
+fn put_histogram(out: &mut Vec<u8>, histogram: &Distribution) {
+    put_fixed(out, 4, histogram.count);
+    if let Some(sum) = histogram.sum {
+        put_double(out, 5, sum);
+    }
+    let counts = wire::open(out, 6);
+    out.extend(histogram.counts.iter().flat_map(|count| count.to_le_bytes()));
+    wire::close(out, counts);
+    let bounds = wire::open(out, 7);
+    out.extend(histogram.bounds.iter().flat_map(|bound| bound.to_le_bytes()));
+    wire::close(out, bounds);
+}
+
+fn put_exponential(out: &mut Vec<u8>, histogram: &Histogram) {
+    let zero_count = histogram.zero_count.value().round() as u64;
+    let in_buckets = put_buckets(out, 8, &histogram.positive).saturating_add(put_buckets(out, 9, &histogram.negative));
+    // The count equals that of the buckets, also after rounding, unless NaN was observed.
+    let count =
+        if histogram.sum.is_nan() { histogram.count.value() as u64 } else { in_buckets.saturating_add(zero_count) };
+    put_fixed(out, 4, count);
+    put_double(out, 5, histogram.sum);
+    put_number(out, 6, zigzag(histogram.schema.into()));
+    put_fixed(out, 7, zero_count);
+    put_double(out, 14, histogram.zero_threshold);
+}
+
+/// Writes the buckets of one sign, and returns the sum of their counts. Prometheus' bucket `i` is OTLP's `i - 1`.
+fn put_buckets(out: &mut Vec<u8>, field: u8, buckets: &Buckets) -> u64 {
+    let mut filled = filled_buckets(buckets).peekable();
+    let Some(&(mut next, _)) = filled.peek() else { return 0 };
+    let message = wire::open(out, field);
+    put_number(out, 1, zigzag(next - 1));
+    let (counts, mut sum) = (wire::open(out, 2), 0_u64);
+    for (index, count) in filled {
+        out.extend((next..index).map(|_| 0));
+        put_varint(out, count);
+        (next, sum) = (index + 1, sum.saturating_add(count));
+    }
+    wire::close(out, counts);
+    wire::close(out, message);
+    sum
+}
+
+/// Writes an exemplar. A trace or span ID with an invalid length stays an attribute.
+fn put_exemplar(out: &mut Vec<u8>, field: u8, exemplar: &Exemplar<'_>) {
+    let message = wire::open(out, field);
+    put_time(out, 2, exemplar.at_ms);
+    put_double(out, 3, exemplar.value);
+    for (name, value) in &exemplar.labels {
+        let (field, id) = match (*name, value.len()) {
+            ("span_id", 16) => (4, ids::id(value.as_bytes(), 8)),
+            ("trace_id", 32) => (5, ids::id(value.as_bytes(), 16)),
+            _ => (7, Vec::new()),
+        };
+        if id.is_empty() { put_attribute(out, 7, name, value) } else { put_bytes(out, field, &id) }
+    }
+    wire::close(out, message);
+}

@@ -1,0 +1,353 @@
+//! Walks a request from its resources down to its points.
+//!
+//! Fields may come in any order, so the name, unit and temporality may follow the points that depend on them. Each
+//! message is therefore scanned once for its short fields, and again for its points. Length prefixes make that cheap.
+
+use super::classic::ExplicitHistogram;
+use super::label_builder::LayerEnd;
+use super::native::ExponentialHistogram;
+use super::point::Family;
+use super::resource::{CurrentResource, Rivals};
+use super::series_state::{Order, SeriesState};
+use super::series_writer::{TimeSeriesWriter, milliseconds};
+use super::writers::PointTimes;
+use super::{Collision, ROUND_BYTES, ResumePoint, TranslateCounts, TranslateOptions, Translator};
+use crate::series::Type;
+use model::Malformed;
+use model::any_value::EncodeError;
+use model::envelope::IntakeMetadata;
+use model::metric_names::{self as names, Shape};
+use model::wire::{Fields, Value, WireError};
+use std::borrow::Cow;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+
+/// The values of `AggregationTemporality`.
+const DELTA: u64 = 1;
+pub(super) const CUMULATIVE: u64 = 2;
+
+/// The numbers of the `Metric` fields that determine its kind.
+pub(super) const GAUGE: u32 = 5;
+pub(super) const SUM: u32 = 7;
+pub(super) const HISTOGRAM: u32 = 9;
+pub(super) const EXPONENTIAL: u32 = 10;
+pub(super) const SUMMARY: u32 = 11;
+
+/// The state that is kept between the rounds of a request.
+#[derive(Debug, Default)]
+pub(super) struct RequestState {
+    /// Whether the sender retried this request. It is computed at the first delta.
+    is_retry: Option<bool>,
+    pub(super) rivals: Rivals,
+    pub(super) resource: Option<CurrentResource>,
+    pub(super) collisions: Vec<Collision>,
+}
+
+pub(super) fn request(
+    translator: &mut Translator,
+    raw: &[u8],
+    intake_meta: &IntakeMetadata,
+    from: ResumePoint,
+    out: &mut Vec<u8>,
+) -> Result<TranslateCounts, Malformed> {
+    let (begin, until) = (out.len(), out.len() + ROUND_BYTES);
+    let received_ms = (intake_meta.received_at / 1_000_000) as i64;
+    let Translator {
+        options,
+        series_state,
+        point_labels,
+        exemplar_labels,
+        classic,
+        native,
+        zeros,
+        late,
+        request: state,
+    } = translator;
+    series_state.begin_round(received_ms);
+    if from == ResumePoint::default() {
+        *state = RequestState { rivals: Rivals::find(raw, intake_meta, options), ..RequestState::default() };
+    }
+    zeros.clear();
+    late.clear();
+    let writer = TimeSeriesWriter {
+        point_labels,
+        exemplar_labels,
+        out,
+        zeros,
+        late,
+        is_late: false,
+        counts: TranslateCounts::default(),
+    };
+    let mut walk = Walk {
+        request: (raw, intake_meta),
+        options,
+        state,
+        series_state,
+        classic,
+        native,
+        writer,
+        until,
+        received_ms,
+        skip: from.0,
+        done: from.0,
+        full: false,
+    };
+    let mut fields = Fields(raw);
+    let (mut resource, mut at) = (0, 0);
+    while let Some(field) = fields.next() {
+        let walked = field.map_err(EncodeError::from).and_then(|field| match field {
+            (1, Value::Bytes(metrics)) => walk.resource(metrics, (intake_meta, resource)).map(|()| resource += 1),
+            _ => Ok(()),
+        });
+        if let Err(error) = walked {
+            return Err(Malformed { part: "ExportMetricsServiceRequest", what: error.text(), at });
+        }
+        if walk.full {
+            walk.writer.counts.next = Some(ResumePoint(walk.done));
+            break;
+        }
+        at = raw.len() - fields.0.len();
+    }
+    let TimeSeriesWriter { out, zeros, late, mut counts, .. } = walk.writer;
+    out.splice(begin..begin, zeros.iter().copied());
+    out.extend_from_slice(late);
+    (counts.zero_bytes, counts.late_bytes) = (zeros.len(), late.len());
+    Ok(counts)
+}
+
+pub(super) struct Walk<'t, 'o> {
+    request: (&'t [u8], &'t IntakeMetadata),
+    pub(super) options: &'t TranslateOptions,
+    pub(super) state: &'t mut RequestState,
+    pub(super) series_state: &'t mut SeriesState,
+    /// Buffers for the current point.
+    pub(super) classic: &'t mut ExplicitHistogram,
+    pub(super) native: &'t mut ExponentialHistogram,
+    pub(super) writer: TimeSeriesWriter<'t, 'o>,
+    pub(super) received_ms: i64,
+    /// The length of the output at which the round ends.
+    until: usize,
+    /// The number of points from earlier rounds that remain to be skipped.
+    skip: u64,
+    /// The number of points read, including those of earlier rounds.
+    done: u64,
+    full: bool,
+}
+
+/// Merges a singular message that occurs twice by concatenating the two.
+fn merge<'a>(before: &mut Option<Cow<'a, [u8]>>, more: &'a [u8]) {
+    match before {
+        None => *before = Some(Cow::Borrowed(more)),
+        Some(before) => before.to_mut().extend_from_slice(more),
+    }
+}
+
+/// Returns the merged field 1, which is the resource of `ResourceMetrics` or the scope of `ScopeMetrics`.
+pub(super) fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
+    let mut head = None;
+    for field in Fields(message) {
+        if let (1, Value::Bytes(bytes)) = field? {
+            merge(&mut head, bytes);
+        }
+    }
+    Ok(head.unwrap_or_default())
+}
+
+impl Walk<'_, '_> {
+    /// Whether the same request was seen before, because its sender missed the response. Timestamps cannot show this,
+    /// since those of different workers interleave.
+    pub(super) fn is_retry(&mut self) -> bool {
+        let (raw, intake_meta) = self.request;
+        *self.state.is_retry.get_or_insert_with(|| {
+            let pod =
+                intake_meta.enrichment_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
+            self.series_state.observe(xxh3_128_with_seed(raw, pod).into(), 0).0 == Order::Repeated
+        })
+    }
+
+    fn is_full(&mut self) -> bool {
+        self.full |= self.writer.out.len() + self.writer.zeros.len() + self.writer.late.len() >= self.until;
+        self.full
+    }
+
+    fn resource(&mut self, metrics: &[u8], enrichment: (&IntakeMetadata, usize)) -> Result<(), EncodeError> {
+        if !has_points(metrics)? || self.is_full() {
+            return Ok(());
+        }
+        self.begin_resource(metrics, enrichment)?;
+        let base = self.writer.point_labels.mark();
+        for field in Fields(metrics) {
+            if let (2, Value::Bytes(scope)) = field? {
+                self.writer.point_labels.back_to(base);
+                self.scope(scope)?;
+            }
+            if self.full {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn scope(&mut self, metrics: &[u8]) -> Result<(), EncodeError> {
+        for field in Fields(&head(metrics)?) {
+            match field? {
+                (1, Value::Bytes(name)) => self.writer.point_labels.set("otel_scope_name", name),
+                (2, Value::Bytes(version)) => self.writer.point_labels.set("otel_scope_version", version),
+                _ => {}
+            }
+        }
+        let base = self.writer.point_labels.mark();
+        for field in Fields(metrics) {
+            if let (2, Value::Bytes(metric)) = field? {
+                self.metric(&Metric::read(metric)?, base)?;
+            }
+            if self.full {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn metric(&mut self, metric: &Metric<'_>, base: LayerEnd) -> Result<(), EncodeError> {
+        if metric.points <= self.skip {
+            self.skip -= metric.points;
+            return Ok(());
+        }
+        if self.is_full() {
+            return Ok(());
+        }
+        let (shape, kind) = match metric.kind {
+            GAUGE => (Shape::Gauge, Type::Gauge),
+            SUM if metric.monotonic => (Shape::Counter, Type::Counter),
+            SUM => (Shape::Other, Type::Gauge),
+            SUMMARY => (Shape::Other, Type::Summary),
+            _ => (Shape::Other, Type::Histogram),
+        };
+        let text = |bytes| std::str::from_utf8(bytes).map_err(|_| WireError::Text);
+        let unit = text(metric.unit)?;
+        let name = names::metric(text(metric.name)?, unit, shape);
+        if self.skip == 0 {
+            self.writer.metadata(&name, kind, metric.help, names::unit(unit).as_bytes());
+        }
+        let summed = matches!(metric.kind, SUM | HISTOGRAM | EXPONENTIAL);
+        let family = Family {
+            name: &name,
+            kind: metric.kind,
+            delta: summed && metric.temporality == DELTA,
+            exemplars: matches!(kind, Type::Counter | Type::Histogram),
+            only_grows: kind != Type::Gauge,
+        };
+        for field in Fields(&metric.data) {
+            let (1, Value::Bytes(point)) = field? else { continue };
+            if self.skip > 0 {
+                self.skip -= 1;
+                continue;
+            }
+            if self.is_full() {
+                break;
+            }
+            self.done += 1;
+            self.writer.point_labels.back_to(base);
+            let from = self.writer.out.len();
+            match metric.kind {
+                _ if summed && !matches!(metric.temporality, DELTA | CUMULATIVE) => {
+                    self.reject_point("a metric is neither cumulative nor delta");
+                }
+                HISTOGRAM => self.classic(&family, point)?,
+                EXPONENTIAL => self.native(&family, point)?,
+                SUMMARY => self.summary(&family, point)?,
+                _ => self.number(&family, point)?,
+            }
+            self.writer.move_if_late(from);
+        }
+        Ok(())
+    }
+}
+
+/// A metric after the first scan.
+#[derive(Default)]
+struct Metric<'a> {
+    name: &'a [u8],
+    help: &'a [u8],
+    unit: &'a [u8],
+    kind: u32,
+    /// The encoded `Gauge`, `Sum` or other data message. All of them have their points in field 1.
+    data: Cow<'a, [u8]>,
+    points: u64,
+    temporality: u64,
+    monotonic: bool,
+}
+
+impl<'a> Metric<'a> {
+    fn read(bytes: &'a [u8]) -> Result<Metric<'a>, WireError> {
+        let (mut metric, mut data) = (Metric::default(), None);
+        for field in Fields(bytes) {
+            match field? {
+                (1, Value::Bytes(name)) => metric.name = name,
+                (2, Value::Bytes(help)) => metric.help = help,
+                (3, Value::Bytes(unit)) => metric.unit = unit,
+                (kind @ (GAUGE | SUM | HISTOGRAM | EXPONENTIAL | SUMMARY), Value::Bytes(points)) => {
+                    // If several kinds are present, the last one wins.
+                    if kind != metric.kind {
+                        (metric.kind, data) = (kind, None);
+                    }
+                    merge(&mut data, points);
+                }
+                _ => {}
+            }
+        }
+        metric.data = data.unwrap_or_default();
+        for field in Fields(&metric.data) {
+            match field? {
+                (1, Value::Bytes(_)) => metric.points += 1,
+                (2, Value::Varint(temporality)) => metric.temporality = temporality,
+                (3, Value::Varint(monotonic)) => metric.monotonic = monotonic != 0,
+                _ => {}
+            }
+        }
+        Ok(metric)
+    }
+}
+
+/// Whether a `ResourceMetrics` holds any data point. One without points gets no `target_info`.
+pub(super) fn has_points(metrics: &[u8]) -> Result<bool, WireError> {
+    for field in Fields(metrics) {
+        let (2, Value::Bytes(scope)) = field? else { continue };
+        for field in Fields(scope) {
+            let (2, Value::Bytes(metric)) = field? else { continue };
+            if Metric::read(metric)?.points > 0 {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the times of a `ResourceMetrics`, based on the first point of each metric.
+pub(super) fn point_times(metrics: &[u8], received_ms: i64) -> PointTimes {
+    let mut times = PointTimes::default();
+    for metric in messages(metrics, 2).flat_map(|scope| messages(scope, 2)) {
+        let mut data =
+            [SUM, GAUGE, HISTOGRAM, EXPONENTIAL, SUMMARY].into_iter().flat_map(|kind| messages(metric, kind));
+        let Some(point) = data.find_map(|data| messages(data, 1).next()) else { continue };
+        let (mut start_ms, mut at_ms) = (None, received_ms);
+        for field in Fields(point).map_while(Result::ok) {
+            match field {
+                (2, Value::Fixed64(ns)) => start_ms = milliseconds(ns),
+                (3, Value::Fixed64(ns)) => at_ms = milliseconds(ns).unwrap_or(received_ms),
+                _ => {}
+            }
+        }
+        // A start time that equals the point's time means that the start is not known.
+        times.start_ms = times.start_ms.into_iter().chain(start_ms.filter(|start_ms| *start_ms < at_ms)).min();
+        times.last_ms = times.last_ms.max(at_ms);
+    }
+    times
+}
+
+/// Returns the length-delimited fields with this number, up to the first malformed field.
+pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+    Fields(message).map_while(Result::ok).filter_map(move |field| match field {
+        (found, Value::Bytes(content)) if found == number => Some(content),
+        _ => None,
+    })
+}

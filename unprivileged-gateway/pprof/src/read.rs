@@ -1,0 +1,251 @@
+//! Parses a pprof into frames and counts, for display.
+
+use crate::{END, LocationKind, MAPPINGS, PID, PROCESS, TRUNCATED, malformed, repeated_up_to, wire_error};
+use model::Malformed;
+use model::wire::{Fields, Value};
+use std::collections::HashMap;
+
+/// The maximum uncompressed size of a profile that is parsed.
+pub const PROFILE_BYTES_MAX: usize = 16 << 20;
+/// The maximum number of samples, locations, functions, mappings or strings in one profile.
+const ENTRIES_MAX: usize = 1 << 18;
+/// The maximum stack depth. Frames further out are omitted.
+const DEPTH_MAX: usize = 2_048;
+/// The maximum length of a name that is read. Many frames and processes may refer to one name and copy it.
+const NAME_BYTES_MAX: usize = 4 << 10;
+
+/// A frame for display.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Frame<'a> {
+    pub name: &'a str,
+    /// The source file, or the mapped file if the source file is unknown.
+    pub file: &'a str,
+    /// The line number, or 0 if it is unknown.
+    pub line: u32,
+    pub kind: LocationKind,
+}
+
+/// One stack of one process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sample {
+    /// The PID, or 0 if it is not set.
+    pub pid: u32,
+    /// The number of times that the stack was sampled.
+    pub count: u64,
+    /// The writer's code for how unwinding ended; 0 means a complete stack.
+    pub end: u32,
+    /// Indices into [`Profile::frames`], innermost first.
+    pub frames: Vec<u32>,
+}
+
+/// A parsed profile that borrows its names from the input.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Profile<'a> {
+    /// The profile's time in Unix nanoseconds.
+    pub time_ns: u64,
+    pub duration_ns: u64,
+    pub period_ns: u64,
+    /// The PID and name of each process.
+    pub processes: Vec<(u32, &'a str)>,
+    pub frames: Vec<Frame<'a>>,
+    pub samples: Vec<Sample>,
+}
+
+/// Parses an uncompressed pprof.
+///
+/// Fails if the pprof is invalid, has no period, has a dangling reference, or exceeds the limits above. Never panics.
+/// The stacks take at most four times the memory of `bytes`, and the tables some tens of MiB.
+pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
+    if bytes.len() > PROFILE_BYTES_MAX {
+        return Err(malformed("the profile is larger than 16 MiB"));
+    }
+    let raw = Raw::read(bytes)?;
+    if raw.period == 0 {
+        return Err(malformed("the profile has no period"));
+    }
+    let mut out = Profile {
+        time_ns: raw.time,
+        duration_ns: raw.duration,
+        period_ns: raw.period,
+        processes: raw.comments.iter().filter_map(|i| process(raw.text(*i).ok()?)).collect(),
+        frames: Vec::with_capacity(raw.locations.len()),
+        samples: Vec::with_capacity(raw.samples.len()),
+    };
+    let mut frame_indices = HashMap::with_capacity(raw.locations.len());
+    for location in &raw.locations {
+        frame_indices.insert(location.id, out.frames.len() as u32);
+        out.frames.push(raw.frame(location)?);
+    }
+    let key = |name: &str| raw.strings.iter().position(|s| *s == name.as_bytes()).map(|i| i as u64);
+    let keys = (key(PID), key(END));
+    // Go writes the sample count first, then the time.
+    let value = raw.types.iter().position(|name| *name == raw.period_type).unwrap_or(0);
+    for sample in raw.samples {
+        out.samples.push(read_sample(sample, &frame_indices, keys, (value, raw.period))?);
+    }
+    Ok(out)
+}
+
+fn process(comment: &str) -> Option<(u32, &str)> {
+    let (pid, name) = comment.strip_prefix(PROCESS)?.split_once(' ')?;
+    Some((pid.parse().ok()?, name))
+}
+
+/// The unresolved sections. The string table comes last, so references can only be resolved at the end.
+#[derive(Default)]
+struct Raw<'a> {
+    time: u64,
+    duration: u64,
+    period: u64,
+    /// The string indices of the sample types.
+    types: Vec<u64>,
+    /// The string index of the period's type.
+    period_type: u64,
+    comments: Vec<u64>,
+    samples: Vec<&'a [u8]>,
+    strings: Vec<&'a [u8]>,
+    locations: Vec<RawLocation>,
+    /// The string indices of each function's name and file, by ID.
+    functions: HashMap<u64, (u64, u64)>,
+    /// The string index of each mapping's file, by ID.
+    mappings: HashMap<u64, u64>,
+}
+
+#[derive(Default)]
+struct RawLocation {
+    id: u64,
+    mapping: u64,
+    function: u64,
+    line: u64,
+}
+
+impl<'a> Raw<'a> {
+    fn read(bytes: &'a [u8]) -> Result<Raw<'a>, Malformed> {
+        let mut raw = Raw::default();
+        for field in Fields(bytes) {
+            match field.map_err(wire_error)? {
+                (1, Value::Bytes(b)) => raw.types.extend(numbers(b, [1])?),
+                (2, Value::Bytes(b)) => raw.samples.push(b),
+                (3, Value::Bytes(b)) => {
+                    let [id, file] = numbers(b, [1, 5])?;
+                    raw.mappings.insert(id, file);
+                }
+                (4, Value::Bytes(b)) => raw.locations.push(location(b)?),
+                (5, Value::Bytes(b)) => {
+                    let [id, name, file] = numbers(b, [1, 2, 4])?;
+                    raw.functions.insert(id, (name, file));
+                }
+                (6, Value::Bytes(b)) => raw.strings.push(b),
+                (9, Value::Varint(v)) => raw.time = v,
+                (10, Value::Varint(v)) => raw.duration = v,
+                (11, Value::Bytes(b)) => [raw.period_type] = numbers(b, [1])?,
+                (12, Value::Varint(v)) => raw.period = v,
+                (13, value) => repeated_up_to(ENTRIES_MAX + 1, value, &mut raw.comments)?,
+                _ => {}
+            }
+            let counts = [raw.samples.len(), raw.strings.len(), raw.locations.len(), raw.functions.len()];
+            if counts
+                .into_iter()
+                .chain([raw.mappings.len(), raw.comments.len(), raw.types.len()])
+                .any(|n| n > ENTRIES_MAX)
+            {
+                return Err(malformed("the profile has more than 262,144 entries of one kind"));
+            }
+        }
+        Ok(raw)
+    }
+
+    fn text(&self, i: u64) -> Result<&'a str, Malformed> {
+        let bytes = usize::try_from(i)
+            .ok()
+            .and_then(|i| self.strings.get(i))
+            .ok_or(malformed("a string index is out of range"));
+        let bytes = bytes?;
+        if let Some(head) = bytes.get(..NAME_BYTES_MAX) {
+            return Ok(head.utf8_chunks().next().map_or("", |chunk| chunk.valid()));
+        }
+        // A frame with an invalid name is kept under a placeholder.
+        Ok(std::str::from_utf8(bytes).unwrap_or("[not UTF-8]"))
+    }
+
+    fn frame(&self, location: &RawLocation) -> Result<Frame<'a>, Malformed> {
+        let mapped = match self.mappings.get(&location.mapping) {
+            Some(file) => self.text(*file)?,
+            None => "",
+        };
+        let (name, file) = match self.functions.get(&location.function) {
+            Some((name, file)) => (self.text(*name)?, self.text(*file)?),
+            None => (crate::UNKNOWN, ""),
+        };
+        let kind = match mapped {
+            "" if name.starts_with(TRUNCATED) => LocationKind::Truncated,
+            _ => MAPPINGS.iter().find(|(_, name)| *name == mapped).map_or(LocationKind::User, |(kind, _)| *kind),
+        };
+        Ok(Frame {
+            name,
+            file: if file.is_empty() { mapped } else { file },
+            line: location.line.try_into().unwrap_or(0),
+            kind,
+        })
+    }
+}
+
+fn location(b: &[u8]) -> Result<RawLocation, Malformed> {
+    let mut out = RawLocation::default();
+    for field in Fields(b) {
+        match field.map_err(wire_error)? {
+            (1, Value::Varint(v)) => out.id = v,
+            (2, Value::Varint(v)) => out.mapping = v,
+            // The first of several lines is the innermost one.
+            (4, Value::Bytes(line)) if out.function == 0 => [out.function, out.line] = numbers(line, [1, 2])?,
+            _ => {}
+        }
+    }
+    Ok(out)
+}
+
+/// The string indices of `pid` and `end`.
+type Keys = (Option<u64>, Option<u64>);
+
+fn read_sample(
+    b: &[u8],
+    frame_indices: &HashMap<u64, u32>,
+    (pid, end): Keys,
+    (value, period): (usize, u64),
+) -> Result<Sample, Malformed> {
+    let mut out = Sample::default();
+    let (mut ids, mut values) = (Vec::new(), Vec::new());
+    for field in Fields(b) {
+        match field.map_err(wire_error)? {
+            (1, value) => repeated_up_to(DEPTH_MAX, value, &mut ids)?,
+            (2, numbers) => repeated_up_to(value + 1, numbers, &mut values)?,
+            (3, Value::Bytes(label)) => {
+                let [key, number] = numbers(label, [1, 3])?;
+                let number = u32::try_from(number).unwrap_or(0);
+                match Some(key) {
+                    key if key == pid => out.pid = number,
+                    key if key == end => out.end = number,
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+    let frame = |id| frame_indices.get(&id).copied().ok_or(malformed("a sample refers to a missing location"));
+    // Collecting from `into_iter` would keep the larger allocation of the ids.
+    out.frames = ids.iter().copied().map(frame).collect::<Result<_, _>>()?;
+    out.count = values.get(value).map_or(0, |v| v / period);
+    Ok(out)
+}
+
+/// Returns the values of these varint fields, with 0 for an absent field.
+fn numbers<const N: usize>(b: &[u8], fields: [u32; N]) -> Result<[u64; N], Malformed> {
+    let mut out = [0; N];
+    for field in Fields(b) {
+        let (number, value) = field.map_err(wire_error)?;
+        if let (Some(i), Value::Varint(v)) = (fields.iter().position(|f| *f == number), value) {
+            out[i] = v;
+        }
+    }
+    Ok(out)
+}

@@ -1,0 +1,5 @@
+//! Tests profiles against a generated decoder.
+
+mod built;
+mod external;
+mod official;

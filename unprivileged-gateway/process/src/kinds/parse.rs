@@ -1,0 +1,150 @@
+//! The `parse` stage reads fields out of the line, or out of a field that an earlier stage has read.
+//!
+//! In an OTLP record, labels and metadata become attributes. What the later stages need beyond that is carried in two
+//! private fields of the record, which [`crate::lifted`] removes after the last stage.
+
+use super::StageKind;
+use crate::attributes::{self, any_text};
+use crate::check::StageValidator;
+use crate::field::Field;
+use crate::items::RecordView;
+use crate::lifted::{LABEL_NAME, MATCHED_FIELD};
+use crate::lines::{LineEdit, LineView};
+use crate::otlp::GroupPass;
+use crate::series::{SeriesEdit, SeriesInfo};
+use crate::{Pairs, StageSignal, Tally};
+use logs::level;
+use logs::parse::{Parsed, Parser, Settings};
+use logs::time::Reference;
+use logs::time::timeline::Timeline;
+use model::edit::{EditError, FieldEdit};
+use model::labels::LabelsBuilder;
+use model::wire::{FIXED64, Fields, VARINT, Value, copy_fields, put_bytes, put_varint};
+
+/// A time that is written with whole seconds is less exact than the sender's time within that second.
+const SECOND_NS: u64 = 1_000_000_000;
+
+#[derive(Debug)]
+pub(super) struct Parse {
+    parser: Parser,
+    source: Field,
+}
+
+impl Parse {
+    pub(super) fn new(settings: &Settings, check: &mut StageValidator<'_>) -> Option<Parse> {
+        if check.signal() != StageSignal::Logs {
+            check.error("parse", "applies only to logs", "write `signal: logs`");
+        }
+        if settings.multiline.is_some() {
+            check.selects_whole_files("parse.multiline");
+        }
+        let source = Field::new(settings.source.as_deref().unwrap_or("line"));
+        Some(Parse { parser: check.parser(settings)?, source })
+    }
+
+    fn record(
+        &self,
+        view: &RecordView<'_>,
+        timeline: &mut Timeline,
+        tally: &mut Tally,
+    ) -> Result<FieldEdit, EditError> {
+        let text = view.get(&self.source)?;
+        let (mut sent_at, mut severity, mut has_severity_text) = (0, 0, false);
+        for field in Fields(view.content) {
+            match field? {
+                (1, Value::Fixed64(at)) => sent_at = at,
+                (2, Value::Varint(number)) => severity = number,
+                (3, Value::Bytes(name)) => has_severity_text = !name.is_empty(),
+                _ => {}
+            }
+        }
+        let (is_of_writing, received_at) = (sent_at > 0, tally.now);
+        let reference = Reference { at: if is_of_writing { sent_at } else { received_at }, is_of_writing, received_at };
+        let mut parsed = self.parser.parse(&text, reference);
+        parsed.failure.into_iter().for_each(|failure| tally.fail(self.parser.name(), failure));
+        // The journal gives every line of a service's output the priority `info`.
+        let is_journal = view.is_from_journal()?;
+        if severity == 0 && !has_severity_text || is_journal && severity == level::severity_number("info") {
+            parsed.level = parsed.level.or_else(|| level::detect(&text).filter(|_| self.parser.reads_fields()));
+        }
+        if let Some(level) = parsed.level.filter(|_| is_journal && parsed.labels.get(b"level").is_none()) {
+            parsed.labels.set(b"level", level.as_bytes());
+        }
+        parsed.at.take_if(|at| at.is_multiple_of(SECOND_NS) && *at / SECOND_NS == sent_at / SECOND_NS);
+        parsed.at = parsed.at.map(|at| timeline.place(Some(at), reference));
+        if parsed == (Parsed { failure: parsed.failure, ..Parsed::default() }) {
+            return Ok(FieldEdit::Keep);
+        }
+        rewritten(view.content, &parsed).map(FieldEdit::Put)
+    }
+}
+
+/// Returns a `LogRecord` with the parsed values in place of its own.
+fn rewritten(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, EditError> {
+    let is_stored = |name: &[u8]| parsed.labels.get(name).or(parsed.metadata.get(name)).is_some();
+    let without_attributes = attributes::without(record, 6, is_stored)?;
+    let without_matched =
+        attributes::without(without_attributes.as_deref().unwrap_or(record), MATCHED_FIELD, |name| {
+            parsed.matched.get(name).is_some()
+        })?;
+    let own = without_matched.as_deref().or(without_attributes.as_deref()).unwrap_or(record);
+    let mut out = Vec::with_capacity(record.len() + 128);
+    if let Some(at) = parsed.at {
+        out.push(1 << 3 | FIXED64);
+        out.extend_from_slice(&at.to_le_bytes());
+    }
+    if let Some(level) = parsed.level {
+        out.push(2 << 3 | VARINT);
+        put_varint(&mut out, level::severity_number(level));
+        put_bytes(&mut out, 3, level.to_ascii_uppercase().as_bytes());
+    }
+    parsed.line.iter().for_each(|line| put_bytes(&mut out, 5, &any_text(line)));
+    copy_fields(&mut out, own, |number| match number {
+        1 => parsed.at.is_none(),
+        2 | 3 => parsed.level.is_none(),
+        5 => parsed.line.is_none(),
+        9 => parsed.trace_id.is_none(),
+        10 => parsed.span_id.is_none(),
+        _ => true,
+    });
+    let metadata = parsed.metadata.iter().filter(|(name, _)| parsed.labels.get(name.as_bytes()).is_none());
+    parsed.labels.iter().chain(metadata).for_each(|(name, value)| attributes::append(&mut out, 6, name, value));
+    parsed.trace_id.iter().for_each(|id| put_bytes(&mut out, 9, id));
+    parsed.span_id.iter().for_each(|id| put_bytes(&mut out, 10, id));
+    parsed.labels.iter().for_each(|(name, _)| put_bytes(&mut out, LABEL_NAME, name.as_bytes()));
+    parsed.matched.iter().for_each(|(name, value)| attributes::append(&mut out, MATCHED_FIELD, name, value));
+    Ok(out)
+}
+
+impl StageKind for Parse {
+    fn can_drop(&self) -> bool {
+        false
+    }
+
+    fn parser(&self) -> Option<&Parser> {
+        Some(&self.parser)
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        let mut timeline = Timeline::default();
+        pass.records_with_tally(&mut |record, tally| self.record(record, &mut timeline, tally))
+    }
+
+    fn labels(&self, _: &[(String, String)]) -> Pairs {
+        Pairs::new()
+    }
+
+    fn concerns(&self, _: &str) -> bool {
+        false
+    }
+
+    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+        let parsed = self.parser.parse(line.get(&self.source), line.draft.reference);
+        line.draft.merge(&self.parser, parsed, line.tally);
+        LineEdit::Keep
+    }
+
+    fn series(&self, _: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
+        SeriesEdit::Keep
+    }
+}

@@ -1,0 +1,133 @@
+//! The `relabel` stage applies Prometheus relabelling, also to records that have attributes instead of labels.
+//!
+//! Attributes are presented as labels, and changes are written back under the attribute names. A resource attribute is
+//! never changed; it is overridden on the record.
+
+use super::StageKind;
+use crate::attributes::{self, AttributeEdit, each};
+use crate::check::StageValidator;
+use crate::items::RecordView;
+use crate::lines::{LineEdit, LineView};
+use crate::otlp::GroupPass;
+use crate::series::{SeriesEdit, SeriesInfo, edit_labels};
+use crate::{Pairs, StageSignal};
+use logs::cri::Stream;
+use metrics::relabel::{Rule, Rules};
+use model::edit::{EditError, FieldEdit, last};
+use model::labels::{Labels, LabelsBuilder, NAME};
+use model::metric_names::label;
+use std::collections::BTreeMap;
+
+#[derive(Debug)]
+pub(super) struct Relabel(Rules);
+
+impl Relabel {
+    pub(super) fn new(rules: &[Rule], check: &mut StageValidator<'_>) -> Relabel {
+        Relabel(Rules::new(rules).unwrap_or_else(|error| {
+            let help = "the keys and their meaning are those of Prometheus' relabel_configs";
+            check.error(&format!("relabel.{}", error.at), format!("cannot be used: {}", error.why), help);
+            Rules::default()
+        }))
+    }
+}
+
+impl StageKind for Relabel {
+    fn can_drop(&self) -> bool {
+        true
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.records(&mut |record| relabel_record(&self.0, record))
+    }
+
+    fn labels(&self, labels: &[(String, String)]) -> Pairs {
+        let (before, names) = labels_of(labels, None);
+        let mut after = before.edit();
+        self.0.apply(&mut after);
+        let removed = before.iter().filter(|(name, _)| after.get(name).is_empty()).map(|(name, _)| (name, ""));
+        let written = after.iter().filter(|(name, value)| before.get(name) != *value);
+        let original = |name: &str| names.get(name).map_or(name, |name| name).to_owned();
+        written.chain(removed).map(|(name, value)| (original(name), value.to_owned())).collect()
+    }
+
+    fn concerns(&self, _: &str) -> bool {
+        true
+    }
+
+    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+        let record = &line.draft.record;
+        let decide = || self.0.apply(&mut labels_of(&line.all_labels(), record.stream).0.edit());
+        let is_plain = record.labels.is_empty() && record.metadata.is_empty();
+        let is_kept = if is_plain { *line.is_stream_kept.get_or_init(decide) } else { decide() };
+        if is_kept { LineEdit::Keep } else { LineEdit::Drop }
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
+        let mut is_kept = true;
+        let change = edit_labels(labels, |labels, _| is_kept = self.0.apply(labels));
+        if is_kept { change } else { SeriesEdit::Drop }
+    }
+}
+
+/// Converts a file's labels and metadata to Prometheus labels, and returns the original name of each.
+fn labels_of(pairs: &[(String, String)], stream: Option<Stream>) -> (Labels, BTreeMap<String, &str>) {
+    let names = pairs.iter().map(|(name, _)| (label(name), name.as_str())).collect();
+    let mut labels = Labels::default().edit();
+    pairs.iter().for_each(|(name, value)| labels.set(&label(name), value));
+    stream.iter().for_each(|stream| labels.set("stream", stream.name()));
+    (labels.finish(), names)
+}
+
+fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, EditError> {
+    let mut labels = LabelsBuilder::default();
+    // This maps each label to its attribute name.
+    let mut names: BTreeMap<String, Vec<u8>> = BTreeMap::new();
+    let shared = item.shared;
+    let lists = [(shared.enrichment, 1), (shared.resource, 1), (shared.scope, 3), (item.content, item.attributes)];
+    for (message, number) in lists {
+        each(message, number, &mut |name, value| {
+            let as_label = label(&String::from_utf8_lossy(name));
+            labels.set(&as_label, &String::from_utf8_lossy(value));
+            names.insert(as_label, name.to_vec());
+        })?;
+    }
+    if item.signal == StageSignal::Metrics {
+        labels.set(NAME, &String::from_utf8_lossy(last(item.metric, 1)));
+    }
+    let before = labels.clone();
+    if !rules.apply(&mut labels) {
+        return Ok(FieldEdit::Drop);
+    }
+    let removed = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
+    let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
+    let mut edited: Option<Vec<u8>> = None;
+    for (name, value) in written.chain(removed) {
+        if name == NAME && item.signal == StageSignal::Metrics {
+            continue;
+        }
+        let attribute = names.get(name).map_or(name.as_bytes(), Vec::as_slice);
+        let content = edited.as_deref().unwrap_or(item.content);
+        let found = attributes::get(content, item.attributes, &String::from_utf8_lossy(attribute))?.is_some();
+        let is_shared = !before.get(name).is_empty();
+        edited = if found {
+            attributes::change(content, item.attributes, &mut |found, _| {
+                Ok(match found == attribute {
+                    true if value.is_empty() => AttributeEdit::Drop,
+                    true => AttributeEdit::Value(value.as_bytes().to_vec()),
+                    false => AttributeEdit::Keep,
+                })
+            })?
+        } else if !value.is_empty() || is_shared {
+            let mut content = content.to_vec();
+            attributes::append(&mut content, item.attributes, &String::from_utf8_lossy(attribute), value);
+            Some(content)
+        } else {
+            edited
+        };
+    }
+    let metric_name = labels.get(NAME);
+    if item.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
+        return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| item.content.to_vec())));
+    }
+    Ok(edited.into())
+}

@@ -1,0 +1,64 @@
+//! The `sample` stage keeps a fraction of the records. It selects by hash, so all nodes and retries agree.
+
+use super::StageKind;
+use crate::Pairs;
+use crate::check::StageValidator;
+use crate::lines::{Draft, LineEdit, LineView};
+use crate::otlp::GroupPass;
+use crate::series::{SeriesEdit, SeriesInfo};
+use model::edit::{EditError, FieldEdit};
+use model::labels::LabelsBuilder;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Keeps records whose hash is below this value.
+#[derive(Debug)]
+pub(super) struct Sample(u64);
+
+impl Sample {
+    pub(super) fn new(share: f64, check: &mut StageValidator<'_>) -> Sample {
+        if !(0.0..=1.0).contains(&share) {
+            check.error("sample", "is out of range", "write a percentage from 0% to 100%");
+        }
+        Sample(if share >= 1.0 { u64::MAX } else { (share * u64::MAX as f64) as u64 })
+    }
+}
+
+impl StageKind for Sample {
+    fn can_drop(&self) -> bool {
+        true
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.records(&mut |record| Ok(if record.hash() < self.0 { FieldEdit::Keep } else { FieldEdit::Drop }))
+    }
+
+    fn labels(&self, _: &[(String, String)]) -> Pairs {
+        Pairs::new()
+    }
+
+    fn concerns(&self, _: &str) -> bool {
+        false
+    }
+
+    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+        if line_hash(line.draft) < self.0 { LineEdit::Keep } else { LineEdit::Drop }
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
+        if series_hash(labels) < self.0 { SeriesEdit::Keep } else { SeriesEdit::Drop }
+    }
+}
+
+pub(super) fn line_hash(draft: &Draft<'_>) -> u64 {
+    xxh3_64_with_seed(&draft.record.text, draft.offset)
+}
+
+pub(super) fn series_hash(labels: &LabelsBuilder) -> u64 {
+    let text: Vec<u8> = labels
+        .iter()
+        .flat_map(|(name, value)| [name.as_bytes(), &[0xff], value.as_bytes(), &[0xff]])
+        .flatten()
+        .copied()
+        .collect();
+    xxh3_64(&text)
+}

@@ -1,0 +1,75 @@
+//! The `set` stage sets labels or resource attributes. It removes scope and record attributes with the same name.
+
+use super::{Name, StageKind};
+use crate::Pairs;
+use crate::attributes::{self, AttributeEdit};
+use crate::check::StageValidator;
+use crate::field::Field;
+use crate::lines::{LineEdit, LineView, file_label};
+use crate::otlp::{AttributeRewrite, GroupPass, List};
+use crate::series::{SeriesEdit, SeriesInfo, edit_labels};
+use model::edit::EditError;
+use model::labels::LabelsBuilder;
+
+#[derive(Debug)]
+pub(super) struct Set(Vec<Name>);
+
+impl Set {
+    pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> Set {
+        Set(check.written_names(pairs))
+    }
+}
+
+impl StageKind for Set {
+    fn can_drop(&self) -> bool {
+        false
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.rewrite(self)
+    }
+
+    fn labels(&self, labels: &[(String, String)]) -> Pairs {
+        let set = |new: &Name| {
+            let name = file_label(labels, &Field::new(&new.attribute)).map_or(new.attribute.as_str(), |(name, _)| name);
+            (name.to_owned(), new.value.clone())
+        };
+        self.0.iter().map(set).collect()
+    }
+
+    fn concerns(&self, name: &str) -> bool {
+        self.0.iter().any(|own| own.is(name))
+    }
+
+    fn line(&self, _: &mut LineView<'_, '_>) -> LineEdit {
+        LineEdit::Keep
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
+        edit_labels(labels, |labels, _| self.0.iter().for_each(|name| labels.set(&name.label, &name.value)))
+    }
+}
+
+impl AttributeRewrite for Set {
+    fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        let is_set = |name: &[u8]| self.0.iter().any(|new| new.attribute.as_bytes() == name);
+        let is_same = |name: &[u8], value: &[u8]| -> Result<bool, EditError> {
+            let text = attributes::text_of(value)?;
+            Ok(self.0.iter().any(|new| new.attribute.as_bytes() == name && new.value.as_bytes() == &*text))
+        };
+        attributes::change(message, list.number, &mut |name, value| {
+            let stays = !is_set(name) || list.is_resource && is_same(name, value)?;
+            Ok(if stays { AttributeEdit::Keep } else { AttributeEdit::Drop })
+        })
+    }
+
+    fn resource(&self, resource: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        let mut changed: Option<Vec<u8>> = None;
+        for Name { attribute, value, .. } in &self.0 {
+            if attributes::get(changed.as_deref().unwrap_or(resource), 1, attribute)?.is_none() {
+                attributes::append(changed.get_or_insert_with(|| resource.to_vec()), 1, attribute, value);
+            }
+        }
+        Ok(changed)
+    }
+}

@@ -1,0 +1,93 @@
+//! Finishes the OTLP log records that a `parse` stage has changed.
+//!
+//! A stream's labels come from the resource, so an attribute that is to be a label moves there, and the resource is
+//! split by the values of those labels. The order of records is kept within each new resource.
+
+use crate::label_values::LabelValues;
+use crate::{Pairs, Tally, attributes};
+use logs::parse::Failure;
+use model::edit::{EditError, FieldEdit, all, edit, edit_each, last};
+use model::wire::put_bytes;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+/// The private field of a record that names an attribute which is to be a label. OTLP uses the numbers up to 12.
+pub(crate) const LABEL_NAME: u8 = 14;
+/// The private field of a record that holds a parsed field which is not stored, as a `KeyValue`.
+pub(crate) const MATCHED_FIELD: u8 = 15;
+
+/// Returns the `ResourceLogs` that replace `content`, and adds the names of their labels to `promoted`. Returns `None`
+/// if no record has a private field. The copies of the resource and its scopes are subtracted from `space`.
+pub(crate) fn finish(
+    content: &[u8],
+    values: &LabelValues,
+    tally: &mut Tally,
+    promoted: &mut Vec<String>,
+    space: &mut usize,
+) -> Result<Option<Vec<Vec<u8>>>, EditError> {
+    let is_marked = |record: &[u8]| all(record, LABEL_NAME).chain(all(record, MATCHED_FIELD)).next().is_some();
+    if !all(content, 2).flat_map(|scope| all(scope, 2)).any(is_marked) {
+        return Ok(None);
+    }
+    let only_header =
+        |message| edit_each(message, 2, |_| Ok(FieldEdit::Drop)).map(|new| new.unwrap_or_else(|| message.to_vec()));
+    let max = *space;
+    let mut copy = |bytes: &[u8]| {
+        *space = space.checked_sub(bytes.len()).ok_or(EditError::TooLarge(max))?;
+        Ok::<_, EditError>(bytes.to_vec())
+    };
+    // This maps each set of labels to its `ScopeLogs` fields.
+    let mut resources: BTreeMap<Pairs, Vec<u8>> = BTreeMap::new();
+    for scope in all(content, 2) {
+        let (header, mut scopes) = (only_header(scope)?, BTreeMap::<Pairs, Vec<u8>>::new());
+        for record in all(scope, 2) {
+            let (labels, record) = without_labels(record, values, tally)?;
+            let records = match scopes.entry(labels) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(copy(&header)?),
+            };
+            put_bytes(records, 2, &record);
+        }
+        scopes.into_iter().for_each(|(labels, scope)| put_bytes(resources.entry(labels).or_default(), 2, &scope));
+    }
+    let rest = edit(content, |number, _| Ok(if number <= 2 { FieldEdit::Drop } else { FieldEdit::Keep }))?;
+    let resource: Vec<u8> = all(content, 1).flatten().copied().collect();
+    let mut finished = Vec::new();
+    for (labels, scopes) in resources {
+        let is_label = |name: &[u8]| labels.iter().any(|(label, _)| label.as_bytes() == name);
+        let mut resource = attributes::without(&resource, 1, is_label)?.unwrap_or(copy(&resource)?);
+        for (name, value) in labels {
+            attributes::append(&mut resource, 1, &name, &value);
+            if !promoted.contains(&name) {
+                promoted.push(name);
+            }
+        }
+        let mut out = Vec::with_capacity(resource.len() + scopes.len() + 8);
+        put_bytes(&mut out, 1, &resource);
+        out.extend_from_slice(&scopes);
+        out.extend(copy(rest.as_deref().unwrap_or_default())?);
+        finished.push(out);
+    }
+    Ok(Some(finished))
+}
+
+/// Returns the labels of a record, and the record without them and without its private fields.
+fn without_labels(record: &[u8], values: &LabelValues, tally: &mut Tally) -> Result<(Pairs, Vec<u8>), EditError> {
+    let mut labels = Pairs::new();
+    for name in all(record, LABEL_NAME).map(String::from_utf8_lossy) {
+        let Some(value) = attributes::get(record, 6, &name)? else { continue };
+        let value = String::from_utf8_lossy(&value);
+        match values.admit(0, name.as_bytes(), value.as_bytes(), tally.now) {
+            true => labels.push((name.into_owned(), value.into_owned())),
+            false => tally.fail(values.name(), Failure::LabelValues),
+        }
+    }
+    labels.sort();
+    labels.dedup();
+    let is_label = |pair: &[u8]| labels.iter().any(|(name, _)| name.as_bytes() == last(pair, 1));
+    let finished = edit(record, |number, part| {
+        let is_removed = number == LABEL_NAME || number == MATCHED_FIELD || number == 6 && is_label(part);
+        Ok(if is_removed { FieldEdit::Drop } else { FieldEdit::Keep })
+    })?;
+    Ok((labels, finished.unwrap_or_else(|| record.to_vec())))
+}

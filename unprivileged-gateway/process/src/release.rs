@@ -1,0 +1,204 @@
+//! Selects the log records and spans of a release, and identifies each of them (ADR 33).
+//!
+//! Invariant: a record has the same [`Candidate::key`] in its original frame and in every copy. Records that are equal
+//! in every byte share a key, so the caller must count keys.
+
+use crate::StageSignal;
+use crate::field::Field;
+use crate::items::{EditResult, RecordView, walk};
+use crate::lines::record_field;
+use crate::otlp::table;
+use crate::route::{FrameFields, Part, Route, Target};
+use logs::record::{self, Line};
+use memchr::memmem::Finder;
+use model::edit::{EditError, FieldEdit, all, last};
+use model::envelope::IntakeMetadata;
+use model::wire::{Fields, Value, put_bytes};
+use std::ops::RangeInclusive;
+use xxhash_rust::xxh3::Xxh3;
+
+/// The records that a release is about. All parts must match, and an empty name matches every record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Selection {
+    pub trace_id: Option<[u8; 16]>,
+    pub namespace: String,
+    pub pod: String,
+    pub service: String,
+    /// The records' own times in Unix nanoseconds. A span matches if any part of it is in the range.
+    pub time: RangeInclusive<u64>,
+}
+
+/// Reads a trace ID of 32 or 16 hexadecimal digits.
+pub fn trace_id(text: &str) -> Option<[u8; 16]> {
+    logs::parse::ids::id(text.as_bytes())
+}
+
+/// A [`Selection`] that is prepared for many records.
+pub struct Matcher {
+    selection: Selection,
+    /// Finds the trace ID as bytes and as text.
+    trace: Option<[Finder<'static>; 2]>,
+    pod: Finder<'static>,
+    /// The namespace and the pod, if they are selected.
+    names: Vec<(Field, String)>,
+    service: Field,
+}
+
+impl Matcher {
+    pub fn new(selection: &Selection) -> Matcher {
+        let finder = |needle: &[u8]| Finder::new(needle).into_owned();
+        // A line may have an ID of 64 bits without the zeros that pad it.
+        let text = |id: u128| if id >> 64 == 0 { format!("{id:016x}") } else { format!("{id:032x}") };
+        let names = [("namespace", &selection.namespace), ("pod", &selection.pod)].into_iter();
+        let names = names.filter(|(_, value)| !value.is_empty());
+        Matcher {
+            trace: selection.trace_id.map(|id| [finder(&id), finder(text(u128::from_be_bytes(id)).as_bytes())]),
+            pod: finder(selection.pod.as_bytes()),
+            names: names.map(|(name, value)| (Field::new(name), value.clone())).collect(),
+            service: Field::new("service.name"),
+            selection: selection.clone(),
+        }
+    }
+
+    pub fn selection(&self) -> &Selection {
+        &self.selection
+    }
+
+    /// Whether the trace ID occurs in these bytes, or none is selected.
+    pub fn has_trace(&self, bytes: &[u8]) -> bool {
+        self.trace.as_ref().is_none_or(|forms| forms.iter().any(|form| form.find(bytes).is_some()))
+    }
+
+    /// Whether the pod's name occurs in these bytes, or none is selected.
+    pub fn has_pod(&self, bytes: &[u8]) -> bool {
+        self.pod.find(bytes).is_some()
+    }
+
+    /// A log record belongs to a trace if it has its ID, or mentions it anywhere.
+    fn matches_record(&self, record: &RecordView<'_>, received_at: u64) -> Result<bool, EditError> {
+        let Selection { trace_id, service, time, .. } = &self.selection;
+        let is_span = record.signal == StageSignal::Traces;
+        let is_of_trace = match trace_id {
+            Some(id) if is_span => last(record.content, 1) == id,
+            _ => self.has_trace(record.content),
+        };
+        if !is_of_trace {
+            return Ok(false);
+        }
+        for (field, value) in &self.names {
+            if *record.get(field)? != *value.as_bytes() {
+                return Ok(false);
+            }
+        }
+        let time_in = |number| fixed64(record.content, number).filter(|at| *at != 0);
+        let start = if is_span { time_in(7) } else { time_in(1).or_else(|| time_in(11)) }.unwrap_or(received_at);
+        let end = time_in(8).filter(|_| is_span).unwrap_or(start).max(start);
+        let is_of_service = service.is_empty() || *record.get(&self.service)? == *service.as_bytes();
+        Ok(is_of_service && start <= *time.end() && end >= *time.start())
+    }
+
+    /// `labels` are the labels and the metadata of the line's file.
+    pub fn matches_line(&self, line: &Line<'_>, labels: &[(String, String)]) -> bool {
+        let Selection { trace_id, service, time, .. } = &self.selection;
+        let (texts, no_fields) = ([&*line.text, line.metadata.as_bytes()], record::Fields::default());
+        let job = || labels.iter().find(|(name, _)| name == "job").map(|(_, value)| value.as_str());
+        time.contains(&line.at)
+            && (line.trace_id == *trace_id || texts.into_iter().any(|text| self.has_trace(text)))
+            && self.names.iter().all(|(field, value)| record_field(line, labels, &no_fields, field) == value.as_bytes())
+            && (service.is_empty() || line.source.service().or_else(job) == Some(service))
+    }
+
+    /// Returns the selected records of a request that `keep` accepts.
+    pub fn otlp(
+        &self,
+        signal: StageSignal,
+        frame: FrameFields<'_>,
+        (request, intake_meta): (&[u8], &IntakeMetadata),
+        keep: &mut dyn FnMut(&Candidate<'_>) -> bool,
+    ) -> Result<Part, EditError> {
+        let (mut part, mut sets, received_at) = (Part::default(), Vec::new(), intake_meta.received_at);
+        for (at, content) in all(request, 1).enumerate() {
+            let (enrichment, items_before) = (intake_meta.resources.of(at), part.items);
+            let edited = walk(signal, content, enrichment, &mut |record| {
+                let is_kept = self.matches_record(record, received_at)?
+                    && keep(&Candidate { frame, received_at, form: Form::Otlp(record) });
+                part.items += u32::from(is_kept);
+                Ok(if is_kept { FieldEdit::Keep } else { FieldEdit::Drop })
+            })?;
+            if part.items > items_before {
+                put_bytes(&mut part.body, 1, if let EditResult::New(new) = &edited { new } else { content });
+                sets.push(enrichment.into());
+            }
+        }
+        if !intake_meta.resources.is_empty() {
+            part.resources = table(&sets);
+        }
+        Ok(part)
+    }
+}
+
+fn fixed64(message: &[u8], number: u32) -> Option<u64> {
+    let values = Fields(message).map_while(Result::ok).filter_map(|field| match field {
+        (found, Value::Fixed64(value)) if found == number => Some(value),
+        _ => None,
+    });
+    values.last()
+}
+
+/// A selected record.
+pub struct Candidate<'a> {
+    frame: FrameFields<'a>,
+    received_at: u64,
+    form: Form<'a>,
+}
+
+enum Form<'a> {
+    Otlp(&'a RecordView<'a>),
+    /// A line with the labels of its file.
+    Line(&'a Line<'a>, &'a [(String, String)]),
+}
+
+impl<'a> Candidate<'a> {
+    pub fn line(frame: FrameFields<'a>, received_at: u64, line: &'a Line<'a>, labels: &'a [(String, String)]) -> Self {
+        Candidate { frame, received_at, form: Form::Line(line, labels) }
+    }
+
+    /// Returns `None` if the record's fields cannot be read.
+    pub fn is_wanted(&self, route: &Route) -> Option<bool> {
+        let target = match self.form {
+            Form::Otlp(record) => route.target(self.frame, |field| record.get(field)).ok()?,
+            Form::Line(line, labels) => {
+                route.of_record(self.frame, labels, line).unwrap_or_else(|| route.of_labels(self.frame, labels))
+            }
+        };
+        Some(target != Target::Unwanted)
+    }
+
+    /// Whether this is a line, and the route may want some line of its file.
+    pub fn is_file_wanted(&self, route: &Route) -> bool {
+        matches!(self.form, Form::Line(_, labels) if route.may_want(self.frame, labels))
+    }
+
+    pub fn key(&self) -> u64 {
+        let mut hash = Xxh3::new();
+        let mut add = |part: &[u8]| {
+            hash.update(&(part.len() as u64).to_le_bytes());
+            hash.update(part);
+        };
+        match self.form {
+            Form::Otlp(RecordView { content, shared, .. }) => {
+                [&self.received_at.to_le_bytes(), shared.resource, shared.scope, content].into_iter().for_each(add);
+            }
+            Form::Line(Line { source, record }, _) => {
+                // A line of a file may be closed by any later frame, so that frame's time does not identify it.
+                let received_at = if source.is_file() { 0 } else { self.received_at };
+                [received_at, record.at].into_iter().for_each(|time| add(&time.to_le_bytes()));
+                source.written.iter().for_each(|(_, value)| add(value.as_bytes()));
+                [&source.id, &*record.text, record.labels.as_bytes(), record.metadata.as_bytes()]
+                    .into_iter()
+                    .for_each(add);
+            }
+        }
+        hash.digest()
+    }
+}

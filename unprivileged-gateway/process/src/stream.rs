@@ -1,0 +1,255 @@
+//! Turns the bytes of one file or container into batches of processed records, each of which becomes a frame.
+//!
+//! A batch covers the source bytes from the end of the previous batch to a boundary ([`logs::chunk::assemble`]).
+//! Records after the boundary stay in memory, and their source must be kept until they are stored.
+
+use crate::Tally;
+use crate::lines::{Draft, FileRules};
+use logs::chunk::assemble::{Assembled, RecordAssembler, RecordSink, Times, stream_index};
+use logs::multiline::{MAX_BYTES, Multiline};
+use logs::parse::{Failure, char_boundary};
+use logs::record::{Fields, Record, stored};
+use logs::time::timeline::Timeline;
+use model::envelope::FrameKind;
+use std::borrow::Cow;
+
+/// The name of the metadata that numbers the parts of a record, from 1.
+pub const PART: &str = "record_part";
+/// A batch should be taken when it has reached this size.
+const BATCH_BYTES: usize = 4 << 20;
+/// The maximum number of parts into which a record is split at once. Parts exceed their limits rather than this number.
+const PARTS_MAX: usize = 1_000;
+
+#[derive(Debug, Default)]
+pub struct RecordStream {
+    assembler: RecordAssembler,
+    output: Output,
+}
+
+/// The processed records that have not been taken.
+#[derive(Debug, Default)]
+struct Output {
+    stored: Vec<u8>,
+    records: u32,
+    /// The last boundary, with the length of `stored` and the number of records at that time.
+    ready: (u64, usize, u32),
+    /// The end of the last batch.
+    taken: u64,
+    /// Whether a parser was in use for any record in `stored`.
+    is_parsed: bool,
+    timeline: Timeline,
+    /// For each stream whose last record continues: the number of parts so far, and the record without its text.
+    continued: [Option<Box<(usize, Record<'static>)>>; 3],
+    tally: Tally,
+    trace: Option<Vec<Traced>>,
+}
+
+/// The result for one assembled record of a sample.
+#[derive(Debug)]
+pub struct Traced {
+    /// The position of its first byte.
+    pub start: u64,
+    /// Its parts, or the record as it was when a stage dropped it.
+    pub records: Vec<Record<'static>>,
+    pub tally: Tally,
+}
+
+#[derive(Debug)]
+pub struct Batch {
+    /// The position after the last source byte that the batch covers.
+    pub end: u64,
+    pub records: u32,
+    pub tally: Tally,
+    stored: Vec<u8>,
+    is_parsed: bool,
+}
+
+impl Batch {
+    /// Returns the kind and the body of the frame. Records that no parser has seen are written as lines if they can be,
+    /// so that older releases can read what a configuration of theirs produces.
+    pub fn into_frame(self) -> (FrameKind, Vec<u8>) {
+        let lines = (!self.is_parsed || self.records == 0).then(|| stored::as_lines(&self.stored)).flatten();
+        lines.map_or((FrameKind::LogRecords, self.stored), |lines| (FrameKind::LogChunk, lines))
+    }
+}
+
+impl RecordStream {
+    /// Returns a stream that begins at this offset of its first file. `is_resumed` means that the records before the
+    /// offset may have been stored.
+    pub fn at(offset: u64, is_resumed: bool) -> RecordStream {
+        let timeline = Timeline::resumed_at(if is_resumed { offset } else { 0 });
+        let output = Output { ready: (offset, 0, 0), taken: offset, timeline, ..Output::default() };
+        RecordStream { assembler: RecordAssembler::at(offset), output }
+    }
+
+    /// Returns a stream that notes the result for each record; see [`RecordStream::into_trace`].
+    pub fn traced() -> RecordStream {
+        RecordStream { output: Output { trace: Some(Vec::new()), ..Output::default() }, ..RecordStream::default() }
+    }
+
+    pub fn into_trace(self) -> Vec<Traced> {
+        self.output.trace.unwrap_or_default()
+    }
+
+    /// Whether a batch should be taken before more is pushed.
+    pub fn is_full(&self) -> bool {
+        self.output.ready.1 >= BATCH_BYTES
+    }
+
+    /// Returns the position after the last source byte that was pushed.
+    pub fn position(&self) -> u64 {
+        self.assembler.position()
+    }
+
+    /// Adds text and returns the number of source bytes consumed; see [`RecordAssembler::push`]. Take a batch before
+    /// the rest is pushed.
+    pub fn push(&mut self, rules: &FileRules<'_>, text: &[u8], source_len: u64, times: Times) -> u64 {
+        self.output.tally.now = times.received_at;
+        self.output.stored.reserve(text.len());
+        self.assembler.push(text, source_len, rules.assembly(), times, &mut Sink::new(&mut self.output, rules))
+    }
+
+    /// Completes the records that have waited long enough.
+    pub fn expire(&mut self, rules: &FileRules<'_>, clock: u64) {
+        self.assembler.expire(rules.assembly(), clock, &mut Sink::new(&mut self.output, rules));
+    }
+
+    /// Notes that the file was rotated. Its records continue in the next bytes that are pushed.
+    pub fn end_file(&mut self, rules: &FileRules<'_>, clock: u64) {
+        self.assembler.end_file(rules.assembly(), clock, &mut Sink::new(&mut self.output, rules));
+    }
+
+    /// Completes the records of a stream that is silent while the other one writes.
+    pub fn release_silent(&mut self, rules: &FileRules<'_>) {
+        self.assembler.release_silent(rules.assembly(), &mut Sink::new(&mut self.output, rules));
+    }
+
+    /// Completes all records.
+    pub fn flush(&mut self, rules: &FileRules<'_>) {
+        self.assembler.flush(rules.assembly(), &mut Sink::new(&mut self.output, rules));
+    }
+
+    /// Whether [`RecordStream::expire`] could complete something at this time.
+    pub fn is_due(&self, clock: u64) -> bool {
+        self.assembler.is_due(clock)
+    }
+
+    /// Removes the records before the last boundary. Returns `None` if the boundary has not moved.
+    pub fn take(&mut self) -> Option<Batch> {
+        let output = &mut self.output;
+        let (end, len, records) = output.ready;
+        if end == output.taken {
+            output.stored.shrink_to_fit();
+            return None;
+        }
+        let later = output.stored.split_off(len);
+        let (stored, is_parsed) = (std::mem::replace(&mut output.stored, later), output.is_parsed);
+        (output.ready, output.taken, output.records) = ((end, 0, 0), end, output.records - records);
+        output.is_parsed &= output.records > 0;
+        Some(Batch { end, records, tally: output.tally.take(), stored, is_parsed })
+    }
+}
+
+struct Sink<'s, 'r> {
+    output: &'s mut Output,
+    rules: &'s FileRules<'r>,
+    has_parser: bool,
+}
+
+impl<'s, 'r> Sink<'s, 'r> {
+    fn new(output: &'s mut Output, rules: &'s FileRules<'r>) -> Sink<'s, 'r> {
+        Sink { output, has_parser: rules.has_parser(), rules }
+    }
+
+    fn write(&mut self, record: &Record<'_>) {
+        stored::write(&mut self.output.stored, record);
+        self.output.records += 1;
+    }
+
+    /// Writes a record in parts that are within the limits. `before` is the number of its earlier parts. Returns the
+    /// number of parts so far.
+    #[cold]
+    fn write_parts(&mut self, record: &Record<'_>, before: usize, (max_lines, max_bytes): (usize, usize)) -> usize {
+        let lines = memchr::memchr_iter(b'\n', &record.text).count() + 1;
+        let max_lines = max_lines.max(lines.div_ceil(PARTS_MAX));
+        let max_bytes = max_bytes.max(record.text.len().div_ceil(PARTS_MAX));
+        let mut part = Record { text: Cow::Borrowed(&[]), parsed_level: record.level(), cut: false, ..record.clone() };
+        let (mut rest, mut number) = (&record.text[..], before);
+        loop {
+            let window = &rest[..rest.len().min(max_bytes + 1)];
+            let line_end = memchr::memchr_iter(b'\n', window).nth(max_lines - 1);
+            let line_end = line_end.or_else(|| memchr::memrchr(b'\n', window).filter(|_| rest.len() > max_bytes));
+            let end = line_end.unwrap_or_else(|| char_boundary(rest, max_bytes));
+            number += 1;
+            part.text = Cow::Borrowed(&rest[..end]);
+            part.metadata.set(PART.as_bytes(), itoa::Buffer::new().format(number).as_bytes());
+            rest = &rest[end + usize::from(line_end.is_some())..];
+            part.cut = record.cut && rest.is_empty();
+            self.write(&part);
+            if rest.is_empty() {
+                return number;
+            }
+            (part.at, part.metadata) = (part.at.saturating_add(1), Fields::default());
+        }
+    }
+}
+
+impl RecordSink for Sink<'_, '_> {
+    #[inline]
+    fn record(&mut self, Assembled { record, start, is_continued }: Assembled<'_>) {
+        let (output, index) = (&mut *self.output, stream_index(record.stream));
+        let mut draft = Draft::new(record, start, output.tally.now);
+        let before = output.continued[index].take().map(|earlier| {
+            let (parts, Record { parsed_level, trace_id, span_id, labels, .. }) = *earlier;
+            draft.record = Record { parsed_level, trace_id, span_id, labels, ..std::mem::take(&mut draft.record) };
+            parts
+        });
+        let level = is_continued.then(|| draft.record.level()).flatten();
+        let is_kept = self.rules.apply(&mut draft, &mut output.tally);
+        let (mut parts, written) = (before.unwrap_or(0), output.stored.len());
+        if is_kept {
+            output.is_parsed |= self.has_parser;
+            if draft.wants_time {
+                draft.record.at = output.timeline.place(draft.own_time, draft.reference);
+            }
+            let limits = |multiline: &Multiline| (multiline.max_lines, multiline.max_bytes);
+            let limits = self.rules.multiline().map_or((usize::MAX, MAX_BYTES as usize), limits);
+            let is_over = |text: &[u8]| {
+                text.len() > limits.1 || text.len() >= limits.0 && memchr::memchr_iter(b'\n', text).count() >= limits.0
+            };
+            match self.rules.joining().filter(|_| before.is_some() || is_continued || is_over(&draft.record.text)) {
+                None => self.write(&draft.record),
+                Some(parser) => {
+                    if before.is_none() {
+                        output.tally.fail(parser.name(), Failure::Limit);
+                    }
+                    parts = self.write_parts(&draft.record, parts, limits);
+                }
+            }
+        }
+        if let Output { trace: Some(trace), stored, tally, .. } = self.output {
+            let records = stored::records(&stored[written..]).chain((!is_kept).then(|| draft.record.clone()));
+            trace.push(Traced { start, records: records.map(Record::into_owned).collect(), tally: tally.take() });
+        }
+        if is_continued {
+            let parsed_level = draft.record.parsed_level.or(level);
+            let first = Record { text: Cow::Borrowed(&[]), parsed_level, ..draft.record };
+            self.output.continued[index] = Some(Box::new((parts, first.into_owned())));
+        }
+    }
+
+    #[inline]
+    fn boundary(&mut self, position: u64) {
+        self.output.ready = (position, self.output.stored.len(), self.output.records);
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        self.output.ready.1 >= BATCH_BYTES
+    }
+
+    #[inline]
+    fn held_bytes(&self) -> usize {
+        self.output.stored.len() - self.output.ready.1
+    }
+}

@@ -1,0 +1,123 @@
+//! Checks that a route gives each record to exactly one target, and changes nothing else.
+
+use crate::{KINDS, MAX, encoded, enriched, owned, pipeline, stage};
+use fixtures::Prng;
+use logs::record::Record;
+use metrics::series::{Part, SeriesWriter, parts};
+use model::envelope::IntakeMetadata;
+use model::otlp::check;
+use model::signal::Signal;
+use process::Action;
+use process::route::{FrameFields, Route, RouteSettings, Routed, Target};
+use proptest::prelude::*;
+
+const FRAME: FrameFields<'_> = FrameFields { source: "otlp", sender_tenant: "" };
+
+fn settings(selector: &[(&str, &str)], from: &[&str]) -> RouteSettings {
+    let tenant_fields = from.iter().map(|name| (*name).to_owned()).collect();
+    RouteSettings {
+        selector: owned(selector),
+        tenant_fields,
+        default_tenant: "rest".into(),
+        ..RouteSettings::default()
+    }
+}
+
+fn tenant(name: &str) -> Target {
+    Target::Tenant(name.to_owned())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(26), ..Default::default() })]
+
+    /// The stage `drop` is the reference: it must find all records of a part under its tenant, and as many in the
+    /// whole.
+    #[test]
+    fn the_parts_of_a_request_hold_what_a_stage_would_select(seed in any::<u64>(), kind in 0..3_usize) {
+        let (mut rng, (signal, kind)) = (Prng(seed), KINDS[kind]);
+        let (request, intake_meta) = (encoded(signal, &mut rng), enriched());
+        let field = rng.pick(&["service.name", "http.method", "namespace"]);
+        let selector = [rng.pick(&[("http.method", "GET|"), ("service.name", "shop|cart"), ("host.name", ".*")])];
+        let of = [Signal::Logs, Signal::Traces, Signal::Metrics][signal as usize];
+        let route = Route::new(&settings(&selector, &[field]), of).unwrap();
+        let count = |conditions: &[(&str, &str)], request: &[u8], intake_meta: &IntakeMetadata| {
+            let stages = pipeline(&[stage(signal, &selector, Action::Drop(owned(conditions)))]);
+            stages.otlp(signal, request, intake_meta, MAX).unwrap().tally.dropped_total()
+        };
+        let (items, wanted) = (check(kind, &request).unwrap().items, count(&selector, &request, &intake_meta));
+        let parts = match route.otlp(signal, FRAME, &request, &intake_meta).unwrap() {
+            Routed::Whole(target) => {
+                prop_assert_eq!(wanted, if target == Target::Unwanted { 0 } else { items });
+                return Ok(());
+            }
+            Routed::Parts(parts) => parts,
+        };
+        prop_assert_eq!(parts.values().map(|part| part.items).sum::<u32>(), items);
+        prop_assert_eq!(parts.get(&Target::Unwanted).map_or(0, |part| part.items), items - wanted);
+        for (target, part) in parts {
+            let Target::Tenant(name) = target else { continue };
+            let value = format!(r"\Q{}\E", if name == "rest" { "" } else { &name });
+            let own = IntakeMetadata { resources: part.resources, ..IntakeMetadata::default() };
+            prop_assert_eq!(check(kind, &part.body).unwrap().items, part.items);
+            prop_assert_eq!(count(&[(field, &value)], &part.body, &own), part.items);
+            prop_assert_eq!(count(&[(field, &value)], &request, &intake_meta), part.items);
+        }
+    }
+}
+
+#[test]
+fn rules_come_before_fields_and_only_a_listener_sets_the_senders_tenant() {
+    let tenant_rules = vec![(owned(&[("job", "cart")]), "shop".to_owned())];
+    let chosen = settings(&[("source", "otlp|pods"), ("attribute.source", "|x")], &["sender_tenant", "namespace"]);
+    let route = Route::new(&RouteSettings { tenant_rules, ..chosen }, Signal::Logs).unwrap();
+    let sender = FrameFields { sender_tenant: "a", ..FRAME };
+    let table = [
+        (sender, &[("job", "cart"), ("namespace", "n")][..], tenant("shop")),
+        (sender, &[("namespace", "n")], tenant("a")),
+        (FRAME, &[("sender_tenant", "a"), ("k8s.namespace.name", "n")], tenant("n")),
+        (FRAME, &[], tenant("rest")),
+        (FRAME, &[("namespace", "a|b")], Target::InvalidTenant("a|b".into())),
+        (FRAME, &[("source", "y")], Target::Unwanted),
+        (FrameFields { source: "journal", ..FRAME }, &[("source", "x")], Target::Unwanted),
+    ];
+    for (frame, labels, expected) in table {
+        assert_eq!(route.of_labels(frame, &owned(labels)), expected, "{labels:?}");
+    }
+}
+
+#[test]
+fn a_condition_on_lines_selects_records_and_does_not_apply_to_other_signals() {
+    let chosen = settings(&[("level", "error"), ("namespace", "shop")], &["team"]);
+    let (route, labels) = (Route::new(&chosen, Signal::Logs).unwrap(), owned(&[("namespace", "shop")]));
+    let mut record = Record { text: b"level=error x".into(), ..Record::default() };
+    record.metadata.set(b"team", b"blue");
+    assert_eq!(route.of_record(FRAME, &labels, &record), Some(tenant("blue")));
+    record.text = b"level=info x".into();
+    assert_eq!(route.of_record(FRAME, &labels, &record), Some(Target::Unwanted));
+    assert!(route.may_want(FRAME, &labels) && !route.may_want(FRAME, &[]));
+    assert_eq!(Route::new(&chosen, Signal::Traces).unwrap().of_labels(FRAME, &labels), tenant("rest"));
+}
+
+#[test]
+fn each_tenant_gets_its_series_and_only_their_metadata() {
+    let mut writer = SeriesWriter::new(&[]);
+    for (name, namespace) in [("a_total", "one"), ("b", "two"), ("go_gc", "two"), ("b", "")] {
+        let labels = [("__name__", name), ("namespace", namespace)];
+        writer.series(&labels[..1 + usize::from(!namespace.is_empty())], 1.0, 1);
+    }
+    let mut request = writer.finish();
+    for name in ["a", "b"] {
+        metrics::series::put_family(&mut request, name, metrics::series::Type::Counter, "", "");
+    }
+    let route = Route::new(&settings(&[("name", "a.*|b")], &["k8s.namespace.name"]), Signal::Metrics).unwrap();
+    let Routed::Parts(routed) = route.series(FRAME, &request) else { panic!("the request is not split") };
+    let shown = routed.iter().map(|(target, part)| {
+        let families = parts(&part.body).filter_map(|part| match part.unwrap() {
+            Part::Family(family) => Some(family.name.to_owned()),
+            _ => None,
+        });
+        format!("{target:?} {} {}", part.items, families.collect::<String>())
+    });
+    let expected = ["Unwanted 1 ", r#"Tenant("one") 1 a"#, r#"Tenant("rest") 1 b"#, r#"Tenant("two") 1 b"#];
+    assert_eq!(shown.collect::<Vec<_>>(), expected);
+}
