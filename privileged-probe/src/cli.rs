@@ -3,10 +3,11 @@
 //! The flags of `run` and `doctor` override the configuration file, and each has a `BULKHEAD_...` environment variable.
 
 use crate::pod_log::{DOCKER_ROOT, Exclusion, StartAt, split_at_commas};
-use crate::prepare::Prepare;
 use clap::{Args, Parser, Subcommand};
+use nix::unistd::{Uid, User};
 use std::path::PathBuf;
 use std::time::Duration;
+use thiserror::Error;
 
 /// The command line of `probe`.
 #[derive(Debug, Parser)]
@@ -115,6 +116,28 @@ pub struct Flags {
     pub log_format: LogFormat,
 }
 
+/// The flags of `probe prepare`.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub struct Prepare {
+    /// Make user UID the owner of directory DIR, and create DIR if it is missing. Can be repeated.
+    #[arg(long = "folder", value_name = "DIR=UID", value_parser = pair::<u32>)]
+    pub folders: Vec<(PathBuf, u32)>,
+    /// Lower the kernel setting in FILE to N if it is higher, for example /proc/sys/kernel/perf_event_paranoid=2. Can
+    /// be repeated.
+    #[arg(long = "at-most", value_name = "FILE=N", value_parser = pair::<i32>)]
+    pub settings: Vec<(PathBuf, i32)>,
+    /// Name or ID of the probe's user. The directories of --containers or --config are mounted read-only for this user
+    /// below /run/bulkhead-containers, and earlier mounts there are removed.
+    #[arg(long, value_name = "USER", value_parser = user)]
+    pub user: Option<(u32, u32)>,
+    /// Directory of Docker's or Podman's containers [default without DIR: /var/lib/docker/containers]. Can be repeated.
+    #[arg(long, value_name = "DIR", requires = "user", num_args = 0..=1, default_missing_value = DOCKER_ROOT)]
+    pub containers: Vec<PathBuf>,
+    /// The probe's configuration file, whose `logs.containers` applies without --containers.
+    #[arg(short = 'c', long, value_name = "FILE", requires = "user")]
+    pub config: Option<PathBuf>,
+}
+
 /// The format of the process log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
@@ -127,25 +150,33 @@ pub enum LogFormat {
     Json,
 }
 
+/// The reason why the duration in a flag or in the configuration file is rejected.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub(crate) enum DurationError {
+    #[error("invalid duration {text:?}; expected 1s to 60s, for example 15s")]
+    Window { text: String },
+    #[error("invalid age {text:?}; expected a positive number with the unit s, m, h, d or w, for example 7d")]
+    Age { text: String },
+}
+
 /// Parses whole seconds from `1s` to `60s`. Each window produces a profile, and a longer window would hold too many
 /// stacks for the outbox.
-pub(crate) fn window(text: &str) -> Result<Duration, String> {
+pub(crate) fn window(text: &str) -> Result<Duration, DurationError> {
     let seconds = text.strip_suffix('s').and_then(|n| n.parse::<u64>().ok()).filter(|n| (1..=60).contains(n));
-    seconds
-        .map(Duration::from_secs)
-        .ok_or_else(|| format!("invalid duration {text:?}; expected 1s to 60s, for example 15s"))
+    seconds.map(Duration::from_secs).ok_or_else(|| DurationError::Window { text: text.to_owned() })
 }
 
 /// Parses a positive duration such as `90s`, `7d` or `1h30m`.
-pub(crate) fn age(text: &str) -> Result<Duration, String> {
+pub(crate) fn age(text: &str) -> Result<Duration, DurationError> {
     const UNITS: [(char, u64); 5] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400), ('w', 604_800)];
     let seconds = text.split_inclusive(char::is_alphabetic).try_fold(0u64, |sum, part| {
         let (number, unit) = UNITS.iter().find_map(|(suffix, unit)| Some((part.strip_suffix(*suffix)?, *unit)))?;
         sum.checked_add(number.parse::<u64>().ok()?.checked_mul(unit)?)
     });
-    seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs).ok_or_else(|| {
-        format!("invalid age {text:?}; expected a positive number with the unit s, m, h, d or w, for example 7d")
-    })
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .map(Duration::from_secs)
+        .ok_or_else(|| DurationError::Age { text: text.to_owned() })
 }
 
 /// The `NAME=VALUE` pairs in one occurrence of a flag. Commas separate them, except within braces.
@@ -159,9 +190,9 @@ impl<T> Named<T> {
     }
 }
 
-fn named<T>(text: &str, expected: &str, value: impl Fn(&str) -> Result<T, String>) -> Result<Named<T>, String> {
+fn named<T, E: ToString>(text: &str, expected: &str, value: impl Fn(&str) -> Result<T, E>) -> Result<Named<T>, String> {
     let pair = |pair: &str| match pair.split_once('=') {
-        Some((name, text)) if !name.is_empty() => Ok((name.to_owned(), value(text)?)),
+        Some((name, text)) if !name.is_empty() => Ok((name.to_owned(), value(text).map_err(|e| e.to_string())?)),
         _ => Err(expected.to_owned()),
     };
     split_at_commas(text).into_iter().map(pair).collect::<Result<_, _>>().map(Named)
@@ -169,7 +200,7 @@ fn named<T>(text: &str, expected: &str, value: impl Fn(&str) -> Result<T, String
 
 fn named_globs(text: &str) -> Result<Named<String>, String> {
     const EXPECTED: &str = "expected NAME=GLOB with an absolute path, for example syslog=/var/log/syslog*";
-    named(text, EXPECTED, |glob| if glob.starts_with('/') { Ok(glob.to_owned()) } else { Err(EXPECTED.into()) })
+    named(text, EXPECTED, |glob| if glob.starts_with('/') { Ok(glob.to_owned()) } else { Err(EXPECTED) })
 }
 
 fn named_exclusions(text: &str) -> Result<Named<Exclusion>, String> {
@@ -181,12 +212,25 @@ fn named_starts(text: &str) -> Result<Named<StartAt>, String> {
     named(text, EXPECTED, |start| match start {
         "beginning" => Ok(StartAt::Beginning),
         "end" => Ok(StartAt::End),
-        _ => Err(EXPECTED.into()),
+        _ => Err(EXPECTED),
     })
 }
 
 fn named_ages(text: &str) -> Result<Named<Duration>, String> {
     named(text, "expected NAME=AGE, for example app=7d", age)
+}
+
+/// Returns the IDs of a user and its group. A user without an account has group 0, like a probe that starts as root.
+fn user(text: &str) -> Result<(u32, u32), String> {
+    let number = text.parse::<u32>().ok();
+    let account = number.map_or_else(|| User::from_name(text), |uid| User::from_uid(Uid::from_raw(uid)));
+    let ids = account.ok().flatten().map(|user| (user.uid.as_raw(), user.gid.as_raw()));
+    ids.or(number.map(|uid| (uid, 0))).ok_or_else(|| "this user does not exist".into())
+}
+
+fn pair<N: std::str::FromStr>(text: &str) -> Result<(PathBuf, N), String> {
+    let parts = text.rsplit_once('=').and_then(|(path, number)| Some((PathBuf::from(path), number.parse().ok()?)));
+    parts.filter(|(path, _)| path.is_absolute()).ok_or_else(|| "expected PATH=NUMBER with an absolute path".into())
 }
 
 #[cfg(test)]
@@ -228,5 +272,11 @@ mod tests {
         ] {
             assert!(Cli::try_parse_from(args).is_err(), "{args:?}");
         }
+    }
+
+    #[test]
+    fn an_argument_that_is_not_a_pair_is_rejected() {
+        assert_eq!(pair::<u32>("/a=b=7"), Ok(("/a=b".into(), 7)));
+        assert!(["/a", "/a=", "a=1", "/a=-1"].iter().all(|text| pair::<u32>(text).is_err()));
     }
 }

@@ -6,12 +6,13 @@
 use crate::cli::{self, Flags, Named};
 use crate::pod_log::{DOCKER, Exclusion, PODS, PODS_ROOT, SetOptions, StartAt};
 pub use crate::profiler::Options as Cpu;
-use crate::profiler::WINDOW;
+use crate::profiler::{HZ, WINDOW};
 use ipc::peer::PeerPolicy;
 use serde::Deserialize;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
@@ -20,8 +21,6 @@ use thiserror::Error;
 pub const SOCKET: &str = "/run/bulkhead/probe.sock";
 /// The default directory for read positions.
 pub const STATE: &str = "/var/lib/bulkhead-probe";
-/// The default number of samples per second on each CPU. It is prime, so sampling does not align with periodic timers.
-pub const HZ: u32 = 97;
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The effective settings.
@@ -175,12 +174,12 @@ struct SetFile {
 impl SetFile {
     /// Validates the settings. `key` is their place in the file.
     fn options(&self, key: &str) -> Result<SetOptions, ConfigError> {
-        let invalid = |field: &str, why: String| ConfigError::Value(format!("{key}.{field}: {why}"));
+        let invalid = |field: &str, why: &dyn Display| ConfigError::Value(format!("{key}.{field}: {why}"));
         let exclude = Globs::list(self.exclude.as_ref()).iter().map(|glob| Exclusion::parse(glob));
         Ok(SetOptions {
-            exclude: exclude.collect::<Result<_, _>>().map_err(|why| invalid("exclude", why))?,
+            exclude: exclude.collect::<Result<_, _>>().map_err(|why| invalid("exclude", &why))?,
             start_at: self.start_at,
-            max_age: self.max_age.as_deref().map(cli::age).transpose().map_err(|why| invalid("max_age", why))?,
+            max_age: self.max_age.as_deref().map(cli::age).transpose().map_err(|why| invalid("max_age", &why))?,
         })
     }
 }

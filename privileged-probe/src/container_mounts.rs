@@ -6,7 +6,6 @@
 //!
 //! Limitation: this needs a file system with ID-mapped mounts, and a directory that exists when the mount is made.
 
-use crate::pod_log::ContainerRoot;
 use crate::privilege::{self, PROBE_UID};
 use crate::{parser_sandbox, sys};
 use caps::Capability;
@@ -18,12 +17,34 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use thiserror::Error;
 
 /// The directory below which `probe prepare` attaches the mounts.
 pub const MOUNTS: &str = "/run/bulkhead-containers";
 /// Tells the operator how to give the probe access to a directory of containers.
 pub(crate) const REMEDY: &str = "as root, run `probe prepare --user USER --containers DIR` with the probe's user, and \
     restart the probe; see docs/containers.md";
+
+/// A directory of Docker's or Podman's containers.
+#[derive(Clone, Debug)]
+pub struct ContainerRoot {
+    pub path: PathBuf,
+    /// The path of a mount of it that the probe's user may read.
+    pub mount: Option<PathBuf>,
+}
+
+/// The reason why `probe prepare` cannot mount a directory of containers.
+#[derive(Debug, Error)]
+pub enum MountError {
+    #[error("cannot prepare {dir}: {why}")]
+    NotContainers { dir: PathBuf, why: io::Error },
+    /// A mount cannot be made, or an earlier one cannot be removed.
+    #[error(
+        "cannot prepare {path}: {why}; run this command as root with CAP_SYS_ADMIN, on a file system with ID-mapped \
+         mounts such as ext4, XFS or Btrfs"
+    )]
+    Failed { path: PathBuf, why: io::Error },
+}
 
 /// Returns each directory with the path under which the probe opens it. The descriptors must stay open.
 ///
@@ -50,14 +71,8 @@ pub(crate) fn open(dirs: &[PathBuf]) -> (Vec<ContainerRoot>, Vec<OwnedFd>) {
 }
 
 /// Removes all mounts below [`MOUNTS`], and makes those of `dirs` for this user and group. Returns a report.
-pub(crate) fn prepare(dirs: &[PathBuf], (uid, gid): (u32, u32)) -> Result<String, String> {
-    let failed = |what: &Path, e: io::Error| {
-        format!(
-            "cannot prepare {}: {e}; run this command as root with CAP_SYS_ADMIN, on a file system with ID-mapped \
-             mounts such as ext4, XFS or Btrfs",
-            what.display()
-        )
-    };
+pub(crate) fn prepare(dirs: &[PathBuf], uid: u32, gid: u32) -> Result<String, MountError> {
+    let failed = |path: &Path, why: io::Error| MountError::Failed { path: path.to_owned(), why };
     let parent = Path::new(MOUNTS);
     for point in fs::read_dir(parent).into_iter().flatten().flatten().map(|entry| entry.path()) {
         // This fails if nothing is mounted there, and the directory cannot be removed if something still is.
@@ -80,7 +95,9 @@ pub(crate) fn prepare(dirs: &[PathBuf], (uid, gid): (u32, u32)) -> Result<String
             Err(e) if e.kind() == ErrorKind::NotFound => {
                 format!("{shown} does not exist; run this command again when it does\n")
             }
-            Err(e) if e.kind() == ErrorKind::InvalidFilename => return Err(format!("cannot prepare {shown}: {e}")),
+            Err(e) if e.kind() == ErrorKind::InvalidFilename => {
+                return Err(MountError::NotContainers { dir: dir.clone(), why: e });
+            }
             // The directory is listed twice.
             Err(e) if e.kind() == ErrorKind::AlreadyExists => continue,
             Err(e) => return Err(failed(dir, e)),
@@ -106,11 +123,11 @@ fn create(dir: &Path, uid: u32) -> io::Result<OwnedFd> {
         return Err(io::Error::new(ErrorKind::InvalidFilename, why));
     }
     let meta = opened.metadata()?;
-    sys::mapped_mount(opened.as_fd(), user_namespace((meta.uid(), uid), meta.gid())?.as_fd())
+    sys::mapped_mount(opened.as_fd(), user_namespace(meta.uid(), uid, meta.gid())?.as_fd())
 }
 
 /// Returns a user namespace that maps one user to another and one group to itself. A child creates it and is killed.
-fn user_namespace((owner, uid): (u32, u32), gid: u32) -> io::Result<File> {
+fn user_namespace(owner: u32, uid: u32, gid: u32) -> io::Result<File> {
     let Some(child) = parser_sandbox::sys::fork()? else {
         if sys::enter_new_user_namespace().is_ok() {
             let _ = raise(Signal::SIGSTOP);

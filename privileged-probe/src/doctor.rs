@@ -5,10 +5,9 @@
 //! with, so run it the same way as the probe.
 
 use crate::config::{Logs, Options};
-use crate::container_mounts;
-use crate::pod_log::ContainerRoot;
+use crate::container_mounts::{self, ContainerRoot};
 use crate::privilege;
-use crate::profiler::{KERNEL_MIN, KERNEL_NAMES, kernel_version, pid_namespace};
+use crate::profiler::{KERNEL_MIN, KERNEL_NAMES, kernel_version, paranoid_fix, pid_namespace};
 use caps::{CapSet, Capability};
 use nix::unistd::{AccessFlags, access, getegid, geteuid, getgroups};
 use serde::Serialize;
@@ -39,14 +38,6 @@ impl CheckResult {
 
 fn text(path: &str) -> Option<String> {
     std::fs::read_to_string(path).ok().map(|t| t.trim().to_owned())
-}
-
-/// Returns instructions for lowering `kernel.perf_event_paranoid`, which a pod cannot do itself.
-pub(crate) fn paranoid_fix() -> &'static str {
-    match std::env::var_os("KUBERNETES_SERVICE_HOST") {
-        Some(_) => "set the Helm value collector.perfEventParanoid to 2, or lower the setting on the node",
-        None => "sysctl -w kernel.perf_event_paranoid=2",
-    }
 }
 
 /// Runs all checks. If the process runs as root, it switches to another user first, as the probe does.

@@ -5,7 +5,7 @@
 //! have the same positions. A truncated or corrupt file yields the bytes before the damage. At most
 //! [`CONTENT_BYTES_MAX`] bytes are decompressed.
 
-use crate::pod_log::identity::{HEAD_BYTES, TAIL_BYTES, Tail, leading_nuls};
+use crate::fingerprint::{HEAD_BYTES, TAIL_BYTES, Tail, leading_nuls};
 use flate2::read::MultiGzDecoder;
 use std::collections::BTreeMap;
 use std::fs::File;

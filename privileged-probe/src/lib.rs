@@ -11,6 +11,7 @@ pub mod config;
 pub mod container_details;
 pub mod container_mounts;
 pub mod doctor;
+mod fingerprint;
 pub mod gzip;
 pub mod lifecycle;
 pub mod outbox;

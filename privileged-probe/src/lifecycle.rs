@@ -130,7 +130,8 @@ fn start(options: &Options) -> Result<(), ExitReason> {
     }
 
     let systemd = systemd();
-    seccomp::apply().map_err(|why| PrivilegeError::Step { step: "failed to install the seccomp filter", why })?;
+    seccomp::apply()
+        .map_err(|e| PrivilegeError::Step { step: "failed to install the seccomp filter", why: e.to_string() })?;
     proofs.extend(privilege::prove_filter());
     privilege::require_refused(&proofs)?;
     publish(&outbox, &proofs);

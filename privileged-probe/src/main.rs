@@ -1,14 +1,14 @@
 //! The `probe` binary, which parses the command line and runs the chosen command.
 
 use clap::Parser;
-use probe::cli::{Cli, Command};
+use probe::cli::{Cli, Command, Prepare};
 use probe::{config, doctor, lifecycle, prepare};
 use std::process::ExitCode;
 
 const EXIT_CONFIG: u8 = 78;
 const EXIT_PRIVILEGE: u8 = 77;
 
-fn prepare(args: &prepare::Prepare) -> ExitCode {
+fn prepare(args: &Prepare) -> ExitCode {
     match prepare::run(args) {
         Ok(output) => {
             print!("{output}");

@@ -4,63 +4,36 @@
 //! The images have no shell, so it runs in an init container, where it has only CAP_CHOWN and mounts nothing. A setting
 //! that cannot be written is reported and skipped, because log files can be read without it.
 
-use crate::cli::Flags;
-use crate::pod_log::DOCKER_ROOT;
-use crate::{config, container_mounts};
-use nix::unistd::{Uid, User};
+use crate::cli::{Flags, Prepare};
+use crate::config::{self, ConfigError};
+use crate::container_mounts::{self, MountError};
 use std::fmt::Write;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
+use thiserror::Error;
 
-/// The flags of `probe prepare`.
-#[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Prepare {
-    /// Make user UID the owner of directory DIR, and create DIR if it is missing. Can be repeated.
-    #[arg(long = "folder", value_name = "DIR=UID", value_parser = pair::<u32>)]
-    pub folders: Vec<(PathBuf, u32)>,
-    /// Lower the kernel setting in FILE to N if it is higher, for example /proc/sys/kernel/perf_event_paranoid=2. Can
-    /// be repeated.
-    #[arg(long = "at-most", value_name = "FILE=N", value_parser = pair::<i32>)]
-    pub settings: Vec<(PathBuf, i32)>,
-    /// Name or ID of the probe's user. The directories of --containers or --config are mounted read-only for this user
-    /// below /run/bulkhead-containers, and earlier mounts there are removed.
-    #[arg(long, value_name = "USER", value_parser = user)]
-    pub user: Option<(u32, u32)>,
-    /// Directory of Docker's or Podman's containers [default without DIR: /var/lib/docker/containers]. Can be repeated.
-    #[arg(long, value_name = "DIR", requires = "user", num_args = 0..=1, default_missing_value = DOCKER_ROOT)]
-    pub containers: Vec<PathBuf>,
-    /// The probe's configuration file, whose `logs.containers` applies without --containers.
-    #[arg(short = 'c', long, value_name = "FILE", requires = "user")]
-    pub config: Option<PathBuf>,
-}
-
-/// Returns the IDs of a user and its group. A user without an account has group 0, like a probe that starts as root.
-fn user(text: &str) -> Result<(u32, u32), String> {
-    let number = text.parse::<u32>().ok();
-    let account = number.map_or_else(|| User::from_name(text), |uid| User::from_uid(Uid::from_raw(uid)));
-    let ids = account.ok().flatten().map(|user| (user.uid.as_raw(), user.gid.as_raw()));
-    ids.or(number.map(|uid| (uid, 0))).ok_or_else(|| "this user does not exist".into())
-}
-
-fn pair<N: std::str::FromStr>(text: &str) -> Result<(PathBuf, N), String> {
-    let parts = text.rsplit_once('=').and_then(|(path, number)| Some((PathBuf::from(path), number.parse().ok()?)));
-    parts.filter(|(path, _)| path.is_absolute()).ok_or_else(|| "expected PATH=NUMBER with an absolute path".into())
+/// The reason why `probe prepare` stopped.
+#[derive(Debug, Error)]
+pub enum PrepareError {
+    #[error(
+        "cannot change the owner of {dir} to user {owner}: {why}; run this command as root with CAP_CHOWN on a \
+         writable file system"
+    )]
+    Owner { dir: PathBuf, owner: u32, why: io::Error },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Mount(#[from] MountError),
 }
 
 /// Prepares the directories and settings, and returns a report. Fails at the first directory whose owner cannot be
 /// changed.
-pub fn run(flags: &Prepare) -> Result<String, String> {
+pub fn run(flags: &Prepare) -> Result<String, PrepareError> {
     let mut report = String::new();
     for (dir, owner) in &flags.folders {
-        chown_dir(dir, *owner).map_err(|e| {
-            let dir = dir.display();
-            format!(
-                "cannot change the owner of {dir} to user {owner}: {e}; run this command as root with CAP_CHOWN \
-                on a writable file system"
-            )
-        })?;
+        chown_dir(dir, *owner).map_err(|why| PrepareError::Owner { dir: dir.clone(), owner: *owner, why })?;
         let _ = writeln!(report, "{} is owned by user {owner}", dir.display());
     }
     for (file, max) in &flags.settings {
@@ -71,9 +44,9 @@ pub fn run(flags: &Prepare) -> Result<String, String> {
             Err(e) => writeln!(report, "cannot lower {file_name}: {e}; features that require it will be disabled"),
         };
     }
-    if let Some(user) = flags.user {
+    if let Some((uid, gid)) = flags.user {
         let wanted = Flags { config: flags.config.clone(), containers: flags.containers.clone(), ..Flags::default() };
-        report += &container_mounts::prepare(config::load(&wanted).map_err(|e| e.to_string())?.containers(), user)?;
+        report += &container_mounts::prepare(config::load(&wanted)?.containers(), uid, gid)?;
     }
     Ok(report)
 }
@@ -126,7 +99,10 @@ mod tests {
         fs::write(root.path().join("file"), "").expect("write the file");
         for name in ["link", "file"] {
             let flags = Prepare { folders: vec![(root.path().join(name), 1)], ..Prepare::default() };
-            assert!(run(&flags).expect_err("the input should be rejected").contains("not a directory"), "{name}");
+            assert!(
+                run(&flags).expect_err("the input should be rejected").to_string().contains("not a directory"),
+                "{name}"
+            );
         }
     }
 
@@ -141,11 +117,5 @@ mod tests {
         }
         let missing = Prepare { settings: vec![(root.path().join("none"), 2)], ..Prepare::default() };
         assert!(run(&missing).expect("a missing setting should not be an error").contains("cannot lower"));
-    }
-
-    #[test]
-    fn an_argument_that_is_not_a_pair_is_rejected() {
-        assert_eq!(pair::<u32>("/a=b=7"), Ok(("/a=b".into(), 7)));
-        assert!(["/a", "/a=", "a=1", "/a=-1"].iter().all(|text| pair::<u32>(text).is_err()));
     }
 }

@@ -182,10 +182,19 @@ fn program() -> Result<BpfProgram, seccompiler::BackendError> {
     SeccompFilter::new(all, refuse, SeccompAction::Allow, std::env::consts::ARCH.try_into()?)?.try_into()
 }
 
+/// The reason why the filter is not installed.
+#[derive(Debug, thiserror::Error)]
+pub enum FilterError {
+    #[error("cannot compile the system call allowlist: {0}")]
+    Compile(seccompiler::BackendError),
+    #[error("the kernel rejected the filter: {0}")]
+    Install(seccompiler::Error),
+}
+
 /// Installs the filter on every thread of this process, permanently. Requires `no_new_privs`.
-pub fn apply() -> Result<(), String> {
-    let program = program().map_err(|e| format!("cannot compile the system call allowlist: {e}"))?;
-    seccompiler::apply_filter_all_threads(&program).map_err(|e| format!("the kernel rejected the filter: {e}"))
+pub fn apply() -> Result<(), FilterError> {
+    let program = program().map_err(FilterError::Compile)?;
+    seccompiler::apply_filter_all_threads(&program).map_err(FilterError::Install)
 }
 
 #[cfg(test)]

@@ -35,12 +35,12 @@ pub(crate) struct OutgoingFrame {
 /// The buffer between the producers (log reader and profiler) and the socket thread. Clones share the same buffer.
 #[derive(Clone, Debug)]
 pub struct Outbox {
-    shared: Arc<Shared>,
+    shared: Arc<OutboxCore>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
+struct OutboxCore {
+    state: Mutex<OutboxQueues>,
     /// Readable when log bytes were acknowledged or released.
     durable: EventFd,
     /// Readable when there is something to send.
@@ -51,7 +51,7 @@ struct Shared {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct OutboxQueues {
     logs: LogQueue,
     ring: Ring,
     status: Status,
@@ -63,7 +63,7 @@ impl Outbox {
     pub fn new() -> io::Result<Outbox> {
         let event = || EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC);
         Ok(Outbox {
-            shared: Arc::new(Shared {
+            shared: Arc::new(OutboxCore {
                 state: Mutex::default(),
                 durable: event()?,
                 work: event()?,
@@ -73,7 +73,7 @@ impl Outbox {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, OutboxQueues> {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -211,7 +211,7 @@ impl Outbox {
     /// Returns the next frame that has not been sent on the current connection.
     pub(crate) fn next(&self) -> Option<OutgoingFrame> {
         let mut state = self.lock();
-        let State { logs, ring, logs_first, .. } = &mut *state;
+        let OutboxQueues { logs, ring, logs_first, .. } = &mut *state;
         *logs_first = !*logs_first;
         if *logs_first { logs.next().or_else(|| ring.next()) } else { ring.next().or_else(|| logs.next()) }
     }

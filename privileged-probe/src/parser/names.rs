@@ -27,7 +27,7 @@ struct BestSymbol {
 
 /// Returns the functions that contain `addresses`, deduplicated and sorted by start. Addresses outside any function are
 /// skipped.
-pub(crate) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64]) -> Result<Vec<Function>, String> {
+pub(super) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64]) -> Result<Vec<Function>, String> {
     let mut wanted = addresses.to_vec();
     wanted.sort_unstable();
     wanted.dedup();

@@ -3,7 +3,8 @@
 //! Methods return `WouldBlock` until the reply has arrived. A file has at most one process. Inspecting and reading each
 //! have their own [`JOBS_MAX`] slots, so a long read does not delay detecting that another file was already read.
 
-use super::identity::{HEAD_BYTES, Head};
+use super::identity::Head;
+use crate::fingerprint::HEAD_BYTES;
 use crate::gzip::{COMPLETE, REPLY_BYTES_MAX, Request, Survey};
 use crate::parser_sandbox::Sandbox;
 use std::fs::File;

@@ -3,7 +3,7 @@
 //! A scan opens only directories, and treats names as bytes. Names that match no pattern use no memory and do not count
 //! towards a limit.
 
-use super::glob::{Levels, State};
+use super::glob::{LevelSet, Levels};
 use super::identity::{FileLocation, modified_ns};
 use super::names::{container_log, file_name, has_other_compression};
 use super::open_files::Name;
@@ -106,7 +106,7 @@ struct Listing<'a> {
     place: &'a LogRoot,
     dir: &'a [u8],
     depth: usize,
-    states: Vec<(&'a Levels, State)>,
+    states: Vec<(&'a Levels, LevelSet)>,
 }
 
 impl<'a> Listing<'a> {

@@ -6,14 +6,33 @@
 //! which files are opened. Matching a path takes time proportional to its length times that of the pattern.
 
 use std::path::PathBuf;
+use thiserror::Error;
 
 /// The maximum number of levels below the root.
 const LEVELS_MAX: usize = 16;
-/// The maximum number of levels of an exclusion. A [`State`] needs one more bit, and so does a trailing `**`.
+/// The maximum number of levels of an exclusion. A [`LevelSet`] needs one more bit, and so does a trailing `**`.
 const EXCLUSION_LEVELS_MAX: usize = 62;
 /// The maximum number of patterns that braces may stand for.
 const ALTERNATIVES_MAX: usize = 256;
 const ANY_DEPTH: &[u8] = b"**";
+
+/// The reason why a pattern is rejected. Each message quotes the pattern.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum GlobError {
+    #[error("{pattern:?} is not an absolute path; it must begin with /")]
+    NotAbsolute { pattern: String },
+    #[error("{pattern:?} has no file name, or has more than {LEVELS_MAX} levels from its first wildcard on")]
+    Levels { pattern: String },
+    #[error("{pattern:?} must begin with / or **/, or be a pattern for the file name alone")]
+    ExclusionStart { pattern: String },
+    #[error("{pattern:?} has no file name, or has more than {EXCLUSION_LEVELS_MAX} levels")]
+    ExclusionLevels { pattern: String },
+    /// A component of the path is `.` or `..`.
+    #[error("{pattern:?} contains {component:?}, which is not supported; write the path without it")]
+    DotComponent { pattern: String, component: String },
+    #[error("{pattern:?} stands for more than {ALTERNATIVES_MAX} patterns; use wildcards instead")]
+    TooManyAlternatives { pattern: String },
+}
 
 /// One pattern for each level of a path. The last one matches files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +43,7 @@ pub(super) struct Levels {
 
 /// The set of levels that the next name of a path may match. The bit after the last level marks a complete match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct State(u64);
+pub(super) struct LevelSet(u64);
 
 impl Levels {
     fn new(names: &[&str], matches_hidden: bool) -> Levels {
@@ -37,30 +56,30 @@ impl Levels {
     }
 
     /// Returns the state after the components of `path`.
-    pub(super) fn after(&self, path: &[u8]) -> State {
+    pub(super) fn after(&self, path: &[u8]) -> LevelSet {
         let names = path.split(|b| *b == b'/').filter(|name| !name.is_empty());
         names.fold(self.with_skips(1), |state, name| self.step(state, name))
     }
 
-    pub(super) fn step(&self, state: State, name: &[u8]) -> State {
+    pub(super) fn step(&self, state: LevelSet, name: &[u8]) -> LevelSet {
         let fits = |level: &[u8]| if self.matches_hidden { fits_any(level, name) } else { fits(level, name) };
         let matched = self.levels.iter().enumerate().filter(|(at, level)| state.0 & (1 << at) != 0 && fits(level));
         self.with_skips(matched.fold(0, |next, (at, level)| next | (1 << (at + usize::from(level != ANY_DEPTH)))))
     }
 
     /// Adds the levels that follow a `**`, which may match no directory at all.
-    fn with_skips(&self, bits: u64) -> State {
+    fn with_skips(&self, bits: u64) -> LevelSet {
         let recursive = self.levels.iter().enumerate().filter(|(_, level)| *level == ANY_DEPTH);
-        State(recursive.fold(bits, |bits, (at, _)| bits | ((bits & (1 << at)) << 1)))
+        LevelSet(recursive.fold(bits, |bits, (at, _)| bits | ((bits & (1 << at)) << 1)))
     }
 
     /// Returns whether a file at this state matches.
-    pub(super) fn is_match(&self, state: State) -> bool {
+    pub(super) fn is_match(&self, state: LevelSet) -> bool {
         state.0 >> self.levels.len() != 0
     }
 
     /// Returns whether a directory at this state may contain a match.
-    pub(super) fn may_contain(&self, state: State) -> bool {
+    pub(super) fn may_contain(&self, state: LevelSet) -> bool {
         state.0 & ((1 << self.levels.len()) - 1) != 0
     }
 }
@@ -76,10 +95,10 @@ pub(super) struct Glob {
 }
 
 impl Glob {
-    /// Parses a pattern into its alternatives. The error message quotes it.
-    pub(super) fn parse(pattern: &str) -> Result<Vec<Glob>, String> {
+    /// Parses a pattern into its alternatives.
+    pub(super) fn parse(pattern: &str) -> Result<Vec<Glob>, GlobError> {
         if !pattern.starts_with('/') {
-            return Err(format!("{pattern:?} is not an absolute path; it must begin with /"));
+            return Err(GlobError::NotAbsolute { pattern: pattern.to_owned() });
         }
         let alternatives = expand(pattern)?;
         // Files whose names contain the braces match too.
@@ -91,9 +110,7 @@ impl Glob {
             // The last level is the file name, so it never belongs to the root.
             let (fixed, levels) = names.split_at(fixed.min(names.len().saturating_sub(1)));
             if levels.is_empty() || levels.len() > LEVELS_MAX {
-                return Err(format!(
-                    "{pattern:?} has no file name, or has more than {LEVELS_MAX} levels from its first wildcard on"
-                ));
+                return Err(GlobError::Levels { pattern: pattern.to_owned() });
             }
             let root = fixed.iter().fold(PathBuf::from("/"), |path, name| path.join(name));
             Ok(Glob { root, levels: Levels::new(levels, false), has_literal_braces })
@@ -107,18 +124,17 @@ impl Glob {
 pub struct Exclusion(Vec<Levels>);
 
 impl Exclusion {
-    /// Parses an absolute pattern, one that begins with `**/`, or one for the file name alone. The error message quotes
-    /// it.
-    pub fn parse(pattern: &str) -> Result<Exclusion, String> {
+    /// Parses an absolute pattern, one that begins with `**/`, or one for the file name alone.
+    pub fn parse(pattern: &str) -> Result<Exclusion, GlobError> {
         let parse = |text: &String| {
             let is_name = !text.is_empty() && !text.contains('/');
             if !(is_name || text.starts_with('/') || text.starts_with("**/")) {
-                return Err(format!("{pattern:?} must begin with / or **/, or be a pattern for the file name alone"));
+                return Err(GlobError::ExclusionStart { pattern: pattern.to_owned() });
             }
             let names: Vec<&str> = is_name.then_some("**").into_iter().chain(names_of(text, pattern)?).collect();
             match names.len() {
                 1..=EXCLUSION_LEVELS_MAX => Ok(Levels::new(&names, true)),
-                _ => Err(format!("{pattern:?} has no file name, or has more than {EXCLUSION_LEVELS_MAX} levels")),
+                _ => Err(GlobError::ExclusionLevels { pattern: pattern.to_owned() }),
             }
         };
         expand(pattern)?.iter().map(parse).collect::<Result<_, _>>().map(Exclusion)
@@ -140,10 +156,10 @@ impl Exclusion {
 }
 
 /// Splits an alternative of `pattern` into its components.
-fn names_of<'a>(text: &'a str, pattern: &str) -> Result<Vec<&'a str>, String> {
+fn names_of<'a>(text: &'a str, pattern: &str) -> Result<Vec<&'a str>, GlobError> {
     let names: Vec<&str> = text.split('/').filter(|name| !name.is_empty()).collect();
     match names.iter().find(|name| matches!(**name, "." | "..")) {
-        Some(bad) => Err(format!("{pattern:?} contains {bad:?}, which is not supported; write the path without it")),
+        Some(bad) => Err(GlobError::DotComponent { pattern: pattern.to_owned(), component: (*bad).to_owned() }),
         None => Ok(names),
     }
 }
@@ -173,7 +189,7 @@ pub fn split_at_commas(text: &str) -> Vec<&str> {
 }
 
 /// Returns the patterns that the braces stand for. Braces without a comma or a partner are ordinary characters.
-fn expand(pattern: &str) -> Result<Vec<String>, String> {
+fn expand(pattern: &str) -> Result<Vec<String>, GlobError> {
     let (mut done, mut pending) = (Vec::new(), vec![pattern.to_owned()]);
     while let Some(text) = pending.pop() {
         let group = text.match_indices('{').find_map(|(open, _)| {
@@ -187,7 +203,7 @@ fn expand(pattern: &str) -> Result<Vec<String>, String> {
             None => done.push(text.clone()),
         }
         if done.len() + pending.len() > ALTERNATIVES_MAX {
-            return Err(format!("{pattern:?} stands for more than {ALTERNATIVES_MAX} patterns; use wildcards instead"));
+            return Err(GlobError::TooManyAlternatives { pattern: pattern.to_owned() });
         }
     }
     Ok(done)
@@ -295,7 +311,7 @@ mod tests {
         assert_eq!(of("/var/log/*/x/*.log"), Ok(("/var/log".into(), 3)));
         assert_eq!(of("/*"), Ok(("/".into(), 1)));
         for bad in ["var/log/x", "/a/../b", "/", "/./a", "/a/{b,..}/c", &"/{a,b}".repeat(9)] {
-            assert!(Glob::parse(bad).is_err_and(|e| e.contains(bad)), "{bad}");
+            assert!(Glob::parse(bad).is_err_and(|e| e.to_string().contains(bad)), "{bad}");
         }
     }
 
@@ -346,7 +362,7 @@ mod tests {
             assert_eq!(covers, (file, directory), "{pattern} {path}");
         }
         for bad in ["", "log/*.gz", "/", "/a/../b"] {
-            assert!(Exclusion::parse(bad).is_err_and(|e| e.contains(bad)), "{bad}");
+            assert!(Exclusion::parse(bad).is_err_and(|e| e.to_string().contains(bad)), "{bad}");
         }
     }
 

@@ -4,20 +4,16 @@
 //! log begins with a nanosecond timestamp, so its first line identifies it even after compression. Other files are
 //! identified by their location and first line.
 //!
-//! A file that is rewritten with the same first line and the same [`TAIL_BYTES`] before its position counts as
-//! unchanged, unless the probe saw it shrink in between.
+//! A file that is rewritten with the same first line and the same [`crate::fingerprint::Tail`] before its position
+//! counts as unchanged, unless the probe saw it shrink in between.
 
 use super::content::is_binary;
+use crate::fingerprint::HEAD_BYTES;
 use ipc::{ByteOrder, Mark};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::time::UNIX_EPOCH;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
-
-/// The maximum number of bytes of the first line that identify a file.
-pub(crate) const HEAD_BYTES: usize = 1024;
-/// The number of bytes before a position that must be unchanged for reading to continue there.
-pub(crate) const TAIL_BYTES: usize = 4096;
+use xxhash_rust::xxh3::xxh3_128;
 
 pub(super) type Id = [u8; 16];
 
@@ -104,32 +100,4 @@ impl Head {
         let certain = &bytes[..bytes.len().saturating_sub(usize::from(has_more))];
         ipc::whole_lines(self.utf16, offset, bytes).max(ipc::whole_cr_lines(self.utf16, offset, certain))
     }
-}
-
-/// The last [`TAIL_BYTES`] before a position.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Tail(Vec<u8>);
-
-impl Tail {
-    pub(crate) fn extend(&mut self, bytes: &[u8]) {
-        let bytes = &bytes[bytes.len().saturating_sub(TAIL_BYTES)..];
-        self.0.drain(..(self.0.len() + bytes.len()).saturating_sub(TAIL_BYTES));
-        self.0.extend_from_slice(bytes);
-    }
-
-    pub(crate) fn hash(&self) -> u64 {
-        tail_hash(&self.0)
-    }
-}
-
-/// Returns the hash of the [`Tail`] at the end of `bytes`.
-pub(super) fn tail_hash(bytes: &[u8]) -> u64 {
-    xxh3_64(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..])
-}
-
-/// Returns the number of leading NUL bytes, rounded down to a UTF-16 code unit, or `None` if all bytes are NUL.
-///
-/// A writer without `O_APPEND` leaves them when its file is truncated.
-pub(crate) fn leading_nuls(bytes: &[u8]) -> Option<usize> {
-    bytes.iter().position(|b| *b != 0).map(|at| at & !1)
 }

@@ -13,7 +13,7 @@ mod containers;
 mod content;
 mod find;
 mod glob;
-pub(crate) mod identity;
+mod identity;
 mod links;
 mod names;
 mod open_files;
@@ -23,7 +23,8 @@ mod shares;
 mod tailed;
 mod watch;
 
-pub use glob::{Exclusion, split_at_commas};
+pub use crate::container_mounts::ContainerRoot;
+pub use glob::{Exclusion, GlobError, split_at_commas};
 
 use crate::outbox::Outbox;
 use crate::parser_sandbox::Sandbox;
@@ -80,14 +81,6 @@ pub struct Options {
     pub containers: Vec<ContainerRoot>,
     /// The directory that stores the positions.
     pub state: PathBuf,
-}
-
-/// A directory of Docker's or Podman's containers.
-#[derive(Clone, Debug)]
-pub struct ContainerRoot {
-    pub path: PathBuf,
-    /// The path of a mount of it that the probe's user may read ([`crate::container_mounts`]).
-    pub mount: Option<PathBuf>,
 }
 
 /// What to skip of one set of files.
@@ -355,7 +348,7 @@ fn open_places(options: &Options, shares: &Arc<Shares>) -> Result<Vec<LogRoot>, 
         if name.is_empty() || name == PODS || name.len() > NAME_BYTES_MAX {
             return Err(bad(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long and must not be {PODS:?}")));
         }
-        for Glob { root, levels, has_literal_braces } in Glob::parse(pattern).map_err(bad)? {
+        for Glob { root, levels, has_literal_braces } in Glob::parse(pattern).map_err(|e| bad(e.to_string()))? {
             match places.iter_mut().find(|known| known.set() == Some(name) && known.path() == root) {
                 Some(LogRoot { kind: Kind::Files { patterns, .. }, .. }) => patterns.push(levels),
                 _ => {

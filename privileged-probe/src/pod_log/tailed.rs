@@ -7,9 +7,10 @@
 
 use super::compressed::Compressed;
 use super::find::FoundFile;
-use super::identity::{FileLocation, HEAD_BYTES, Head, Id, TAIL_BYTES, leading_nuls, modified_ns, tail_hash};
+use super::identity::{FileLocation, Head, Id, modified_ns};
 use super::shares::GuardedFile;
 use super::watch::Writer;
+use crate::fingerprint::{HEAD_BYTES, TAIL_BYTES, leading_nuls, tail_hash};
 use crate::gzip::Survey;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};

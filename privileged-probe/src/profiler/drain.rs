@@ -4,7 +4,7 @@
 //! this thread loses one sample in eight.
 
 use super::Options;
-use super::shared::{ScanRequest, Shared};
+use super::shared::{ProfilerState, ScanRequest};
 use super::table::Table;
 use crate::outbox::Outbox;
 use aya::maps::{MapData, RingBuf};
@@ -31,13 +31,13 @@ const WAKE_UPS_MAX: u32 = 8;
 pub(super) fn run(
     mut ring: RingBuf<MapData>,
     options: &Options,
-    shared: &Shared,
+    shared: &ProfilerState,
     table: &Table,
     missing_pages: &SyncSender<MissingPage>,
     outbox: &Outbox,
 ) {
     let mut wake_ups = WAKE_UPS_MAX;
-    let can_surge = options.off_cpu.is_some() || options.hz > crate::config::HZ;
+    let can_surge = options.off_cpu.is_some() || options.hz > super::HZ;
     while !outbox.stopping() {
         let is_quiet = empty(&mut ring, shared, missing_pages) && !can_surge && wake_ups > 0;
         table.set(CELL_GENERATION, shared.symbols().generation);
@@ -55,7 +55,7 @@ pub(super) fn run(
 }
 
 /// Drains the ring. Returns whether it held few samples, all from known processes.
-fn empty(ring: &mut RingBuf<MapData>, shared: &Shared, missing_pages: &SyncSender<MissingPage>) -> bool {
+fn empty(ring: &mut RingBuf<MapData>, shared: &ProfilerState, missing_pages: &SyncSender<MissingPage>) -> bool {
     let (mut window, mut bytes, mut are_known) = (shared.window(), 0, true);
     while let Some(record) = ring.next() {
         bytes += record.len();

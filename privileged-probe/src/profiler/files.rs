@@ -3,7 +3,7 @@
 //! The descriptor is held only while a process runs the file, so that a container's file system can be unmounted. Only
 //! requested names are cached.
 
-use super::open::Key;
+use super::open::FileIdentity;
 use super::shared::lock;
 use crate::parser::{Function, Segment};
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ struct FunctionNames {
 /// One executable or library.
 #[derive(Debug)]
 pub(super) struct Executable {
-    pub(super) key: Key,
+    pub(super) key: FileIdentity,
     /// The path as the first process that mapped the file saw it.
     pub(super) path: String,
     /// The build ID in hexadecimal, or an empty string.
@@ -35,7 +35,13 @@ pub(super) struct Executable {
 }
 
 impl Executable {
-    pub(super) fn new(key: Key, path: String, build_id: &[u8], segments: Vec<Segment>, file: File) -> Executable {
+    pub(super) fn new(
+        key: FileIdentity,
+        path: String,
+        build_id: &[u8],
+        segments: Vec<Segment>,
+        file: File,
+    ) -> Executable {
         Executable {
             key,
             path,
@@ -47,7 +53,7 @@ impl Executable {
     }
 
     /// Creates an entry that holds only the names from a perf map.
-    pub(super) fn names_only(key: Key) -> Executable {
+    pub(super) fn names_only(key: FileIdentity) -> Executable {
         let (names, file) = Default::default();
         Executable { key, path: String::new(), build_id: String::new(), segments: Vec::new(), names, file }
     }
@@ -128,7 +134,7 @@ mod tests {
 
     fn executable(segments: Vec<Segment>) -> Executable {
         let file = File::open("/dev/null").expect("open the file");
-        Executable::new(Key::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, file)
+        Executable::new(FileIdentity::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, file)
     }
 
     #[test]

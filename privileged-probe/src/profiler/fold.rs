@@ -6,7 +6,7 @@
 
 use super::files::Executable;
 use super::naming::{self, PerfMaps};
-use super::shared::{Program, Shared};
+use super::shared::{ProfilerState, Program};
 use super::window::{ProcessInfo, ProcessKey, RawStack, Window};
 use crate::parser_sandbox::ParserSandbox;
 use ebpf_abi::Language;
@@ -36,7 +36,7 @@ pub(super) struct WindowTimes {
 pub(super) fn fold(
     window: &Window,
     span: WindowTimes,
-    shared: &Shared,
+    shared: &ProfilerState,
     sandbox: &ParserSandbox,
     perf_maps: &mut PerfMaps,
 ) -> Vec<(Stacks, Vec<u8>)> {
@@ -109,7 +109,7 @@ impl Builder {
         seen: &ProcessInfo,
         program: Option<&Program>,
         perf_map: Option<&Executable>,
-        shared: &Shared,
+        shared: &ProfilerState,
     ) {
         let process = self.process(raw.process_key.0, seen);
         let mut locations = Vec::with_capacity(raw.kernel.len() + raw.user.len() + 1);
@@ -148,7 +148,7 @@ impl Builder {
         })
     }
 
-    fn runtime_frame(&mut self, language: Language, frame: u64, shared: &Shared) -> Location {
+    fn runtime_frame(&mut self, language: Language, frame: u64, shared: &ProfilerState) -> Location {
         let (kind, unnamed) = match language {
             Language::Python => (LocationKind::Python, "[python]"),
             Language::Java => (LocationKind::Java, "[java]"),
@@ -275,7 +275,8 @@ mod tests {
 
     fn program(container: &str) -> Arc<Program> {
         let file = File::open("/dev/null").expect("open the file");
-        let executable = Executable::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], file);
+        let executable =
+            Executable::new(super::super::open::FileIdentity::VDSO, "/bin/work".into(), &[7], vec![], file);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
         executable.add_functions(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
         executable.disable_names();
@@ -289,7 +290,7 @@ mod tests {
         Arc::new(Program { parts, owner, closed: Vec::new() })
     }
 
-    fn run(window: &Window, shared: &Shared) -> Vec<(Stacks, Table)> {
+    fn run(window: &Window, shared: &ProfilerState) -> Vec<(Stacks, Table)> {
         shared.symbols().add(&ebpf_abi::SymbolRecord { frame: 0xf00, name: "sys_thing".into(), ..Default::default() });
         fold(window, SPAN, shared, &ParserSandbox::disconnected(), &mut PerfMaps::new())
             .into_iter()
@@ -304,7 +305,7 @@ mod tests {
 
     #[test]
     fn frames_become_functions_leaf_first_and_a_truncated_stack_is_marked() {
-        let shared = Shared::default();
+        let shared = ProfilerState::default();
         shared.put_program((5, 9), 77, program(""));
         let mut window = Window::default();
         // 0x1200 as a return address belongs to the call before it.
@@ -326,7 +327,7 @@ mod tests {
 
     #[test]
     fn complete_stacks_and_kernel_threads_are_not_marked_as_truncated() {
-        let shared = Shared::default();
+        let shared = ProfilerState::default();
         let mut window = Window::default();
         add(&mut window, &header(5, 0, 1, UnwindEnd::Complete), &[1]);
         add(&mut window, &header(6, 1, 0, UnwindEnd::KernelOnly), &[0xf00]);
@@ -337,7 +338,7 @@ mod tests {
 
     #[test]
     fn processes_are_grouped_by_container_or_else_by_name() {
-        let shared = Shared::default();
+        let shared = ProfilerState::default();
         let id = "c".repeat(64);
         shared.put_program((1, 9), 77, program(&id));
         shared.put_program((2, 9), 77, program(&id));
@@ -367,14 +368,14 @@ mod tests {
                 window.add_connection(&ebpf_abi::ConnectionRecord { tgid, space: 9, local, remote_port: port });
             }
         }
-        let (stacks, _) = run(&window, &Shared::default()).remove(0);
+        let (stacks, _) = run(&window, &ProfilerState::default()).remove(0);
         assert!(stacks.connections.len() > 300);
         ipc::encode_head(1, &ipc::Message::Stacks(stacks), 0).expect("the message should fit into a frame");
     }
 
     #[test]
     fn a_window_too_large_for_one_frame_becomes_several_and_loses_nothing() {
-        let shared = Shared::default();
+        let shared = ProfilerState::default();
         let mut window = Window::default();
         for i in 0..40_000u64 {
             let frames: Vec<u64> = (0..40).map(|n| (i << 20) | (n << 8)).collect();

@@ -51,6 +51,14 @@ pub(super) fn kernel() -> Option<(u32, u32)> {
     kernel_version(&std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?)
 }
 
+/// Returns instructions for lowering `kernel.perf_event_paranoid`, which a pod cannot do itself.
+pub(crate) fn paranoid_fix() -> &'static str {
+    match std::env::var_os("KUBERNETES_SERVICE_HOST") {
+        Some(_) => "set the Helm value collector.perfEventParanoid to 2, or lower the setting on the node",
+        None => "sysctl -w kernel.perf_event_paranoid=2",
+    }
+}
+
 /// Returns the major and minor version of a release such as `6.1.0-18-amd64`.
 pub(crate) fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
@@ -186,7 +194,7 @@ fn no_clock(cpu: u32, hz: u32, e: &(dyn std::error::Error + 'static)) -> Unavail
     match errno(e) {
         Some(Errno::EPERM | Errno::EACCES) if paranoid > 2 => off(
             format!("kernel.perf_event_paranoid is {paranoid}, at which this kernel ignores CAP_PERFMON"),
-            crate::doctor::paranoid_fix(),
+            paranoid_fix(),
         ),
         Some(Errno::EPERM | Errno::EACCES) => {
             off(format!("no permission to sample CPU {cpu}"), "start the probe with CAP_PERFMON (see `probe doctor`)")

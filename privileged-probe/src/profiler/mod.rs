@@ -27,8 +27,8 @@ mod table;
 mod vdso;
 mod window;
 
-pub(crate) use load::kernel_version;
 pub use load::{KERNEL_MIN, KERNEL_NAMES};
+pub(crate) use load::{kernel_version, paranoid_fix};
 pub use pid_namespace::pid_namespace;
 
 use crate::outbox::Outbox;
@@ -40,12 +40,14 @@ use ebpf_abi::{COUNTERS, Counter};
 use ipc::{Count, CpuCount, Feature};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use shared::Shared;
+use shared::ProfilerState;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
+/// The default number of samples per second on each CPU. It is prime, so sampling does not align with periodic timers.
+pub const HZ: u32 = 97;
 /// The default size of the unwind table, which holds 8 million rows.
 pub const ROWS_MIB: u32 = 32;
 /// The default length of a window.
@@ -103,14 +105,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
-        Options {
-            hz: crate::config::HZ,
-            tables: true,
-            languages: true,
-            rows_mib: ROWS_MIB,
-            off_cpu: None,
-            window: WINDOW,
-        }
+        Options { hz: HZ, tables: true, languages: true, rows_mib: ROWS_MIB, off_cpu: None, window: WINDOW }
     }
 }
 
@@ -167,7 +162,7 @@ impl Profiler {
     /// Returns one job per thread. Start them after dropping capabilities and before installing the seccomp filter.
     pub fn jobs(self) -> Vec<Job> {
         let Profiler { loaded, options, sandbox, .. } = self;
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(ProfilerState::default());
         shared.sleeps().threshold = options.off_cpu.unwrap_or_default();
         let load::Loaded { ebpf, ring, counters, page_copies, table, cpus } = loaded;
         let (copier, missing_pages) = pages::PageCopier::new(page_copies, sandbox.clone());
@@ -204,6 +199,21 @@ fn open_files() -> usize {
     usize::try_from(got).unwrap_or(256)
 }
 
+/// The start of a window.
+#[derive(Clone, Copy)]
+struct WindowStart {
+    /// The monotonic time, which decides when the window ends.
+    instant: Instant,
+    /// The time that is reported in the profile.
+    unix_ns: u64,
+}
+
+impl WindowStart {
+    fn now() -> WindowStart {
+        WindowStart { instant: Instant::now(), unix_ns: unix_ns() }
+    }
+}
+
 /// The thread that closes windows and updates the status.
 struct WindowExporter {
     /// Keeps the perf events attached.
@@ -218,14 +228,14 @@ struct WindowExporter {
     sandbox: Arc<ParserSandbox>,
     keep_one_of: u64,
     window_full: u64,
-    shared: Arc<Shared>,
+    shared: Arc<ProfilerState>,
 }
 
 impl WindowExporter {
     fn run(mut self, outbox: &Outbox) {
-        let mut begun = (Instant::now(), unix_ns());
+        let mut begun = WindowStart::now();
         loop {
-            let left = self.options.window.saturating_sub(begun.0.elapsed()).min(STATUS_INTERVAL);
+            let left = self.options.window.saturating_sub(begun.instant.elapsed()).min(STATUS_INTERVAL);
             let mut fds = [PollFd::new(outbox.stop_fd(), PollFlags::POLLIN)];
             // The loop checks for a stop and for the deadline regardless of why `poll` returned.
             let _ = poll(&mut fds, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
@@ -234,8 +244,8 @@ impl WindowExporter {
                 self.close(begun, outbox);
                 return;
             }
-            if begun.0.elapsed() >= self.options.window {
-                let now = (Instant::now(), unix_ns());
+            if begun.instant.elapsed() >= self.options.window {
+                let now = WindowStart::now();
                 self.close(begun, outbox);
                 begun = now;
                 self.adjust_rate(outbox.stacks_fill());
@@ -244,7 +254,7 @@ impl WindowExporter {
         }
     }
 
-    fn close(&mut self, begun: (Instant, u64), outbox: &Outbox) {
+    fn close(&mut self, begun: WindowStart, outbox: &Outbox) {
         let window = std::mem::take(&mut *self.shared.window());
         self.window_full += window.dropped;
         let lost = self.counter(Counter::WakeLost).iter().sum();
@@ -252,7 +262,7 @@ impl WindowExporter {
             self.shared.sleeps().forget_sleeping();
         }
         let asleep = self.shared.sleeps().take_window();
-        let on_cpu = fold::WindowTimes { from_ns: begun.1, to_ns: unix_ns(), hz: self.hz(), off_cpu: false };
+        let on_cpu = fold::WindowTimes { from_ns: begun.unix_ns, to_ns: unix_ns(), hz: self.hz(), off_cpu: false };
         let off_cpu = fold::WindowTimes { hz: sleeps::COUNTS_PER_SECOND, off_cpu: true, ..on_cpu };
         self.shared.mark_sampled(&window);
         for ((window, times), perf_maps) in [(window, on_cpu), (asleep, off_cpu)].iter().zip(&mut self.perf_maps) {
@@ -260,7 +270,7 @@ impl WindowExporter {
                 outbox.stacks(stacks, bulk);
             }
         }
-        self.shared.forget(begun.0);
+        self.shared.forget(begun.instant);
     }
 
     /// Returns the effective sampling rate.

@@ -4,8 +4,8 @@
 //! the process's `/tmp/perf-PID.map`.
 
 use super::files::Executable;
-use super::open::{Key, Opener};
-use super::shared::{Program, Shared};
+use super::open::{FileIdentity, Opener};
+use super::shared::{ProfilerState, Program};
 use super::window::{ProcessKey, RawStack};
 use crate::parser::{ADDRESSES_MAX, ParseReply, ParseRequest};
 use crate::parser_sandbox::{ParseFailure, ParserSandbox};
@@ -30,10 +30,10 @@ pub(super) fn resolve(
     raws: &[RawStack],
     programs: &HashMap<ProcessKey, Arc<Program>>,
     perf_maps: &mut PerfMaps,
-    shared: &Shared,
+    shared: &ProfilerState,
     sandbox: &ParserSandbox,
 ) {
-    let mut in_files: BTreeMap<Key, (&Arc<Executable>, u32, BTreeSet<u64>)> = BTreeMap::new();
+    let mut in_files: BTreeMap<FileIdentity, (&Arc<Executable>, u32, BTreeSet<u64>)> = BTreeMap::new();
     let mut generated: BTreeMap<ProcessKey, BTreeSet<u64>> = BTreeMap::new();
     for raw in raws {
         let Some(program) = programs.get(&raw.process_key) else { continue };
@@ -83,14 +83,14 @@ fn proc(tgid: u32) -> PathBuf {
 
 fn debug_file(tgid: u32, executable: &Executable) -> Option<Arc<File>> {
     // All containers share the vDSO's names, so no container may supply them.
-    let (prefix, name) = executable.build_id.split_at_checked(2).filter(|_| executable.key != Key::VDSO)?;
+    let (prefix, name) = executable.build_id.split_at_checked(2).filter(|_| executable.key != FileIdentity::VDSO)?;
     let path = format!("/usr/lib/debug/.build-id/{prefix}/{name}.debug");
     Some(Arc::new(Opener::new(&proc(tgid)).ok()?.open_path(path.as_bytes()).ok()?.0))
 }
 
 /// Opens a process's perf map, which is named after the PID in the process's own namespace. It must be owned by the
 /// process's user or by root, because any user can create it.
-fn perf_map(tgid: u32, shared: &Shared) -> Option<(File, Key)> {
+fn perf_map(tgid: u32, shared: &ProfilerState) -> Option<(File, FileIdentity)> {
     let status = String::from_utf8_lossy(&std::fs::read(proc(tgid).join("status")).ok()?).into_owned();
     let last =
         |key| status.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().last()?.parse::<u32>().ok();
@@ -105,7 +105,7 @@ fn perf_map(tgid: u32, shared: &Shared) -> Option<(File, Key)> {
     None
 }
 
-fn run(mut jobs: impl Iterator<Item = Job>, shared: &Shared, sandbox: &ParserSandbox) {
+fn run(mut jobs: impl Iterator<Item = Job>, shared: &ProfilerState, sandbox: &ParserSandbox) {
     let begun = Instant::now();
     while begun.elapsed() < NAMING_TIMEOUT {
         let batch: Vec<Job> = jobs.by_ref().take(FILES_PER_BATCH).collect();

@@ -17,25 +17,25 @@ use std::path::{Path, PathBuf};
 
 /// The identity of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct FileIdentity {
     device: u64,
     inode: u64,
     size: u64,
     changed_ns: i128,
 }
 
-impl Key {
+impl FileIdentity {
     /// The key of the vDSO, which has no inode.
-    pub(super) const VDSO: Key = Key { device: 0, inode: 0, size: 0, changed_ns: 0 };
+    pub(super) const VDSO: FileIdentity = FileIdentity { device: 0, inode: 0, size: 0, changed_ns: 0 };
 
     /// Returns the file's size in bytes.
     pub(super) fn size(&self) -> u64 {
         self.size
     }
 
-    fn of(meta: &std::fs::Metadata) -> Key {
+    fn of(meta: &std::fs::Metadata) -> FileIdentity {
         let changed_ns = i128::from(meta.mtime()) * 1_000_000_000 + i128::from(meta.mtime_nsec());
-        Key { device: meta.dev(), inode: meta.ino(), size: meta.size(), changed_ns }
+        FileIdentity { device: meta.dev(), inode: meta.ino(), size: meta.size(), changed_ns }
     }
 }
 
@@ -58,7 +58,7 @@ impl Opener {
         Ok(Opener { root, exe: std::fs::read_link(proc.join("exe")).ok(), proc: proc.to_owned() })
     }
 
-    pub(super) fn open(&self, mapped: &Mapped) -> Result<(File, Key), Refused> {
+    pub(super) fn open(&self, mapped: &Mapped) -> Result<(File, FileIdentity), Refused> {
         let is_exe = self.exe.as_ref().is_some_and(|e| {
             let shown = e.as_os_str().as_bytes();
             shown.strip_suffix(b" (deleted)").unwrap_or(shown) == mapped.path
@@ -71,20 +71,20 @@ impl Opener {
         } else {
             return match self.open_path(&mapped.path) {
                 Err(NO_PERMISSION) => self.open_near_cwd(mapped).ok_or(NO_PERMISSION),
-                opened => same_file(mapped, opened?),
+                opened => opened.and_then(|(file, key)| same_file(mapped, file, key)),
             };
         };
         regular(file)
     }
 
     /// Opens a regular file by its path within the process's root.
-    pub(super) fn open_path(&self, path: &[u8]) -> Result<(File, Key), Refused> {
+    pub(super) fn open_path(&self, path: &[u8]) -> Result<(File, FileIdentity), Refused> {
         regular(open_within(&self.root, Path::new(OsStr::from_bytes(path)), READ)?)
     }
 
     /// Opens a file from the directory that it shares with the working directory, such as a project with its virtual
     /// environment. The process can move at any time, so the result must be the mapped inode.
-    fn open_near_cwd(&self, mapped: &Mapped) -> Option<(File, Key)> {
+    fn open_near_cwd(&self, mapped: &Mapped) -> Option<(File, FileIdentity)> {
         let mut link = self.proc.join("cwd");
         let (cwd, path) = (std::fs::read_link(&link).ok()?, Path::new(OsStr::from_bytes(&mapped.path)));
         let (up, rest) =
@@ -113,7 +113,7 @@ fn open_within(root: &File, path: &Path, flags: OFlag) -> Result<File, Refused> 
     opened.map(File::from).map_err(|e| errno_reason(Some(e)))
 }
 
-fn regular(file: File) -> Result<(File, Key), Refused> {
+fn regular(file: File) -> Result<(File, FileIdentity), Refused> {
     let meta = file.metadata().map_err(|e| reason(&e))?;
     if !meta.is_file() {
         return Err("no_regular_file");
@@ -121,10 +121,10 @@ fn regular(file: File) -> Result<(File, Key), Refused> {
     if meta.size() > FILE_BYTES_MAX {
         return Err("too_large");
     }
-    Ok((file, Key::of(&meta)))
+    Ok((file, FileIdentity::of(&meta)))
 }
 
-fn same_file(mapped: &Mapped, (file, key): (File, Key)) -> Result<(File, Key), Refused> {
+fn same_file(mapped: &Mapped, file: File, key: FileIdentity) -> Result<(File, FileIdentity), Refused> {
     // A different inode on the same device means that the mapped file was replaced. A different device proves nothing,
     // because overlayfs and btrfs report other device numbers in `stat` than in `/proc/PID/maps`.
     let device = nix::sys::stat::makedev(u64::from(mapped.device.0), u64::from(mapped.device.1));
@@ -177,7 +177,7 @@ mod tests {
         assert_ne!(opener.open(&mapped(&file)).expect("open the file").1, first, "the key should change with the size");
         let exe = std::fs::read_link("/proc/self/exe").expect("read the symlink");
         let (_, key) = opener.open(&mapped(&exe)).expect("open the file");
-        assert_eq!(key, Key::of(&std::fs::metadata("/proc/self/exe").expect("read the file's metadata")));
+        assert_eq!(key, FileIdentity::of(&std::fs::metadata("/proc/self/exe").expect("read the file's metadata")));
         let mut gone = mapped(&file);
         gone.deleted = true;
         assert_eq!(opener.open(&gone).unwrap_err(), "deleted");

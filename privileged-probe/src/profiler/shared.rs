@@ -57,7 +57,7 @@ impl Program {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScanRequest {
     pub(super) space: u64,
-    /// The inode of the cgroup, which is the key of [`Shared::containers`].
+    /// The inode of the cgroup, which is the key of [`ProfilerState::containers`].
     pub(super) cgroup: u64,
 }
 
@@ -78,7 +78,7 @@ struct CgroupEntry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct ProfilerState {
     window: Mutex<Window>,
     sleeps: Mutex<Sleeps>,
     symbols: Mutex<Symbols>,
@@ -98,7 +98,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl ProfilerState {
     pub(super) fn window(&self) -> MutexGuard<'_, Window> {
         lock(&self.window)
     }
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_cgroup_belongs_to_a_container_once_two_processes_agree() {
-        let shared = Shared::default();
+        let shared = ProfilerState::default();
         let scanned = |pid, cgroup, container: &str| {
             let owner = ContainerRef { container: container.into(), ..ContainerRef::default() };
             shared.put_program((pid, 0), cgroup, Arc::new(Program { parts: Vec::new(), owner, closed: Vec::new() }));

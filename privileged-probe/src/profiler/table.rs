@@ -89,7 +89,8 @@ impl Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        lock(&self.table.free).give(self.range);
+        let (first, count) = self.range;
+        lock(&self.table.free).give(first, count);
     }
 }
 
@@ -122,7 +123,7 @@ impl FreeList {
         Some(first)
     }
 
-    fn give(&mut self, (mut first, mut count): Range) {
+    fn give(&mut self, mut first: u32, mut count: u32) {
         if count == 0 {
             return;
         }
@@ -154,30 +155,31 @@ mod tests {
         assert_eq!(free.take(4), Some(0));
         assert_eq!(free.take(4), Some(4));
         assert_eq!(free.take(4), None);
-        free.give((4, 4));
+        free.give(4, 4);
         assert_eq!(free.take(6), Some(4));
-        free.give((0, 4));
-        free.give((4, 6));
+        free.give(0, 4);
+        free.give(4, 6);
         assert_eq!(free.0, BTreeMap::from([(0, 10)]));
     }
 
     proptest! {
-        #[test]
-        fn no_cell_is_allocated_twice_or_leaked(steps in proptest::collection::vec((any::<bool>(), 1u32..40), 1..200)) {
-            let mut free = FreeList::new(200);
-            let mut held: Vec<Range> = Vec::new();
-            for (take, n) in steps {
-                if take {
-                    if let Some(first) = free.take(n) {
-                        prop_assert!(first + n <= 200);
-                        prop_assert!(held.iter().all(|(f, c)| first + n <= *f || *f + c <= first));
-                        held.push((first, n));
+            #[test]
+            fn no_cell_is_allocated_twice_or_leaked(steps in proptest::collection::vec((any::<bool>(), 1u32..40), 1..200)) {
+                let mut free = FreeList::new(200);
+                let mut held: Vec<Range> = Vec::new();
+                for (take, n) in steps {
+                    if take {
+                        if let Some(first) = free.take(n) {
+                            prop_assert!(first + n <= 200);
+                            prop_assert!(held.iter().all(|(f, c)| first + n <= *f || *f + c <= first));
+                            held.push((first, n));
+                        }
+                    } else if !held.is_empty() {
+                        let (first, count) = held.remove(n as usize % held.len());
+    free.give(first, count);
                     }
-                } else if !held.is_empty() {
-                    free.give(held.remove(n as usize % held.len()));
+                    prop_assert_eq!(free.total() + held.iter().map(|h| h.1).sum::<u32>(), 200);
                 }
-                prop_assert_eq!(free.total() + held.iter().map(|h| h.1).sum::<u32>(), 200);
             }
         }
-    }
 }

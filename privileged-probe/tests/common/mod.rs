@@ -23,13 +23,13 @@ use std::time::{Duration, Instant};
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One generation of one file.
-pub type Key = ([u8; 16], u32);
+pub type FileGeneration = ([u8; 16], u32);
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     Opened(Opened),
-    Bytes { key: Key, offset: u64, bytes: Vec<u8> },
-    Closed { key: Key, end: u64, reason: String },
+    Bytes { key: FileGeneration, offset: u64, bytes: Vec<u8> },
+    Closed { key: FileGeneration, end: u64, reason: String },
 }
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub struct Received {
     pub events: Vec<Event>,
     pub open: BTreeMap<u32, Opened>,
     /// All bytes of each stream. They must arrive without a gap, except one that was announced and reads as NULs.
-    pub streams: BTreeMap<Key, Vec<u8>>,
+    pub streams: BTreeMap<FileGeneration, Vec<u8>>,
     pub trimmed: u64,
     pub status: Status,
     pub has_status: bool,
@@ -47,7 +47,7 @@ pub struct Received {
     durable: Vec<(u32, u64)>,
     /// The file number and the offsets of each chunk that is not acknowledged.
     waiting: Vec<(u32, Range<u64>)>,
-    numbers: BTreeMap<u32, Key>,
+    numbers: BTreeMap<u32, FileGeneration>,
 }
 
 /// The fake gateway. Clones share the same state.
@@ -139,7 +139,7 @@ impl FakeGateway {
     /// Returns the text of all streams of a path in order of arrival.
     pub fn text(&self, path: &str) -> String {
         self.with(|held| {
-            let of = |key: &Key| held.path_of(key) == path.as_bytes();
+            let of = |key: &FileGeneration| held.path_of(key) == path.as_bytes();
             let bytes = held.events.iter().filter_map(|e| match e {
                 Event::Bytes { key, bytes, .. } if of(key) => Some(&bytes[..]),
                 _ => None,
@@ -191,7 +191,7 @@ impl Received {
     }
 
     /// Returns the first path under which a stream was announced.
-    pub fn path_of(&self, key: &Key) -> Vec<u8> {
+    pub fn path_of(&self, key: &FileGeneration) -> Vec<u8> {
         let opened = self.events.iter().find_map(|e| match e {
             Event::Opened(o) if (o.id, o.generation) == *key => Some(o.path.clone()),
             _ => None,

@@ -17,7 +17,7 @@ const FILE_NODE: u64 = 2;
 const HEADER_BYTES: usize = 40;
 
 #[derive(Default)]
-struct State {
+struct ShareState {
     text: String,
     is_hung: bool,
     /// Whether a request has arrived since the share stopped responding.
@@ -27,7 +27,7 @@ struct State {
 
 pub struct Share {
     path: PathBuf,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ShareState>>,
 }
 
 impl Share {
@@ -43,7 +43,7 @@ impl Share {
             testkit::skip(test, "cannot mount a FUSE file system; run the tests as root with /dev/fuse");
             return None;
         };
-        let state = Arc::new(Mutex::new(State { text: text.to_owned(), ..State::default() }));
+        let state = Arc::new(Mutex::new(ShareState { text: text.to_owned(), ..ShareState::default() }));
         let theirs = state.clone();
         std::thread::spawn(move || serve(&device, &theirs));
         let share = Share { path: path.to_owned(), state };
@@ -80,7 +80,7 @@ impl Drop for Share {
     }
 }
 
-fn serve(mut device: &File, state: &Mutex<State>) {
+fn serve(mut device: &File, state: &Mutex<ShareState>) {
     let mut buffer = vec![0; 1 << 20];
     loop {
         let is_readable = poll(&mut [PollFd::new(device.as_fd(), PollFlags::POLLIN)], PollTimeout::from(50u8)) == Ok(1);

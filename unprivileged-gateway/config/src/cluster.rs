@@ -1,8 +1,6 @@
 //! Settings of the cluster: its listener, the addresses to join, and its key.
 
-use crate::checker::Checker;
 use crate::unit::{self, AddressText, DurationText, FreeText, PathText};
-use crate::{Api, Config};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,15 +11,10 @@ use std::time::Duration;
 pub const CLUSTER_PORT: u16 = 7946;
 /// The default UDP port for the hand-over from a leaving member.
 pub const HAND_OVER_PORT: u16 = 7947;
-/// The maximum length of `cluster.name`, which is sent in every packet.
-const NAME_BYTES_MAX: usize = 64;
-/// The maximum `wait_for_size`.
-const SIZE_MAX: u32 = 1000;
 /// The default `join_timeout`. The DNS of Kubernetes caches a response for up to 30 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(35);
 /// The default `join_timeout` if every entry is an IP address, so that no cache can hide a member.
 const JOIN_TIMEOUT_FIXED: Duration = Duration::from_secs(5);
-const JOIN_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 /// A cluster of gateways that distribute scrape targets among themselves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -200,49 +193,6 @@ fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
     match text.rsplit_once(':') {
         Some((rest, port)) => Some((rest, Some(port.parse().ok().filter(|port| *port != 0)?))),
         None => Some((text, None)),
-    }
-}
-
-pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
-    let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else { return };
-    if cluster.name.len() > NAME_BYTES_MAX {
-        let message = format!("`cluster.name` is {} bytes long; the maximum is {NAME_BYTES_MAX}", cluster.name.len());
-        checker.error("cluster.name", message, "use a shorter name, because it is sent in every packet");
-    }
-    if let Err(help) = cluster.advertised() {
-        checker.error(
-            "cluster.advertise",
-            "`cluster.advertise` is not an address that other members can reach".to_owned(),
-            help,
-        );
-    }
-    let is_api_off = config.kubernetes.as_ref().is_some_and(|kubernetes| matches!(kubernetes.api(), Ok(Api::Off)));
-    for (at, seed) in cluster.join.iter().enumerate() {
-        let path = format!("cluster.join.{at}");
-        match Seed::parse(seed) {
-            Err(help) => checker.error(&path, format!("`{path}` is not a valid member address"), help),
-            Ok(seed) if seed.kind == SeedKind::Pods && is_api_off => {
-                let message = format!("`{path}` selects pods, but `kubernetes.api` is off");
-                checker.error(&path, message, "remove the entry, or set `kubernetes.api: auto`");
-            }
-            Ok(_) => {}
-        }
-    }
-    checker.within("cluster.join_timeout", cluster.join_timeout(), Duration::ZERO, JOIN_TIMEOUT_MAX);
-    if cluster.wait_for_size > SIZE_MAX {
-        let message = format!("`cluster.wait_for_size` is {}; the maximum is {SIZE_MAX}", cluster.wait_for_size);
-        checker.error("cluster.wait_for_size", message, "set it to the minimum number of members that you expect");
-    }
-    let (path, address) = match cluster.transport {
-        Transport::UdpTcp => ("cluster.listen", cluster.listen),
-        Transport::Http => ("http.listen", config.http.listen),
-    };
-    if cluster.key_file.is_none() && !address.ip().to_canonical().is_loopback() && !checker.is_tainted(path) {
-        let message =
-            format!("`{path}` is {address}, which is reachable from other hosts, but `cluster` has no `key_file`");
-        let help = "store the same secret (`openssl rand -hex 32`) in a file on every member and set `key_file: PATH`, \
-                    or listen on 127.0.0.1";
-        checker.error("cluster", message, help);
     }
 }
 

@@ -6,33 +6,12 @@
 use crate::credential::{Credential, CredentialKeys};
 use crate::secret::{SecretSource, SourceForm};
 use crate::unit::{self, DurationText, SizeText};
-use crate::{ClientTls, Condition, EdgeDestination, RemoteWrite, Route, Tenant};
+use crate::{ClientTls, Condition, Route, Tenant};
 use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The destinations that records are delivered to, by kind and name.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Destinations {
-    /// Destinations that receive logs through Loki's push API, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub loki: BTreeMap<String, Loki>,
-    /// Destinations that receive OTLP, such as Tempo or an OpenTelemetry Collector, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub otlp: BTreeMap<String, OtlpDestination>,
-    /// Destinations that receive profiles through Pyroscope's push API, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub pyroscope: BTreeMap<String, Pyroscope>,
-    /// Destinations that receive metrics through Prometheus remote write, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub remote_write: BTreeMap<String, RemoteWrite>,
-    /// Other gateways that receive records of any signal over QUIC, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub edge: BTreeMap<String, EdgeDestination>,
-}
 
 /// A destination that receives logs through Loki's push API.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

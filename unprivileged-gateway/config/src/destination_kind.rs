@@ -1,11 +1,17 @@
-//! The kinds of destinations, and a reference to the settings of a destination of any kind.
+//! The kinds of destinations, the section `send`, and a reference to the settings of a destination of any kind.
 //!
 //! A kind is a string only in the WAL and in JSON. Everywhere else it is one of these enums, so the compiler finds each
 //! place that a new backend has to handle.
 
 use crate::destination::{push_url, url_of};
-use crate::{Common, Destinations, EdgeDestination, Loki, OtlpDestination, Pyroscope, RemoteWrite};
+use crate::process::conditions;
+use crate::routing::{TenantChoice, route_of};
+use crate::{Common, EdgeDestination, Loki, OtlpDestination, Pyroscope, RemoteWrite, Tenant};
 use model::signal::Signal;
+use process::route::RouteSettings;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The protocol of a destination, which is its key below `send`.
@@ -96,6 +102,67 @@ impl<'a> DestinationRef<'a> {
             Self::Edge(to) => format!("quic://{}", to.endpoint),
         }
     }
+
+    pub(crate) fn tenant_setting(self) -> Option<&'a Tenant> {
+        match self {
+            Self::Loki(to) => to.tenant.as_ref(),
+            Self::Otlp(to) => to.tenant.as_ref(),
+            Self::Pyroscope(to) => to.tenant.as_ref(),
+            Self::RemoteWrite(to) => to.tenant.as_ref(),
+            Self::Edge(_) => None,
+        }
+    }
+
+    /// The tenant of requests that have no other: the only one, or the default.
+    pub fn tenant(self) -> Option<&'a str> {
+        self.tenant_setting().map(|tenant| match tenant {
+            Tenant::Fixed(name) => name.as_str(),
+            Tenant::Chosen(choice) => &choice.default,
+        })
+    }
+
+    pub fn tenant_choice(self) -> Option<&'a TenantChoice> {
+        if let Some(Tenant::Chosen(choice)) = self.tenant_setting() { Some(choice) } else { None }
+    }
+
+    /// Returns `None` if the destination gets all records under one tenant.
+    pub fn route(self) -> Option<RouteSettings> {
+        let mut settings = route_of(&self.common().selector);
+        if let Some(TenantChoice { rules, from, default, .. }) = self.tenant_choice() {
+            settings.tenant_rules = rules.iter().map(|rule| (conditions(&rule.selector), rule.name.clone())).collect();
+            (settings.tenant_fields, settings.default_tenant) = (from.clone(), default.clone());
+        }
+        (settings != RouteSettings::default()).then_some(settings)
+    }
+
+    /// Returns the route of released records, or `None` if it is the same as that of all others.
+    pub fn release_route(self) -> Option<RouteSettings> {
+        let ignored = &self.common().release_ignores;
+        let mut settings = self.route().filter(|_| !ignored.is_empty())?;
+        settings.selector.retain(|(field, _)| !ignored.contains(field));
+        Some(settings)
+    }
+}
+
+/// The destinations that records are delivered to, by kind and name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Destinations {
+    /// Destinations that receive logs through Loki's push API, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub loki: BTreeMap<String, Loki>,
+    /// Destinations that receive OTLP, such as Tempo or an OpenTelemetry Collector, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub otlp: BTreeMap<String, OtlpDestination>,
+    /// Destinations that receive profiles through Pyroscope's push API, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pyroscope: BTreeMap<String, Pyroscope>,
+    /// Destinations that receive metrics through Prometheus remote write, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub remote_write: BTreeMap<String, RemoteWrite>,
+    /// Other gateways that receive records of any signal over QUIC, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub edge: BTreeMap<String, EdgeDestination>,
 }
 
 impl Destinations {

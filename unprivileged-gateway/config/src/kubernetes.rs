@@ -1,12 +1,10 @@
 //! Settings of the Kubernetes API and of discovery through it. `docs/kubernetes.md` lists the permissions.
 
-use crate::check_scrape::{INTERVAL_MAX, INTERVAL_MIN};
-use crate::checker::Checker;
+use crate::pod_metadata::PodMetadata;
 use crate::unit::{self, DurationText, FreeText, PathText};
-use crate::validate::join;
-use crate::{Config, LabelSelector};
 use http::Uri;
 use model::names::Names;
+use model::pod_metadata::MetadataRule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -74,6 +72,16 @@ impl Kubernetes {
                 "use `auto` or `off`, or set `kubeconfig`; a URL has no credentials and must be http:// on loopback",
             ),
         }
+    }
+
+    /// Returns the entries of `metadata` with their sources parsed. Validation has already reported invalid sources.
+    pub fn metadata_rules(&self) -> Vec<MetadataRule> {
+        let rule = |entry: &PodMetadata| MetadataRule {
+            name: entry.name.clone(),
+            from: entry.from.iter().filter_map(|source| source.parse().ok()).collect(),
+            to: entry.to.clone(),
+        };
+        self.metadata.iter().map(rule).collect()
     }
 }
 
@@ -149,46 +157,8 @@ impl Default for AnnotatedPods {
     }
 }
 
-pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
-    if let Some(kubernetes) = &config.kubernetes {
-        if let Err(help) = kubernetes.api() {
-            checker.error("kubernetes.api", "`kubernetes.api` is invalid".to_owned(), help);
-        }
-        if kubernetes.api != "auto" && kubernetes.kubeconfig.is_some() {
-            let message = "`kubernetes.kubeconfig` cannot be used unless `kubernetes.api` is `auto`".to_owned();
-            checker.error("kubernetes.kubeconfig", message, "remove one of them");
-        }
-        namespaces(checker, "kubernetes", &kubernetes.namespaces);
-    }
-    let Some(scrape) = &config.scrape else { return };
-    for (path, monitors) in scrape.operator_sections() {
-        checker.within(&join(path, "interval"), monitors.interval, INTERVAL_MIN, INTERVAL_MAX);
-        namespaces(checker, path, &monitors.namespaces);
-        if let Err(why) = LabelSelector::parse(&monitors.selector) {
-            checker.error(&join(path, "selector"), format!("`{path}.selector` is invalid: {why}"), LabelSelector::HELP);
-        }
-    }
-    if let Some(pods) = &scrape.annotated_pods {
-        checker.within("scrape.annotated_pods.interval", pods.interval, INTERVAL_MIN, INTERVAL_MAX);
-    }
-    if config.kubernetes.is_none() && !checker.is_tainted("kubernetes") {
-        for path in scrape.kubernetes_sections() {
-            let message = format!("`{path}` requires the Kubernetes API, but there is no `kubernetes` section");
-            checker.warning(path, message, "add `kubernetes: {}`, or remove this section");
-        }
-    }
-}
-
 /// Returns whether this is a valid namespace name. Such names become part of a URL's path.
 pub fn is_namespace(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     (1..=63).contains(&name.len()) && name.chars().all(is_allowed) && !name.starts_with('-') && !name.ends_with('-')
-}
-
-/// Checks the key `namespaces` below `path`.
-pub(super) fn namespaces(checker: &mut Checker<'_>, path: &str, names: &[String]) {
-    for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_namespace(name)) {
-        let help = "use one name per entry, with lower-case letters, digits and `-`; patterns are not supported";
-        checker.error(&format!("{path}.namespaces.{at}"), format!("`{name}` is not a valid namespace name"), help);
-    }
 }

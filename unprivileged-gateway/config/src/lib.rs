@@ -6,11 +6,8 @@
 //! value. Files that settings refer to are read by the component that uses them.
 
 mod azure;
+mod azure_defaults;
 pub mod check;
-mod check_local_sources;
-mod check_scrape;
-mod check_send;
-mod checker;
 mod cluster;
 mod connection;
 mod credential;
@@ -36,6 +33,7 @@ mod pod_metadata;
 mod print;
 mod process;
 mod proxy_url;
+mod receiver;
 mod relabel;
 mod remote_write;
 pub mod restart_only;
@@ -66,16 +64,15 @@ pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKi
 pub use connection::{ClientTls, IpFamily, ProxyChoice, Route, TlsVersion, split_dns_target};
 pub use credential::{Credential, CredentialSecret};
 pub use destination::{
-    Common, Compression, DestinationTls, Destinations, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove,
-    OtlpDestination, OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
+    Common, Compression, DestinationTls, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove, OtlpDestination,
+    OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
 };
-pub use destination_kind::{DestinationKind, DestinationRef};
+pub use destination_kind::{DestinationKind, DestinationRef, Destinations};
 pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeReceiver};
 pub use finding::{Finding, Findings, Severity};
 pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors, is_namespace};
 pub use kubernetes_job::{AttachMetadata, KubernetesJob, Role, RoleSelector};
 pub use label_selector::LabelSelector;
-pub use listener::{Access, Listener, REMOTE_WRITE_PORT, Receiver, RemoteWriteReceiver, TimeSource};
 pub use load::{Loaded, Override, OverrideValue, Request, load, load_with_texts};
 pub use local_sources::{
     Cpu, LogFiles, Logs, PROBE_SOCKET, Pods, Probe, ProfiledPrograms, Profiles, Pull, ReadInterval, Scrape,
@@ -88,6 +85,7 @@ pub use parse::Parse;
 pub use pod_metadata::PodMetadata;
 pub use process::{Condition, Records, Stage};
 pub use proxy_url::{ProxyProtocol, ProxyUrl};
+pub use receiver::{Access, Listener, REMOTE_WRITE_PORT, Receiver, RemoteWriteReceiver, TimeSource};
 pub use strict_yaml::{SemanticError, StrictYaml};
 pub use suggest::nearest;
 

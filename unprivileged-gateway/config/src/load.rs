@@ -3,7 +3,7 @@
 //! Later layers override earlier ones: defaults, files in the order given, `BULKHEAD_` variables, flags. Every value
 //! keeps its origin, and `key: null` removes what an earlier layer has set.
 
-use crate::azure::{self, defaults::VariableDefault};
+use crate::azure_defaults::{self, VariableDefault};
 use crate::environment::Environment;
 use crate::expand::expand;
 use crate::finding::Finding;
@@ -263,7 +263,7 @@ impl Loader<'_> {
             };
             self.default(tree, &["probe", "socket"], &socket.0, socket.1);
         }
-        let azure = azure::defaults::resolve(tree, &|name| self.variable(name));
+        let azure = azure_defaults::resolve(tree, &|name| self.variable(name));
         for VariableDefault { path, value, variable } in &azure {
             self.default(tree, &path.iter().map(String::as_str).collect::<Vec<_>>(), value, variable);
         }

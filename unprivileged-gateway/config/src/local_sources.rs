@@ -1,10 +1,11 @@
 //! Settings of local sources: the probe, log files, and the host's metrics.
 
 use crate::kubernetes::{AnnotatedPods, Monitors};
-use crate::node_logs::{Docker, Events, Journal};
+use crate::node_logs::{Docker, Events, Journal, JournalSource};
 use crate::parse::Parse;
-use crate::scrape::{FileSdJob, StaticJob};
+use crate::scrape::{FileSdJob, ScrapeSettings, StaticJob, TargetAccess};
 use crate::unit::{self, DurationText, PathText};
+use logs::parse::Settings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,6 +61,39 @@ pub struct Logs {
     /// values become structured metadata. Defaults to 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_label_values: Option<u32>,
+}
+
+impl Logs {
+    pub fn journal_sources(&self) -> impl Iterator<Item = JournalSource<'_>> {
+        let named = self.journals.iter().map(|(name, settings)| JournalSource { name: Some(name), settings });
+        self.journal.iter().map(|settings| JournalSource { name: None, settings }).chain(named)
+    }
+
+    /// Returns every `parse` of a source with its path, the default first.
+    pub fn parsers(&self) -> impl Iterator<Item = (String, &Parse)> {
+        let fixed = [
+            ("logs", self.parse.as_ref()),
+            ("logs.pods", self.pods.as_ref().and_then(|pods| pods.parse.as_ref())),
+            ("logs.docker", self.docker.as_ref().and_then(|docker| docker.parse.as_ref())),
+        ];
+        let files = self.files.iter().map(|(name, files)| (format!("logs.files.{name}"), files.parse.as_ref()));
+        let journals = self.journal_sources().map(|source| (source.path(), source.settings.parse.as_ref()));
+        let all = fixed.into_iter().map(|(path, parse)| (path.to_owned(), parse)).chain(journals).chain(files);
+        all.filter_map(|(path, parse)| Some((format!("{path}.parse"), parse?)))
+    }
+
+    /// Returns the settings for a journal, if it is parsed.
+    pub fn journal_parser(&self, journal: &Journal) -> Option<Settings> {
+        journal.parse.as_ref().or(self.parse.as_ref())?.of_source()
+    }
+
+    /// Returns these settings without those of parsing, which take effect without restarting a component.
+    pub fn without_parsers(mut self) -> Logs {
+        self.pods.iter_mut().for_each(|pods| pods.parse = None);
+        self.docker.iter_mut().for_each(|docker| docker.parse = None);
+        self.files.values_mut().for_each(|files| files.parse = None);
+        Logs { parse: None, max_label_values: None, ..self }
+    }
 }
 
 /// The collection of pod logs.
@@ -159,6 +193,49 @@ pub struct Scrape {
     /// Scrape pods that have the annotation `prometheus.io/scrape: "true"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotated_pods: Option<AnnotatedPods>,
+}
+
+impl Scrape {
+    /// Returns every job that the configuration names: the key of its section, its name and its settings.
+    pub fn jobs(&self) -> impl Iterator<Item = (&'static str, &String, &ScrapeSettings)> {
+        let listed = self.listed.iter().map(|(name, job)| ("static", name, &job.requested));
+        let files = self.files.iter().map(|(name, job)| ("files", name, &job.requested));
+        let http = self.http.iter().map(|(name, job)| ("http", name, &job.requested));
+        let kubernetes = self.kubernetes.iter().map(|(name, job)| ("kubernetes", name, &job.requested));
+        listed.chain(files).chain(http).chain(kubernetes)
+    }
+
+    /// Returns the same jobs as [`Scrape::jobs`], to change their settings.
+    pub fn jobs_mut(&mut self) -> impl Iterator<Item = (&'static str, &String, &mut ScrapeSettings)> {
+        let listed = self.listed.iter_mut().map(|(name, job)| ("static", name, &mut job.requested));
+        let files = self.files.iter_mut().map(|(name, job)| ("files", name, &mut job.requested));
+        let http = self.http.iter_mut().map(|(name, job)| ("http", name, &mut job.requested));
+        let kubernetes = self.kubernetes.iter_mut().map(|(name, job)| ("kubernetes", name, &mut job.requested));
+        listed.chain(files).chain(http).chain(kubernetes)
+    }
+
+    /// Returns the credentials of all jobs, and of the servers that list targets.
+    pub fn accesses(&self) -> impl Iterator<Item = TargetAccess<'_>> {
+        self.jobs().map(|(.., job)| job.access()).chain(self.http.values().map(|job| job.discovery.access()))
+    }
+
+    /// Returns the sections for objects of the Prometheus operator that are present, with their paths.
+    pub fn operator_sections(&self) -> impl Iterator<Item = (&'static str, &Monitors)> {
+        let sections = [
+            ("scrape.servicemonitors", &self.servicemonitors),
+            ("scrape.podmonitors", &self.podmonitors),
+            ("scrape.probes", &self.probes),
+            ("scrape.scrapeconfigs", &self.scrapeconfigs),
+        ];
+        sections.into_iter().filter_map(|(path, section)| Some((path, section.as_ref()?)))
+    }
+
+    /// Returns the paths of the sections that are present and need the Kubernetes API.
+    pub fn kubernetes_sections(&self) -> impl Iterator<Item = &'static str> {
+        let roles = (!self.kubernetes.is_empty()).then_some("scrape.kubernetes");
+        let annotated = self.annotated_pods.as_ref().map(|_| "scrape.annotated_pods");
+        roles.into_iter().chain(self.operator_sections().map(|(path, _)| path)).chain(annotated)
+    }
 }
 
 /// The collection interval of built-in metrics.

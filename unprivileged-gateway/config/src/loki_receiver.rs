@@ -1,9 +1,7 @@
 //! Settings of `receive.loki`: the listener for Loki's push API.
 
-use crate::checker::Checker;
 use crate::unit::{self, AddressText, DurationText, SizeText};
-use crate::{Access, Auth, Config, LabelKeys, Otlp, Receiver, Relabel, ServerTls, TimeSource};
-use model::signal::Signal;
+use crate::{Access, Auth, LabelKeys, Otlp, Receiver, Relabel, ServerTls, TimeSource};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,13 +90,5 @@ impl LokiReceiver {
     pub fn label_keys(&self) -> LabelKeys<'_> {
         static NO_FIELDS: BTreeMap<String, String> = BTreeMap::new();
         LabelKeys { labels: &self.labels, field_labels: &NO_FIELDS, relabel: &self.relabel }
-    }
-}
-
-pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
-    let Some(loki) = &config.receive.loki else { return };
-    loki.label_keys().check(LokiReceiver::SECTION, checker);
-    if config.send.all().next().is_some() {
-        crate::check_local_sources::require_destination(config, checker, LokiReceiver::SECTION, Signal::Logs);
     }
 }

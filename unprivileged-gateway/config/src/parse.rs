@@ -1,12 +1,10 @@
 //! The settings of `parse`, for sources of logs and for stages; `logs::parse` applies them.
 
-use crate::checker::Checker;
+use crate::StrictYaml;
 use crate::unit::{self, DurationText, SizeText};
-use crate::{Config, Logs, StrictYaml};
 use logs::multiline::{MAX_BYTES, MAX_LINES, WAIT};
-use logs::parse::{Choice, Format, MultilineSettings, Parser, Settings};
+use logs::parse::{Choice, Format, MultilineSettings, Settings};
 use logs::time::{self, TimeZone};
-use model::pattern::Budget;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -270,14 +268,6 @@ impl Parse {
             },
         })
     }
-
-    /// Reports the keys that a stage cannot have.
-    pub(crate) fn check_in_stage(&self, path: &str, checker: &mut Checker<'_>) {
-        if matches!(self, Parse::Rules(rules) if rules.unwrap == Some(true)) {
-            let message = format!("`{path}.unwrap` has no effect, because lines are unwrapped before the stages");
-            checker.error(&format!("{path}.unwrap"), message, "move it to the `parse` of the source in `logs`");
-        }
-    }
 }
 
 /// Returns the zone of this machine as the C library finds it, or `None` for UTC.
@@ -291,47 +281,4 @@ pub(super) fn local_zone() -> Option<TimeZone> {
     let file = std::fs::File::open(name).ok()?;
     std::io::Read::read_to_end(&mut std::io::Read::take(file, ZONE_BYTES_MAX), &mut rules).ok()?;
     TimeZone::tzif("local", &rules).ok()
-}
-
-impl Logs {
-    /// Returns every `parse` of a source with its path, the default first.
-    pub fn parsers(&self) -> impl Iterator<Item = (String, &Parse)> {
-        let fixed = [
-            ("logs", self.parse.as_ref()),
-            ("logs.pods", self.pods.as_ref().and_then(|pods| pods.parse.as_ref())),
-            ("logs.docker", self.docker.as_ref().and_then(|docker| docker.parse.as_ref())),
-        ];
-        let files = self.files.iter().map(|(name, files)| (format!("logs.files.{name}"), files.parse.as_ref()));
-        let journals = self.journal_sources().map(|source| (source.path(), source.settings.parse.as_ref()));
-        let all = fixed.into_iter().map(|(path, parse)| (path.to_owned(), parse)).chain(journals).chain(files);
-        all.filter_map(|(path, parse)| Some((format!("{path}.parse"), parse?)))
-    }
-
-    /// Returns the settings for a journal, if it is parsed.
-    pub fn journal_parser(&self, journal: &crate::Journal) -> Option<Settings> {
-        journal.parse.as_ref().or(self.parse.as_ref())?.of_source()
-    }
-
-    /// Returns these settings without those of parsing, which take effect without restarting a component.
-    pub fn without_parsers(mut self) -> Logs {
-        self.pods.iter_mut().for_each(|pods| pods.parse = None);
-        self.docker.iter_mut().for_each(|docker| docker.parse = None);
-        self.files.values_mut().for_each(|files| files.parse = None);
-        Logs { parse: None, max_label_values: None, ..self }
-    }
-}
-
-pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
-    let mut budget = Budget::default();
-    for (path, parse) in config.logs.iter().flat_map(Logs::parsers) {
-        let Some(settings) = parse.of_source() else { continue };
-        if settings.source.is_some() {
-            let message = format!("`{path}.source` cannot be used, because a source has no fields before it is parsed");
-            checker.error(&format!("{path}.source"), message, "add a stage with `parse` to `process`");
-        }
-        for error in Parser::new(&path, &settings, &[], &mut budget).err().into_iter().flatten() {
-            let path = format!("{path}.{}", error.path);
-            checker.error(&path, format!("`{path}` {}", error.why), error.help);
-        }
-    }
 }

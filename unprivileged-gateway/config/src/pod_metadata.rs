@@ -1,17 +1,8 @@
-//! Reads and checks `kubernetes.metadata`: the labels and annotations that are added to the records of pods.
+//! Settings of `kubernetes.metadata`: the labels and annotations that are added to the records of pods.
 
-use crate::checker::Checker;
-use crate::{Config, Kubernetes};
-use model::metric_names::label;
-use model::pod_metadata::{APP_ATTRIBUTE, BUILT_IN, MetadataRule, MetadataSource, MetadataTarget, RULES_MAX, is_key};
+use model::pod_metadata::MetadataTarget;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-const PATH: &str = "kubernetes.metadata";
-const NAME_BYTES_MAX: usize = 128;
-/// These labels identify the origin of a record or the bucket of a sample, so no rule may write them.
-const RESERVED: [&str; 8] =
-    ["namespace", "pod", "container", "instance", "k8s.pod.ip", "container.id", "le", "quantile"];
 
 /// A label or an annotation of a pod, its namespace or its node that is added to the pod's records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -29,64 +20,4 @@ pub struct PodMetadata {
 
 fn all_targets() -> Vec<MetadataTarget> {
     MetadataTarget::ALL.into()
-}
-
-impl Kubernetes {
-    /// Returns the entries of `metadata` with their sources parsed. Validation has already reported invalid sources.
-    pub fn metadata_rules(&self) -> Vec<MetadataRule> {
-        let rule = |entry: &PodMetadata| MetadataRule {
-            name: entry.name.clone(),
-            from: entry.from.iter().filter_map(|source| source.parse().ok()).collect(),
-            to: entry.to.clone(),
-        };
-        self.metadata.iter().map(rule).collect()
-    }
-}
-
-pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
-    let Some(Kubernetes { metadata, api, .. }) = &config.kubernetes else { return };
-    if metadata.len() > RULES_MAX {
-        let message = format!("`{PATH}` has {} entries; the maximum is {RULES_MAX}", metadata.len());
-        checker.error(PATH, message, "keep only the values that your queries filter by");
-    }
-    if !metadata.is_empty() && api == "off" {
-        let message = format!("`{PATH}` has no effect, because `kubernetes.api` is `off`");
-        checker.warning(PATH, message, "remove one of the two");
-    }
-    for (at, entry) in metadata.iter().enumerate() {
-        let path = format!("{PATH}.{at}");
-        check_name(entry, &metadata[..at], &format!("{path}.name"), checker);
-        if entry.from.is_empty() {
-            let path = format!("{path}.from");
-            checker.error(&path, format!("`{path}` is empty"), "add a source, such as `pod.label.team`");
-        }
-        for (at, source) in entry.from.iter().enumerate() {
-            if let Err(error) = source.parse::<MetadataSource>() {
-                let message = format!("`{source}` is not a valid source of pod metadata");
-                checker.error(&format!("{path}.from.{at}"), message, error.to_string());
-            }
-        }
-        if entry.to.is_empty() {
-            let path = format!("{path}.to");
-            checker.error(&path, format!("`{path}` is empty"), "remove `to` to add the value to all records");
-        }
-    }
-}
-
-fn check_name(entry: &PodMetadata, earlier: &[PodMetadata], path: &str, checker: &mut Checker<'_>) {
-    let name = &entry.name;
-    let as_label = label(name);
-    let mut reserved = RESERVED.into_iter().chain(BUILT_IN).filter(|reserved| *reserved != APP_ATTRIBUTE);
-    let collides =
-        |other: &&PodMetadata| label(&other.name) == as_label && other.to.iter().any(|to| entry.to.contains(to));
-    if !is_key(name) || !name.starts_with(|c: char| c.is_ascii_alphabetic()) || name.len() > NAME_BYTES_MAX {
-        let help = format!("begin with a letter, and use at most {NAME_BYTES_MAX} letters, digits and `_ . - /`");
-        checker.error(path, format!("`{name}` is not a valid label or attribute name"), help);
-    } else if reserved.any(|reserved| label(reserved) == as_label) {
-        let message = format!("`{name}` is reserved, because it identifies a pod or a series");
-        checker.error(path, message, "choose another name; docs/pod-metadata.md lists what every record gets");
-    } else if let Some(other) = earlier.iter().find(collides) {
-        let message = format!("`{name}` and the earlier entry `{}` both write the label `{as_label}`", other.name);
-        checker.error(path, message, "list all sources in one entry, or give the entries different values of `to`");
-    }
 }

@@ -1,7 +1,8 @@
 //! Settings of `send.remote_write`: receivers of Prometheus remote write.
 
 use crate::unit::{self, DurationText};
-use crate::{Common, Relabel, Tenant};
+use crate::{Common, Config, Relabel, Tenant};
+use metrics::translate::TranslateOptions;
 use model::names::Names;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -74,4 +75,18 @@ fn default_protocol() -> u32 {
 
 fn yes() -> bool {
     true
+}
+
+impl Config {
+    /// Returns the conversion options of a destination, or the defaults for `None`.
+    pub fn translate_options(&self, to: Option<&RemoteWrite>) -> TranslateOptions {
+        let settings = to.map(|to| to.otlp.clone()).unwrap_or_default();
+        TranslateOptions {
+            promoted: settings.resource_attributes,
+            ignored: settings.ignored_attributes,
+            identifying: settings.instance_attributes,
+            start_zeros: settings.start_zeros,
+            has_replicas: self.cluster.is_some(),
+        }
+    }
 }

@@ -1,20 +1,12 @@
-//! Reads and checks the keys `where`, `release_ignores` and `tenant` of destinations; `process::route` applies
-//! them.
+//! Settings of the keys `where` and `tenant` of destinations; `process::route` applies them.
 
-use crate::checker::Checker;
 use crate::process::{Condition, conditions};
 use crate::unit::{self, DurationText};
-use crate::{Auth, Config, DestinationKind, DestinationRef};
-use model::signal::Signal;
-use model::tenant;
-use process::route::{self, Route, RouteSettings, SENDER_TENANT};
+use process::route::RouteSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
-const PATIENCE_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// The name of one tenant, or the rules that choose a tenant for each record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -60,153 +52,7 @@ fn default_patience() -> Duration {
     Duration::from_secs(3_600)
 }
 
-impl<'a> DestinationRef<'a> {
-    fn tenant_setting(self) -> Option<&'a Tenant> {
-        match self {
-            Self::Loki(to) => to.tenant.as_ref(),
-            Self::Otlp(to) => to.tenant.as_ref(),
-            Self::Pyroscope(to) => to.tenant.as_ref(),
-            Self::RemoteWrite(to) => to.tenant.as_ref(),
-            Self::Edge(_) => None,
-        }
-    }
-
-    /// The tenant of requests that have no other: the only one, or the default.
-    pub fn tenant(self) -> Option<&'a str> {
-        self.tenant_setting().map(|tenant| match tenant {
-            Tenant::Fixed(name) => name.as_str(),
-            Tenant::Chosen(choice) => &choice.default,
-        })
-    }
-
-    pub fn tenant_choice(self) -> Option<&'a TenantChoice> {
-        if let Some(Tenant::Chosen(choice)) = self.tenant_setting() { Some(choice) } else { None }
-    }
-
-    /// Returns `None` if the destination gets all records under one tenant.
-    pub fn route(self) -> Option<RouteSettings> {
-        let mut settings = route_of(&self.common().selector);
-        if let Some(TenantChoice { rules, from, default, .. }) = self.tenant_choice() {
-            settings.tenant_rules = rules.iter().map(|rule| (conditions(&rule.selector), rule.name.clone())).collect();
-            (settings.tenant_fields, settings.default_tenant) = (from.clone(), default.clone());
-        }
-        (settings != RouteSettings::default()).then_some(settings)
-    }
-
-    /// Returns the route of released records, or `None` if it is the same as that of all others.
-    pub fn release_route(self) -> Option<RouteSettings> {
-        let ignored = &self.common().release_ignores;
-        let mut settings = self.route().filter(|_| !ignored.is_empty())?;
-        settings.selector.retain(|(field, _)| !ignored.contains(field));
-        Some(settings)
-    }
-}
-
 /// Returns the route that has only this `where`.
 pub fn route_of(selector: &BTreeMap<String, Condition>) -> RouteSettings {
     RouteSettings { selector: conditions(selector), ..RouteSettings::default() }
-}
-
-pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
-    let mut is_sender_tenant_used = config.process.iter().any(|stage| stage.quota.is_some());
-    let listener = config
-        .receivers()
-        .into_iter()
-        .find(|receiver| receiver.tenant_header.is_some() || matches!(receiver.access.auth, Auth::TenantTokens(_)));
-    for (name, to) in config.send.all() {
-        let path = format!("send.{}.{name}", to.kind());
-        check_tenant(checker, &path, to);
-        check_release(config, checker, &path, to);
-        is_sender_tenant_used |= to.kind() == DestinationKind::Edge;
-        let Some(settings) = to.route() else { continue };
-        let mut errors = to.signals().iter().filter_map(|signal| Route::new(&settings, *signal).err());
-        for error in errors.next().into_iter().flatten() {
-            let at = format!("{path}.{}", error.path);
-            checker.error(&at, format!("`{at}` {}", error.why), error.help);
-        }
-        for (key, field) in fields(&settings) {
-            let at = format!("{path}.{key}");
-            if !to.signals().iter().any(|signal| route::has_field(*signal, field)) {
-                let help = "`line` and `level` are fields of logs, `name` is a field of spans and metrics, and \
-                    `trace_percent` is a field of spans";
-                checker.error(&at, format!("the records of `{path}` have no field `{field}`"), help);
-            }
-            is_sender_tenant_used |= field == SENDER_TENANT;
-            if field == SENDER_TENANT && listener.is_none() && config.receive.edge.is_none() {
-                let message = format!("`{path}` uses the sender's tenant, but no listener accepts one");
-                checker.warning(&at, message, format!("add `tenant_header: {}` to the listener", tenant::HEADER));
-            }
-        }
-    }
-    if let Some(section) = listener.map(|listener| listener.access.section).filter(|_| !is_sender_tenant_used) {
-        let message = format!("`{section}` accepts the tenants of senders, but no destination uses them");
-        let help = "add `tenant: { from: [ sender_tenant ], default: NAME }` to a destination";
-        checker.warning(&section, message, help);
-    }
-}
-
-/// Returns the key and the name of each field that the settings read.
-fn fields(settings: &RouteSettings) -> Vec<(String, &str)> {
-    let selector = settings.selector.iter().map(|(name, _)| (format!("where.{name}"), name.as_str()));
-    let rules = settings.tenant_rules.iter().enumerate().flat_map(|(at, (conditions, _))| {
-        conditions.iter().map(move |(name, _)| (format!("tenant.rules.{at}.where.{name}"), name.as_str()))
-    });
-    let from = settings.tenant_fields.iter().enumerate().map(|(at, name)| (format!("tenant.from.{at}"), name.as_str()));
-    selector.chain(rules).chain(from).collect()
-}
-
-fn check_release(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
-    let (common, at) = (to.common(), format!("{path}.release_ignores"));
-    if common.release_ignores.is_empty() || checker.is_tainted(&format!("{path}.where")) {
-        return;
-    }
-    let signals: Vec<Signal> =
-        [Signal::Logs, Signal::Traces].into_iter().filter(|s| to.signals().contains(s)).collect();
-    if signals.is_empty() {
-        let message = format!("`{at}` has no effect, because only logs and traces can be released");
-        return checker.error(&at, message, "remove the key");
-    }
-    let (known, unknown): (Vec<_>, Vec<_>) =
-        common.release_ignores.iter().enumerate().partition(|(_, field)| common.selector.contains_key(*field));
-    for (number, field) in unknown {
-        let message = format!("`{at}` names `{field}`, but `{path}.where` has no condition on that field");
-        checker.error(&format!("{at}.{number}"), message, "list only fields of `where`, spelt as they are there");
-    }
-    for signal in signals {
-        let is_held_back = known.iter().any(|(_, field)| route::has_field(signal, field));
-        if is_held_back && config.storage.retain.get(&signal).is_none_or(Duration::is_zero) {
-            let message = format!("the {signal} that `{path}` holds back are deleted before they can be released");
-            checker.warning(&at, message, format!("set `storage.retain.{signal}` to a duration such as 6h"));
-        }
-    }
-}
-
-fn check_tenant(checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
-    let (Some(setting), at) = (to.tenant_setting(), format!("{path}.tenant")) else { return };
-    let mut check_name = |at: &str, name: &str| {
-        if !tenant::is_valid(name) {
-            checker.error(at, format!("`{at}` is not a valid tenant ID"), format!("use {}", tenant::SYNTAX));
-        }
-    };
-    match setting {
-        Tenant::Fixed(name) => check_name(&at, name),
-        Tenant::Chosen(TenantChoice { rules, from, default, patience }) => {
-            check_name(&format!("{at}.default"), default);
-            for (number, rule) in rules.iter().enumerate() {
-                check_name(&format!("{at}.rules.{number}.name"), &rule.name);
-            }
-            checker.within(&format!("{at}.patience"), *patience, PATIENCE_MIN, PATIENCE_MAX);
-            if rules.is_empty() && from.is_empty() && !checker.is_tainted(&format!("{at}.from")) {
-                let help = "add `from: [ FIELD ]`, or write `tenant: NAME` for a single tenant";
-                checker.error(&at, format!("`{at}` has neither `from` nor `rules`"), help);
-            }
-        }
-    }
-    if to.common().headers.keys().any(|name| name.eq_ignore_ascii_case(tenant::HEADER)) {
-        checker.error(
-            &at,
-            format!("`{path}` sets the tenant twice, as `tenant` and as a header"),
-            "remove one of them",
-        );
-    }
 }

@@ -2,7 +2,7 @@
 
 use crate::server::Basic;
 use crate::unit::{self, DurationText, PathText, SizeText};
-use crate::{ClientTls, Monitors, OAuth2, Relabel, Route, Scrape, Secret};
+use crate::{ClientTls, OAuth2, Relabel, Route, Secret};
 use model::names::Names;
 use model::quantity::print_duration;
 use schemars::JsonSchema;
@@ -112,49 +112,6 @@ impl ScrapeSettings {
     pub fn access(&self) -> TargetAccess<'_> {
         let ScrapeSettings { tls, auth, oauth2, route, .. } = self;
         TargetAccess { tls: tls.as_ref(), auth: auth.as_ref(), oauth2: oauth2.as_ref(), route }
-    }
-}
-
-impl Scrape {
-    /// Returns every job that the configuration names: the key of its section, its name and its settings.
-    pub fn jobs(&self) -> impl Iterator<Item = (&'static str, &String, &ScrapeSettings)> {
-        let listed = self.listed.iter().map(|(name, job)| ("static", name, &job.requested));
-        let files = self.files.iter().map(|(name, job)| ("files", name, &job.requested));
-        let http = self.http.iter().map(|(name, job)| ("http", name, &job.requested));
-        let kubernetes = self.kubernetes.iter().map(|(name, job)| ("kubernetes", name, &job.requested));
-        listed.chain(files).chain(http).chain(kubernetes)
-    }
-
-    /// Returns the same jobs as [`Scrape::jobs`], to change their settings.
-    pub fn jobs_mut(&mut self) -> impl Iterator<Item = (&'static str, &String, &mut ScrapeSettings)> {
-        let listed = self.listed.iter_mut().map(|(name, job)| ("static", name, &mut job.requested));
-        let files = self.files.iter_mut().map(|(name, job)| ("files", name, &mut job.requested));
-        let http = self.http.iter_mut().map(|(name, job)| ("http", name, &mut job.requested));
-        let kubernetes = self.kubernetes.iter_mut().map(|(name, job)| ("kubernetes", name, &mut job.requested));
-        listed.chain(files).chain(http).chain(kubernetes)
-    }
-
-    /// Returns the credentials of all jobs, and of the servers that list targets.
-    pub fn accesses(&self) -> impl Iterator<Item = TargetAccess<'_>> {
-        self.jobs().map(|(.., job)| job.access()).chain(self.http.values().map(|job| job.discovery.access()))
-    }
-
-    /// Returns the sections for objects of the Prometheus operator that are present, with their paths.
-    pub fn operator_sections(&self) -> impl Iterator<Item = (&'static str, &Monitors)> {
-        let sections = [
-            ("scrape.servicemonitors", &self.servicemonitors),
-            ("scrape.podmonitors", &self.podmonitors),
-            ("scrape.probes", &self.probes),
-            ("scrape.scrapeconfigs", &self.scrapeconfigs),
-        ];
-        sections.into_iter().filter_map(|(path, section)| Some((path, section.as_ref()?)))
-    }
-
-    /// Returns the paths of the sections that are present and need the Kubernetes API.
-    pub fn kubernetes_sections(&self) -> impl Iterator<Item = &'static str> {
-        let roles = (!self.kubernetes.is_empty()).then_some("scrape.kubernetes");
-        let annotated = self.annotated_pods.as_ref().map(|_| "scrape.annotated_pods");
-        roles.into_iter().chain(self.operator_sections().map(|(path, _)| path)).chain(annotated)
     }
 }
 

@@ -98,7 +98,7 @@ pub fn convert_with(
     }
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
     let mut files = Files::default();
-    let result = convert_files(&mut files, from, inputs, (dir, read));
+    let result = convert_files(&mut files, from, inputs, dir, read);
     let conversion = result.map_err(|errors| Unreadable(errors.iter().map(|error| files.show(error)).collect()))?;
     let mut yaml = format!("# Converted from {}\n", names.replace(char::is_control, " "));
     conversion.out.write(0, &mut yaml);
@@ -110,7 +110,8 @@ fn convert_files(
     files: &mut Files,
     from: SourceFormat,
     inputs: Vec<Input>,
-    outside: (&Path, ReadFiles<'_>),
+    dir: &Path,
+    read: ReadFiles<'_>,
 ) -> Result<Conversion, Vec<SyntaxError>> {
     let chosen = input::choose(files, from, inputs).map_err(|error| vec![error])?;
     let mut conversion = if chosen.values.is_some() { chart::start() } else { Conversion::default() };
@@ -124,7 +125,7 @@ fn convert_files(
         Program::Otelcol => otelcol::convert,
         Program::Alloy => {
             let given: Vec<_> = chosen.parts.into_iter().map(|part| (part.name, part.at.file)).collect();
-            let flat = alloy::expand(files, &given, outside, &mut conversion.report);
+            let flat = alloy::expand(files, &given, dir, read, &mut conversion.report);
             let flat =
                 flat.map_err(|all| all.into_iter().map(|it| wrapped::with_hint(files, it)).collect::<Vec<_>>())?;
             let mut conversion = alloy::convert(flat, conversion);
@@ -132,7 +133,7 @@ fn convert_files(
             return Ok(conversion);
         }
     };
-    let documents = input::documents(&mut conversion, chosen.parts, outside.0);
+    let documents = input::documents(&mut conversion, chosen.parts, dir);
     convert(&mut conversion, &documents);
     derived_sections::sections(&mut conversion);
     Ok(conversion)

@@ -152,9 +152,11 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
             scrape_job::target_label(
                 conversion,
                 group,
-                (name, value.clone()),
+                name,
+                value.clone(),
                 !relabel.is_empty(),
-                (&mut settings, &mut labels),
+                &mut settings,
+                &mut labels,
             );
         }
         scrape_job::fit_times(conversion, group, &mut settings);

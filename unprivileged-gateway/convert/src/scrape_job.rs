@@ -188,9 +188,11 @@ pub(crate) fn http_discovery(conversion: &mut Conversion, part: SourceSection<'_
 pub(crate) fn target_label(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
-    (name, value): (&str, Yaml),
+    name: &str,
+    value: Yaml,
     has_rules: bool,
-    (settings, labels): (&mut Map, &mut Map),
+    settings: &mut Map,
+    labels: &mut Map,
 ) {
     match (name, name.strip_prefix("__param_")) {
         ("__metrics_path__", _) => settings.put("path", value),

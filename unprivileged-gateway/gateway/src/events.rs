@@ -16,7 +16,7 @@ use store::{AppendResult, Store};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio_util::sync::CancellationToken;
-use wal::{Origin, Stream};
+use wal::{FrameOrigin, Stream};
 
 /// The default of the label `job`.
 const JOB: &str = "kubernetes-events";
@@ -67,7 +67,7 @@ impl WalSink {
                 intake_meta: intake_meta.clone(),
                 body: Vec::new(),
                 source: Source::Events,
-                origin: Some(Origin::Journal { journal, seq, cursor: position.to_string() }),
+                origin: Some(FrameOrigin::Journal { journal, seq, cursor: position.to_string() }),
             };
             // If the WAL refuses only this frame, the entries are stored, and the Lease still gets the position.
             if let Ok(AppendResult::New(receipt)) = self.store.append(&frame, last) {

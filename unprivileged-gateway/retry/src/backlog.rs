@@ -4,7 +4,7 @@
 //! are therefore always in order.
 
 use crate::evidence::Failures;
-use crate::group::{Group, GroupId};
+use crate::group::{GroupId, IsolatedGroup};
 use crate::{Options, Request};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Instant;
@@ -14,7 +14,7 @@ pub(crate) const REQUESTS_MAX: usize = 4_096;
 
 /// The position of a request in the backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub(crate) struct BacklogKey {
     /// The bytes that were pushed before the request that this one is a part of.
     pub(crate) offset: u64,
     /// The order among the parts. Parts with the same offset and place share no stream and may be sent concurrently.
@@ -42,7 +42,7 @@ pub(crate) struct Entry<R> {
     pub(crate) is_explained: bool,
     /// Whether the request is known to have one record, or cannot be split.
     pub(crate) is_single: bool,
-    /// Whether the group has counted this record in [`Group::failed_records`].
+    /// Whether the group has counted this record in [`IsolatedGroup::failed_records`].
     pub(crate) has_failed_alone: bool,
     /// The retry time if another request has been accepted since the failure, and the retry time otherwise.
     pub(crate) retry_at: Option<(Instant, Instant)>,
@@ -83,8 +83,8 @@ impl<R: Request> Entry<R> {
 
 #[derive(Debug)]
 pub(crate) struct Backlog<R> {
-    pub(crate) entries: BTreeMap<Key, Entry<R>>,
-    pub(crate) groups: HashMap<GroupId, Group>,
+    pub(crate) entries: BTreeMap<BacklogKey, Entry<R>>,
+    pub(crate) groups: HashMap<GroupId, IsolatedGroup>,
     /// The union of the groups' queues. Requests in other queues need not be searched for isolated records.
     pub(crate) isolated_queues: HashSet<u64>,
     pushed_bytes: u64,
@@ -110,13 +110,13 @@ impl<R: Request> Backlog<R> {
     }
 
     pub(crate) fn push(&mut self, entry: Entry<R>) {
-        let key = Key { offset: self.pushed_bytes, place: 0, id: 0 };
+        let key = BacklogKey { offset: self.pushed_bytes, place: 0, id: 0 };
         self.pushed_bytes += entry.request.bytes().max(1) as u64;
         self.insert(key, entry);
     }
 
     /// Inserts an entry after the others at the offset and place of `at`.
-    pub(crate) fn insert(&mut self, at: Key, entry: Entry<R>) {
+    pub(crate) fn insert(&mut self, at: BacklogKey, entry: Entry<R>) {
         let bytes = entry.request.bytes();
         match entry.group.and_then(|id| self.groups.get_mut(&id)) {
             Some(group) => {
@@ -127,10 +127,10 @@ impl<R: Request> Backlog<R> {
             None => self.bytes += bytes,
         }
         self.next_id += 1;
-        self.entries.insert(Key { id: self.next_id, ..at }, entry);
+        self.entries.insert(BacklogKey { id: self.next_id, ..at }, entry);
     }
 
-    pub(crate) fn remove(&mut self, key: Key) -> Option<Entry<R>> {
+    pub(crate) fn remove(&mut self, key: BacklogKey) -> Option<Entry<R>> {
         let entry = self.entries.remove(&key)?;
         let bytes = entry.request.bytes();
         match entry.group.and_then(|id| self.groups.get_mut(&id)) {
@@ -146,15 +146,15 @@ impl<R: Request> Backlog<R> {
 
     /// Whether any part of the request that was pushed at `offset` is held.
     pub(crate) fn holds(&self, offset: u64) -> bool {
-        self.entries.range(Key { offset, place: 0, id: 0 }..).next().is_some_and(|(key, _)| key.offset == offset)
+        self.entries.range(BacklogKey { offset, place: 0, id: 0 }..).next().is_some_and(|(key, _)| key.offset == offset)
     }
 
     /// Assigns an entry that is not in the backlog to a group, which is created if necessary.
-    pub(crate) fn isolate(&mut self, entry: &mut Entry<R>, id: GroupId, now: Instant) -> &mut Group {
+    pub(crate) fn isolate(&mut self, entry: &mut Entry<R>, id: GroupId, now: Instant) -> &mut IsolatedGroup {
         entry.group = Some(id);
         entry.isolated_at.get_or_insert(now);
         self.isolated_queues.extend(entry.request.queues());
-        let group = self.groups.entry(id).or_insert_with(|| Group::new(now));
+        let group = self.groups.entry(id).or_insert_with(|| IsolatedGroup::new(now));
         group.queues.extend(entry.request.queues());
         group
     }
@@ -193,7 +193,7 @@ impl<R: Request> Backlog<R> {
     }
 
     /// Whether an isolated request must be settled soon, because it would otherwise stop the other sources.
-    pub(crate) fn is_overfull(&self, key: Key, group: &Group, options: &Options) -> bool {
+    pub(crate) fn is_overfull(&self, key: BacklogKey, group: &IsolatedGroup, options: &Options) -> bool {
         group.bytes >= options.window_bytes / 2
             || group.requests >= REQUESTS_MAX / 4
             || self.isolated_bytes >= options.window_bytes * 3 / 2

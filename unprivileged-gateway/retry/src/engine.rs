@@ -1,8 +1,8 @@
 //! The engine's interface, and the choice of the next request. [`crate::outcome`] handles the responses.
 
-use crate::backlog::{Backlog, Entry, Key};
+use crate::backlog::{Backlog, BacklogKey, Entry};
 use crate::evidence::Precedents;
-use crate::group::{Group, GroupId, SAMPLES};
+use crate::group::{GroupId, IsolatedGroup, SAMPLES};
 use crate::health::{FIRST_PAUSE, Health, WORKING_FOR};
 use crate::trial::take_record;
 use crate::{Failure, Fate, Options, Order, Request, Settled};
@@ -65,10 +65,10 @@ pub struct Ticket<R> {
 
 #[derive(Debug)]
 pub(crate) enum Purpose<R> {
-    Entry(Key),
+    Entry(BacklogKey),
     /// The request is one record of an entry. `rest` replaces the entry if that record is settled.
     Trial {
-        key: Key,
+        key: BacklogKey,
         rest: Option<R>,
     },
     Control,
@@ -218,15 +218,15 @@ impl<R: Request> Engine<R> {
             let group = group.filter(|group| group.last_failure.is_some());
             // Neither does a single record that fails repeatedly and blocks those after it.
             let fails_entirely =
-                |group: &Group| group.failed_records >= SAMPLES && group.fails_entirely(&health.noise, now);
+                |group: &IsolatedGroup| group.failed_records >= SAMPLES && group.fails_entirely(&health.noise, now);
             group.is_some_and(|group| is_proven || fails_entirely(group))
         })
     }
 
     fn withdraw_entries(&mut self, is_chosen: impl Fn(&Self, &Entry<R>) -> bool) -> Vec<Settled<R>> {
         let chosen = self.backlog.entries.iter().filter(|(_, entry)| !entry.is_in_flight && is_chosen(self, entry));
-        let keys: Vec<Key> = chosen.map(|(key, _)| *key).collect();
-        let withdraw = |key: Key| {
+        let keys: Vec<BacklogKey> = chosen.map(|(key, _)| *key).collect();
+        let withdraw = |key: BacklogKey| {
             let request = self.backlog.remove(key)?.request;
             Some(Settled { request, fate: Fate::Withdrawn, is_last: !self.backlog.holds(key.offset) })
         };
@@ -260,7 +260,7 @@ impl<R: Request> Engine<R> {
     }
 
     /// Returns the first entry that may be sent now. `wake` is lowered to the times at which others may be sent.
-    fn choose(&mut self, now: Instant, wake: &mut Option<Instant>) -> Option<(Key, Slot)> {
+    fn choose(&mut self, now: Instant, wake: &mut Option<Instant>) -> Option<(BacklogKey, Slot)> {
         let concurrency = self.options.concurrency.min(self.health.concurrency);
         let has_slot = [self.in_flight[0] < concurrency, self.in_flight[1] < SUSPECTS_IN_FLIGHT_MAX];
         let is_isolating = !self.backlog.groups.is_empty();
@@ -315,7 +315,7 @@ impl<R: Request> Engine<R> {
     }
 
     /// Returns the time before which an entry must not be sent.
-    fn ready_at(&self, key: Key, entry: &Entry<R>, now: Instant) -> Option<Instant> {
+    fn ready_at(&self, key: BacklogKey, entry: &Entry<R>, now: Instant) -> Option<Instant> {
         let can_confirm = entry.failures.can_confirm(self.health.serials);
         let retry_at = entry.retry_at.map(|(soon, due)| if can_confirm { soon } else { due });
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return retry_at };
@@ -329,7 +329,7 @@ impl<R: Request> Engine<R> {
     }
 
     /// Whether the time or the memory for searching an isolated entry is used up.
-    pub(crate) fn is_overdue(&self, key: Key, entry: &Entry<R>, now: Instant) -> bool {
+    pub(crate) fn is_overdue(&self, key: BacklogKey, entry: &Entry<R>, now: Instant) -> bool {
         let Some((id, since)) = entry.group.zip(entry.isolated_at) else { return false };
         let group = &self.backlog.groups[&id];
         let is_transient = group.last_failure.is_some_and(Failure::is_transient);
@@ -337,7 +337,7 @@ impl<R: Request> Engine<R> {
         now >= self.health.deadline(since, limit) || self.backlog.is_overfull(key, group, &self.options)
     }
 
-    fn split_if_large(&mut self, key: Key) -> bool {
+    fn split_if_large(&mut self, key: BacklogKey) -> bool {
         let entry = &self.backlog.entries[&key];
         let pace = entry.group.and_then(|id| self.backlog.groups[&id].pace.as_ref());
         let limit = self.health.request_bytes(&self.options).min(pace.map_or(usize::MAX, |pace| pace.request_bytes));

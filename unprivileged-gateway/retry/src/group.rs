@@ -36,7 +36,7 @@ pub(crate) enum GroupId {
 }
 
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct IsolatedGroup {
     /// The number and size of its requests, which [`crate::backlog::Backlog`] maintains.
     pub(crate) requests: usize,
     pub(crate) bytes: usize,
@@ -75,9 +75,9 @@ pub(crate) struct Pace {
     until: Instant,
 }
 
-impl Group {
-    pub(crate) fn new(now: Instant) -> Group {
-        Group {
+impl IsolatedGroup {
+    pub(crate) fn new(now: Instant) -> IsolatedGroup {
+        IsolatedGroup {
             requests: 0,
             bytes: 0,
             queues: HashSet::new(),
@@ -114,7 +114,7 @@ impl Group {
         (self.budget < 1.0).then(|| self.budget_at + Duration::from_secs_f64((1.001 - self.budget) / BUDGET_PER_S))
     }
 
-    /// Records a failure that took `took`. The caller has added it to [`Group::failures`].
+    /// Records a failure that took `took`. The caller has added it to [`IsolatedGroup::failures`].
     pub(crate) fn failed(&mut self, failure: Option<Failure>, is_single: bool, took: Duration, now: Instant) {
         let cost = failure.map_or(COST_OF_INVALID, |_| 1.0 + took.div_duration_f64(COST_PERIOD));
         self.budget = (self.budget - cost).max(0.0);

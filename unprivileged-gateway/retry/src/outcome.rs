@@ -1,6 +1,6 @@
 //! Handles responses. A request is stored, retried, split or rejected.
 
-use crate::backlog::{Entry, Key, REQUESTS_MAX};
+use crate::backlog::{BacklogKey, Entry, REQUESTS_MAX};
 use crate::engine::Purpose;
 use crate::evidence::Failures;
 use crate::group::GroupId;
@@ -84,13 +84,13 @@ impl<R: Request> Engine<R> {
         let mut settled = Vec::new();
         match verdict {
             Verdict::Stored => {
-                self.accepted(&entry, (serial, failures), is_overdue, now);
+                self.accepted(&entry, serial, failures, is_overdue, now);
                 self.control = Some(entry.request.clone());
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::PartlyStored { is_any_stored, again } => {
                 match is_any_stored {
-                    true => self.accepted(&entry, (serial, failures), is_overdue, now),
+                    true => self.accepted(&entry, serial, failures, is_overdue, now),
                     false => self.health.works(now),
                 }
                 for (request, throttle) in again {
@@ -155,7 +155,7 @@ impl<R: Request> Engine<R> {
         self.control.get_or_insert(request);
     }
 
-    fn accepted(&mut self, entry: &Entry<R>, (serial, failures): (u64, u32), is_overdue: bool, now: Instant) {
+    fn accepted(&mut self, entry: &Entry<R>, serial: u64, failures: u32, is_overdue: bool, now: Instant) {
         self.health.accepted(serial, failures, now);
         self.relies_on_control = false;
         if let Some(response) = entry.response {
@@ -173,7 +173,7 @@ impl<R: Request> Engine<R> {
 
     /// Isolates the sources of a request that were refused because of a rate limit. Returns the request if it has
     /// waited too long.
-    fn throttle(&mut self, key: Key, entry: Entry<R>, throttle: Throttle, now: Instant) -> Option<(R, Fate)> {
+    fn throttle(&mut self, key: BacklogKey, entry: Entry<R>, throttle: Throttle, now: Instant) -> Option<(R, Fate)> {
         if now >= self.health.deadline(entry.waiting_since, self.options.patience) {
             return Some((entry.request, Fate::OverLimit));
         }
@@ -189,7 +189,7 @@ impl<R: Request> Engine<R> {
     }
 
     /// Puts an entry back, or returns it if the caller has withdrawn it meanwhile.
-    fn put_back(&mut self, key: Key, entry: Entry<R>) -> Option<(R, Fate)> {
+    fn put_back(&mut self, key: BacklogKey, entry: Entry<R>) -> Option<(R, Fate)> {
         if entry.is_withdrawn {
             return Some((entry.request, Fate::Withdrawn));
         }
@@ -197,7 +197,7 @@ impl<R: Request> Engine<R> {
         None
     }
 
-    fn failed(&mut self, key: Key, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
+    fn failed(&mut self, key: BacklogKey, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
         entry.failed_at.get_or_insert(now);
         let failure = response.failure();
         if self.health.is_down || failure == Some(Failure::Unreachable) || entry.is_withdrawn {

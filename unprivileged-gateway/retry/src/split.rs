@@ -1,6 +1,6 @@
 //! Splits requests to find the records that fail, to fit a size limit, and to separate isolated sources.
 
-use crate::backlog::{Backlog, Entry, Key};
+use crate::backlog::{Backlog, BacklogKey, Entry};
 use crate::group::{GroupId, SAMPLES};
 use crate::{Record, Request};
 use std::collections::HashMap;
@@ -31,7 +31,7 @@ fn halves_by(records: &[Record], key: impl Fn(&Record) -> u64) -> Option<Vec<usi
 impl<R: Request> Backlog<R> {
     /// Inserts the halves of an entry: by source, else by series, else in order. An entry that cannot be split is
     /// inserted as a single record.
-    pub(crate) fn insert_halves(&mut self, key: Key, entry: Entry<R>, records: &[Record]) {
+    pub(crate) fn insert_halves(&mut self, key: BacklogKey, entry: Entry<R>, records: &[Record]) {
         let by_key = halves_by(records, |record| record.source).or_else(|| halves_by(records, |record| record.stream));
         let step = if by_key.is_some() { 0 } else { entry.span / 2 };
         let in_order = || (0..records.len()).map(|i| usize::from(i >= records.len() / 2)).collect();
@@ -49,7 +49,7 @@ impl<R: Request> Backlog<R> {
 
     /// Inserts evenly spread series of an entry one by one, and the others together. The responses to these samples
     /// show whether all series of a source fail or only some.
-    pub(crate) fn insert_samples(&mut self, key: Key, entry: Entry<R>, records: &[Record]) {
+    pub(crate) fn insert_samples(&mut self, key: BacklogKey, entry: Entry<R>, records: &[Record]) {
         let (numbers, streams) = number(records.iter().map(|record| record.stream));
         let Some(step) = Some(streams.len() / SAMPLES).filter(|step| *step > 1) else {
             return self.insert_halves(key, entry, records);
@@ -66,7 +66,7 @@ impl<R: Request> Backlog<R> {
     }
 
     /// Moves the records of isolated sources and series from an entry to their groups. Returns whether there were any.
-    pub(crate) fn route(&mut self, key: Key, now: Instant) -> bool {
+    pub(crate) fn route(&mut self, key: BacklogKey, now: Instant) -> bool {
         let Some(entry) = self.entries.get(&key).filter(|entry| self.may_hold_isolated(entry)) else { return false };
         let current = entry.group;
         // A record passes through its source's group first, because earlier records of its series may be waiting there.
@@ -101,7 +101,7 @@ impl<R: Request> Backlog<R> {
     }
 
     /// Splits off the [`Request::solitary_sources`] of an entry. Returns whether there were any.
-    pub(crate) fn separate(&mut self, key: Key) -> bool {
+    pub(crate) fn separate(&mut self, key: BacklogKey) -> bool {
         let Some(request) = self.entries.get(&key).map(|entry| &entry.request) else { return false };
         let solitary = request.solitary_sources();
         if solitary.is_empty() {

@@ -136,7 +136,7 @@ pub struct Tenants<R, S> {
 
 impl<R: Placed, S: Encoder> Tenants<R, S> {
     /// `options` apply to each tenant. The reader begins at `cursor`, and `restored` is the progress of an earlier run.
-    pub fn new(options: Options, patience: Option<Duration>, (cursor, restored): (u64, Progress), seed: u64) -> Self {
+    pub fn new(options: Options, patience: Option<Duration>, cursor: u64, restored: Progress, seed: u64) -> Self {
         Tenants {
             options,
             patience,
@@ -310,7 +310,8 @@ impl<R: Placed, S: Encoder> Tenants<R, S> {
     pub fn respond(
         &mut self,
         name: &str,
-        (ticket, verdict): (Ticket<R>, Verdict<R>),
+        ticket: Ticket<R>,
+        verdict: Verdict<R>,
         is_wal_filling: bool,
         now: Instant,
     ) -> Vec<Settled<R>> {

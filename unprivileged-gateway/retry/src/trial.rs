@@ -3,7 +3,7 @@
 //! Trials rotate through the sources, so records that fail cannot hide those that would be accepted. A failed trial
 //! leaves the backlog unchanged, so an outage of any length splits nothing.
 
-use crate::backlog::{Backlog, Key};
+use crate::backlog::{Backlog, BacklogKey};
 use crate::{Failure, Order, Request};
 use fastrand::Rng;
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use std::collections::HashMap;
 const ANY_RECORD_EVERY: usize = 4;
 
 /// A record, identified by its request and its index in that request.
-type Candidate = (Key, usize);
+type Candidate = (BacklogKey, usize);
 
 /// The records of a source that may be sent now.
 struct Candidates {

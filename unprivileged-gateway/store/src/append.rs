@@ -309,7 +309,7 @@ mod tests {
     use config::{FakeEnvironment, Request, load};
     use model::envelope::FrameKind;
     use telemetry::Telemetry;
-    use wal::{FileKey, Origin};
+    use wal::{FileKey, FrameOrigin};
 
     fn store(dir: &std::path::Path, compress: bool) -> Store {
         let file = dir.join("gateway.yaml");
@@ -333,7 +333,7 @@ mod tests {
             intake_meta: IntakeMetadata { received_at: 1, ..IntakeMetadata::default() },
             body: vec![bytes.into()],
             source: Source::Probe,
-            origin: Some(Origin::LogBytes { file, offset, len: bytes.len() as u64 }),
+            origin: Some(FrameOrigin::LogBytes { file, offset, len: bytes.len() as u64 }),
         }
     }
 

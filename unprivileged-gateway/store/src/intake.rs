@@ -21,7 +21,7 @@ pub struct IncomingFrame {
     pub body: Vec<Bytes>,
     pub source: Source,
     /// The frame's position in a source that numbers its records. It is used to detect duplicates.
-    pub origin: Option<wal::Origin>,
+    pub origin: Option<wal::FrameOrigin>,
 }
 
 /// The class of a refusal, which determines the gRPC and HTTP status.

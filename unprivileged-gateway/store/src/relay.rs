@@ -10,7 +10,7 @@ use model::signal::Signal;
 use std::sync::atomic::Ordering;
 use telemetry::now_ns;
 use telemetry::source::Source;
-use wal::{Appended, Codec, DestinationId, Epoch, NewFrame, NodeId, Origin, Stream, StreamProgress};
+use wal::{Appended, Codec, DestinationId, Epoch, FrameOrigin, NewFrame, NodeId, Stream, StreamProgress};
 
 /// A frame from another gateway's WAL.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ impl Store {
                 &both
             }
         };
-        let origin = Origin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
+        let origin = FrameOrigin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
         let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
         let is_copy = release::addressee(frame.codec, frame.payload).is_some();
         let spans =
@@ -94,7 +94,7 @@ impl Store {
         next: u64,
     ) -> Result<(), Refusal> {
         let signal_log = self.log_for(signal)?;
-        signal_log.log.begin_epoch(node, epoch, (first, next), now_ns()).map_err(|e| self.refusal(signal_log, &e))
+        signal_log.log.begin_epoch(node, epoch, first, next, now_ns()).map_err(|e| self.refusal(signal_log, &e))
     }
 
     /// Registers and syncs the destinations of another member's frames before the first frame arrives. Blocks on the

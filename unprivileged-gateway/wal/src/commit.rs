@@ -7,16 +7,13 @@
 //! Rolling, snapshots and deletion run on the same thread between groups. A panic here aborts the process, since the
 //! state in memory would be ahead of the disk.
 
-use crate::disk::DiskFile;
-use crate::group::{Group, PADDED_BLOCKS_MIN, RunningTotals, SegmentRef};
-use crate::log::{AppendState, Inner, Log, Registry};
+use crate::group::{CommitGroup, PADDED_BLOCKS_MIN, RunningTotals, SegmentRef};
+use crate::log::{AppendState, Committer, Inner, LAGGING_TAILS, Log, Registry};
 use crate::record::kind;
-use crate::recover::Segment;
-use crate::segment::{self, SegmentHeader};
+use crate::segment::{self, Segment, SegmentHeader};
 use crate::state::{self, Cursor, RegisteredDestination};
 use bytes::BytesMut;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 
 /// Rolling by age stops while this many segments are held, so that segment headers stay small in a year-long outage.
@@ -26,9 +23,6 @@ const SPARES_MAX: usize = 2;
 /// The maximum number of refused ranges that are remembered. The oldest is dropped first; no sender can still be
 /// waiting for it.
 const REFUSED_MAX: usize = 4_096;
-/// A destination whose cursor lags by more than this many times `tail_bytes` is assumed to read from the disk. The
-/// cursor follows the reader only when the backend has responded.
-pub(crate) const LAGGING_TAILS: u64 = 2;
 /// The name of the reserve file.
 pub(crate) const RESERVE: &str = "reserve";
 
@@ -74,43 +68,8 @@ pub struct CommitFailed {
     pub why: String,
 }
 
-/// State used by the commit thread only.
-pub(crate) struct Committer {
-    pub(crate) nonce: Box<dyn FnMut() -> u64 + Send>,
-    pub(crate) file: Option<Arc<dyn DiskFile>>,
-    pub(crate) place: SegmentRef,
-    /// The offset up to which the current segment is written and synced.
-    pub(crate) end: u64,
-    pub(crate) opened_at: u64,
-    pub(crate) holds_frames: bool,
-    pub(crate) newest: u64,
-    pub(crate) dir_dirty: bool,
-    /// Whether the removal of a segment is not yet synced.
-    pub(crate) removal_pending: bool,
-    /// The segments whose snapshot is synced, in ascending order.
-    pub(crate) with_snapshot: Vec<u64>,
-    /// Whether the destinations have been registered since the start. Nothing is deleted before that.
-    pub(crate) ready: bool,
-    /// Whether unknown destinations start at the oldest frame, because some of the state was unreadable.
-    pub(crate) start_unknown_at_oldest: bool,
-    /// The error after two consecutive failures. While it is set, nothing is written until `reopen`.
-    pub(crate) write_error: Option<String>,
-    /// The end of the synced frames when the WAL failed. `reopen` may recover refused frames after it.
-    pub(crate) failed_at: Option<Cursor>,
-    /// Whether a later version wrote one of the segments. If so, nothing is written or deleted.
-    pub(crate) frozen: bool,
-    /// Whether removing a delivered segment failed, in which case rolling would free nothing.
-    pub(crate) delete_failed: bool,
-    /// Whether the reserve was released because the disk is full.
-    pub(crate) reserve_used: bool,
-    pub(crate) reserve_bytes: u64,
-    /// The kind and payload of each state record that is written with the next group.
-    pub(crate) state_records: Vec<(u8, Vec<u8>)>,
-    pub(crate) stale_segments: Vec<u64>,
-}
-
 struct PendingCommit {
-    group: Group,
+    group: CommitGroup,
     totals: RunningTotals,
     cursors: Vec<(u64, Cursor)>,
     /// The segment that this group begins, if any.
@@ -179,7 +138,7 @@ impl Inner {
         c: &mut Committer,
         now: u64,
         roll: bool,
-        failed: Option<&Group>,
+        failed: Option<&CommitGroup>,
     ) -> io::Result<Option<PendingCommit>> {
         let mut begun = None;
         let place = if roll { self.begin(c)? } else { c.place };
@@ -254,14 +213,14 @@ impl Inner {
         place: &SegmentRef,
         now: u64,
         begun: &mut Option<Segment>,
-    ) -> Group {
+    ) -> CommitGroup {
         let mut visible = self.visible.lock();
         state::prune(&mut visible.marks, now);
         state::prune(&mut intake.marks, now);
         let (buf, segment) =
             segment_header(self, place, &visible.segments, intake.totals.next_seq, visible.totals, now);
         *begun = Some(segment);
-        let mut group = Group::new(*place, 0, 0, buf);
+        let mut group = CommitGroup::new(*place, 0, 0, buf);
         // Sequence numbers are never reused, so the next one comes from the intake; the counts cover synced frames
         // only.
         let totals = RunningTotals { next_seq: intake.totals.next_seq, ..visible.totals };
@@ -274,7 +233,7 @@ impl Inner {
     /// Writes and syncs the group, and syncs the directory if the segment is new.
     fn write_and_sync(&self, c: &mut Committer, pending: &PendingCommit) -> io::Result<()> {
         let file = c.file.as_ref().ok_or_else(|| io::Error::other("no segment is open"))?;
-        let Group { buf, base, .. } = &pending.group;
+        let CommitGroup { buf, base, .. } = &pending.group;
         if pending.is_direct { file.write_blocks_at(buf, *base) } else { file.write_all_at(buf, *base) }?;
         file.sync_data()?;
         if c.dir_dirty {
@@ -426,7 +385,7 @@ impl Inner {
         if is_write_failure {
             intake.marks = visible.marks.clone();
             intake.totals = visible.totals;
-            intake.group = Group::new(c.place, c.end, c.end, BytesMut::new());
+            intake.group = CommitGroup::new(c.place, c.end, c.end, BytesMut::new());
             c.write_error = Some(why.clone());
         }
         visible.closed = Some(why.clone());
@@ -482,6 +441,13 @@ pub(crate) fn segment_header(
 }
 
 impl Log {
+    /// Commits the open group, the moved cursors and other pending state with one write and one sync, and rolls and
+    /// deletes segments. Does no I/O if there is nothing to do. Concurrent calls are serialised, and appends continue
+    /// meanwhile.
+    pub fn commit(&self, now: u64) -> Result<Synced, CommitFailed> {
+        self.0.commit(now)
+    }
+
     /// Commits into a new segment, and deletes the segments that are no longer needed.
     pub fn roll(&self, now: u64) -> Result<(), CommitFailed> {
         let _guard = AbortOnPanic;

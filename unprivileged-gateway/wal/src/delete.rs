@@ -8,8 +8,8 @@
 //!
 //! `retain` gives way before there is pressure; see `Space::may_retain`.
 
-use crate::commit::{Committer, RESERVE};
-use crate::log::Inner;
+use crate::commit::RESERVE;
+use crate::log::{Committer, Inner};
 use crate::segment;
 use crate::space::Level;
 use crate::state::RegisteredDestination;

@@ -4,18 +4,12 @@
 //! the first registration. If any of the state was unreadable, an unknown destination starts at the oldest frame,
 //! because its registration may have been lost. A destination is never removed for being idle.
 
-use crate::commit::{AbortOnPanic, CommitFailed, Committer};
-use crate::log::{Inner, Log};
+use crate::commit::{AbortOnPanic, CommitFailed};
+use crate::log::{Committer, Inner, Log};
 use crate::record::kind;
-use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, OnRemove, RegisteredDestination, StartAt};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct DroppedBacklog {
-    /// The number of undelivered records.
-    pub items: u64,
-    /// The payload bytes of those records.
-    pub bytes: u64,
-}
+use crate::state::{
+    self, Cursor, Destination, DestinationId, DestinationOp, DroppedBacklog, OnRemove, RegisteredDestination, StartAt,
+};
 
 /// The result of [`Log::register`].
 #[derive(Debug)]
@@ -138,7 +132,7 @@ impl Inner {
             synced: None,
             configured,
         };
-        queue_record(c, DestinationOp::Add, &new, (0, 0));
+        queue_record(c, DestinationOp::Add, &new, DroppedBacklog::default());
         self.registry.lock().by_uid.insert(new.uid, new);
     }
 
@@ -146,7 +140,7 @@ impl Inner {
     fn change(&self, c: &mut Committer, uid: u64, d: &Destination) {
         if let Some(r) = self.registry.lock().by_uid.get_mut(&uid) {
             (r.kind, r.name, r.on_remove) = (d.kind.clone(), d.name.clone(), d.on_remove);
-            queue_record(c, DestinationOp::Change, r, (0, 0));
+            queue_record(c, DestinationOp::Change, r, DroppedBacklog::default());
         }
     }
 
@@ -154,9 +148,10 @@ impl Inner {
         let mut registry = self.registry.lock();
         let Some(r) = registry.by_uid.remove(&uid) else { return DroppedBacklog::default() };
         let waiting = self.visible.lock().waiting(&r.cursor);
-        queue_record(c, DestinationOp::Delete, &r, (waiting.items, waiting.bytes));
+        let dropped = DroppedBacklog { items: waiting.items, bytes: waiting.bytes };
+        queue_record(c, DestinationOp::Delete, &r, dropped);
         registry.leaving.push(r);
-        DroppedBacklog { items: waiting.items, bytes: waiting.bytes }
+        dropped
     }
 
     fn oldest(&self, c: &Committer) -> Cursor {
@@ -176,7 +171,7 @@ impl Inner {
 }
 
 /// Queues the record twice, so that one bad sector cannot lose a destination.
-fn queue_record(c: &mut Committer, op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) {
+fn queue_record(c: &mut Committer, op: DestinationOp, d: &RegisteredDestination, dropped: DroppedBacklog) {
     let payload = state::destination_payload(op, d, dropped);
     c.state_records.push((kind::DESTINATION, payload.clone()));
     c.state_records.push((kind::DESTINATION, payload));

@@ -8,8 +8,7 @@
 
 use crate::commit::is_full;
 use crate::disk::RealDisk;
-use crate::origin::NodeId;
-use crate::record::Epoch;
+use crate::origin::{Epoch, NodeId};
 use crate::wire::{Put, Take};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs;

@@ -1,43 +1,19 @@
 //! Keeps a WAL delivering and freeing space on a disk where no segment can be created.
 //!
 //! Nothing here needs a free block. The tail is synced where it is instead of being copied. The position that every
-//! destination has passed is saved as the name of an empty file, the progress marker, and delivered segments are
-//! deleted on that basis.
-//!
-//! Invariant: a marker applies only while the segment that it names is the newest. Every later one has a snapshot with
-//! the cursors themselves, and may register a destination at an earlier position.
+//! destination has passed is saved as the name of an empty file, the [`crate::progress_marker`], and delivered
+//! segments are deleted on that basis.
 //!
 //! Limitations: the two newest segments with a snapshot stay. Where overwriting needs free blocks, as on btrfs and ZFS,
 //! the tail stays hidden until there is space.
 
-use crate::commit::{Committer, is_full};
-use crate::log::Inner;
-use crate::open::COPY_BYTES;
-use crate::recover::RecoveredLog;
+use crate::commit::is_full;
+use crate::log::{Committer, Inner};
+use crate::progress_marker::{marker_name, parse_marker};
+use crate::recover::{COPY_BYTES, RecoveredLog};
 use crate::segment;
-use crate::state::{Cursor, State, oldest_needed};
+use crate::state::{Cursor, oldest_needed};
 use std::io;
-
-const MARKER_SUFFIX: &str = ".passed";
-
-fn marker_name(newest_segment: u64, passed: &Cursor) -> String {
-    format!("{newest_segment:x}-{:x}-{:x}-{:x}{MARKER_SUFFIX}", passed.seq, passed.items, passed.bytes)
-}
-
-fn parse_marker(name: &str) -> Option<(u64, Cursor)> {
-    let mut numbers = name.strip_suffix(MARKER_SUFFIX)?.split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
-    let mut next = || numbers.next().flatten();
-    Some((next()?, Cursor { seq: next()?, items: next()?, bytes: next()?, sent_upto: 0 }))
-}
-
-/// Moves the recovered cursors to the position of a valid progress marker among the file `names`.
-pub(crate) fn apply_markers(names: &[String], newest_segment: u64, state: &mut State) {
-    for (_, passed) in names.iter().filter_map(|name| parse_marker(name)).filter(|(n, _)| *n == newest_segment) {
-        for d in state.destinations.values_mut().filter(|d| d.cursor.seq < passed.seq) {
-            d.cursor = Cursor { sent_upto: d.cursor.sent_upto, ..passed };
-        }
-    }
-}
 
 impl Inner {
     /// Makes the tail durable in its own segment, so that readers may see it.

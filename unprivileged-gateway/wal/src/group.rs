@@ -5,7 +5,7 @@
 //! that keep up. A large group has an aligned buffer and is padded to whole blocks, so that direct I/O can write it.
 
 use crate::disk::BLOCK_BYTES;
-use crate::origin::ReceivedRange;
+use crate::origin::{Epoch, ReceivedRange};
 use crate::record::{self, Header, MARKER_BYTES, MARKER_EVERY_BYTES, MARKER_MAGIC, Marker, kind};
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -43,7 +43,7 @@ pub(crate) struct RunningTotals {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct CommitGroup {
     pub(crate) place: SegmentRef,
     /// The segment offset of the first byte.
     pub(crate) base: u64,
@@ -67,16 +67,20 @@ pub(crate) struct Group {
     first_marker: Option<usize>,
 }
 
-impl Group {
+impl CommitGroup {
     /// Creates an empty group for `place`, whose first byte will be at `base`.
-    pub(crate) fn new(place: SegmentRef, base: u64, synced: u64, buf: BytesMut) -> Group {
-        Group { place, base, synced, buf, ..Group::default() }
+    pub(crate) fn new(place: SegmentRef, base: u64, synced: u64, buf: BytesMut) -> CommitGroup {
+        CommitGroup { place, base, synced, buf, ..CommitGroup::default() }
     }
 
     /// The group that follows this one in the same segment.
-    pub(crate) fn next_group(&self, buf: BytesMut) -> Group {
+    pub(crate) fn next_group(&self, buf: BytesMut) -> CommitGroup {
         let last_point = self.points.last().map(|p| p.offset).or(self.last_point);
-        Group { last_point, expected_bytes: self.buf.len(), ..Group::new(self.place, self.end(), self.synced, buf) }
+        CommitGroup {
+            last_point,
+            expected_bytes: self.buf.len(),
+            ..CommitGroup::new(self.place, self.end(), self.synced, buf)
+        }
     }
 
     /// The segment offset after the last byte.
@@ -105,8 +109,8 @@ impl Group {
     }
 
     /// Appends a record that makes the group end at a multiple of `block_bytes`, which is at most [`BLOCK_BYTES`].
-    pub(crate) fn pad(&mut self, block_bytes: usize, epoch: record::Epoch, totals: &RunningTotals, now: u64) {
-        self.reserve(Group::cost(0, block_bytes) as usize);
+    pub(crate) fn pad(&mut self, block_bytes: usize, epoch: Epoch, totals: &RunningTotals, now: u64) {
+        self.reserve(CommitGroup::cost(0, block_bytes) as usize);
         // A marker that becomes due must be in place before the length is computed.
         self.mark(record::HEADER_BYTES + block_bytes, totals);
         let missing = (self.end() + record::HEADER_BYTES as u64).wrapping_neg() % block_bytes as u64;
@@ -143,7 +147,7 @@ impl Group {
 
     pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
-        self.reserve(Group::cost(ext.len(), payload) as usize);
+        self.reserve(CommitGroup::cost(ext.len(), payload) as usize);
         self.mark(record::HEADER_BYTES + ext.len() + payload, totals);
         let at = self.end();
         if header.kind == kind::FRAME {
@@ -165,18 +169,11 @@ impl Group {
             }
         }
         let header = Header { synced: self.synced, ..header.clone() };
-        record::write(&mut self.buf, (self.place.nonce, at), &header, ext, parts, rehash);
+        record::write(&mut self.buf, self.place.nonce, at, &header, ext, parts, rehash);
     }
 
     /// Appends a state record; it does not consume a sequence number.
-    pub(crate) fn push_state(
-        &mut self,
-        kind: u8,
-        payload: &[u8],
-        epoch: record::Epoch,
-        totals: &RunningTotals,
-        now: u64,
-    ) {
+    pub(crate) fn push_state(&mut self, kind: u8, payload: &[u8], epoch: Epoch, totals: &RunningTotals, now: u64) {
         let header = Header {
             kind,
             version: record::VERSION,
@@ -200,7 +197,7 @@ impl Group {
 
     /// Copies the frames and gaps of another group with their sequence numbers, epochs and hashes. State records are
     /// not copied, because the newer state in memory is written instead.
-    pub(crate) fn rewrite_from(&mut self, other: &Group) {
+    pub(crate) fn rewrite_from(&mut self, other: &CommitGroup) {
         let b = &other.buf;
         let mut at = other.records_at;
         while at < b.len() {

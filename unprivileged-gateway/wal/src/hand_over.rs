@@ -4,8 +4,8 @@
 //! each destination ([`CursorAdvance`]); the caller applies it. Intake and delivery must have stopped.
 
 use crate::log::Log;
+use crate::origin::Epoch;
 use crate::reader::{Frame, ReadBatch, ReadError, Reader, Skipped};
-use crate::record::Epoch;
 use crate::state::DestinationId;
 use std::collections::VecDeque;
 

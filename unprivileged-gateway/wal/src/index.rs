@@ -3,19 +3,16 @@
 //! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch
 //! discards the index, which is rebuilt from the segments. Without it a reader scans up to one segment.
 
-use crate::group::{FramePosition, POINT_EVERY_BYTES};
-use crate::log::Log;
-use crate::record::{Header, kind};
-use crate::recover::Segment;
-use crate::scan::{ScanStep, Scanner};
-use crate::segment;
+use crate::group::FramePosition;
+use crate::segment::Segment;
 use crate::wire::{Put, Take};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::*};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::*;
 
 const CACHE_BYTES: u64 = 4 << 20;
 /// After this many rebuilds in one process the index stays disabled.
@@ -47,11 +44,6 @@ impl Index {
         Arc::new(index)
     }
 
-    /// Makes the readers of `log` use this index.
-    pub fn attach(self: &Arc<Self>, log: &Log) {
-        *log.0.index.lock() = Some(self.clone());
-    }
-
     /// Deletes the index and starts an empty one.
     pub fn discard(&self, why: &str) {
         let mut db = self.db.lock();
@@ -65,28 +57,6 @@ impl Index {
         remove_files(&self.path);
         self.indexed_up_to.lock().clear();
         *db = if n < REBUILDS_MAX { open_db(&self.path) } else { None };
-    }
-
-    /// Adds the synced frames to the index, reading at most one older segment. Returns the number of segments that
-    /// remain to be read. Call it periodically once the WAL is ready, but not on the commit thread.
-    pub fn update(&self, log: &Log) -> usize {
-        let name = log.0.name.clone();
-        let segments = log.0.visible.lock().segments.clone();
-        self.forget_deleted(&name, segments.first().map_or(0, |s| s.n));
-        let mut left = 0_usize;
-        for s in &segments {
-            let Some(nonce) = s.nonce.filter(|_| s.upper > s.first_seq) else { continue };
-            let walked = !s.points.is_empty();
-            if walked {
-                self.write_points(&name, s, nonce, &s.points);
-            } else if !self.is_walked(&name, s.n, nonce) {
-                left += 1;
-                if left == 1 {
-                    self.walk(log, &name, s, nonce);
-                }
-            }
-        }
-        left.saturating_sub(1)
     }
 
     /// Returns a position at or before `seq` in a segment. The caller must verify it.
@@ -103,13 +73,19 @@ impl Index {
         })
     }
 
-    /// Whether [`Index::walk`] has read this segment to its end.
-    fn is_walked(&self, log: &str, segment: u64, nonce: u64) -> bool {
+    /// Whether [`Index::update`] has read this segment to its end.
+    pub(crate) fn is_walked(&self, log: &str, segment: u64, nonce: u64) -> bool {
         let k = key(b's', log, &[segment, nonce]);
         self.with(|db| db.get(&k)).flatten().is_some_and(|v| verified_value(&k, &v).is_some())
     }
 
-    fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[FramePosition]) {
+    /// Records that all positions of this segment are indexed.
+    pub(crate) fn set_walked(&self, log: &str, segment: u64, nonce: u64) {
+        let k = key(b's', log, &[segment, nonce]);
+        self.with(|db| db.insert(&k, with_checksum(&k, &[])));
+    }
+
+    pub(crate) fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[FramePosition]) {
         let indexed_end = self.indexed_up_to.lock().get(&(log.to_string(), s.n)).copied().unwrap_or(0);
         let mut batch = sled::Batch::default();
         let mut last = None;
@@ -129,24 +105,7 @@ impl Index {
         }
     }
 
-    /// Indexes a segment by reading all of it.
-    fn walk(&self, log: &Log, name: &str, s: &Segment, nonce: u64) {
-        let Ok(file) = log.0.disk.open(&segment::name(s.n)) else { return };
-        let mut scanner = Scanner::new(file, s.n, nonce, s.data_at, s.end);
-        let mut points: Vec<FramePosition> = Vec::new();
-        loop {
-            match scanner.next() {
-                ScanStep::End => break,
-                ScanStep::Record(r) if r.header.kind == kind::FRAME => add_point(&mut points, r.at, &r.header),
-                ScanStep::Record(_) | ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
-            }
-        }
-        self.write_points(name, s, nonce, &points);
-        let k = key(b's', name, &[s.n, nonce]);
-        self.with(|db| db.insert(&k, with_checksum(&k, &[])));
-    }
-
-    fn forget_deleted(&self, log: &str, oldest: u64) {
+    pub(crate) fn forget_deleted(&self, log: &str, oldest: u64) {
         for kind in [b's', b'p'] {
             let (first, last) = (key(kind, log, &[0]), key(kind, log, &[oldest]));
             self.with(|db| {
@@ -194,13 +153,6 @@ fn remove_files(path: &Path) {
         && path.exists()
     {
         tracing::warn!(path = %path.display(), %error, "failed to remove the old WAL index");
-    }
-}
-
-fn add_point(points: &mut Vec<FramePosition>, at: u64, h: &Header) {
-    if points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
-        let (items_before, bytes_before) = (h.items_before, h.bytes_before);
-        points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
     }
 }
 

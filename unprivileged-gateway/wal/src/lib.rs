@@ -30,10 +30,13 @@ mod full_disk;
 mod group;
 mod hand_over;
 mod index;
+mod indexer;
 pub mod inspect;
 mod log;
+mod merged_reader;
 mod open;
 mod origin;
+mod progress_marker;
 mod reader;
 mod record;
 mod recover;
@@ -52,7 +55,7 @@ mod wire;
 
 pub use commit::{CommitFailed, Synced};
 pub use cutoff::keep_newest;
-pub use destinations::{DroppedBacklog, Registration};
+pub use destinations::Registration;
 pub use directory::{Directory, DirectoryError, DirectoryOptions};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use hand_over::{
@@ -60,16 +63,17 @@ pub use hand_over::{
 };
 pub use index::Index;
 pub use log::{
-    Appended, Log, LogOptions, NewFrame, OpenError, Outcome, PENDING_BYTES_MAX, PendingBytes, ROLL_AGE_NS, Refused,
-    TAIL_BYTES,
+    Appended, Log, LogOptions, NewFrame, Outcome, PENDING_BYTES_MAX, PendingBytes, ROLL_AGE_NS, Refused, TAIL_BYTES,
 };
-pub use origin::{FileKey, NodeId, Origin, Stream, Watermark};
+pub use merged_reader::{MergedItem, MergedReader};
+pub use open::OpenError;
+pub use origin::{Epoch, FileKey, FrameOrigin, NodeId, Stream, Watermark};
 pub use reader::{Frame, ReadBatch, ReadError, Reader, SkipReason, Skipped};
-pub use record::{Codec, Epoch, PAYLOAD_BYTES_MAX};
+pub use record::{Codec, PAYLOAD_BYTES_MAX};
 pub use recover::{Recovery, SeqRange, StateFound};
 pub use relay::StreamProgress;
 pub use segment_reader::{SegmentInfo, SegmentReader};
-pub use shard::{MergedItem, MergedReader, shard_name, split_shard_name};
+pub use shard::{shard_name, split_shard_name};
 pub use space::{Level, Pressure, QUARANTINE, Space};
-pub use state::{Cursor, Destination, DestinationId, OnRemove, StartAt};
+pub use state::{Cursor, Destination, DestinationId, DroppedBacklog, OnRemove, StartAt};
 pub use stats::{DestinationStats, Stats, Waiting};

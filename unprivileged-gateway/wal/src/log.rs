@@ -4,12 +4,10 @@
 //! readers see nothing past the synced end. Locks are taken in the order `committer`, `intake`, `registry`, `visible`.
 //! Appends are serialised by one lock.
 
-use crate::commit::{Committer, LAGGING_TAILS, Synced};
-use crate::disk::Disk;
-use crate::group::{Group, RunningTotals};
-use crate::origin::{NodeId, Origin, ReceivedRange, Stream, Watermark, Watermarks};
-use crate::record::{self, Codec, Epoch, Header, PAYLOAD_BYTES_MAX, kind};
-use crate::recover::Recovery;
+use crate::disk::{Disk, DiskFile};
+use crate::group::{CommitGroup, RunningTotals, SegmentRef};
+use crate::origin::{Epoch, FrameOrigin, NodeId, ReceivedRange, Stream, Watermark, Watermarks};
+use crate::record::{self, Codec, Header, PAYLOAD_BYTES_MAX, kind};
 use crate::space::Space;
 use crate::state::{Cursor, DestinationId, EVICTABLE_KIND, RegisteredDestination};
 use crate::stats::{Stats, Waiting};
@@ -27,6 +25,9 @@ pub const PENDING_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
 pub const ROLL_AGE_NS: u64 = 60 * 1_000_000_000;
 /// The default of [`LogOptions::tail_bytes`].
 pub const TAIL_BYTES: usize = 8 << 20;
+/// A destination whose cursor lags by more than this many times `tail_bytes` is assumed to read from the disk. The
+/// cursor follows the reader only when the backend has responded.
+pub(crate) const LAGGING_TAILS: u64 = 2;
 
 pub struct LogOptions {
     /// The name under which [`Space`] knows the WAL: a signal, "quarantine", or a shard.
@@ -83,7 +84,7 @@ pub struct NewFrame<'a> {
     /// The number of gateways that the frame has passed.
     pub hops: u8,
     /// The frame's position in its source, if the source is numbered.
-    pub origin: Option<&'a Origin>,
+    pub origin: Option<&'a FrameOrigin>,
     /// The destinations that no longer need the frame.
     pub done: &'a [DestinationId],
     /// The time in Unix nanoseconds.
@@ -149,14 +150,6 @@ pub struct PendingBytes {
     pub cursors: bool,
 }
 
-/// The reason why a WAL cannot be opened. A WAL on a failing disk does open, with its intake closed.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The directory cannot be listed, or a segment cannot be opened.
-    #[error("cannot read the {log} WAL: {source}; check the disk and the permissions of the WAL's directory")]
-    Unreadable { log: String, source: std::io::Error },
-}
-
 /// A thread-safe handle to a WAL. Clones refer to the same WAL.
 #[derive(Clone)]
 pub struct Log(pub(crate) Arc<Inner>);
@@ -186,9 +179,44 @@ pub(crate) struct Inner {
     pub(crate) out_of_space: AtomicBool,
 }
 
+/// State used by the commit thread only.
+pub(crate) struct Committer {
+    pub(crate) nonce: Box<dyn FnMut() -> u64 + Send>,
+    pub(crate) file: Option<Arc<dyn DiskFile>>,
+    pub(crate) place: SegmentRef,
+    /// The offset up to which the current segment is written and synced.
+    pub(crate) end: u64,
+    pub(crate) opened_at: u64,
+    pub(crate) holds_frames: bool,
+    pub(crate) newest: u64,
+    pub(crate) dir_dirty: bool,
+    /// Whether the removal of a segment is not yet synced.
+    pub(crate) removal_pending: bool,
+    /// The segments whose snapshot is synced, in ascending order.
+    pub(crate) with_snapshot: Vec<u64>,
+    /// Whether the destinations have been registered since the start. Nothing is deleted before that.
+    pub(crate) ready: bool,
+    /// Whether unknown destinations start at the oldest frame, because some of the state was unreadable.
+    pub(crate) start_unknown_at_oldest: bool,
+    /// The error after two consecutive failures. While it is set, nothing is written until `reopen`.
+    pub(crate) write_error: Option<String>,
+    /// The end of the synced frames when the WAL failed. `reopen` may recover refused frames after it.
+    pub(crate) failed_at: Option<Cursor>,
+    /// Whether a later version wrote one of the segments. If so, nothing is written or deleted.
+    pub(crate) frozen: bool,
+    /// Whether removing a delivered segment failed, in which case rolling would free nothing.
+    pub(crate) delete_failed: bool,
+    /// Whether the reserve was released because the disk is full.
+    pub(crate) reserve_used: bool,
+    pub(crate) reserve_bytes: u64,
+    /// The kind and payload of each state record that is written with the next group.
+    pub(crate) state_records: Vec<(u8, Vec<u8>)>,
+    pub(crate) stale_segments: Vec<u64>,
+}
+
 /// The state that appends modify.
 pub(crate) struct AppendState {
-    pub(crate) group: Group,
+    pub(crate) group: CommitGroup,
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
     pub(crate) closed: Option<String>,
@@ -217,13 +245,6 @@ impl Registry {
 }
 
 impl Log {
-    /// Recovers the WAL, copies the tail and starts a segment. If the disk cannot be written, the WAL opens with its
-    /// intake closed; its frames can still be read, sent and deleted.
-    pub fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Result<(Log, Recovery), OpenError> {
-        let log = options.name.clone();
-        crate::open::open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
-    }
-
     /// Appends a frame to the open group. It copies the payload once and never waits for the disk.
     pub fn append(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
         self.append_frame(frame, true)
@@ -265,7 +286,7 @@ impl Log {
         if ext.len() > u16::MAX as usize {
             return Err(Refused::TooLarge { log: inner.name.clone(), bytes: ext.len(), max: u16::MAX as usize });
         }
-        inner.check_capacity(&intake, Group::cost(ext.len(), payload), is_capped)?;
+        inner.check_capacity(&intake, CommitGroup::cost(ext.len(), payload), is_capped)?;
         let totals = intake.totals;
         let header = Header {
             kind: kind::FRAME,
@@ -333,13 +354,6 @@ impl Log {
             return Outcome::Pending;
         }
         if self.0.visible.lock().has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
-    }
-
-    /// Commits the open group, the moved cursors and other pending state with one write and one sync, and rolls and
-    /// deletes segments. Does no I/O if there is nothing to do. Concurrent calls are serialised, and appends continue
-    /// meanwhile.
-    pub fn commit(&self, now: u64) -> Result<Synced, crate::CommitFailed> {
-        self.0.commit(now)
     }
 
     /// The memory used by the open group, spare buffers, and the groups kept for readers.
@@ -468,7 +482,7 @@ impl Log {
         let visible = self.0.visible.lock();
         let cursors: Vec<String> =
             registry.by_uid.values().map(|r| format!("{} {:?} synced {:?}", r.id(), r.cursor, r.synced)).collect();
-        let segment = |s: &crate::recover::Segment| {
+        let segment = |s: &crate::segment::Segment| {
             format!("[{} seq {}..{} to {} of {}]", s.n, s.first_seq, s.upper, s.end, s.file_bytes)
         };
         let segments: Vec<String> = visible.segments.iter().map(segment).collect();
@@ -504,7 +518,12 @@ impl Log {
 }
 
 /// Checks a frame's origin against the watermarks. Returns `None` if the frame is new and must be stored.
-fn check_origin(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, next_seq: u64) -> Option<Appended> {
+fn check_origin(
+    marks: &Watermarks,
+    origin: &FrameOrigin,
+    synced: impl Fn() -> bool,
+    next_seq: u64,
+) -> Option<Appended> {
     let (stream, from, to) = origin.range();
     let mark = marks.get(&stream)?;
     if mark.covers(from, to) {
@@ -512,17 +531,19 @@ fn check_origin(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, 
         return Some(Appended::Duplicate { seq: if synced() { 0 } else { next_seq.saturating_sub(1) } });
     }
     match origin {
-        Origin::Gateway { .. } => mark.contiguous_end().filter(|end| from > *end).map(|to| Appended::Rewind { to }),
-        Origin::LogBytes { .. } => {
+        FrameOrigin::Gateway { .. } => {
+            mark.contiguous_end().filter(|end| from > *end).map(|to| Appended::Rewind { to })
+        }
+        FrameOrigin::LogBytes { .. } => {
             let (a, b) = mark.trim(from, to);
             ((a, b) != (from, to)).then_some(Appended::Trim { from: a, to: b })
         }
-        Origin::Stack { .. } | Origin::Journal { .. } => None,
+        FrameOrigin::Stack { .. } | FrameOrigin::Journal { .. } => None,
     }
 }
 
 impl Inner {
-    fn synced_covers(&self, origin: &Origin) -> bool {
+    fn synced_covers(&self, origin: &FrameOrigin) -> bool {
         let (stream, from, to) = origin.range();
         self.visible.lock().marks.get(&stream).is_some_and(|m| m.covers(from, to))
     }

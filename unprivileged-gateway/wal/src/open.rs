@@ -5,15 +5,15 @@
 //! rejects writes, the WAL opens with its intake closed; [`crate::full_disk`] describes what it can still do on a full
 //! disk.
 
-use crate::commit::{AbortOnPanic, Committer, is_full, segment_header};
+use crate::commit::{AbortOnPanic, is_full, segment_header};
 use crate::disk::Disk;
-use crate::group::{Group, RunningTotals, SegmentRef};
-use crate::log::{AppendState, Inner, Log, LogOptions, Registry};
+use crate::group::{CommitGroup, RunningTotals, SegmentRef};
+use crate::log::{AppendState, Committer, Inner, Log, LogOptions, Registry};
 use crate::record::{self, HEADER_BYTES, PAYLOAD_BYTES_MAX, kind};
-use crate::recover::{self, RecoveredLog, Recovery, Segment, SeqRange, StateFound, TEMPORARY};
+use crate::recover::{self, COPY_BYTES, RecoveredLog, Recovery, SeqRange, StateFound, TEMPORARY};
 use crate::scan;
-use crate::segment::{self, SegmentHeader};
-use crate::state::{State, oldest_needed};
+use crate::segment::{self, Segment, SegmentHeader};
+use crate::state::{LiveState, oldest_needed};
 use crate::visible::VisibleState;
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -22,11 +22,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-/// The tail is copied in chunks of about this size.
-pub(crate) const COPY_BYTES: usize = 4 << 20;
+/// The reason why a WAL cannot be opened. A WAL on a failing disk does open, with its intake closed.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The directory cannot be listed, or a segment cannot be opened.
+    #[error("cannot read the {log} WAL: {source}; check the disk and the permissions of the WAL's directory")]
+    Unreadable { log: String, source: std::io::Error },
+}
 
 /// Creates an empty WAL from the options and fills it by recovery.
-pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, Recovery)> {
+fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, Recovery)> {
     let capacity = usize::try_from(options.space.capacity(&options.name)).unwrap_or(usize::MAX);
     let inner = Inner {
         disk,
@@ -61,7 +66,7 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
             stale_segments: Vec::new(),
         }),
         intake: Mutex::new(AppendState {
-            group: Group::default(),
+            group: CommitGroup::default(),
             totals: RunningTotals::default(),
             marks: Default::default(),
             closed: None,
@@ -82,6 +87,13 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
 }
 
 impl Log {
+    /// Recovers the WAL, copies the tail and starts a segment. If the disk cannot be written, the WAL opens with its
+    /// intake closed; its frames can still be read, sent and deleted.
+    pub fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Result<(Log, Recovery), OpenError> {
+        let log = options.name.clone();
+        open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
+    }
+
     /// Runs recovery again after a disk failure, keeping the destinations and cursors in memory. Refused sequence
     /// numbers stay refused. Fails while the disk still rejects writes; on a full disk it deletes delivered segments.
     pub fn reopen(&self, now: u64) -> Result<(), crate::CommitFailed> {
@@ -173,7 +185,7 @@ impl Inner {
     }
 
     /// Applies the destinations in memory, which are never older than those on disk, to a recovered state.
-    fn restore_destinations(&self, state: &mut State) {
+    fn restore_destinations(&self, state: &mut LiveState) {
         let registry = self.registry.lock();
         state.destinations.retain(|uid, _| registry.leaving.iter().all(|d| d.uid != *uid));
         state.destinations.extend(registry.by_uid.clone());
@@ -202,7 +214,7 @@ impl Inner {
         &self,
         c: &mut Committer,
         recovered: &RecoveredLog,
-        state: &State,
+        state: &LiveState,
         now: u64,
     ) -> io::Result<Segment> {
         let n = c.newest + 1;
@@ -216,7 +228,7 @@ impl Inner {
         let (buf, mut segment) = segment_header(self, &place, &recovered.segments, state.next_seq, before, now);
         let new_header = SegmentHeader::read(&buf).map(|(new_header, _)| new_header);
         let file = self.disk.create(TEMPORARY)?;
-        let mut group = Group::new(place, 0, 0, buf);
+        let mut group = CommitGroup::new(place, 0, 0, buf);
         group.push_state(kind::SNAPSHOT, &state.snapshot(), self.epoch, &before, now);
         for t in &recovered.tail {
             // Recovery read this record intact. If it is unreadable now, it is skipped and readers report it as
@@ -277,7 +289,7 @@ impl Inner {
         }
         intake.totals = totals;
         intake.marks = state.marks.clone();
-        intake.group = Group::new(c.place, c.end, c.end, BytesMut::new());
+        intake.group = CommitGroup::new(c.place, c.end, c.end, BytesMut::new());
         visible.marks = state.marks;
         visible.totals = visible_totals;
         visible.segments = segments;

@@ -5,7 +5,6 @@
 //! watermarks. Invariant: origin and frame are one checksummed record, so nothing is stored twice. Limitation: a
 //! forgotten stream (a file not seen for 7 days, or beyond 65,536 files) is read again.
 
-use crate::record::Epoch;
 use crate::wire::{Put, Take};
 use std::collections::BTreeMap;
 
@@ -19,6 +18,15 @@ impl std::fmt::Display for NodeId {
     }
 }
 
+/// A start counter and 64 random bits, which make frame IDs unique even on a cloned disk. Every record stores one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+pub struct Epoch {
+    /// The number of starts on this storage directory, from 1.
+    pub counter: u64,
+    /// A random number that is generated at each start.
+    pub random: u64,
+}
+
 /// Identifies a file of the probe. The generation increases when the file is truncated or replaced in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FileKey {
@@ -29,7 +37,7 @@ pub struct FileKey {
 
 /// A frame's position in its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum FrameOrigin {
     /// A frame of another node, from an edge or a hand-over.
     Gateway {
         /// The sending node.
@@ -78,48 +86,48 @@ pub enum Stream {
 
 const CURSOR_TEXT_MAX: usize = 255;
 
-impl Origin {
+impl FrameOrigin {
     /// Returns the stream and the half-open range that the frame covers in it.
     pub fn range(&self) -> (Stream, u64, u64) {
         match self {
-            Origin::Gateway { node, epoch, seq } => (Stream::Gateway(*node, *epoch), *seq, seq.saturating_add(1)),
-            Origin::LogBytes { file, offset, len } => (Stream::File(*file), *offset, offset.saturating_add(*len)),
-            Origin::Stack { start, seq } => (Stream::Stack(*start), *seq, seq.saturating_add(1)),
-            Origin::Journal { journal, seq, .. } => (Stream::Journal(*journal), *seq, seq.saturating_add(1)),
+            FrameOrigin::Gateway { node, epoch, seq } => (Stream::Gateway(*node, *epoch), *seq, seq.saturating_add(1)),
+            FrameOrigin::LogBytes { file, offset, len } => (Stream::File(*file), *offset, offset.saturating_add(*len)),
+            FrameOrigin::Stack { start, seq } => (Stream::Stack(*start), *seq, seq.saturating_add(1)),
+            FrameOrigin::Journal { journal, seq, .. } => (Stream::Journal(*journal), *seq, seq.saturating_add(1)),
         }
     }
 
     /// The text that is stored with the watermark, which is the journal's cursor.
     pub(crate) fn text(&self) -> &str {
         match self {
-            Origin::Journal { cursor, .. } => cursor,
+            FrameOrigin::Journal { cursor, .. } => cursor,
             _ => "",
         }
     }
 
-    pub(crate) fn write(origin: Option<&Origin>, to: &mut Vec<u8>) {
+    pub(crate) fn write(origin: Option<&FrameOrigin>, to: &mut Vec<u8>) {
         match origin {
             None => to.u8(0),
-            Some(Origin::Gateway { node, epoch, seq }) => {
+            Some(FrameOrigin::Gateway { node, epoch, seq }) => {
                 to.u8(1);
                 to.put(&node.0);
                 to.u64(epoch.counter);
                 to.u64(epoch.random);
                 to.u64(*seq);
             }
-            Some(Origin::LogBytes { file, offset, len }) => {
+            Some(FrameOrigin::LogBytes { file, offset, len }) => {
                 to.u8(2);
                 to.put(&file.id);
                 to.u32(file.generation);
                 to.u64(*offset);
                 to.u64(*len);
             }
-            Some(Origin::Stack { start, seq }) => {
+            Some(FrameOrigin::Stack { start, seq }) => {
                 to.u8(3);
                 to.put(start);
                 to.u64(*seq);
             }
-            Some(Origin::Journal { journal, seq, cursor }) => {
+            Some(FrameOrigin::Journal { journal, seq, cursor }) => {
                 to.u8(4);
                 to.put(journal);
                 to.u64(*seq);
@@ -128,13 +136,13 @@ impl Origin {
         }
     }
 
-    pub(crate) fn read(t: &mut Take<'_>) -> Option<Option<Origin>> {
+    pub(crate) fn read(t: &mut Take<'_>) -> Option<Option<FrameOrigin>> {
         Some(match t.u8()? {
             0 => None,
-            1 => Some(Origin::Gateway { node: NodeId(t.array()?), epoch: read_epoch(t)?, seq: t.u64()? }),
-            2 => Some(Origin::LogBytes { file: read_file(t)?, offset: t.u64()?, len: t.u64()? }),
-            3 => Some(Origin::Stack { start: t.array()?, seq: t.u64()? }),
-            4 => Some(Origin::Journal { journal: t.array()?, seq: t.u64()?, cursor: t.string()? }),
+            1 => Some(FrameOrigin::Gateway { node: NodeId(t.array()?), epoch: read_epoch(t)?, seq: t.u64()? }),
+            2 => Some(FrameOrigin::LogBytes { file: read_file(t)?, offset: t.u64()?, len: t.u64()? }),
+            3 => Some(FrameOrigin::Stack { start: t.array()?, seq: t.u64()? }),
+            4 => Some(FrameOrigin::Journal { journal: t.array()?, seq: t.u64()?, cursor: t.string()? }),
             _ => return None,
         })
     }
@@ -258,7 +266,7 @@ pub(crate) struct ReceivedRange {
 }
 
 impl ReceivedRange {
-    pub(crate) fn of(origin: &Origin, at: u64) -> ReceivedRange {
+    pub(crate) fn of(origin: &FrameOrigin, at: u64) -> ReceivedRange {
         let (stream, from, to) = origin.range();
         ReceivedRange { stream, from, to, at, text: origin.text().to_string() }
     }
@@ -300,16 +308,16 @@ mod tests {
     fn every_origin_round_trips() {
         let epoch = Epoch { counter: 1, random: 2 };
         for o in [
-            Origin::Gateway { node: NodeId([1; 16]), epoch, seq: 9 },
-            Origin::LogBytes { file: FileKey { id: [2; 16], generation: 3 }, offset: 4, len: 5 },
-            Origin::Stack { start: [6; 16], seq: 7 },
-            Origin::Journal { journal: [8; 16], seq: 9, cursor: "s=1;i=2".into() },
+            FrameOrigin::Gateway { node: NodeId([1; 16]), epoch, seq: 9 },
+            FrameOrigin::LogBytes { file: FileKey { id: [2; 16], generation: 3 }, offset: 4, len: 5 },
+            FrameOrigin::Stack { start: [6; 16], seq: 7 },
+            FrameOrigin::Journal { journal: [8; 16], seq: 9, cursor: "s=1;i=2".into() },
         ] {
             let mut b = Vec::new();
-            Origin::write(Some(&o), &mut b);
-            assert_eq!(Origin::read(&mut Take(&b)), Some(Some(o.clone())));
+            FrameOrigin::write(Some(&o), &mut b);
+            assert_eq!(FrameOrigin::read(&mut Take(&b)), Some(Some(o.clone())));
             for cut in 0..b.len() {
-                assert_eq!(Origin::read(&mut Take(&b[..cut])), None);
+                assert_eq!(FrameOrigin::read(&mut Take(&b[..cut])), None);
             }
             let mut b = Vec::new();
             o.range().0.write(&mut b);

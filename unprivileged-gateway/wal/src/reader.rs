@@ -7,13 +7,12 @@
 use crate::disk::DiskFile;
 use crate::group::FramePosition;
 use crate::log::{Inner, Log};
-use crate::origin::Origin;
-use crate::record::{self, Codec, Epoch, HEADER_BYTES, Header, MARKER_BYTES, MARKER_MAGIC, kind};
-use crate::recover::Segment;
+use crate::origin::{Epoch, FrameOrigin};
+use crate::record::{self, Codec, HEADER_BYTES, Header, kind};
 use crate::scan::{ScanStep, ScannedRecord, Scanner};
-use crate::segment;
+use crate::segment::{self, Segment};
 use crate::state::{Cursor, DELIVERED_PREFIX, DestinationId, oldest_needed};
-use crate::visible::{SyncedGroup, VisibleState};
+use crate::visible::{SyncedGroup, VisibleState, frames_from};
 use bytes::Bytes;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ pub struct Frame {
     /// The time in Unix nanoseconds.
     pub appended_at: u64,
     /// The frame's position in its source.
-    pub origin: Option<Origin>,
+    pub origin: Option<FrameOrigin>,
     /// The IDs ("kind/name") of the destinations that no longer need the frame.
     pub done: Vec<String>,
     /// The number of records in all earlier frames.
@@ -50,7 +49,7 @@ pub struct Frame {
 
 impl Frame {
     /// Builds a frame from a record's header, the result of [`record::read_ext`], and the payload.
-    pub(crate) fn of(h: &Header, (origin, done): (Option<Origin>, Vec<String>), payload: Bytes) -> Frame {
+    pub(crate) fn of(h: &Header, origin: Option<FrameOrigin>, done: Vec<String>, payload: Bytes) -> Frame {
         Frame {
             seq: h.seq,
             epoch: h.epoch,
@@ -326,7 +325,7 @@ impl Reader {
             let ext = chunk.bytes.slice(at + HEADER_BYTES..at + h.payload_at());
             let payload = chunk.bytes.slice(at + h.payload_at()..at + h.record_bytes());
             let original = chunk.original(h.seq);
-            self.take(h, &ext, (payload, original), batch, bytes_left);
+            self.take(h, &ext, payload, original, batch, bytes_left);
             if *bytes_left == 0 {
                 break;
             }
@@ -386,7 +385,7 @@ impl Reader {
             let bytes_before = header.bytes_before + payload.len() as u64;
             let (seq, items_before) = (header.seq + 1, header.items_before + u64::from(header.items));
             last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
-            self.take(header, &ext, (payload, None), batch, bytes_left);
+            self.take(header, &ext, payload, None, batch, bytes_left);
         }
         if !self.is_search {
             let mut visible = self.inner.visible.lock();
@@ -463,7 +462,8 @@ impl Reader {
         &mut self,
         h: Header,
         ext: &[u8],
-        (payload, original): (Bytes, Option<Bytes>),
+        payload: Bytes,
+        original: Option<Bytes>,
         batch: &mut ReadBatch,
         bytes_left: &mut usize,
     ) {
@@ -471,36 +471,12 @@ impl Reader {
         (self.next, self.bytes) = (h.seq + 1, h.bytes_before + payload.len() as u64);
         self.tried.clear();
         self.items = Some(h.items_before + u64::from(h.items));
-        batch.frames.push(Frame { original, ..Frame::of(&h, record::read_ext(ext).unwrap_or_default(), payload) });
+        let (origin, done) = record::read_ext(ext).unwrap_or_default();
+        batch.frames.push(Frame { original, ..Frame::of(&h, origin, done, payload) });
     }
 }
 
 fn point(offset: u64, h: &Header) -> FramePosition {
     let (seq, items_before, bytes_before) = (h.seq, h.items_before, h.bytes_before);
     FramePosition { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
-}
-
-/// Returns the offset and header of each frame in a written group. The bytes never left memory, so they are not checked
-/// again.
-pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
-    frames_from(chunk, chunk.records_at)
-}
-
-fn frames_from(chunk: &SyncedGroup, from: usize) -> impl Iterator<Item = (usize, Header)> + '_ {
-    let (b, mut at) = (&chunk.bytes, from);
-    std::iter::from_fn(move || {
-        while at < b.len() {
-            if b[at..].starts_with(&MARKER_MAGIC) {
-                at += MARKER_BYTES;
-                continue;
-            }
-            let header = record::peek(&b[at..])?;
-            let offset = at;
-            at += header.record_bytes();
-            if header.kind == kind::FRAME {
-                return Some((offset, header));
-            }
-        }
-        None
-    })
 }

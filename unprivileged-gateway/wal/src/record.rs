@@ -4,7 +4,7 @@
 //! like a record nor a stale disk block is accepted as one. The layout is in `docs/wire.md`. Limitation: a CRC is not a
 //! signature, so any process that can write to the directory can forge records.
 
-use crate::origin::Origin;
+use crate::origin::{Epoch, FrameOrigin};
 use crate::wire::{Put, Take};
 use bytes::BytesMut;
 
@@ -56,15 +56,6 @@ impl Codec {
     }
 }
 
-/// A start counter and 64 random bits, which make frame IDs unique even on a cloned disk. Every record stores one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
-pub struct Epoch {
-    /// The number of starts on this storage directory, from 1.
-    pub counter: u64,
-    /// A random number that is generated at each start.
-    pub random: u64,
-}
-
 /// The fixed part of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
@@ -103,11 +94,18 @@ pub(crate) fn seed(nonce: u64, offset: u64) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), &offset.to_le_bytes())
 }
 
-/// Appends a record to `buf`. `at` is the segment's nonce and the record's offset in it. The payload is copied once and
-/// checksummed in place. `header.{payload_len, ext_len, payload_crc}` are computed here, and so is the hash if `rehash`
-/// is set.
-pub(crate) fn write(buf: &mut BytesMut, at: (u64, u64), header: &Header, ext: &[u8], parts: &[&[u8]], rehash: bool) {
-    let (nonce, offset) = at;
+/// Appends a record to `buf`. `nonce` is that of the segment, and `offset` is the record's place in it. The payload is
+/// copied once and checksummed in place. `header.{payload_len, ext_len, payload_crc}` are computed here, and so is the
+/// hash if `rehash` is set.
+pub(crate) fn write(
+    buf: &mut BytesMut,
+    nonce: u64,
+    offset: u64,
+    header: &Header,
+    ext: &[u8],
+    parts: &[&[u8]],
+    rehash: bool,
+) {
     let start = buf.len();
     let payload_len: usize = parts.iter().map(|p| p.len()).sum();
     buf.reserve(HEADER_BYTES + ext.len() + payload_len);
@@ -195,12 +193,12 @@ pub(crate) fn check_payload(header: &Header, payload: &[u8], nonce: u64, offset:
 }
 
 /// Encodes a frame's extension: the origin, and the IDs of the destinations that no longer need the frame.
-pub(crate) fn write_ext(origin: Option<&Origin>, done: &[impl AsRef<str>]) -> Vec<u8> {
+pub(crate) fn write_ext(origin: Option<&FrameOrigin>, done: &[impl AsRef<str>]) -> Vec<u8> {
     let mut ext = Vec::new();
     if origin.is_none() && done.is_empty() {
         return ext;
     }
-    Origin::write(origin, &mut ext);
+    FrameOrigin::write(origin, &mut ext);
     ext.u16(done.len().min(u16::MAX as usize) as u16);
     for id in done {
         ext.text(id.as_ref().as_bytes());
@@ -209,12 +207,12 @@ pub(crate) fn write_ext(origin: Option<&Origin>, done: &[impl AsRef<str>]) -> Ve
 }
 
 /// Decodes the result of [`write_ext`]. Returns `None` if a later version or a bug wrote something else.
-pub(crate) fn read_ext(ext: &[u8]) -> Option<(Option<Origin>, Vec<String>)> {
+pub(crate) fn read_ext(ext: &[u8]) -> Option<(Option<FrameOrigin>, Vec<String>)> {
     if ext.is_empty() {
         return Some((None, Vec::new()));
     }
     let mut t = Take(ext);
-    let origin = Origin::read(&mut t)?;
+    let origin = FrameOrigin::read(&mut t)?;
     let n = t.u16()?;
     let mut done = Vec::new();
     for _ in 0..n {
@@ -275,7 +273,7 @@ impl Marker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::origin::{FileKey, Origin};
+    use crate::origin::{FileKey, FrameOrigin};
 
     fn header() -> Header {
         Header {
@@ -300,10 +298,10 @@ mod tests {
 
     #[test]
     fn a_record_is_valid_only_at_its_own_position() {
-        let origin = Origin::LogBytes { file: FileKey { id: [7; 16], generation: 2 }, offset: 10, len: 20 };
+        let origin = FrameOrigin::LogBytes { file: FileKey { id: [7; 16], generation: 2 }, offset: 10, len: 20 };
         let ext = write_ext(Some(&origin), &["loki/a".to_string()]);
         let mut buf = BytesMut::new();
-        write(&mut buf, (42, 1000), &header(), &ext, &[b"hello ", b"world"], true);
+        write(&mut buf, 42, 1000, &header(), &ext, &[b"hello ", b"world"], true);
         let read = check_header(&buf, 42, 1000).unwrap();
         assert_eq!(read.record_bytes(), buf.len());
         assert_eq!((read.seq, read.items, read.hops, read.codec), (77, 1000, 3, Codec::Lz4));

@@ -9,10 +9,11 @@
 use crate::disk::{Disk, DiskFile};
 use crate::group::{FramePosition, POINT_EVERY_BYTES};
 use crate::origin::ReceivedRange;
+use crate::progress_marker::apply_markers;
 use crate::record::{self, HEADER_BYTES, Header, kind};
 use crate::scan::{self, ScanStep, Scanner};
-use crate::segment::{self, Compatibility, SegmentHeader};
-use crate::state::{self, DestinationId, State};
+use crate::segment::{self, Compatibility, Segment, SegmentHeader};
+use crate::state::{self, DestinationId, LiveState};
 use crate::stats::Waiting;
 use std::collections::BTreeMap;
 use std::io;
@@ -20,6 +21,8 @@ use std::sync::Arc;
 
 /// The name of the segment while recovery writes it.
 pub(crate) const TEMPORARY: &str = "new.tmp";
+/// The tail is copied in chunks of about this size.
+pub(crate) const COPY_BYTES: usize = 4 << 20;
 const HEADER_READ_BYTES: usize = 8 * 1024;
 /// The maximum length of each list of ranges in a report.
 const RANGES_MAX: usize = 1_000;
@@ -65,27 +68,6 @@ pub struct Recovery {
     pub closed: Option<String>,
 }
 
-/// An entry of the segment table.
-#[derive(Clone, Debug)]
-pub(crate) struct Segment {
-    pub(crate) n: u64,
-    /// The nonce, or `None` if neither the segment header nor a marker is readable.
-    pub(crate) nonce: Option<u64>,
-    /// The offset at which reading begins.
-    pub(crate) data_at: u64,
-    /// The offset at which readers stop.
-    pub(crate) end: u64,
-    pub(crate) file_bytes: u64,
-    pub(crate) first_seq: u64,
-    /// The exclusive upper bound of the segment's sequence numbers.
-    pub(crate) upper: u64,
-    pub(crate) items_before: u64,
-    pub(crate) bytes_before: u64,
-    pub(crate) first_time: u64,
-    pub(crate) last_time: u64,
-    pub(crate) points: Vec<FramePosition>,
-}
-
 /// A record of the tail, to be copied.
 pub(crate) struct UnsyncedRecord {
     pub(crate) segment: u64,
@@ -99,7 +81,7 @@ pub(crate) struct UnsyncedRecord {
 /// The result of recovery, before anything is written.
 #[derive(Default)]
 pub(crate) struct RecoveredLog {
-    pub(crate) state: State,
+    pub(crate) state: LiveState,
     pub(crate) segments: Vec<Segment>,
     /// The numbers of deleted segments that reappeared after a power cut.
     pub(crate) stale_numbers: Vec<u64>,
@@ -141,7 +123,7 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     drop_stale_segments(&mut segment_files, &mut recovered);
     recovered.report.segments = segment_files.len();
     let base = find_base(&segment_files, &ends);
-    let mut walk = Walk { state: State { next_seq: 1, ..State::default() }, ..Walk::default() };
+    let mut walk = Walk { state: LiveState { next_seq: 1, ..LiveState::default() }, ..Walk::default() };
     for (i, segment_file) in segment_files.iter().enumerate() {
         if let Some(h) = segment_file.header.as_ref().filter(|h| h.understood() != Compatibility::Fully) {
             recovered.frozen.get_or_insert(format!(
@@ -160,7 +142,7 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
         };
         recovered.segments.push(s);
     }
-    crate::full_disk::apply_markers(&names, recovered.newest, &mut walk.state);
+    apply_markers(&names, recovered.newest, &mut walk.state);
     finish(&mut recovered, walk, base, &segment_files);
     Ok(recovered)
 }
@@ -222,14 +204,14 @@ fn find_base(segment_files: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option
     segment_files.iter().rev().find(|p| snapshot(p, ends.get(&p.n).copied()).is_some()).map(|p| p.n)
 }
 
-fn snapshot(segment_file: &SegmentFile, stated: Option<u64>) -> Option<State> {
+fn snapshot(segment_file: &SegmentFile, stated: Option<u64>) -> Option<LiveState> {
     let end = stated.unwrap_or(segment_file.bytes);
     let mut scanner =
         Scanner::new(segment_file.file.clone(), segment_file.n, segment_file.nonce?, segment_file.data_at, end);
     // The snapshot is preceded by at most the rest of the header, a marker and a torn marker.
     for _ in 0..4 {
         match scanner.next() {
-            ScanStep::Record(r) if r.header.kind == kind::SNAPSHOT => return State::read(&r.payload),
+            ScanStep::Record(r) if r.header.kind == kind::SNAPSHOT => return LiveState::read(&r.payload),
             ScanStep::Record(_) | ScanStep::End => return None,
             ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
         }
@@ -267,7 +249,7 @@ struct UnreadableRange {
 
 #[derive(Default)]
 struct Walk {
-    state: State,
+    state: LiveState,
     tail: Vec<UnsyncedRecord>,
     torn: Vec<SeqRange>,
     damaged: Vec<SeqRange>,
@@ -361,7 +343,7 @@ impl Walk {
         match h.kind {
             kind::SNAPSHOT if Some(segment_file.n) == base => {
                 self.snapshot_end = r.at + h.record_bytes() as u64;
-                if let Some(s) = State::read(&r.payload) {
+                if let Some(s) = LiveState::read(&r.payload) {
                     self.state = s;
                 }
             }
@@ -492,7 +474,7 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
 
 /// Sets each segment's upper bound. An unread segment holds nothing at or above its successor's first sequence number.
 /// One whose header is lost is assumed to be empty and to directly precede its successor.
-fn bound_upper(segments: &mut [Segment], first_walked: Option<usize>, state: &State) {
+fn bound_upper(segments: &mut [Segment], first_walked: Option<usize>, state: &LiveState) {
     let walked = first_walked.unwrap_or(segments.len());
     let mut next = (state.next_seq, state.items, state.bytes);
     for (i, s) in segments.iter_mut().enumerate().rev() {

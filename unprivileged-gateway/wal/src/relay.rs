@@ -1,11 +1,11 @@
 //! Tracks which sequence numbers of another node are stored here, across restarts of either.
 //!
-//! Frames arrive through [`Log::append`] with their [`Origin`](crate::Origin). Limitation: a storage directory that is
-//! restored from an old backup reuses sequence numbers, so its new frames are mistaken for duplicates.
+//! Frames arrive through [`Log::append`] with their [`FrameOrigin`](crate::FrameOrigin). Limitation: a storage
+//! directory that is restored from an old backup reuses sequence numbers, so its new frames are mistaken for
+//! duplicates.
 
 use crate::log::{Log, Refused};
-use crate::origin::{NodeId, Stream, Watermark};
-use crate::record::Epoch;
+use crate::origin::{Epoch, NodeId, Stream, Watermark};
 
 /// The sequence numbers up to which a stream is stored without a hole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -24,7 +24,7 @@ impl Log {
     /// Prepares to receive one epoch from another node. Nothing below `first` will be sent again, so earlier epochs
     /// that end below it are forgotten. This node or another has already acknowledged the frames from `first` to
     /// `next`.
-    pub fn begin_epoch(&self, node: NodeId, epoch: Epoch, (first, next): (u64, u64), now: u64) -> Result<(), Refused> {
+    pub fn begin_epoch(&self, node: NodeId, epoch: Epoch, first: u64, next: u64, now: u64) -> Result<(), Refused> {
         let stream = Stream::Gateway(node, epoch);
         self.forget_streams(&|s, mark| match s {
             Stream::Gateway(of, other) if *of == node && *other != epoch => mark.end().is_some_and(|end| end > first),

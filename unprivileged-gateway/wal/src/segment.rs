@@ -1,10 +1,12 @@
-//! The segment header, which holds the node ID, the first sequence number and the end of every earlier segment.
+//! The segment header, which holds the node ID, the first sequence number and the end of every earlier segment,
+//! and the entry that describes a segment in memory.
 //!
 //! Invariant: a later header decides where a segment ends, so bytes after a failed sync are never read. If a header is
 //! unreadable, the sync markers still give the nonce. The layout is in `docs/wire.md`.
 
-use crate::origin::NodeId;
-use crate::record::{Epoch, MARKER_MAGIC, Marker};
+use crate::group::FramePosition;
+use crate::origin::{Epoch, NodeId};
+use crate::record::{MARKER_MAGIC, Marker};
 use crate::wire::{Put, Take};
 use std::collections::BTreeMap;
 
@@ -174,6 +176,27 @@ pub(crate) fn find_marker(bytes: &[u8], at: u64, segment: u64, nonce: Option<u64
 
 fn find(bytes: &[u8], what: &[u8; 8]) -> Option<usize> {
     bytes.windows(8).position(|w| w == what)
+}
+
+/// An entry of the segment table.
+#[derive(Clone, Debug)]
+pub(crate) struct Segment {
+    pub(crate) n: u64,
+    /// The nonce, or `None` if neither the segment header nor a marker is readable.
+    pub(crate) nonce: Option<u64>,
+    /// The offset at which reading begins.
+    pub(crate) data_at: u64,
+    /// The offset at which readers stop.
+    pub(crate) end: u64,
+    pub(crate) file_bytes: u64,
+    pub(crate) first_seq: u64,
+    /// The exclusive upper bound of the segment's sequence numbers.
+    pub(crate) upper: u64,
+    pub(crate) items_before: u64,
+    pub(crate) bytes_before: u64,
+    pub(crate) first_time: u64,
+    pub(crate) last_time: u64,
+    pub(crate) points: Vec<FramePosition>,
 }
 
 #[cfg(test)]

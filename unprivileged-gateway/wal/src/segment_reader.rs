@@ -91,8 +91,8 @@ impl Iterator for SegmentReader {
             match self.scanner.as_mut()?.next() {
                 ScanStep::End => return None,
                 ScanStep::Record(found) if found.header.kind == kind::FRAME && found.header.seq < self.seq_end => {
-                    let ext = record::read_ext(&found.ext).unwrap_or_default();
-                    return Some((found.at, Frame::of(&found.header, ext, found.payload)));
+                    let (origin, done) = record::read_ext(&found.ext).unwrap_or_default();
+                    return Some((found.at, Frame::of(&found.header, origin, done, found.payload)));
                 }
                 ScanStep::Record(_) | ScanStep::Marker(_) => {}
                 ScanStep::Bad { .. } => self.has_damage = true,

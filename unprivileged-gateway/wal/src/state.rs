@@ -180,8 +180,16 @@ pub(crate) enum DestinationOp {
     Delete,
 }
 
-/// Encodes the payload of a destination record. `dropped` is the number of records and bytes that a tombstone drops.
-pub(crate) fn destination_payload(op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) -> Vec<u8> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct DroppedBacklog {
+    /// The number of undelivered records.
+    pub items: u64,
+    /// The payload bytes of those records.
+    pub bytes: u64,
+}
+
+/// Encodes the payload of a destination record. `dropped` is the backlog that a tombstone drops.
+pub(crate) fn destination_payload(op: DestinationOp, d: &RegisteredDestination, dropped: DroppedBacklog) -> Vec<u8> {
     let mut b = Vec::new();
     b.u8(match op {
         DestinationOp::Add => 1,
@@ -189,8 +197,8 @@ pub(crate) fn destination_payload(op: DestinationOp, d: &RegisteredDestination, 
         DestinationOp::Delete => 3,
     });
     d.write(&mut b);
-    b.u64(dropped.0);
-    b.u64(dropped.1);
+    b.u64(dropped.items);
+    b.u64(dropped.bytes);
     b
 }
 
@@ -246,7 +254,7 @@ pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<ReceivedRange> {
 
 /// The live state of a WAL, as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct State {
+pub(crate) struct LiveState {
     pub(crate) next_seq: u64,
     /// The totals of all frames ever appended, in records and in payload bytes.
     pub(crate) items: u64,
@@ -256,18 +264,18 @@ pub(crate) struct State {
     pub(crate) marks: Watermarks,
 }
 
-impl State {
+impl LiveState {
     pub(crate) fn snapshot(&self) -> Vec<u8> {
         let totals = RunningTotals { next_seq: self.next_seq, items: self.items, bytes: self.bytes };
         snapshot(&totals, &self.destinations, &self.marks)
     }
 
-    pub(crate) fn read(payload: &[u8]) -> Option<State> {
+    pub(crate) fn read(payload: &[u8]) -> Option<LiveState> {
         let mut t = Take(payload);
         if t.u8()? != 1 {
             return None;
         }
-        let mut s = State { next_seq: t.u64()?, items: t.u64()?, bytes: t.u64()?, ..State::default() };
+        let mut s = LiveState { next_seq: t.u64()?, items: t.u64()?, bytes: t.u64()?, ..LiveState::default() };
         for _ in 0..t.u32()? {
             let d = RegisteredDestination::read(&mut t)?;
             s.destinations.insert(d.uid, d);
@@ -370,32 +378,36 @@ mod tests {
 
     #[test]
     fn a_snapshot_round_trips_and_truncation_is_detected() {
-        let mut s = State { next_seq: 1, items: 2, bytes: 3, ..State::default() };
+        let mut s = LiveState { next_seq: 1, items: 2, bytes: 3, ..LiveState::default() };
         s.destinations.insert(4, registered());
         let mark = Watermark { ranges: vec![(0, 4), (9, 12)], touched_at: 8, text: "c".into() };
         s.marks.insert(Stream::Journal([3; 16]), mark);
         let b = s.snapshot();
-        assert_eq!(State::read(&b), Some(s));
+        assert_eq!(LiveState::read(&b), Some(s));
         for cut in 0..b.len() {
-            assert_eq!(State::read(&b[..cut]), None);
+            assert_eq!(LiveState::read(&b[..cut]), None);
         }
     }
 
     #[test]
     fn a_cursor_never_moves_back_and_a_tombstone_removes_it() {
-        let mut s = State::default();
+        let mut s = LiveState::default();
         let d = registered();
-        assert!(s.replay_destination(&destination_payload(DestinationOp::Add, &d, (0, 0))));
+        assert!(s.replay_destination(&destination_payload(DestinationOp::Add, &d, DroppedBacklog::default())));
         assert!(s.replay_cursor(&cursor_payload(4, &Cursor { seq: 10, ..Cursor::default() })));
         assert!(s.replay_cursor(&cursor_payload(4, &Cursor { seq: 8, ..Cursor::default() })));
         assert!(s.replay_destination(&destination_payload(
             DestinationOp::Change,
             &RegisteredDestination { name: "b".into(), ..d.clone() },
-            (0, 0)
+            DroppedBacklog::default()
         )));
         assert_eq!((s.destinations[&4].cursor.seq, s.destinations[&4].name.as_str()), (10, "b"));
         assert_eq!(s.destinations[&4].cursor.sent_upto, 9);
-        assert!(s.replay_destination(&destination_payload(DestinationOp::Delete, &d, (1, 2))));
+        assert!(s.replay_destination(&destination_payload(
+            DestinationOp::Delete,
+            &d,
+            DroppedBacklog { items: 1, bytes: 2 }
+        )));
         assert!(s.destinations.is_empty());
     }
 

@@ -5,9 +5,10 @@
 //! remembered, so that a cursor's bytes and age are exact there. Elsewhere they are estimated.
 
 use crate::disk::BLOCK_BYTES;
-use crate::group::{FramePosition, Group, RunningTotals};
+use crate::group::{CommitGroup, FramePosition, RunningTotals};
 use crate::origin::Watermarks;
-use crate::recover::Segment;
+use crate::record::{self, Header, MARKER_BYTES, MARKER_MAGIC, kind};
+use crate::segment::Segment;
 use crate::state::{Cursor, RegisteredDestination};
 use crate::stats::{DestinationStats, Waiting};
 use bytes::{Bytes, BytesMut};
@@ -105,7 +106,7 @@ impl VisibleState {
             return Some(*p);
         }
         let chunk = self.chunks.iter().find(|c| c.first_seq <= seq && seq < c.next_seq)?;
-        crate::reader::frames_of(chunk).find(|(_, h)| h.seq >= seq).map(|(at, h)| FramePosition {
+        frames_of(chunk).find(|(_, h)| h.seq >= seq).map(|(at, h)| FramePosition {
             seq,
             offset: chunk.base + at as u64,
             items_before: h.items_before,
@@ -162,12 +163,12 @@ impl VisibleState {
 
     /// Keeps a written group for readers, within the limit. Returns the buffers that no reader needs any more.
     /// Every destination has finished the frames below `passed`.
-    pub(crate) fn publish(&mut self, group: Group, next_seq: u64, limit: usize, passed: u64) -> Vec<BytesMut> {
+    pub(crate) fn publish(&mut self, group: CommitGroup, next_seq: u64, limit: usize, passed: u64) -> Vec<BytesMut> {
         let mut spares = Vec::new();
         if group.frames == 0 {
             return spares;
         }
-        let Group { first_seq, base, records_at, originals, .. } = group;
+        let CommitGroup { first_seq, base, records_at, originals, .. } = group;
         let (capacity, bytes) = if group.buf.len() * COPY_OUT_RATIO < group.buf.capacity() {
             // A small group in a large buffer would keep the whole buffer allocated.
             let copy = Bytes::copy_from_slice(&group.buf);
@@ -217,4 +218,29 @@ impl VisibleState {
 fn reusable_buffer(mut buf: BytesMut) -> Option<BytesMut> {
     buf.clear();
     (buf.capacity() <= SPARE_BYTES_MAX && buf.as_ptr().addr().is_multiple_of(BLOCK_BYTES)).then_some(buf)
+}
+
+/// Returns the offset and header of each frame in a written group. The bytes never left memory, so they are not checked
+/// again.
+pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
+    frames_from(chunk, chunk.records_at)
+}
+
+pub(crate) fn frames_from(chunk: &SyncedGroup, from: usize) -> impl Iterator<Item = (usize, Header)> + '_ {
+    let (b, mut at) = (&chunk.bytes, from);
+    std::iter::from_fn(move || {
+        while at < b.len() {
+            if b[at..].starts_with(&MARKER_MAGIC) {
+                at += MARKER_BYTES;
+                continue;
+            }
+            let header = record::peek(&b[at..])?;
+            let offset = at;
+            at += header.record_bytes();
+            if header.kind == kind::FRAME {
+                return Some((offset, header));
+            }
+        }
+        None
+    })
 }

@@ -33,13 +33,13 @@ fn sink(name: &str, was: Option<&str>, on_remove: OnRemove) -> Destination {
     Destination { kind: "loki".into(), name: name.into(), from: StartAt::Now, was: was.map(str::to_string), on_remove }
 }
 
-fn origins() -> Vec<Option<Origin>> {
+fn origins() -> Vec<Option<FrameOrigin>> {
     vec![
         None,
-        Some(Origin::Gateway { node: NodeId([0xbb; 16]), epoch: Epoch { counter: 7, random: 9 }, seq: 40 }),
-        Some(Origin::LogBytes { file: FileKey { id: [0xcc; 16], generation: 2 }, offset: 4096, len: 100 }),
-        Some(Origin::Stack { start: [0xdd; 16], seq: 5 }),
-        Some(Origin::Journal { journal: [0xee; 16], seq: 77, cursor: "s=ee;i=4d".into() }),
+        Some(FrameOrigin::Gateway { node: NodeId([0xbb; 16]), epoch: Epoch { counter: 7, random: 9 }, seq: 40 }),
+        Some(FrameOrigin::LogBytes { file: FileKey { id: [0xcc; 16], generation: 2 }, offset: 4096, len: 100 }),
+        Some(FrameOrigin::Stack { start: [0xdd; 16], seq: 5 }),
+        Some(FrameOrigin::Journal { journal: [0xee; 16], seq: 77, cursor: "s=ee;i=4d".into() }),
     ]
 }
 
@@ -47,7 +47,7 @@ fn body(i: u64) -> Vec<u8> {
     (0..50 + i * 10).map(|k| (k * 7 + i) as u8).collect()
 }
 
-fn append(log: &Log, i: u64, origin: Option<&Origin>) -> u64 {
+fn append(log: &Log, i: u64, origin: Option<&FrameOrigin>) -> u64 {
     let (bytes, done) = (body(i), [DestinationId::new("loki", "elsewhere")]);
     let lz4 = i % 2 == 1;
     let frame = NewFrame {

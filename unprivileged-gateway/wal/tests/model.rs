@@ -65,7 +65,7 @@ fn forwarded_frames_are_rewound_to_a_gap_and_file_bytes_are_deduplicated() {
     let epoch = Epoch { counter: 8, random: 8 };
     let (node, stream) = (NodeId([5; 16]), Stream::Gateway(NodeId([5; 16]), epoch));
     let hop = |log: &Log, seq| {
-        let origin = Origin::Gateway { node, epoch, seq };
+        let origin = FrameOrigin::Gateway { node, epoch, seq };
         log.append(NewFrame { parts: &[b"x"], items: 1, origin: Some(&origin), ..NewFrame::default() }).unwrap()
     };
     log.set_stream_start(&stream, 4);
@@ -78,16 +78,16 @@ fn forwarded_frames_are_rewound_to_a_gap_and_file_bytes_are_deduplicated() {
     assert_eq!(log.synced_watermark(&stream).unwrap().ranges, [(4, 5)], "a gap counts when it is synced");
     assert!(matches!(hop(&log, 9), Appended::New { .. }));
     let file = |log: &Log, offset, len| {
-        let origin = Origin::LogBytes { file: FILE, offset, len };
+        let origin = FrameOrigin::LogBytes { file: FILE, offset, len };
         log.append(NewFrame { parts: &[b"x"], items: 1, origin: Some(&origin), ..NewFrame::default() }).unwrap()
     };
     assert!(matches!(file(&log, 0, 10), Appended::New { .. }));
     assert_eq!(file(&log, 5, 10), Appended::Trim { from: 10, to: 15 });
     assert!(matches!(file(&log, 10, 5), Appended::New { .. }));
-    let journal = Origin::Journal { journal: [2; 16], seq: 3, cursor: "s=2;i=3".into() };
+    let journal = FrameOrigin::Journal { journal: [2; 16], seq: 3, cursor: "s=2;i=3".into() };
     log.append(NewFrame { parts: &[b"x"], items: 1, origin: Some(&journal), ..NewFrame::default() }).unwrap();
     for seq in [0, 1, 5] {
-        let stack = Origin::Stack { start: [4; 16], seq };
+        let stack = FrameOrigin::Stack { start: [4; 16], seq };
         log.append(NewFrame { parts: &[b"x"], items: 1, origin: Some(&stack), ..NewFrame::default() }).unwrap();
     }
     let _ = log.commit(4).unwrap();

@@ -9,9 +9,10 @@
 use super::rest::LINE_QUIET_MS;
 use super::skip::Skip;
 use super::{Inode, OpenFiles};
+use crate::fingerprint::tail_hash;
 use crate::gzip::{OFFSETS_MAX, Survey};
 use crate::pod_log::content::has_cr_line_ends;
-use crate::pod_log::identity::{Head, Id, id_of, tail_hash};
+use crate::pod_log::identity::{Head, Id, id_of};
 use crate::pod_log::names::{container_log, is_named_after};
 use crate::pod_log::positions::FilePosition;
 use crate::pod_log::safe_open::Refusal;
@@ -59,6 +60,15 @@ enum Verdict {
     /// The whole content was already read from another file.
     Duplicate,
     Wait,
+}
+
+/// The IDs under which the reading of a file continues.
+#[derive(Clone, Copy)]
+struct ResumeIds {
+    /// The ID of the position to continue at.
+    key: Id,
+    /// The ID of the file's content.
+    content: Id,
 }
 
 impl OpenFiles {
@@ -127,7 +137,7 @@ impl OpenFiles {
         };
         // The size from the first scan must not apply to later content of the file.
         self.positions.first_sizes.remove(&keys.early);
-        self.begin(inode, (key, keys.content), head, &survey, sink, now);
+        self.begin(inode, ResumeIds { key, content: keys.content }, head, &survey, sink, now);
         Ok(())
     }
 
@@ -345,16 +355,9 @@ impl OpenFiles {
         }
     }
 
-    /// Continues reading at the position `key`, if there is anything to read.
-    fn begin(
-        &mut self,
-        inode: Inode,
-        (key, content): (Id, Id),
-        head: Head,
-        survey: &Survey,
-        sink: &dyn LogSink,
-        now: Now,
-    ) {
+    /// Continues reading at the position `ids.key`, if there is anything to read.
+    fn begin(&mut self, inode: Inode, ids: ResumeIds, head: Head, survey: &Survey, sink: &dyn LogSink, now: Now) {
+        let ResumeIds { key, content } = ids;
         let Some(mut position) = self.positions.get(&key).cloned() else { return };
         let file = &self.open[&inode];
         if position.highest_read > survey.size {

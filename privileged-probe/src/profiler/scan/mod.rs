@@ -12,8 +12,8 @@ use super::cgroup::{self, ContainerRef};
 use super::closed::ClosedPaths;
 use super::files::Executable;
 use super::maps::{self, Mapped};
-use super::open::{Key, NO_PERMISSION, Opener};
-use super::shared::{CLOSED_PATHS_MAX, MappedRange, Program, ScanRequest, Shared};
+use super::open::{FileIdentity, NO_PERMISSION, Opener};
+use super::shared::{CLOSED_PATHS_MAX, MappedRange, ProfilerState, Program, ScanRequest};
 use super::table::{Block, Published, Table};
 use super::vdso;
 use super::window::ProcessKey;
@@ -56,7 +56,7 @@ struct KnownProcess {
     next: Instant,
     pause: Duration,
     /// The files that the process maps, which must not be evicted.
-    files: Vec<Key>,
+    files: Vec<FileIdentity>,
     published: Option<Published>,
 }
 
@@ -74,7 +74,7 @@ struct PendingProcess {
     process_key: ProcessKey,
     cgroup: u64,
     owner: ContainerRef,
-    files: Vec<(Mapped, Option<Key>)>,
+    files: Vec<(Mapped, Option<FileIdentity>)>,
     closed: Vec<ClosedPath>,
 }
 
@@ -89,15 +89,15 @@ struct UnparsedFile {
 pub(super) struct ProcessScanner {
     /// The unwind table, or `None` if stacks are unwound with frame pointers only.
     table: Option<Arc<Table>>,
-    shared: Arc<Shared>,
+    shared: Arc<ProfilerState>,
     sandbox: Arc<ParserSandbox>,
     files_open_max: usize,
     live: HashMap<u32, KnownProcess>,
-    executables: HashMap<Key, CachedExecutable>,
+    executables: HashMap<FileIdentity, CachedExecutable>,
     pending: Vec<PendingProcess>,
     /// Files that wait for a parser.
-    unknown: HashMap<Key, UnparsedFile>,
-    parsers: ParserRequests<Key>,
+    unknown: HashMap<FileIdentity, UnparsedFile>,
+    parsers: ParserRequests<FileIdentity>,
     closed: ClosedPaths,
     vdso: Option<File>,
 }
@@ -105,7 +105,7 @@ pub(super) struct ProcessScanner {
 impl ProcessScanner {
     pub(super) fn new(
         table: Option<Arc<Table>>,
-        shared: Arc<Shared>,
+        shared: Arc<ProfilerState>,
         sandbox: Arc<ParserSandbox>,
         files_open_max: usize,
     ) -> ProcessScanner {
@@ -215,7 +215,7 @@ impl ProcessScanner {
     fn finish(&mut self, pending: PendingProcess) {
         let process_key = pending.process_key;
         self.reset_delay_if_changed(&pending);
-        let part = |(m, key): (Mapped, Option<Key>)| {
+        let part = |(m, key): (Mapped, Option<FileIdentity>)| {
             let executable = key.and_then(|key| self.executables.get(&key)).map(|cached| cached.executable.clone());
             let code = executable.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
             MappedRange {
@@ -292,16 +292,23 @@ impl ProcessScanner {
 
     /// Opens the file of each mapping and returns its key. New files are queued for a parser. Also returns the paths
     /// that were closed.
-    fn keys_of(&mut self, proc: &Path, mapped: &[Mapped], container: &str) -> (Vec<Option<Key>>, Vec<ClosedPath>) {
+    fn keys_of(
+        &mut self,
+        proc: &Path,
+        mapped: &[Mapped],
+        container: &str,
+    ) -> (Vec<Option<FileIdentity>>, Vec<ClosedPath>) {
         let mut closed = Vec::new();
         let opener = Opener::new(proc).inspect_err(|reason| self.shared.refuse(reason)).ok();
-        let mut keys: HashMap<&[u8], Option<Key>> = HashMap::new();
+        let mut keys: HashMap<&[u8], Option<FileIdentity>> = HashMap::new();
         for m in mapped.iter().filter(|m| !m.path.is_empty()) {
             if keys.contains_key(&m.path[..]) {
                 continue;
             }
             let opened = match (m.path == vdso::PATH, &opener) {
-                (true, _) => self.vdso.as_ref().and_then(|f| f.try_clone().ok()).map(|f| (f, Key::VDSO)).ok_or("error"),
+                (true, _) => {
+                    self.vdso.as_ref().and_then(|f| f.try_clone().ok()).map(|f| (f, FileIdentity::VDSO)).ok_or("error")
+                }
                 (false, Some(opener)) if m.path.starts_with(b"/") => opener.open(m),
                 _ => Err("no_file"),
             };
@@ -319,7 +326,7 @@ impl ProcessScanner {
         (mapped.iter().map(|m| keys.get(&m.path[..]).copied().flatten()).collect(), closed)
     }
 
-    fn known(&mut self, key: Key, file: File, path: &[u8]) -> Key {
+    fn known(&mut self, key: FileIdentity, file: File, path: &[u8]) -> FileIdentity {
         match self.executables.get_mut(&key) {
             Some(cache) => {
                 cache.used = Instant::now();
@@ -337,7 +344,7 @@ impl ProcessScanner {
     fn send_requests(&mut self) {
         while self.parsers.has_capacity() {
             let idle = self.unknown.iter().filter(|(_, u)| !u.requested);
-            let Some(key) = idle.map(|(key, _)| *key).min_by_key(Key::size) else { return };
+            let Some(key) = idle.map(|(key, _)| *key).min_by_key(FileIdentity::size) else { return };
             if let Some(unknown) = self.unknown.get_mut(&key) {
                 unknown.requested = true;
                 self.parsers.submit(&self.sandbox, key, &unknown.file, &ParseRequest::Layout);
@@ -371,7 +378,7 @@ impl ProcessScanner {
         Layout::default()
     }
 
-    fn cache_executable(&mut self, key: Key, file: File, path: String, layout: Layout, now: Instant) {
+    fn cache_executable(&mut self, key: FileIdentity, file: File, path: String, layout: Layout, now: Instant) {
         let content = file_block(&layout.rows);
         if layout.too_many_rows || content.is_none() && !layout.rows.is_empty() {
             tracing::warn!(file = path, "the file has too many unwind rows; unwinding it with frame pointers only");
@@ -440,7 +447,7 @@ impl ProcessScanner {
         }
     }
 
-    fn files_in_use(&self) -> HashSet<Key> {
+    fn files_in_use(&self) -> HashSet<FileIdentity> {
         let pending = self.pending.iter().flat_map(|process| &process.files).filter_map(|(_, key)| *key);
         self.live.values().flat_map(|live| &live.files).copied().chain(pending).collect()
     }

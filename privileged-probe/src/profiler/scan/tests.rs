@@ -18,7 +18,7 @@ fn scanner() -> (ProcessScanner, Arc<Table>) {
 }
 
 /// Adds a process that maps one new, unparsed file.
-fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> Key {
+fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> FileIdentity {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.as_file_mut().set_len(tgid.into()).unwrap();
     let (file, key) =
@@ -48,7 +48,7 @@ fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> Key {
 
 /// Completes the parsing of a file, and returns whether its rows are in the table. Files with the same `content` have
 /// the same rows.
-fn parsed(scanner: &mut ProcessScanner, key: Key, content: i16, now: Instant) -> bool {
+fn parsed(scanner: &mut ProcessScanner, key: FileIdentity, content: i16, now: Instant) -> bool {
     let UnparsedFile { file, path, .. } = scanner.unknown.remove(&key).unwrap();
     let rows = (0..1_000).map(|pc| UnwindRow { pc, cfa: content, kind: 1, rbp: 0 }).collect();
     let layout = Layout { segments: vec![Segment { offset: 0, size: 0x1000, address: 0 }], rows, ..Layout::default() };

@@ -1,11 +1,9 @@
 //! Settings of `azuread`, the Azure identity of a destination. The keys are the same as in Prometheus.
 //!
-//! [`defaults`] fills in values from the `AZURE_*` variables while the configuration is loaded, so nothing else reads
-//! them. Limitations: an application cannot use a certificate, and a managed identity needs the metadata service of a
-//! virtual machine. App Service and Azure Arc use other protocols.
+//! [`crate::azure_defaults`] fills in values from the `AZURE_*` variables while the configuration is loaded, so nothing
+//! else reads them. Limitations: an application cannot use a certificate, and a managed identity needs the metadata
+//! service of a virtual machine. App Service and Azure Arc use other protocols.
 
-pub(crate) mod check;
-pub(crate) mod defaults;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +15,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+/// The variables that identify a workload.
+pub(crate) const CLIENT_ID: &str = "AZURE_CLIENT_ID";
+pub(crate) const TENANT_ID: &str = "AZURE_TENANT_ID";
 /// The instance metadata service, which every Azure virtual machine reaches at this address.
 const METADATA_ENDPOINT: &str = "http://169.254.169.254";
 /// The path at which the workload identity webhook mounts the federated token.
@@ -105,7 +106,7 @@ impl AzureCloud {
         }
     }
 
-    fn of_authority_host(url: &str) -> Option<AzureCloud> {
+    pub(crate) fn of_authority_host(url: &str) -> Option<AzureCloud> {
         let is_host = |cloud: &AzureCloud| url.trim_end_matches('/').eq_ignore_ascii_case(cloud.authority_host());
         [AzureCloud::Public, AzureCloud::Government, AzureCloud::China].into_iter().find(is_host)
     }
@@ -135,7 +136,7 @@ impl WorkloadIdentity {
 
     /// Returns the keys that have no value, each with the variable that would provide one.
     pub fn missing(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        [(&self.client_id, "client_id", defaults::CLIENT_ID), (&self.tenant_id, "tenant_id", defaults::TENANT_ID)]
+        [(&self.client_id, "client_id", CLIENT_ID), (&self.tenant_id, "tenant_id", TENANT_ID)]
             .into_iter()
             .filter_map(|(value, key, variable)| value.is_none().then_some((key, variable)))
     }

@@ -22,7 +22,7 @@ const COMMON: [&str; 6] =
 const WRITE_URL: &str = "http://127.0.0.1:9201/api/v1/write";
 
 /// What all integrations share.
-struct Shared<'a> {
+struct IntegrationDefaults<'a> {
     /// The defaults of scrape jobs.
     defaults: &'a Map,
     labels: Map,
@@ -41,7 +41,8 @@ pub(super) fn convert(
     let port = root.body.peek("server").and_then(|server| as_text(&server.body()?.peek("http_listen_port")?.value));
     let mut given = Map::default();
     conversion.put_labels(all, "labels", &mut given, "labels");
-    let shared = Shared { defaults, labels: given.at(&["labels"]).clone(), port: port.unwrap_or("12345".into()) };
+    let shared =
+        IntegrationDefaults { defaults, labels: given.at(&["labels"]).clone(), port: port.unwrap_or("12345".into()) };
     let is_integration = |entry: &&Setting| match &entry.value {
         Value::Map(_) => !OTHER_MAPS.contains(&entry.name.as_str()),
         _ => entry.name.ends_with("_configs") && entry.name != "relabel_configs",
@@ -78,7 +79,7 @@ pub(super) fn convert(
     has_jobs || !staying.is_empty()
 }
 
-impl Shared<'_> {
+impl IntegrationDefaults<'_> {
     /// Writes the job of an integration. Returns false if it has to stay in the Agent.
     fn scrape(&self, conversion: &mut Conversion, part: SourceSection<'_>, name: &str) -> bool {
         let exporter = match name {

@@ -1,7 +1,7 @@
 //! Converts the receivers of OTLP and remote write, and the sources of logs.
 
 use super::AlloyConversion;
-use super::targets::Origin;
+use super::targets::TargetOrigin;
 use crate::conversion::{SourceSection, slug};
 use crate::kubernetes::pods::{Reader, report_labels};
 use crate::log_files::{self, Selection};
@@ -45,14 +45,14 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
         let max_age = matchers.find_map(|matcher| log_files::max_age(conversion, matcher, "ignore_older_than"));
         let selection = Selection { from_end, max_age, ..Selection::default() };
         match feed.origin {
-            Origin::Fixed => {
+            TargetOrigin::Fixed => {
                 sources.add(&log_files::target(conversion, part, feed.part, &feed.rules, selection, &stem))
             }
-            Origin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
+            TargetOrigin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
                 sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules, Reader::Files));
                 selection.add_flags(conversion, "pods");
             }
-            Origin::Part(_) => {
+            TargetOrigin::Part(_) => {
                 feed.part.body.mark_all_read();
                 conversion.lost(
                     part,
@@ -108,7 +108,7 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
         );
     }
     let mut sources = Sources::default();
-    for feed in feeds.iter().filter(|feed| matches!(feed.origin, Origin::Part(_))) {
+    for feed in feeds.iter().filter(|feed| matches!(feed.origin, TargetOrigin::Part(_))) {
         sources.add(&log_sources::picked_pods(conversion, part, feed.part, &feed.rules, Reader::Api));
     }
     if !sources.has_pods() {
@@ -158,7 +158,7 @@ pub(super) fn docker(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     for feed in feeds {
         match feed.origin {
-            Origin::Part(found) if alloy.graph.components[found].kind == "discovery.docker" => {
+            TargetOrigin::Part(found) if alloy.graph.components[found].kind == "discovery.docker" => {
                 sources.add(&log_sources::docker::convert(conversion, part, feed.part, &feed.rules, &later));
             }
             _ => {

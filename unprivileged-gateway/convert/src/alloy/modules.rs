@@ -90,7 +90,8 @@ struct Expander<'a> {
 pub(crate) fn expand(
     files: &mut Files,
     given: &[(String, usize)],
-    (dir, read): (&Path, ReadFiles<'_>),
+    dir: &Path,
+    read: ReadFiles<'_>,
     report: &mut Report,
 ) -> Result<Flat, Vec<SyntaxError>> {
     let (mut statements, mut errors) = (Vec::new(), Vec::new());

@@ -1,7 +1,7 @@
 //! Converts the sources of profiles: pprof endpoints, eBPF sampling, and pushes from SDKs.
 
 use super::AlloyConversion;
-use super::targets::{Feed, Origin};
+use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection};
 use crate::kubernetes::pods::for_profiles;
 use crate::value::Value;
@@ -52,8 +52,8 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
     }
     for feed in &feeds {
         match feed.origin {
-            Origin::Fixed => program(alloy, at, feed),
-            Origin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
+            TargetOrigin::Fixed => program(alloy, at, feed),
+            TargetOrigin::Part(found) if alloy.graph.components[found].kind == "discovery.kubernetes" => {
                 if !for_profiles(&mut alloy.conversion, feed.part, &feed.rules) {
                     let fix = "annotate them with `profiles.grafana.com/cpu.scrape: \"true\"`";
                     alloy.conversion.lost(
@@ -64,7 +64,7 @@ pub(super) fn pull(alloy: &mut AlloyConversion<'_>, at: usize) {
                     );
                 }
             }
-            Origin::Part(_) => {
+            TargetOrigin::Part(_) => {
                 feed.part.body.mark_all_read();
                 let what = format!("discovery with `{}` is not supported", feed.part.id);
                 alloy.conversion.lost(part, feed.part.at, what, "list them below `profiles.pull.static`");

@@ -1,7 +1,7 @@
 //! Converts scrape components to scrape jobs.
 
 use super::AlloyConversion;
-use super::targets::{Feed, Origin};
+use super::targets::{Feed, TargetOrigin};
 use crate::conversion::{Conversion, SourceSection};
 use crate::exporters::{self, Identity, built_in};
 use crate::kubernetes::discovery::role_job;
@@ -34,23 +34,23 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
     if !alloy.note_clustering(part) {
         common.put("clustered", Yaml::word(false));
     }
-    let mut groups: BTreeMap<String, Group<'_>> = BTreeMap::new();
+    let mut groups: BTreeMap<String, TargetGroup<'_>> = BTreeMap::new();
     for feed in &feeds {
         let kind = match feed.origin {
-            Origin::Fixed => {
+            TargetOrigin::Fixed => {
                 fixed(&mut alloy.conversion, feed, &mut groups);
                 continue;
             }
-            Origin::Part(found) => alloy.graph.components[found].kind.as_str(),
+            TargetOrigin::Part(found) => alloy.graph.components[found].kind.as_str(),
         };
         match kind {
-            "discovery.kubernetes" => discovered(alloy, at, feed, ("kubernetes", role_job), &common, &job),
-            "discovery.http" => discovered(alloy, at, feed, ("http", scrape_job::http_discovery), &common, &job),
+            "discovery.kubernetes" => discovered(alloy, at, feed, "kubernetes", role_job, &common, &job),
+            "discovery.http" => discovered(alloy, at, feed, "http", scrape_job::http_discovery, &common, &job),
             "prometheus.exporter.self" => own(alloy, at, feed, &common, built_in::OWN),
             "prometheus.exporter.unix" if !built_in::needs_node_exporter(feed.part) => {
                 own(alloy, at, feed, &common, built_in::HOST);
             }
-            "discovery.file" => discovered(alloy, at, feed, ("files", in_files), &common, &job),
+            "discovery.file" => discovered(alloy, at, feed, "files", in_files, &common, &job),
             "discovery.dns" => by_name(&mut alloy.conversion, feed, &mut groups),
             _ if replaced(alloy, feed, &mut groups) => {}
             _ => {
@@ -93,28 +93,30 @@ fn listed(alloy: &mut AlloyConversion<'_>, at: usize, kind: &str, stem: &str, ou
 
 /// Targets that differ only in their address.
 #[derive(Default)]
-struct Group<'a> {
+struct TargetGroup<'a> {
     addresses: Vec<Text>,
     labels: Map,
     settings: Map,
     rules: Vec<SourceSection<'a>>,
 }
 
-fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) {
+fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, TargetGroup<'a>>) {
     let target = feed.part;
     let Some(address) = conversion.text(target, "__address__") else {
         target.body.mark_all_read();
         return conversion.lost(target, target.at, "a target has no `__address__`", "list it below `scrape.static`");
     };
-    let mut group = Group { rules: feed.rules.clone(), ..Group::default() };
+    let mut group = TargetGroup { rules: feed.rules.clone(), ..TargetGroup::default() };
     for entry in target.body.0.iter().filter(|entry| entry.name != "__address__") {
         let Some(text) = conversion.read(target, entry) else { continue };
         scrape_job::target_label(
             conversion,
             SourceSection { at: entry.at, ..target },
-            (&entry.name, Yaml::Text(text)),
+            &entry.name,
+            Yaml::Text(text),
             !feed.rules.is_empty(),
-            (&mut group.settings, &mut group.labels),
+            &mut group.settings,
+            &mut group.labels,
         );
     }
     let (mut key, rules) = (String::new(), feed.rules.iter().map(|rule| rule.at));
@@ -125,8 +127,12 @@ fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap
 }
 
 /// Adds the targets of an exporter that a program beside the gateway replaces. Returns false for any other component.
-fn replaced<'a>(alloy: &mut AlloyConversion<'a>, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) -> bool {
-    let Origin::Part(at) = feed.origin else { return false };
+fn replaced<'a>(
+    alloy: &mut AlloyConversion<'a>,
+    feed: &Feed<'a>,
+    groups: &mut BTreeMap<String, TargetGroup<'a>>,
+) -> bool {
+    let TargetOrigin::Part(at) = feed.origin else { return false };
     let Some(name) = alloy.graph.components[at].kind.strip_prefix("prometheus.exporter.") else { return false };
     let (address, targets) = alloy.exporters.entry(at).or_insert_with(|| {
         let (job, host) = (Text::from(format!("integrations/{name}")), Text::variable("HOSTNAME".to_owned()));
@@ -138,16 +144,16 @@ fn replaced<'a>(alloy: &mut AlloyConversion<'a>, feed: &Feed<'a>, groups: &mut B
         return false;
     }
     for (settings, labels) in targets.iter().cloned() {
-        let group = Group { addresses: vec![address.clone()], labels, settings, rules: feed.rules.clone() };
+        let group = TargetGroup { addresses: vec![address.clone()], labels, settings, rules: feed.rules.clone() };
         groups.insert(format!("exporter {:05}", groups.len()), group);
     }
     true
 }
 
-fn by_name<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) {
+fn by_name<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, TargetGroup<'a>>) {
     let addresses = crate::prometheus::by_name(conversion, feed.part);
     if !addresses.is_empty() {
-        let group = Group { addresses, rules: feed.rules.clone(), ..Group::default() };
+        let group = TargetGroup { addresses, rules: feed.rules.clone(), ..TargetGroup::default() };
         groups.insert(format!("dns {:?}", feed.part.at), group);
     }
 }
@@ -167,7 +173,8 @@ fn discovered(
     alloy: &mut AlloyConversion<'_>,
     at: usize,
     feed: &Feed<'_>,
-    (kind, read): (&str, ReadDiscovery),
+    kind: &str,
+    read: ReadDiscovery,
     common: &Map,
     job: &Text,
 ) {

@@ -10,7 +10,7 @@ use crate::conversion::SourceSection;
 use crate::log_sources::{FILE_LABELS, JOURNAL_LABELS, Kind, POD_LABELS, Sources};
 use crate::process::lines::{StageContext, is_label, stage, stages};
 use crate::process::pipeline::Pipeline;
-use crate::process::scope::{self, APPLIES_TO_SUBSET, Origin, Scope};
+use crate::process::scope::{self, APPLIES_TO_SUBSET, RecordSource, Scope};
 use crate::process::{Action, Tests, otel, put};
 use crate::relabel::{self, Rule};
 use crate::routes::Branch;
@@ -55,12 +55,14 @@ fn branch(alloy: &AlloyConversion<'_>, step: usize, signal: Signal) -> Option<Br
 }
 
 impl AlloyConversion<'_> {
-    fn origin(&self, source: usize) -> Origin {
+    fn origin(&self, source: usize) -> RecordSource {
         match (self.log_sources.get(&source), self.graph.components[source].kind.as_str()) {
-            (Some(sources), _) => Origin::Lines(sources.clone()),
-            (_, "prometheus.receive_http") => Origin::RemoteWrite,
-            (_, kind) if kind.starts_with("prometheus.") => Origin::Scrapes(self.job_mark(source).map(|job| job.regex)),
-            _ => Origin::Otlp,
+            (Some(sources), _) => RecordSource::Lines(sources.clone()),
+            (_, "prometheus.receive_http") => RecordSource::RemoteWrite,
+            (_, kind) if kind.starts_with("prometheus.") => {
+                RecordSource::Scrapes(self.job_mark(source).map(|job| job.regex))
+            }
+            _ => RecordSource::Otlp,
         }
     }
 

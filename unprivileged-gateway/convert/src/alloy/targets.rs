@@ -11,7 +11,7 @@ const DEPTH_MAX: usize = 32;
 const STEPS_MAX: usize = 20_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Origin {
+pub(super) enum TargetOrigin {
     /// The targets are listed in the file.
     Fixed,
     /// The targets come from the component with this index in the graph.
@@ -21,7 +21,7 @@ pub(super) enum Origin {
 /// Targets of one origin and the rules they pass, in order.
 #[derive(Clone)]
 pub(super) struct Feed<'a> {
-    pub(super) origin: Origin,
+    pub(super) origin: TargetOrigin,
     /// The target itself, or the component that discovers it.
     pub(super) part: SourceSection<'a>,
     pub(super) rules: Vec<SourceSection<'a>>,
@@ -77,7 +77,7 @@ impl<'a> Tracker<'a> {
             }
             Value::Map(body) => {
                 feeds.push(Feed {
-                    origin: Origin::Fixed,
+                    origin: TargetOrigin::Fixed,
                     part: SourceSection { at, body, ..owner },
                     rules: Vec::new(),
                     file_match: None,
@@ -98,7 +98,14 @@ impl<'a> Tracker<'a> {
         let inner = match self.graph.components[found].kind.as_str() {
             "discovery.relabel" => "targets",
             "local.file_match" => "path_targets",
-            _ => return feeds.push(Feed { origin: Origin::Part(found), part, rules: Vec::new(), file_match: None }),
+            _ => {
+                return feeds.push(Feed {
+                    origin: TargetOrigin::Part(found),
+                    part,
+                    rules: Vec::new(),
+                    file_match: None,
+                });
+            }
         };
         let Some(entry) = part.body.take(inner) else { return };
         let first = feeds.len();

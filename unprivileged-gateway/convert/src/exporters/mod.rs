@@ -80,7 +80,7 @@ pub(crate) fn convert(
             let blocks = part.body.0.iter().filter(|entry| entry.name == "target" && entry.body().is_some());
             let named = part.each("target").zip(blocks.map(|entry| entry.label.as_str()));
             let all = named.chain(part.each("targets").map(|target| (target, "")));
-            all.map(|target| probed(conversion, target, path, &job, &labels)).collect()
+            all.map(|(target, label)| probed(conversion, target, label, path, &job, &labels)).collect()
         }
         None => vec![(Map::default(), labels)],
     };
@@ -95,7 +95,8 @@ pub(crate) fn report_unknown_instance(conversion: &mut Conversion, part: SourceS
 
 fn probed(
     conversion: &mut Conversion,
-    (target, label): (SourceSection<'_>, &str),
+    target: SourceSection<'_>,
+    label: &str,
     path: &str,
     job: &Text,
     common: &Map,

@@ -6,7 +6,7 @@
 use super::expression::{conditions, reference};
 use crate::conversion::{Conversion, SourceSection, as_text};
 use crate::process::parser::{Format, Role, groups, level};
-use crate::process::pipeline::{Field, OldStage, Origin, Pipeline, stored};
+use crate::process::pipeline::{Field, OldStage, Pipeline, ValueOrigin, stored};
 use crate::process::{Action, Test, Tests, layouts};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
@@ -151,7 +151,7 @@ impl Chain<'_> {
         }
         let origin = |(root, parser): &(String, usize)| {
             let path = reference.strip_prefix(root)?.strip_prefix('.')?;
-            Some(Origin { parser: Some(*parser), path: path.to_owned() })
+            Some(ValueOrigin { parser: Some(*parser), path: path.to_owned() })
         };
         let field: Field = self.open.iter().filter_map(origin).collect();
         if field.is_empty() || reference.starts_with("attributes.log.file.") {
@@ -196,7 +196,10 @@ impl Chain<'_> {
         match names {
             Some(names) => {
                 for path in names {
-                    self.fields.entry(format!("{to}.{path}")).or_default().push(Origin { parser: Some(parser), path });
+                    self.fields
+                        .entry(format!("{to}.{path}"))
+                        .or_default()
+                        .push(ValueOrigin { parser: Some(parser), path });
                 }
             }
             None => self.open.push((to.clone(), parser)),

@@ -51,7 +51,8 @@ impl PodRules {
     pub(super) fn add(
         &mut self,
         conversion: &mut Conversion,
-        (part, rule): (SourceSection<'_>, &Rule),
+        part: SourceSection<'_>,
+        rule: &Rule,
         labels: &PodLabels<'_>,
         is_final: impl Fn(&str) -> bool,
     ) -> bool {

@@ -120,7 +120,7 @@ fn follow(
             let is_label = built_in.contains(name) || labels.has(name) && !name.starts_with("__");
             is_label && last_writers.get(name).is_some_and(|last| *last <= at)
         };
-        if purpose == Purpose::Logs && done.staged.add(conversion, (*part, rule), &labels, is_final)
+        if purpose == Purpose::Logs && done.staged.add(conversion, *part, rule, &labels, is_final)
             || may_copy && labels.apply_partly(*part, rule)
         {
             continue;

@@ -14,7 +14,7 @@ use crate::input::Document;
 use crate::kubernetes::{attributes, metadata};
 use crate::log_sources::Sources;
 use crate::log_sources::marks::INDISTINCT;
-use crate::process::scope::Origin;
+use crate::process::scope::RecordSource;
 use crate::process::{Tests, otel};
 use crate::routes::{Flow, OTLP_SIGNALS};
 use crate::source::Position;
@@ -115,7 +115,7 @@ struct Service<'a> {
     root: SourceSection<'a>,
     pipelines: &'a [Pipeline],
     paths: &'a [Path],
-    origins: BTreeMap<&'a str, Origin>,
+    origins: BTreeMap<&'a str, RecordSource>,
     file_logs: Vec<(&'a Setting, Sources)>,
     collector: Collector,
 }
@@ -150,7 +150,7 @@ impl<'a> Service<'a> {
 
     /// Returns whether a receiver can send to the gateway's OTLP listener without changing any route.
     fn can_share(&self, receiver: &str) -> bool {
-        let is_otlp = |name: &&str| kind(name) == "otlp" || matches!(self.origins.get(name), Some(Origin::Otlp));
+        let is_otlp = |name: &&str| kind(name) == "otlp" || matches!(self.origins.get(name), Some(RecordSource::Otlp));
         let others: BTreeSet<&str> = self.paths.iter().map(|path| &*path.receiver).filter(is_otlp).collect();
         OTLP_SIGNALS.iter().all(|signal| {
             let own = self.ends(receiver, signal);
@@ -164,14 +164,14 @@ impl<'a> Service<'a> {
         let origin = if filelog::KINDS.contains(&kind(name)) {
             let sources = filelog::files(conversion, part, &slug(name));
             self.file_logs.push((one.entry, sources.clone()));
-            Some(Origin::Lines(sources))
+            Some(RecordSource::Lines(sources))
         } else {
             receiver(conversion, part, name, self.root, self.ends(name, "metrics"))
         };
         let flow = |signal| Flow::new(part, signal, "otlp", self.ends(name, signal));
         match &origin {
-            Some(Origin::Otlp) => conversion.routes.flows.extend(OTLP_SIGNALS.map(flow)),
-            Some(Origin::Lines(sources)) => conversion.routes.add_logs(part, sources, &self.ends(name, "logs")),
+            Some(RecordSource::Otlp) => conversion.routes.flows.extend(OTLP_SIGNALS.map(flow)),
+            Some(RecordSource::Lines(sources)) => conversion.routes.add_logs(part, sources, &self.ends(name, "logs")),
             Some(_) => {}
             None if !self.can_share(name) => {
                 let what = format!("`{}` is not built in, and has other exporters than the OTLP sources", kind(name));
@@ -183,7 +183,7 @@ impl<'a> Service<'a> {
                 crate::beside::report(conversion, part, kind(name), beside::PROGRAM);
             }
         }
-        self.origins.insert(name, origin.unwrap_or(Origin::Otlp));
+        self.origins.insert(name, origin.unwrap_or(RecordSource::Otlp));
     }
 
     /// Converts a processor, unless it becomes stages.
@@ -194,7 +194,7 @@ impl<'a> Service<'a> {
         }
         if matches!(kind(name), "k8sattributes" | "k8s_attributes") {
             let target = |path: &Path| match self.origins.get(&*path.receiver)? {
-                Origin::Otlp => Some(metadata::otlp_target(path.signal)),
+                RecordSource::Otlp => Some(metadata::otlp_target(path.signal)),
                 _ if filelog::KINDS.contains(&kind(&path.receiver)) => Some(metadata::POD_LOGS),
                 _ => (kind(&path.receiver) == "prometheus").then_some(metadata::SCRAPES),
             };
@@ -243,7 +243,7 @@ impl<'a> Service<'a> {
                 connectors::convert(conversion, part, section, follows_drops);
                 let flow = Flow::new(part, "metrics", connectors::SOURCE, self.ends(name, "metrics"));
                 conversion.routes.flows.push(flow);
-                self.origins.insert(name, Origin::Otlp);
+                self.origins.insert(name, RecordSource::Otlp);
             }
             (_, "forward") => conversion.not_needed(part, "is not needed, because its data is routed automatically"),
             (_, "routing") if routing::convert(conversion, part, name, self.root, self.pipelines) => {}

@@ -7,7 +7,7 @@ use super::{Component, LOCAL, kind, stem};
 use crate::connectors;
 use crate::conversion::{Conversion, SourceSection};
 use crate::process::otel;
-use crate::process::scope::{self, Origin, Scope};
+use crate::process::scope::{self, RecordSource, Scope};
 use crate::routes::{Branch, OTLP_SIGNALS};
 use crate::source::Position;
 use crate::value::Text;
@@ -133,7 +133,7 @@ impl Path {
 }
 
 /// Returns the paths of a signal that decide where its processors go.
-fn deciding<'p>(paths: &'p [Path], signal: &str, origins: &BTreeMap<&str, Origin>) -> Vec<&'p Path> {
+fn deciding<'p>(paths: &'p [Path], signal: &str, origins: &BTreeMap<&str, RecordSource>) -> Vec<&'p Path> {
     let mut own: Vec<&Path> = paths.iter().filter(|path| path.signal == signal).collect();
     own.retain(|path| origins.contains_key(&*path.receiver));
     if !own.iter().all(|path| path.is_local()) {
@@ -163,7 +163,7 @@ pub(super) fn processors(
     conversion: &mut Conversion,
     all: &[Component<'_>],
     paths: &[Path],
-    origins: &BTreeMap<&str, Origin>,
+    origins: &BTreeMap<&str, RecordSource>,
 ) {
     let mut placed = BTreeSet::new();
     for signal in ["logs", "metrics", "traces"] {
@@ -188,7 +188,7 @@ fn place_all(
     conversion: &mut Conversion,
     signal: &str,
     paths: &[&Path],
-    origins: &BTreeMap<&str, Origin>,
+    origins: &BTreeMap<&str, RecordSource>,
     mut place: impl FnMut(&mut Conversion, &str, Option<Scope>),
 ) {
     let mut of_receivers: BTreeMap<&str, Vec<&Path>> = BTreeMap::new();

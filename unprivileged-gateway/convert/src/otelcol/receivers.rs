@@ -2,7 +2,7 @@
 
 use super::{kind, stem};
 use crate::conversion::{Conversion, SourceSection};
-use crate::process::scope::Origin;
+use crate::process::scope::RecordSource;
 use crate::routes::{self, Flow};
 use crate::source::Position;
 use crate::value::{Body, Value};
@@ -17,14 +17,14 @@ pub(super) fn receiver(
     name: &str,
     root: SourceSection<'_>,
     to: BTreeSet<Position>,
-) -> Option<Origin> {
+) -> Option<RecordSource> {
     let find = |auth: &Value| {
         let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
         let entry = root.body.below("extensions")?.take(name.plain()?)?;
         Some((kind(&entry.name), SourceSection { id: &entry.name, at: entry.at, body: entry.body()? }))
     };
     if let Some(sources) = log_sources::receiver(conversion, part, kind(name), &stem(name), &find) {
-        return Some(Origin::Lines(sources));
+        return Some(RecordSource::Lines(sources));
     }
     let jobs = routes::scrape_jobs(conversion);
     match kind(name) {
@@ -33,7 +33,7 @@ pub(super) fn receiver(
                 Some(listeners) => otlp::receiver(conversion, part, listeners, "127.0.0.1", &find),
                 None => conversion.lose(part, "it has no listener", "add `grpc` or `http` below `receive.otlp`"),
             }
-            return Some(Origin::Otlp);
+            return Some(RecordSource::Otlp);
         }
         "prometheus" => {
             conversion.not_needed(part, "became the scrape jobs of its `config`");
@@ -75,10 +75,10 @@ pub(super) fn receiver(
         "prometheusremotewrite" | "prometheus_remote_write" => {
             crate::remote_write_receiver::collector(conversion, part, &find);
             conversion.routes.flows.push(Flow::new(part, "metrics", "remote_write", to));
-            return Some(Origin::RemoteWrite);
+            return Some(RecordSource::RemoteWrite);
         }
         _ => return None,
     }
     let mark = routes::add_scrapes(conversion, part, &jobs, to);
-    Some(Origin::Scrapes(mark.map(|test| test.regex)))
+    Some(RecordSource::Scrapes(mark.map(|test| test.regex)))
 }

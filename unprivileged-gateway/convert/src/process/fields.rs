@@ -5,7 +5,7 @@
 
 use super::lines::{StageContext, label, report_changed_line};
 use super::parser::{Format, Role, groups};
-use super::pipeline::{Field, Origin, stored};
+use super::pipeline::{Field, ValueOrigin, stored};
 use super::{Action, is_identifier, layouts};
 use crate::conversion::{Conversion, SourceSection};
 use crate::log_sources::Kind;
@@ -174,7 +174,7 @@ fn parse(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, conte
             Some(Extracted::Field(before)) => before,
             _ => Field::new(),
         };
-        field.push(Origin { parser, path });
+        field.push(ValueOrigin { parser, path });
         context.extracted.insert(name.clone(), Extracted::Field(field));
         if are_labels {
             make_label(conversion, context, &name, &name)?;

@@ -29,18 +29,18 @@ const RESERVED: [&str; 3] = ["line", "level", "name"];
 
 /// One place that a value may come from.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct ValueOrigin {
     /// The position of the parser among the steps, or `None` for a label or an attribute.
     pub(crate) parser: Option<usize>,
     pub(crate) path: String,
 }
 
 /// A value of the old pipeline. Of several origins, the last one that a record has prevails.
-pub(crate) type Field = Vec<Origin>;
+pub(crate) type Field = Vec<ValueOrigin>;
 
 /// Returns the field that is a label or an attribute.
 pub(crate) fn stored(name: &str) -> Field {
-    vec![Origin { parser: None, path: name.to_owned() }]
+    vec![ValueOrigin { parser: None, path: name.to_owned() }]
 }
 
 /// A part of the old pipeline, as the report names it.
@@ -306,7 +306,7 @@ impl Pipeline {
     pub(crate) fn assign(&mut self, field: &Field, role: &Role) -> Result<(), String> {
         let first = field.first().ok_or("it has no field")?;
         let barrier = self.steps.iter().rposition(|step| step.must_precede(role, &first.path));
-        let fits = |Origin { parser, path }: &Origin| {
+        let fits = |ValueOrigin { parser, path }: &ValueOrigin| {
             parser.filter(|at| barrier.is_none_or(|barrier| barrier <= *at)).is_some_and(|at| {
                 let step = &self.steps[at];
                 step.chosen.starts_with(&self.chosen) && step.parser().is_some_and(|parser| parser.accepts(role, path))
@@ -319,9 +319,12 @@ impl Pipeline {
             if !is_identifier(&path) {
                 path.insert(0, '_');
             }
-            vec![Origin { parser: Some(self.parse(Format::Regex(format!("(?s)(?P<{path}>.+)")), Some(field))?), path }]
+            vec![ValueOrigin {
+                parser: Some(self.parse(Format::Regex(format!("(?s)(?P<{path}>.+)")), Some(field))?),
+                path,
+            }]
         };
-        for Origin { parser, path } in &origins {
+        for ValueOrigin { parser, path } in &origins {
             self.parser_mut(*parser).into_iter().for_each(|parser| parser.assign(role, path));
         }
         Ok(())
@@ -350,12 +353,12 @@ impl Pipeline {
         let name = format!("bulkhead_{}", field.first()?.path.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
         let role = Role::Metadata(name.clone());
         let is_removed = |step: &Step| step.parser().is_none() && step.changes(&name);
-        let fits = |Origin { parser, path }: &Origin| {
+        let fits = |ValueOrigin { parser, path }: &ValueOrigin| {
             let steps = &self.steps[(*parser)?..];
             Some(steps[0].parser()?.accepts(&role, path) && !steps.iter().any(is_removed))
         };
         field.iter().all(|origin| fits(origin) == Some(true)).then_some(())?;
-        for Origin { parser, path } in field {
+        for ValueOrigin { parser, path } in field {
             self.parser_mut(*parser)?.assign(&role, path);
         }
         self.aliases.insert(name.clone());
@@ -367,7 +370,7 @@ impl Pipeline {
         let origin = |(at, step): (usize, &Step)| {
             let parser = step.parser()?;
             let (_, path) = &parser.roles[parser.rival(&Role::Label(name.to_owned()))?];
-            Some(Origin { parser: Some(at), path: path.clone() })
+            Some(ValueOrigin { parser: Some(at), path: path.clone() })
         };
         self.steps.iter().enumerate().filter_map(origin).collect()
     }

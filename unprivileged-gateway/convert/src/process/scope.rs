@@ -21,7 +21,7 @@ pub(crate) enum Scope {
 
 /// A source of the old configuration, as stages see its records.
 #[derive(Clone)]
-pub(crate) enum Origin {
+pub(crate) enum RecordSource {
     /// Records in the form of OTLP, which include span metrics.
     Otlp,
     Lines(Sources),
@@ -31,7 +31,12 @@ pub(crate) enum Origin {
 }
 
 /// Returns conditions that hold for the records of `mine` and not for those of `others`, if there are such.
-pub(crate) fn select(conversion: &Conversion, signal: &str, mine: &[Origin], others: &[Origin]) -> Option<Tests> {
+pub(crate) fn select(
+    conversion: &Conversion,
+    signal: &str,
+    mine: &[RecordSource],
+    others: &[RecordSource],
+) -> Option<Tests> {
     if others.is_empty() {
         return Some(Tests::new());
     }
@@ -50,21 +55,21 @@ pub(crate) fn select(conversion: &Conversion, signal: &str, mine: &[Origin], oth
     is_intact.then_some(tests)
 }
 
-fn is_otlp(origin: &Origin) -> bool {
-    matches!(origin, Origin::Otlp)
+fn is_otlp(origin: &RecordSource) -> bool {
+    matches!(origin, RecordSource::Otlp)
 }
 
 /// Returns the sources of these origins, if all of them read lines.
-fn lines(origins: &[Origin]) -> Option<Sources> {
+fn lines(origins: &[RecordSource]) -> Option<Sources> {
     let mut all = Sources::default();
     for origin in origins {
-        let Origin::Lines(sources) = origin else { return None };
+        let RecordSource::Lines(sources) = origin else { return None };
         all.add(sources);
     }
     Some(all)
 }
 
-fn of_logs(conversion: &Conversion, mine: &[Origin], others: &[Origin]) -> Option<Tests> {
+fn of_logs(conversion: &Conversion, mine: &[RecordSource], others: &[RecordSource]) -> Option<Tests> {
     if mine.iter().all(is_otlp) {
         // OTLP records lack the label that every line of a file has.
         let mut labelled = lines(others)?.labelled;
@@ -73,19 +78,19 @@ fn of_logs(conversion: &Conversion, mine: &[Origin], others: &[Origin]) -> Optio
         return Some([Test::new("filename", "")].into_iter().chain(unmarked).collect());
     }
     let own = lines(mine)?;
-    let shares_pods = |other: &Origin| match other {
-        Origin::Lines(other) => other.pods.iter().any(|a| own.pods.iter().any(|b| !super::are_disjoint(a, b))),
+    let shares_pods = |other: &RecordSource| match other {
+        RecordSource::Lines(other) => other.pods.iter().any(|a| own.pods.iter().any(|b| !super::are_disjoint(a, b))),
         _ => false,
     };
     own.mark(conversion).filter(|_| !others.iter().any(shares_pods))
 }
 
-fn of_metrics(mine: &[Origin], others: &[Origin]) -> Option<Tests> {
+fn of_metrics(mine: &[RecordSource], others: &[RecordSource]) -> Option<Tests> {
     // OTLP metrics lack the labels `instance` and `job`, which every scraped series has.
     if mine.iter().all(is_otlp) {
         return (!others.iter().any(is_otlp)).then(|| vec![Test::new("instance", "")]);
     }
-    let job = |origin: &Origin| if let Origin::Scrapes(job) = origin { job.clone() } else { None };
+    let job = |origin: &RecordSource| if let RecordSource::Scrapes(job) = origin { job.clone() } else { None };
     let names = |jobs: Vec<String>| jobs.iter().flat_map(|job| job.split('|')).map(str::to_owned).collect();
     let theirs: BTreeSet<String> = names(others.iter().filter_map(job).collect());
     let are_known = others.iter().all(|other| is_otlp(other) || job(other).is_some());
@@ -94,7 +99,7 @@ fn of_metrics(mine: &[Origin], others: &[Origin]) -> Option<Tests> {
         |jobs: &BTreeSet<String>| jobs.is_disjoint(&theirs) && (are_known || jobs.iter().all(|job| job.contains('.')));
     match mine.iter().map(job).collect::<Option<_>>().map(names).filter(is_apart) {
         Some(jobs) => Some(vec![Test::new("job", Vec::from_iter(jobs).join("|"))]),
-        None => (mine.iter().all(|origin| matches!(origin, Origin::Scrapes(_))) && others.iter().all(is_otlp))
+        None => (mine.iter().all(|origin| matches!(origin, RecordSource::Scrapes(_))) && others.iter().all(is_otlp))
             .then(|| vec![Test::new("instance", ".+")]),
     }
 }

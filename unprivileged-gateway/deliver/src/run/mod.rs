@@ -191,7 +191,7 @@ impl DestinationLoop {
         let (patience, saved) =
             setup.tenants.as_ref().map(|tenants| (tenants.patience, tenants.progress.saved())).unzip();
         DestinationLoop {
-            tenants: Tenants::new(setup.options, patience, (cursor.seq, saved.unwrap_or_default()), fastrand::u64(..)),
+            tenants: Tenants::new(setup.options, patience, cursor.seq, saved.unwrap_or_default(), fastrand::u64(..)),
             sent_upto: if setup.signal == Signal::Logs { cursor.sent_upto } else { 0 },
             batch_size: BatchSize::new(setup.options.lead_bytes),
             setup,

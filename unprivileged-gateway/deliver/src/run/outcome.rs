@@ -62,7 +62,7 @@ impl DestinationLoop {
             .as_ref()
             .map(|tenants| tenants.store.space().pressure(self.setup.signal.name()).fraction);
         let is_wal_filling = fill.is_some_and(|fill| fill >= THRESHOLDS[0]);
-        for settled in self.tenants.respond(&name, (ticket, verdict), is_wal_filling, Instant::now()) {
+        for settled in self.tenants.respond(&name, ticket, verdict, is_wal_filling, Instant::now()) {
             let request = &settled.request;
             match settled.fate {
                 Fate::Stored => self.stored(&name, request, &response),

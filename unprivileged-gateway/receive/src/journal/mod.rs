@@ -1,8 +1,8 @@
 //! Reads the system journal: for each source a journalctl child follows it, and a thread appends its output to the WAL.
 //!
 //! journalctl decodes the journal's files. The journal's cursor is stored in the same WAL record as the entries
-//! ([`wal::Origin::Journal`]), so reading resumes exactly after the stored entries. The first start begins with the
-//! newest [`FIRST_ENTRIES`] entries.
+//! ([`wal::FrameOrigin::Journal`]), so reading resumes exactly after the stored entries. The first start begins with
+//! the newest [`FIRST_ENTRIES`] entries.
 //!
 //! Limitation: if the cursor's entry has been vacuumed, journalctl resumes at the nearest remaining entry.
 
@@ -33,7 +33,7 @@ use store::{Store, SubmitResult};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio_util::sync::CancellationToken;
-use wal::{Origin, Stream};
+use wal::{FrameOrigin, Stream};
 
 /// The number of existing entries that are read when no cursor is stored yet.
 const FIRST_ENTRIES: &str = "1000";
@@ -272,7 +272,7 @@ impl JournalReader {
                 },
                 body: vec![body.clone()],
                 source: Source::Journal,
-                origin: Some(Origin::Journal { journal: self.stream, seq, cursor: cursor.clone() }),
+                origin: Some(FrameOrigin::Journal { journal: self.stream, seq, cursor: cursor.clone() }),
             };
             match self.runtime.block_on(self.store.append_and_sync(frame)) {
                 Ok(SubmitResult::New) => {

@@ -250,7 +250,7 @@ impl AppendAttempt<'_> {
             amount: missing,
         })?;
         while let Some(piece) = pieces.front() {
-            if let Some(origin @ wal::Origin::Stack { start: of, .. }) = &piece.origin
+            if let Some(origin @ wal::FrameOrigin::Stack { start: of, .. }) = &piece.origin
                 && *of != start
             {
                 // The streams of additional pieces skip every window that was not split, so their gaps are not losses.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use store::enrich::lines::FileMetadata;
 use store::intake::IncomingFrame;
 use telemetry::source::Source;
-use wal::{FileKey, Origin, Stream};
+use wal::{FileKey, FrameOrigin, Stream};
 
 /// The maximum number of open files, which equals the number of positions that the probe keeps.
 const FILES_MAX: usize = 65_536;
@@ -107,7 +107,7 @@ impl LogFile {
         body: Bytes,
     ) -> IncomingFrame {
         let place = FileRef { len: (body.len() as u64 != len).then_some(len), ..self.place(offset, None) };
-        let origin = Some(Origin::LogBytes { file: self.key, offset, len });
+        let origin = Some(FrameOrigin::LogBytes { file: self.key, offset, len });
         IncomingFrame { source: self.source(), ..chunk_frame(context, names, place, items, body, origin) }
     }
 
@@ -179,7 +179,7 @@ fn chunk_frame(
     file: FileRef,
     items: u32,
     bytes: Bytes,
-    origin: Option<Origin>,
+    origin: Option<FrameOrigin>,
 ) -> IncomingFrame {
     IncomingFrame {
         signal: Signal::Logs,

@@ -18,7 +18,7 @@ use store::enrich;
 use store::intake::IncomingFrame;
 use store::profiles::gzip;
 use telemetry::source::Source;
-use wal::Origin;
+use wal::FrameOrigin;
 
 /// The number of hexadecimal digits of a container ID that are shown.
 const CONTAINER_DIGITS: usize = 12;
@@ -72,7 +72,7 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &WindowContext<'_>, limit
         },
         body: vec![Bytes::from(gzip)],
         source: Source::Probe,
-        origin: Some(Origin::Stack { start: stream_of(from.start, last - at), seq: from.seq }),
+        origin: Some(FrameOrigin::Stack { start: stream_of(from.start, last - at), seq: from.seq }),
     };
     Ok(Window { pieces: pieces.into_iter().enumerate().map(frame).collect() })
 }

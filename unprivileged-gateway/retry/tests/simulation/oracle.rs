@@ -76,7 +76,9 @@ impl Oracle {
         &mut self,
         Settled { request, fate, .. }: &Settled<Request>,
         cause: &Cause<'_>,
-        (scenario, backend, now): (&Scenario, &Backend, Duration),
+        scenario: &Scenario,
+        backend: &Backend,
+        now: Duration,
     ) -> Checked {
         let throttled = match (cause, fate) {
             (Cause::Response(Response { throttled: Some((again, _)), .. }), Fate::Stored) => again.items.first(),

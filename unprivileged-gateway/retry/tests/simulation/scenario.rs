@@ -164,7 +164,7 @@ impl Scenario {
     }
 
     /// Returns the requests of one interval. `ids` and `frames` count the items and requests before them.
-    pub(crate) fn load(&self, at: Duration, (ids, frames): (usize, usize), rng: &mut Rng) -> Vec<Request> {
+    pub(crate) fn load(&self, at: Duration, ids: usize, frames: usize, rng: &mut Rng) -> Vec<Request> {
         let mut items = Vec::new();
         let is_over = at >= self.end();
         let is_bad_source_only = (self.bad_source_only.0..self.bad_source_only.1).contains(&at);

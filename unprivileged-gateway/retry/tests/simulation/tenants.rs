@@ -59,7 +59,7 @@ struct Scenario {
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum State {
+enum RecordFate {
     Unwanted,
     Waiting,
     Stored,
@@ -81,7 +81,7 @@ struct World {
     elapsed: Duration,
     /// The source of an item is its tenant.
     wal: Vec<Vec<Item>>,
-    states: Vec<State>,
+    states: Vec<RecordFate>,
     newest_stored: BTreeMap<u64, usize>,
     tenants: Tenants<Request, Unsent>,
     saved: Progress,
@@ -99,7 +99,7 @@ fn new_tenants(patience: Duration, cursor: u64, saved: Progress) -> Tenants<Requ
         lead_bytes: u64::MAX / 4,
         patience: Duration::from_secs(180),
     };
-    Tenants::new(options, Some(patience), (cursor, saved), cursor)
+    Tenants::new(options, Some(patience), cursor, saved, cursor)
 }
 
 impl World {
@@ -117,7 +117,7 @@ impl World {
             in_flight: Vec::new(),
             totals: Totals::default(),
         };
-        while world.elapsed.as_secs() < world.scenario.seconds || world.states.contains(&State::Waiting) {
+        while world.elapsed.as_secs() < world.scenario.seconds || world.states.contains(&RecordFate::Waiting) {
             assert!(world.elapsed.as_secs() < world.scenario.seconds + 60, "not drained: {:?}", world.scenario);
             world.tick();
         }
@@ -146,7 +146,7 @@ impl World {
     fn append(&mut self) {
         let item = |_| {
             let tenant = if self.rng.u8(..4) == 0 { 0 } else { self.rng.u64(..self.scenario.tenants) };
-            self.states.push(if self.rng.u8(..5) == 0 { State::Unwanted } else { State::Waiting });
+            self.states.push(if self.rng.u8(..5) == 0 { RecordFate::Unwanted } else { RecordFate::Waiting });
             let (id, arrival) = (self.states.len() - 1, self.elapsed);
             Item { id, source: tenant, stream: tenant, queue: 1, bytes: RECORD_BYTES, arrival, is_poison: false }
         };
@@ -163,7 +163,7 @@ impl World {
 
     fn route(&self, frame: u64) -> BTreeMap<String, Vec<Item>> {
         let mut split = BTreeMap::<String, Vec<Item>>::new();
-        for item in self.wal[frame as usize].iter().filter(|item| self.states[item.id] != State::Unwanted) {
+        for item in self.wal[frame as usize].iter().filter(|item| self.states[item.id] != RecordFate::Unwanted) {
             split.entry(item.source.to_string()).or_default().push(*item);
         }
         split
@@ -230,7 +230,7 @@ impl World {
             assert!(ticket.request().items.iter().all(|item| item.source == tenant), "a record has a wrong tenant");
             let failed = |fault: &Fault| Failed { failure: fault.failure, retry_after: None, response: 1 };
             let verdict = self.fault(tenant).map(failed).map_or(Verdict::Stored, Verdict::Failed);
-            for settled in self.tenants.respond(&name, (ticket, verdict), false, now) {
+            for settled in self.tenants.respond(&name, ticket, verdict, false, now) {
                 assert_eq!(settled.fate, Fate::Stored, "{:?}", self.scenario);
                 settled.request.items.iter().for_each(|item| self.store(item));
             }
@@ -240,7 +240,7 @@ impl World {
     }
 
     fn store(&mut self, item: &Item) {
-        if std::mem::replace(&mut self.states[item.id], State::Stored) == State::Stored {
+        if std::mem::replace(&mut self.states[item.id], RecordFate::Stored) == RecordFate::Stored {
             return self.totals.repeated += 1;
         }
         self.totals.stored += 1;
@@ -256,11 +256,11 @@ impl World {
         let has_failed = own.map(|fault| fault.seconds.start).any(|since| self.elapsed.as_secs() >= since);
         assert!(has_failed, "a tenant without a fault of its own was given up: {:?}", self.scenario);
         self.totals.quarantined += 1;
-        self.states[item.id] = State::Quarantined;
+        self.states[item.id] = RecordFate::Quarantined;
     }
 
     fn check_progress(&self) {
-        for (id, _) in self.states.iter().enumerate().filter(|(_, state)| **state == State::Waiting) {
+        for (id, _) in self.states.iter().enumerate().filter(|(_, state)| **state == RecordFate::Waiting) {
             let frame = id / RECORDS_PER_FRAME;
             let tenant = self.wal[frame][id % RECORDS_PER_FRAME].source.to_string();
             let position = self.saved.behind.get(&tenant).copied().unwrap_or(self.saved.upto);

@@ -145,7 +145,7 @@ impl World {
         match event {
             Event::Load => {
                 let ids = self.wal.last().map_or(0, |(request, _)| request.items.last().map_or(0, |item| item.id + 1));
-                let load = self.scenario.load(at, (ids, self.wal.len()), &mut self.rng);
+                let load = self.scenario.load(at, ids, self.wal.len(), &mut self.rng);
                 self.wal.extend(load.into_iter().map(|request| (request, false)));
                 self.schedule(at + INTERVAL * if at < self.scenario.end() { 1 } else { 4 }, Event::Load);
             }
@@ -198,7 +198,7 @@ impl World {
 
     fn settle(&mut self, settled: Vec<Settled<Request>>, cause: &Cause<'_>) -> Checked {
         for settled in settled {
-            self.oracle.settled(&settled, cause, (&self.scenario, &self.backend, self.now))?;
+            self.oracle.settled(&settled, cause, &self.scenario, &self.backend, self.now)?;
             self.wal[settled.request.frame].1 |= settled.is_last;
         }
         while let Some((request, true)) = self.wal.get(self.cursor) {

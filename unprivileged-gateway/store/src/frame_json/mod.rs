@@ -16,7 +16,7 @@ use model::envelope::{self, FrameKind};
 use model::signal::Signal;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
-use wal::{Codec, Frame, Origin, PAYLOAD_BYTES_MAX};
+use wal::{Codec, Frame, FrameOrigin, PAYLOAD_BYTES_MAX};
 
 pub(crate) fn epoch(epoch: wal::Epoch) -> Epoch {
     Epoch { counter: epoch.counter, random: format!("{:016x}", epoch.random) }
@@ -262,13 +262,17 @@ fn decompress(body: &[u8], limit: usize) -> Option<Vec<u8>> {
 }
 
 /// Returns `hop NODE/EPOCH/SEQ`, `file ID.GENERATION@OFFSET+LENGTH`, `stack START/SEQ` or `journal ID/SEQ`.
-fn origin(origin: &Origin) -> String {
+fn origin(origin: &FrameOrigin) -> String {
     let hex = |id: &[u8]| id.iter().map(|b| format!("{b:02x}")).collect::<String>();
     match origin {
-        Origin::Gateway { node, epoch, seq } => format!("hop {node}/{}-{:016x}/{seq}", epoch.counter, epoch.random),
-        Origin::LogBytes { file, offset, len } => format!("file {}.{}@{offset}+{len}", hex(&file.id), file.generation),
-        Origin::Stack { start, seq } => format!("stack {}/{seq}", hex(start)),
-        Origin::Journal { journal, seq, .. } => format!("journal {}/{seq}", hex(journal)),
+        FrameOrigin::Gateway { node, epoch, seq } => {
+            format!("hop {node}/{}-{:016x}/{seq}", epoch.counter, epoch.random)
+        }
+        FrameOrigin::LogBytes { file, offset, len } => {
+            format!("file {}.{}@{offset}+{len}", hex(&file.id), file.generation)
+        }
+        FrameOrigin::Stack { start, seq } => format!("stack {}/{seq}", hex(start)),
+        FrameOrigin::Journal { journal, seq, .. } => format!("journal {}/{seq}", hex(journal)),
     }
 }
 

@@ -5,7 +5,7 @@ use config::{FakeEnvironment, Request, load};
 use model::attributes::put;
 use model::envelope::{FileRef, IntakeMetadata};
 use model::wire::put_bytes;
-use wal::{Origin, Stream};
+use wal::{FrameOrigin, Stream};
 
 const STAGES: &str = "process:
   - { name: noise, signal: logs, drop: { line: ^noise } }
@@ -83,7 +83,7 @@ async fn the_journal_continues_after_dropped_entries() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let (store, _) = store(dir.path(), STAGES, &PodIndex::default());
     let entries = |seq, cursor: &str, lines: &[&str]| {
-        let origin = Some(Origin::Journal { journal: [5; 16], seq, cursor: cursor.to_owned() });
+        let origin = Some(FrameOrigin::Journal { journal: [5; 16], seq, cursor: cursor.to_owned() });
         IncomingFrame { source: telemetry::source::Source::Journal, origin, ..request(lines) }
     };
     assert_eq!(store.append_and_sync(entries(0, "a", &["noise 1", "noise 2"])).await, Ok(SubmitResult::New));

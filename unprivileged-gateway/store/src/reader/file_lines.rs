@@ -16,7 +16,7 @@ use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use wal::{Codec, Frame, Log, NewFrame, Origin};
+use wal::{Codec, Frame, FrameOrigin, Log, NewFrame};
 
 /// The maximum length of a line sent to an OTLP destination. Longer lines are truncated.
 pub const OTLP_LINE_BYTES: usize = 1 << 20;
@@ -146,7 +146,7 @@ impl<'a> Chunk<'a> {
 /// Identifies the clock of a frame's receive time: 0 for this gateway, otherwise a hash of the forwarding node's id.
 fn clock_id(frame: &Frame) -> u64 {
     match &frame.origin {
-        Some(Origin::Gateway { node, .. }) => xxhash_rust::xxh3::xxh3_64(&node.0).max(1),
+        Some(FrameOrigin::Gateway { node, .. }) => xxhash_rust::xxh3::xxh3_64(&node.0).max(1),
         _ => 0,
     }
 }

@@ -19,8 +19,7 @@ use crate::disk::{Disk, DiskFile, RealDisk, RealFile};
 use crate::group::FramePosition;
 use crate::index::Index;
 use crate::log::Log;
-use crate::origin::NodeId;
-use crate::record::Epoch;
+use crate::origin::{Epoch, NodeId};
 use crate::recover::{self, RecoveredLog, SegmentFile, StateFound};
 use crate::segment::{self, Compatibility};
 use crate::state::{Cursor, DestinationId, OnRemove, RegisteredDestination};
@@ -33,7 +32,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The reason why a storage directory cannot be inspected. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -402,7 +402,7 @@ impl LogView {
 }
 
 impl SegmentRange {
-    fn new(segment_file: &SegmentFile, s: &recover::Segment, end: u64, synced: u64) -> SegmentRange {
+    fn new(segment_file: &SegmentFile, s: &segment::Segment, end: u64, synced: u64) -> SegmentRange {
         let cover = match (&segment_file.header, segment_file.nonce) {
             (Some(h), _) if h.understood() == Compatibility::Not => HeaderCondition::Later,
             (Some(_), _) => HeaderCondition::Whole,

@@ -5,10 +5,11 @@
 //! opened only when it may hold a lower sequence number than all open ones.
 
 use super::{HeaderCondition, LogView, SegmentRange};
+use crate::origin::Epoch;
 use crate::reader::Frame;
-use crate::record::{self, Epoch, Header, kind};
+use crate::record::{self, Header, kind};
 use crate::scan::{self, ScannedRecord, Scanner};
-use crate::state::{Cursor, DestinationId, RegisteredDestination, State};
+use crate::state::{Cursor, DestinationId, LiveState, RegisteredDestination};
 use crate::wire::Take;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -258,7 +259,7 @@ fn decode(r: &ScannedRecord) -> Result<Entry, &'static str> {
     let h = &r.header;
     let entry = match h.kind {
         kind::FRAME => return frame(h, r).map(|f| Entry::Frame(Box::new(f))),
-        kind::SNAPSHOT => State::read(&r.payload).map(|s| Entry::Snapshot {
+        kind::SNAPSHOT => LiveState::read(&r.payload).map(|s| Entry::Snapshot {
             next_seq: s.next_seq,
             destinations: s.destinations.len(),
             streams: s.marks.len(),
@@ -275,11 +276,11 @@ fn decode(r: &ScannedRecord) -> Result<Entry, &'static str> {
 }
 
 fn frame(h: &Header, r: &ScannedRecord) -> Result<Frame, &'static str> {
-    let ext = record::read_ext(&r.ext).ok_or("the origin or done set cannot be decoded")?;
+    let (origin, done) = record::read_ext(&r.ext).ok_or("the origin or done set cannot be decoded")?;
     if xxhash_rust::xxh3::xxh3_128(&r.payload) != h.hash {
         return Err("the checksum is valid, but the content hash does not match");
     }
-    Ok(Frame::of(h, ext, r.payload.clone()))
+    Ok(Frame::of(h, origin, done, r.payload.clone()))
 }
 
 fn destination(payload: &[u8]) -> Option<Entry> {

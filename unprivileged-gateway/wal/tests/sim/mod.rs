@@ -370,12 +370,15 @@ impl Sim {
             Source::Plain => (None, None),
             Source::Hop => {
                 let n = self.hop_next;
-                let origin = Origin::Gateway { node: HOP_NODE, epoch: HOP_EPOCH, seq: n };
+                let origin = FrameOrigin::Gateway { node: HOP_NODE, epoch: HOP_EPOCH, seq: n };
                 (Some(origin), Some((source, n, n + 1)))
             }
             Source::File => {
                 let n = self.file_next;
-                (Some(Origin::LogBytes { file: FILE, offset: n, len: FILE_STEP }), Some((source, n, n + FILE_STEP)))
+                (
+                    Some(FrameOrigin::LogBytes { file: FILE, offset: n, len: FILE_STEP }),
+                    Some((source, n, n + FILE_STEP)),
+                )
             }
         };
         // A source's chunk keeps its ID when it is resent.

@@ -8,7 +8,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use cluster::HandOverOutcome;
-use wal::{Appended, DestinationId, EpochRange, Frame, HandOverItem, HandOverReader, NewFrame, NodeId, Origin, Stream};
+use wal::{
+    Appended, DestinationId, EpochRange, Frame, FrameOrigin, HandOverItem, HandOverReader, NewFrame, NodeId, Stream,
+};
 
 use super::InjectedBug;
 use super::delivery_log::DeliveryLog;
@@ -192,7 +194,7 @@ impl HandOverConnection {
             ToSuccessor::Begin { range: EpochRange { epoch, first, next, .. }, ids } => {
                 let node = hand_over_id(NodeId([self.leaving_node as u8 + 1; 16]));
                 log.adopt(&ids, stamp(now)).map_err(|e| e.to_string())?;
-                log.begin_epoch(node, epoch, (first, next), stamp(now)).map_err(|e| e.to_string())?;
+                log.begin_epoch(node, epoch, first, next, stamp(now)).map_err(|e| e.to_string())?;
                 self.slot =
                     Some(ReceiverStream { stream: Stream::Gateway(node, epoch), ids, next, acked: next, ended: false });
             }
@@ -203,7 +205,7 @@ impl HandOverConnection {
                 let Stream::Gateway(node, epoch) = slot.stream else {
                     return Err("the stream is not from a gateway".to_owned());
                 };
-                let origin = Origin::Gateway { node, epoch, seq: frame.seq };
+                let origin = FrameOrigin::Gateway { node, epoch, seq: frame.seq };
                 let new = NewFrame {
                     parts: &[&frame.payload],
                     items: frame.items,

@@ -40,7 +40,7 @@ async fn receive_frames(
 ) -> Result<(), Refused> {
     let (quarantine, stream) = (context.store.quarantine(), Stream::Gateway(origin.node, begin.epoch));
     let unavailable = |why: String| refused(Reason::Unavailable, RETRY_AFTER, why);
-    let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, (begin.first, begin.next), now_ns());
+    let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, begin.first, begin.next, now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
     let (mut next, mut acked, mut unsynced) = (begin.next, begin.next, 0);
     loop {
@@ -63,7 +63,7 @@ async fn receive_frames(
             // The only destination is the operator's cursor, which needs no registration.
             Message::Waiting(_) => {}
             Message::Frame(Frame { seq, items, raw_len, codec, .. }) if seq == next => {
-                let stamp = wal::Origin::Gateway { node: origin.node, epoch: begin.epoch, seq };
+                let stamp = wal::FrameOrigin::Gateway { node: origin.node, epoch: begin.epoch, seq };
                 let (parts, origin) = ([&payload[..]], Some(&stamp));
                 let frame = NewFrame {
                     parts: &parts,

@@ -1,12 +1,12 @@
 //! Tests that every frame reaches the core once, in order and unchanged, while the edge or the core restarts.
 
 use super::*;
-use wal::Origin;
+use wal::FrameOrigin;
 
 /// Returns the number, codec, record count and bytes of each frame, which must be equal on both disks.
 pub(super) fn comparable(frames: &[Frame]) -> Vec<(u64, wal::Codec, u32, Vec<u8>)> {
     let number = |f: &Frame| match f.origin {
-        Some(Origin::Gateway { seq, .. }) => seq,
+        Some(FrameOrigin::Gateway { seq, .. }) => seq,
         _ => f.seq,
     };
     frames.iter().map(|f| (number(f), f.codec, f.items, f.payload.to_vec())).collect()

@@ -145,7 +145,7 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
     let origins: Vec<_> = window.pieces.iter().filter_map(|p| p.origin.clone()).collect();
     let distinct: BTreeSet<String> = origins.iter().map(|o| format!("{o:?}")).collect();
     assert_eq!((origins.len(), distinct.len()), (4, 4));
-    let last = wal::Origin::Stack { start: [1; 16], seq: 3 };
+    let last = wal::FrameOrigin::Stack { start: [1; 16], seq: 3 };
     assert_eq!(origins.last(), Some(&last), "the window's own number comes with the last piece");
 
     let fixture = TestStorage::new();

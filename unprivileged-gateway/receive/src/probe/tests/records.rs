@@ -125,7 +125,7 @@ fn a_record_is_not_repeated_if_a_crash_has_lost_the_empty_frame_of_the_rotated_f
     let (_fixture, mut probe, gateway) = setup_with(RULES);
     let mut body = Vec::new();
     stored::write(&mut body, &logs::record::Record { text: b"ERROR a\n\tat b".into(), ..Default::default() });
-    let origin = Some(wal::Origin::LogBytes {
+    let origin = Some(wal::FrameOrigin::LogBytes {
         file: wal::FileKey { id: [8; 16], generation: 0 },
         offset: 0,
         len: len(&["\tat b"]),

@@ -1,8 +1,9 @@
 //! Validates local sources: sockets, names and intervals, and that each source has a destination.
 
-use crate::check_scrape::{self, INTERVAL_MAX, INTERVAL_MIN};
-use crate::check_send::{is_label, is_name};
-use crate::checker::Checker;
+use super::checker::Checker;
+use super::names::{is_label, is_name};
+use super::scrape::{self, INTERVAL_MAX, INTERVAL_MIN};
+use super::{node_logs, parse};
 use crate::validate::join;
 use crate::{Config, Logs, Scrape};
 use model::signal::Signal;
@@ -24,8 +25,8 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     if let Some(logs) = &config.logs {
         log_rules(logs, checker);
     }
-    crate::node_logs::check(config, checker);
-    crate::parse::check(config, checker);
+    node_logs::check(config, checker);
+    parse::check(config, checker);
     let scrape = config.scrape.as_ref();
     for (path, every) in [("scrape.self", scrape.and_then(|s| s.own)), ("scrape.host", scrape.and_then(|s| s.host))] {
         if let Some(every) = every {
@@ -33,7 +34,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         }
     }
     if let Some(scrape) = scrape {
-        check_scrape::jobs(scrape, checker);
+        scrape::jobs(scrape, checker);
     }
     if let Some(cpu) = config.profiles.as_ref().and_then(|profiles| profiles.cpu) {
         checker.within("profiles.cpu.window", cpu.window, WINDOW_MIN, WINDOW_MAX);
@@ -43,7 +44,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         for (name, programs) in &pull.listed {
             let path = format!("profiles.pull.static.{name}");
             for (at, target) in programs.targets.iter().enumerate() {
-                check_scrape::address(checker, &format!("{path}.targets.{at}"), target);
+                scrape::address(checker, &format!("{path}.targets.{at}"), target);
             }
             for label in programs.labels.keys().filter(|label| !is_label(label)) {
                 let message = format!("`{label}` is not a valid label name");

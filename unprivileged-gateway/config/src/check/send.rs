@@ -1,21 +1,21 @@
 //! Validates destinations: addresses, credentials, headers and names.
 
-use crate::checker::Checker;
-use crate::connection::{check_route, check_tls};
+use super::checker::Checker;
+use super::connection::{check_route, check_tls, oauth2, url};
+use super::names::{NAME_CHARS_MAX, is_label, is_name, label_names};
+use super::{azure, edge};
 use crate::mask::{safe_key, secret_like};
 use crate::validate::join;
 use crate::{
-    Common, Config, Credential, DestinationTls, Destinations, Loki, OAuth2, OtlpDestination, Protocol, ProxyChoice,
-    Pyroscope, RemoteWrite, SecretSource,
+    Common, Config, Credential, DestinationTls, Destinations, Loki, OtlpDestination, Protocol, ProxyChoice, Pyroscope,
+    RemoteWrite, SecretSource,
 };
-use http::{HeaderName, HeaderValue, Uri};
+use http::{HeaderName, HeaderValue};
 use metrics::relabel::{Rule, Rules};
 use model::quantity::print_size;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum length of a destination's name, which becomes a label and part of file names.
-const NAME_CHARS_MAX: usize = 63;
 /// The range of `timeout`.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
@@ -56,7 +56,7 @@ pub(super) fn send(send: &Destinations, checker: &mut Checker<'_>) {
         let path = format!("send.edge.{name}");
         check_name(checker, &path, name, &to.common, &send.edge);
         common(checker, &path, &to.common);
-        crate::edge::send(checker, &path, to);
+        edge::send(checker, &path, to);
     }
     renames(checker, "send.loki", send.loki.iter().map(|(name, loki)| (name, &loki.common)));
     renames(checker, "send.otlp", send.otlp.iter().map(|(name, otlp)| (name, &otlp.common)));
@@ -87,13 +87,6 @@ pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
             checker.warning(&at, message, "set it to less than `storage.max`, or remove the key");
         }
     }
-}
-
-pub(super) fn is_name(name: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.chars().all(is_allowed)
-        && name.len() <= NAME_CHARS_MAX
 }
 
 fn check_name<T>(checker: &mut Checker<'_>, path: &str, name: &str, common: &Common, all: &BTreeMap<String, T>) {
@@ -148,7 +141,7 @@ fn credential(checker: &mut Checker<'_>, path: &str, credential: &Credential) {
         Credential::None | Credential::Basic(_) | Credential::Bearer(_) => {}
         // Scrape jobs share this check, so it covers the secret too.
         Credential::OAuth2(to) => return oauth2(checker, &join(path, "oauth2"), to),
-        Credential::AzureAd(azure) => crate::azure::check::check(checker, &join(path, "azuread"), azure),
+        Credential::AzureAd(azure) => azure::check(checker, &join(path, "azuread"), azure),
     }
     for secret in credential.secrets().iter().filter(|secret| matches!(secret.source, SecretSource::Inline(_))) {
         let key = secret.key.rsplit('.').next().unwrap_or_default();
@@ -156,25 +149,6 @@ fn credential(checker: &mut Checker<'_>, path: &str, credential: &Credential) {
     }
     if let Some((key, tls)) = credential.token_server_tls() {
         check_tls(checker, &join(path, key), tls);
-    }
-}
-
-pub(super) fn oauth2(checker: &mut Checker<'_>, path: &str, to: &OAuth2) {
-    token_url(checker, &join(path, "token_url"), &to.token_url);
-    if matches!(to.client_secret, SecretSource::Inline(_)) {
-        checker.inline_secret(&join(path, "client_secret"), "client_secret_file");
-    }
-    to.tls.iter().for_each(|tls| check_tls(checker, &join(path, "tls"), tls));
-    check_route(checker, path, &to.route, ProxyChoice::Environment);
-}
-
-/// Checks a URL to which a secret is sent.
-pub(super) fn token_url(checker: &mut Checker<'_>, at: &str, text: &str) {
-    if let Some(uri) = url(checker, at, text)
-        && uri.scheme_str() == Some("http")
-        && !matches!(uri.host(), Some("localhost" | "127.0.0.1" | "[::1]"))
-    {
-        checker.warning(at, format!("`{at}` uses http, so the client's secret is sent unencrypted"), "use https");
     }
 }
 
@@ -255,7 +229,7 @@ fn remote_write_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
         checker.error(&join(path, "protocol"), message, "use 1, or 2 if the receiver supports it");
     }
     let allows_utf8 = to.names.is_some();
-    crate::check_scrape::label_names(checker, &join(path, "external_labels"), to.external_labels.keys(), allows_utf8);
+    label_names(checker, &join(path, "external_labels"), to.external_labels.keys(), allows_utf8);
     let rules: Vec<Rule> = to.write_relabel.iter().map(crate::Relabel::rule).collect();
     if let Err(bad) = Rules::with_utf8(&rules, allows_utf8) {
         let at = format!("{path}.write_relabel.{}", bad.at);
@@ -271,12 +245,6 @@ fn remote_write_rules(checker: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
             checker.error(&at, format!("`{at}` is 0, so nothing could be sent"), "set it to 1 or more");
         }
     }
-}
-
-pub(super) fn is_label(name: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    has_valid_start && name.chars().all(is_allowed) && !name.starts_with("__")
 }
 
 fn external_labels<'a>(checker: &mut Checker<'_>, path: &str, names: impl Iterator<Item = &'a String>) {
@@ -346,32 +314,4 @@ fn tls_agrees(checker: &mut Checker<'_>, path: &str, key: &str, https: bool, com
         _ => return,
     };
     checker.error(&join(path, "tls"), message, "change the scheme, or remove `tls`");
-}
-
-/// Parses a URL. Errors do not quote it, because it may contain a password.
-pub(super) fn url(checker: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri> {
-    let describe = |what: &str| format!("`{at}` {what}");
-    let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    if !matches!(scheme, "http" | "https") {
-        checker.error(at, describe("must begin with http:// or https://"), "use a full URL");
-    } else if authority.contains('@') {
-        let help = "use `basic: { user: NAME, password_file: PATH }` instead, because URLs are shown in logs and in \
-            the web UI";
-        checker.error(at, describe("contains credentials"), help);
-    } else if authority.is_empty() || authority.starts_with(':') {
-        checker.error(at, describe("has no host"), "use a full URL");
-    } else if text.contains('#') {
-        checker.error(at, describe("has a `#` fragment, which is never sent"), "remove it");
-    } else {
-        let uri = text.parse::<Uri>().ok();
-        let port = authority.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map(|(_, port)| port);
-        let is_port_valid = port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
-        match uri.filter(|uri| uri.host().is_some()) {
-            Some(uri) if is_port_valid => return Some(uri),
-            Some(_) => checker.error(at, describe("has an invalid port"), "use a number from 1 to 65535"),
-            None => checker.error(at, describe("is not a valid URL"), "check for spaces and invalid characters"),
-        }
-    }
-    None
 }

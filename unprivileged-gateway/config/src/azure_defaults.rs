@@ -3,11 +3,10 @@
 //! The values become defaults in the tree, so `config print --explain` shows which variable each one came from. An
 //! explicit key always takes precedence.
 
-use super::{AzureAd, AzureCloud};
+use crate::azure::{CLIENT_ID, TENANT_ID};
 use crate::yaml_tree::{Entry, Node, Value};
+use crate::{AzureAd, AzureCloud};
 
-pub(super) const CLIENT_ID: &str = "AZURE_CLIENT_ID";
-pub(super) const TENANT_ID: &str = "AZURE_TENANT_ID";
 const CLIENT_SECRET: &str = "AZURE_CLIENT_SECRET";
 const TOKEN_FILE: &str = "AZURE_FEDERATED_TOKEN_FILE";
 const AUTHORITY_HOST: &str = "AZURE_AUTHORITY_HOST";

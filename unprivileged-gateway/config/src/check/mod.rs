@@ -1,14 +1,36 @@
 //! Validation rules that involve several values of a configuration.
 //!
 //! Each rule is a function that reports the offending path and the fix. Whether ports, directories and certificates are
-//! usable is checked by `gateway check` and at startup.
+//! usable is checked by `gateway check` and at startup. The rules of most sections are in a submodule of the same name,
+//! so the modules of settings do not depend on any rule.
 
-use crate::checker::Checker;
+mod azure;
+mod checker;
+mod cluster;
+mod connection;
+mod edge;
+mod kubernetes;
+mod local_sources;
+mod loki_receiver;
+mod names;
+mod node_logs;
+mod parse;
+mod pod_metadata;
+mod process;
+mod routing;
+mod scrape;
+mod send;
+mod source_labels;
+mod span_metrics;
+mod syslog;
+mod translation;
+
 use crate::finding::Finding;
 use crate::source::Sources;
 use crate::validate::join;
 use crate::yaml_tree::{Node, Value};
-use crate::{Access, Auth, Config, Listener, REQUEST_BYTES_DEFAULT, Receiver, check_local_sources, check_send};
+use crate::{Access, Auth, Config, Listener, REQUEST_BYTES_DEFAULT, Receiver};
+use checker::Checker;
 use http::{HeaderName, Uri};
 use model::quantity::print_size;
 use std::collections::BTreeSet;
@@ -46,24 +68,24 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     access(&config, &mut checker);
     http_hosts(&config, &mut checker);
     receive(&config, &mut checker);
-    crate::loki_receiver::check(&config, &mut checker);
-    crate::syslog::check(&config, &mut checker);
-    crate::edge::receive(&config, &mut checker);
+    loki_receiver::check(&config, &mut checker);
+    syslog::check(&config, &mut checker);
+    edge::receive(&config, &mut checker);
     ports(&config, &mut checker);
     view(&config, &mut checker);
-    check_local_sources::check(&config, &mut checker);
-    crate::kubernetes::check(&config, &mut checker);
-    crate::pod_metadata::check(&config, &mut checker);
-    crate::translation::check(&config, &mut checker);
-    crate::cluster::check(&config, &mut checker);
-    crate::process::check(&config, &mut checker);
-    crate::span_metrics::check(&config, &mut checker);
-    check_send::send(&config.send, &mut checker);
-    crate::routing::check(&config, &mut checker);
-    check_send::at_most(&config, &mut checker);
+    local_sources::check(&config, &mut checker);
+    kubernetes::check(&config, &mut checker);
+    pod_metadata::check(&config, &mut checker);
+    translation::check(&config, &mut checker);
+    cluster::check(&config, &mut checker);
+    process::check(&config, &mut checker);
+    span_metrics::check(&config, &mut checker);
+    send::send(&config.send, &mut checker);
+    routing::check(&config, &mut checker);
+    send::at_most(&config, &mut checker);
     if let Some(fleet) = &config.fleet {
-        check_send::url(&mut checker, "fleet.url", &fleet.url);
-        fleet.tls.iter().for_each(|tls| crate::connection::check_tls(&mut checker, "fleet.tls", tls));
+        connection::url(&mut checker, "fleet.url", &fleet.url);
+        fleet.tls.iter().for_each(|tls| connection::check_tls(&mut checker, "fleet.tls", tls));
     }
     forwarding_loops(&config, &mut checker);
     has_input_and_output(&config, &mut checker);
@@ -296,7 +318,7 @@ fn secrets_in_nix_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
 /// A gateway without input or without output runs, but is certainly a mistake.
 fn has_input_and_output(config: &Config, checker: &mut Checker<'_>) {
     let sends = config.send.all().next().is_some();
-    let collects = !check_local_sources::sources(config).is_empty();
+    let collects = !local_sources::sources(config).is_empty();
     let has_invalid_source = ["receive", "logs", "scrape", "profiles"].iter().any(|path| checker.is_tainted(path));
     let keeps = sends || config.local_view.is_some();
     let receives = !config.receivers().is_empty() || config.receive.edge.is_some() || !config.receive.syslog.is_empty();

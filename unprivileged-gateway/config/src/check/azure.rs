@@ -1,11 +1,11 @@
 //! Validates `azuread`, without contacting any server.
 
-use super::{AzureAd, AzureIdentity, WorkloadIdentity};
-use crate::check_send::{token_url, url};
-use crate::checker::Checker;
+use super::checker::Checker;
+use super::connection::{token_url, url};
 use crate::validate::join;
+use crate::{AzureAd, AzureIdentity, WorkloadIdentity};
 
-pub(crate) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {
+pub(super) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {
     let host_at = join(path, "authority_host");
     if let Some(host) = &azure.authority_host {
         token_url(checker, &host_at, host);

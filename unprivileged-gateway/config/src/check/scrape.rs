@@ -1,8 +1,9 @@
 //! Validates scrape jobs: addresses, relabelling rules, intervals and credentials.
 
-use crate::check_send::{is_label, is_name, oauth2};
-use crate::checker::Checker;
-use crate::connection::{check_route, check_tls, split_dns_target};
+use super::checker::Checker;
+use super::connection::{check_route, check_tls, oauth2};
+use super::names::{is_name, label_names, namespaces};
+use crate::connection::split_dns_target;
 use crate::validate::join;
 use crate::{HttpSdJob, KubernetesJob, Relabel, Role, Scheme, Scrape, ScrapeSettings, TargetAccess};
 use metrics::relabel::Rules;
@@ -94,7 +95,7 @@ fn has_valid_host_and_port(authority: &http::uri::Authority) -> bool {
 }
 
 fn kubernetes_job(checker: &mut Checker<'_>, path: &str, job: &KubernetesJob) {
-    crate::kubernetes::namespaces(checker, path, &job.namespaces);
+    namespaces(checker, path, &job.namespaces);
     for (at, message, help) in job.role.selector_errors(&job.selectors) {
         checker.error(&format!("{path}.selectors.{at}"), format!("`{path}.selectors.{at}`: {message}"), &help);
     }
@@ -150,23 +151,6 @@ pub(super) fn address(checker: &mut Checker<'_>, path: &str, target: &str) {
 
 fn is_ipv6(text: &str) -> bool {
     text.parse::<std::net::Ipv6Addr>().is_ok()
-}
-
-/// Checks the names of the labels below `path`.
-pub(super) fn label_names<'a>(
-    checker: &mut Checker<'_>,
-    path: &str,
-    names: impl Iterator<Item = &'a String>,
-    allows_utf8: bool,
-) {
-    for name in names.filter(|name| !is_label(name)) {
-        let help = match (name.is_empty() || name.starts_with("__"), allows_utf8) {
-            (false, true) => continue,
-            (false, false) => "use letters, digits and `_`, or add `names: utf8`",
-            (true, _) => "use letters, digits and `_`, and do not start with a digit or `__`",
-        };
-        checker.error(&format!("{path}.{name}"), format!("`{name}` is not a valid label name"), help);
-    }
 }
 
 fn job_settings(checker: &mut Checker<'_>, path: &str, name: &str, requested: &ScrapeSettings) {

@@ -1,0 +1,64 @@
+//! Fills the [`Index`] from the segments of a WAL.
+//!
+//! The positions of recent frames are already in memory. An older segment is read once, and one update reads at most
+//! one such segment.
+
+use crate::group::{FramePosition, POINT_EVERY_BYTES};
+use crate::index::Index;
+use crate::log::Log;
+use crate::record::{Header, kind};
+use crate::scan::{ScanStep, Scanner};
+use crate::segment::{self, Segment};
+use std::sync::Arc;
+
+impl Index {
+    /// Makes the readers of `log` use this index.
+    pub fn attach(self: &Arc<Self>, log: &Log) {
+        *log.0.index.lock() = Some(self.clone());
+    }
+
+    /// Adds the synced frames to the index, reading at most one older segment. Returns the number of segments that
+    /// remain to be read. Call it periodically once the WAL is ready, but not on the commit thread.
+    pub fn update(&self, log: &Log) -> usize {
+        let name = log.0.name.clone();
+        let segments = log.0.visible.lock().segments.clone();
+        self.forget_deleted(&name, segments.first().map_or(0, |s| s.n));
+        let mut left = 0_usize;
+        for s in &segments {
+            let Some(nonce) = s.nonce.filter(|_| s.upper > s.first_seq) else { continue };
+            let walked = !s.points.is_empty();
+            if walked {
+                self.write_points(&name, s, nonce, &s.points);
+            } else if !self.is_walked(&name, s.n, nonce) {
+                left += 1;
+                if left == 1 {
+                    self.walk(log, &name, s, nonce);
+                }
+            }
+        }
+        left.saturating_sub(1)
+    }
+
+    /// Indexes a segment by reading all of it.
+    fn walk(&self, log: &Log, name: &str, s: &Segment, nonce: u64) {
+        let Ok(file) = log.0.disk.open(&segment::name(s.n)) else { return };
+        let mut scanner = Scanner::new(file, s.n, nonce, s.data_at, s.end);
+        let mut points: Vec<FramePosition> = Vec::new();
+        loop {
+            match scanner.next() {
+                ScanStep::End => break,
+                ScanStep::Record(r) if r.header.kind == kind::FRAME => add_point(&mut points, r.at, &r.header),
+                ScanStep::Record(_) | ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
+            }
+        }
+        self.write_points(name, s, nonce, &points);
+        self.set_walked(name, s.n, nonce);
+    }
+}
+
+fn add_point(points: &mut Vec<FramePosition>, at: u64, h: &Header) {
+    if points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
+        let (items_before, bytes_before) = (h.items_before, h.bytes_before);
+        points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
+    }
+}
