@@ -132,13 +132,13 @@ impl WalAdmin for StoreAdmin {
         let _guard = self.lock_replay()?;
         let config = self.config.load_full();
         let mut rows = Vec::new();
-        for signal in retained::signals(&config, destination).map_err(ApiError::missing)? {
+        for signal in retained::signals(&config, destination).map_err(|e| ApiError::missing(e.to_string()))? {
             if only_signal.is_some_and(|only_signal| only_signal != signal) || self.store.log(signal).is_none() {
                 continue;
             }
-            let task = retained::replay((&self.store, &config), destination, signal, range);
+            let task = retained::replay(&self.store, &config, destination, signal, range);
             let row = tokio::runtime::Handle::current().block_on(task);
-            let row = row.map_err(|text| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text))?;
+            let row = row.map_err(|e| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, e.to_string()))?;
             tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "replayed retained records");
             rows.push(row);
         }

@@ -4,33 +4,45 @@
 //! problems that depend on the content, such as a size limit.
 
 use crate::response::Response;
-use crate::sender::Sender;
+use crate::sender::{Attempt, Sender};
 use bytes::Bytes;
 use config::DestinationRef;
 use model::signal::Signal;
-use net::http::Stage;
+use net::http::{NoReply, SetupError, Stage};
 use retry::{Failure, Meaning, Status};
 
 /// Loki and Pyroscope refuse an empty request with these phrases, which shows that it has reached them.
 const EMPTY_PHRASES: [&str; 2] = ["at least one valid stream is required", "no profiles received"];
 
+/// Why a destination would not accept records.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckError {
+    #[error(transparent)]
+    Setup(#[from] SetupError),
+    #[error(transparent)]
+    Credentials(NoReply),
+    /// The request has failed. `hint` is empty or begins with its separator.
+    #[error("{response}{hint}")]
+    Refused { response: String, hint: String },
+}
+
 /// Returns a description of the result. It is an error if the destination would not accept records.
-pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String, String> {
+pub async fn try_destination(id: &str, to: DestinationRef<'_>) -> Result<String, CheckError> {
     let mut urls = Vec::new();
     for signal in to.signals() {
-        let sender = Sender::new(id, to, *signal).map_err(|e| e.to_string())?;
+        let sender = Sender::new(id, to, *signal)?;
         // A failure here is not the backend's, so it gets none of the hints below.
-        sender.credentials().read().await.map_err(|failure| failure.text)?;
+        sender.credentials().read().await.map_err(CheckError::Credentials)?;
         let body: &[u8] = match to {
             // This is the snappy encoding of an empty message.
             DestinationRef::Loki(_) | DestinationRef::RemoteWrite(_) => &[0],
             DestinationRef::Otlp(_) | DestinationRef::Pyroscope(_) | DestinationRef::Edge(_) => &[],
         };
-        let (response, _) = sender.send(Bytes::from_static(body).into(), "", (0, 0)).await;
+        let (response, _) = sender.send(Bytes::from_static(body).into(), "", Attempt::default()).await;
         let is_reached = EMPTY_PHRASES.iter().any(|phrase| response.message.contains(phrase));
         if !is_reached && !matches!(response.meaning, Meaning::Success | Meaning::Failed(Failure::Limited)) {
             let hint = hint(&response, to, *signal);
-            return Err(format!("{}{hint}", response.text));
+            return Err(CheckError::Refused { response: response.text, hint });
         }
         urls.push(config::mask_url(sender.url()));
     }

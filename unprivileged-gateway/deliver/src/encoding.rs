@@ -103,7 +103,7 @@ impl Encoding {
         match self {
             Encoding::Loki(encoder, rates) => filter.loki(encoder, rates, frames, position, special),
             Encoding::Otlp(..) if filter.signal == Signal::Profiles => filter.otlp_profiles(frames, position),
-            Encoding::Otlp(series, compression) => filter.otlp((series.as_deref_mut(), *compression), frames, position),
+            Encoding::Otlp(series, compression) => filter.otlp(series.as_deref_mut(), *compression, frames, position),
             Encoding::Pyroscope(packer) => filter.pyroscope(packer, frames, position),
             Encoding::Series(encoder) => Some(encoder.encode(filter, &frames[position.take_rest()?])),
         }

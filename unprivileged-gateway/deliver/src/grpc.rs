@@ -3,9 +3,10 @@
 //! The WAL holds OTLP requests as their senders wrote them, so nothing is decoded or encoded on the way to a backend.
 //! A unary call is one HTTP/2 request. Its body is a compression flag, a four-byte length, and the message.
 
+use crate::backend::Backend;
+use crate::body::Body;
 use crate::otlp;
 use crate::response::Response;
-use crate::sender::{Backend, Body};
 use config::Compression;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue};

@@ -5,6 +5,8 @@
 //! [`loki`], [`otlp`], [`pyroscope`] and [`remote_write`]. [`replay`] resends retained and quarantined records, and
 //! [`check`] tests a destination with an empty request.
 
+mod backend;
+mod body;
 pub mod check;
 mod checkpoints;
 mod encoding;
@@ -14,6 +16,7 @@ mod otlp;
 mod push;
 mod pyroscope;
 mod pyroscope_ingest;
+mod queue_square;
 pub mod remote_write;
 pub mod replay;
 pub mod replay_sender;

@@ -1,7 +1,7 @@
 //! OTLP-specific delivery: request paths, the error phrases that indicate invalid data, and response messages.
 
+use crate::body::Body;
 use crate::response::Response;
-use crate::sender::Body;
 use bytes::Bytes;
 use config::Compression;
 use model::signal::Signal;

@@ -1,6 +1,6 @@
 //! A request to a backend, and how the retry engine lists and partitions its records.
 
-use crate::loki::Unconfirmed;
+use crate::queue_square::Line;
 use bytes::Bytes;
 use logs::loki::pushed::{Change, Pushed};
 use metrics::remote_write::{self, ItemCounts, Protocol};
@@ -57,13 +57,24 @@ pub(crate) enum Form {
     Series(Protocol, Arc<[TargetPart]>),
 }
 
+/// The busy streams that precede the last one of a push. They must be sent again if Loki turns out to limit them.
+#[derive(Debug, Default)]
+pub(crate) struct Unconfirmed {
+    /// These were encoded before any rate limit was known.
+    pub(crate) by_rate: Vec<u64>,
+    /// These may be new to Loki, and so exceed its number of streams.
+    pub(crate) by_count: Vec<u64>,
+    /// The last stream, which reaches a limit no later than they do.
+    pub(crate) last: u64,
+}
+
 /// Series from one frame.
 #[derive(Clone, Debug)]
 pub(crate) struct TargetPart {
     /// Identifies the scrape target. All OTLP metrics share one queue, because a series may come in any request.
     pub(crate) queue: u64,
     /// Series that came by remote write use these queues instead.
-    pub(crate) line: Option<crate::remote_write::pushed::Line>,
+    pub(crate) line: Option<Line>,
     pub(crate) seq: u64,
     pub(crate) received_at_ns: u64,
     pub(crate) part: remote_write::Part,

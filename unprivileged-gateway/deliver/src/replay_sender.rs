@@ -4,8 +4,8 @@
 //! current limits. Points that cannot be translated to series, and frames for another gateway, cannot be replayed.
 
 use crate::encoding::{Encoding, line_assembler};
-use crate::sender::Sender;
-use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter};
+use crate::sender::{Attempt, Sender};
+use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
 use bytes::Bytes;
 use config::{Config, DestinationRef};
 use logs::chunk::FileLabels;
@@ -18,7 +18,6 @@ use model::wire::{self, WireError};
 use net::http::SetupError;
 use process::route::Target;
 use retry::{Backoff, Failure, Meaning};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
@@ -136,7 +135,7 @@ impl ReplaySender {
                 counts.refuse(rejected.items, format!("{}: {}", rejected.reason, rejected.text()));
             }
             for push in round.pushes {
-                match retry_for(sender, (push.body, tenant), timeout, is_retried).await {
+                match retry_for(sender, push.body, tenant, timeout, is_retried).await {
                     Outcome::Taken => counts.taken += push.items,
                     Outcome::Refused(why) => counts.refuse(push.items, why),
                     Outcome::Closed(why) => return counts.closed = Some(why),
@@ -163,7 +162,7 @@ impl ReplaySender {
             Err(why) => return Outcome::Refused(why),
         };
         for (tenant, request) in requests {
-            match retry_for(&self.sender, (request, &tenant), RATE_LIMIT_WAIT, |failure| failure == Failure::Limited)
+            match retry_for(&self.sender, request, &tenant, RATE_LIMIT_WAIT, |failure| failure == Failure::Limited)
                 .await
             {
                 Outcome::Taken => {}
@@ -251,19 +250,20 @@ fn round(
     frames: &[Frame],
     position: &mut EncodePosition,
 ) -> Option<PushBatch> {
-    out.round(filter, frames, position, ("", &BTreeSet::new(), &|_| false))
+    out.round(filter, frames, position, SpecialStreams::NONE)
 }
 
 /// Sends a request, and retries it for `timeout` after the failures that `is_retried` selects.
 async fn retry_for(
     sender: &Sender,
-    (request, tenant): (Bytes, &str),
+    request: Bytes,
+    tenant: &str,
     timeout: Duration,
     is_retried: fn(Failure) -> bool,
 ) -> Outcome {
     let (begun, mut backoff, mut retries) = (Instant::now(), Backoff::default(), 0);
     loop {
-        let (response, _) = sender.send(request.clone().into(), tenant, (0, retries)).await;
+        let (response, _) = sender.send(request.clone().into(), tenant, Attempt { items: 0, retries }).await;
         retries += 1;
         let pause = backoff.jittered(fastrand::f64(), response.retry_after);
         match response.meaning {

@@ -1,20 +1,19 @@
 //! Sends one request to a backend over HTTP or gRPC, and interprets the response with that backend's overrides.
 
+use crate::backend::Backend;
+use crate::body::Body;
 use crate::grpc::GrpcMethod;
 use crate::response::Response;
-use crate::{loki, otlp, pyroscope, pyroscope_ingest, remote_write};
-use bytes::Bytes;
+use crate::{otlp, pyroscope_ingest, remote_write};
 use config::{Compression, DestinationRef, SecretMask};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use metrics::remote_write::Protocol;
 use model::signal::Signal;
 use net::client_tls::Alpn;
-use net::http::{
-    Authorization, ClientOptions, Credentials, HttpClient, NoReply, Reply, SetupError, destination_settings,
-};
-use retry::{Override, Status};
-use std::collections::BTreeMap;
+use net::credentials::{Authorization, Credentials};
+use net::http::{ClientOptions, HttpClient, NoReply, SetupError, destination_settings};
+use retry::Status;
 
 const TENANT: HeaderName = HeaderName::from_static("x-scope-orgid");
 
@@ -23,24 +22,17 @@ fn tenant_header(name: &str) -> Result<(HeaderName, HeaderValue), String> {
     value.map(|value| (TENANT, value)).ok_or_else(|| format!("the tenant {name:?} is not {}", model::tenant::SYNTAX))
 }
 
-/// The body of a request.
-pub(crate) enum Body {
-    Plain(Bytes),
-    /// An OTLP request that already has the destination's compression.
-    Compressed(Bytes),
+/// What a request holds, and how often it has failed. The default is a first request without records.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Attempt {
+    pub(crate) items: u64,
+    pub(crate) retries: u32,
 }
 
-impl From<Bytes> for Body {
-    fn from(bytes: Bytes) -> Body {
-        Body::Plain(bytes)
-    }
-}
-
-impl Body {
-    fn bytes(&self) -> &Bytes {
-        let (Body::Plain(bytes) | Body::Compressed(bytes)) = self;
-        bytes
-    }
+/// Where a request has gone, and its size as it was sent.
+struct Transmission {
+    url: String,
+    bytes: u64,
 }
 
 /// One backend, for one signal.
@@ -52,48 +44,6 @@ pub(crate) struct Sender {
     client: HttpClient,
     grpc: Option<GrpcMethod>,
     backend: Backend,
-}
-
-/// The protocol-specific settings of a sender.
-pub(crate) enum Backend {
-    Loki,
-    Otlp(Compression),
-    /// The configured URL and labels, for profiles that go to `/ingest`.
-    Pyroscope(String, BTreeMap<String, String>),
-    RemoteWrite(Protocol),
-}
-
-impl Backend {
-    pub(crate) fn overrides(&self) -> Vec<Override> {
-        match self {
-            Backend::Loki => loki::OVERRIDES.to_vec(),
-            // Loki and Prometheus have OTLP endpoints too.
-            Backend::Otlp(_) => [otlp::OVERRIDES, loki::OVERRIDES, remote_write::OVERRIDES].concat(),
-            Backend::Pyroscope(..) => pyroscope::OVERRIDES.to_vec(),
-            Backend::RemoteWrite(_) => remote_write::OVERRIDES.to_vec(),
-        }
-    }
-
-    /// Interprets the response to a request with `items` records.
-    pub(crate) fn response(&self, reply: &Reply, items: u64) -> Response {
-        let is_success = (200..300).contains(&reply.status);
-        let message = match self {
-            _ if is_success => None,
-            Backend::Otlp(_) => otlp::status_message(&reply.body),
-            Backend::Pyroscope(..) => pyroscope::error_message(&reply.body),
-            Backend::Loki | Backend::RemoteWrite(_) => None,
-        };
-        // Nearly every response is an empty success, which needs no overrides.
-        let overrides = if reply.body.is_empty() && reply.status < 260 { Vec::new() } else { self.overrides() };
-        let mut response = Response::http(reply, message.as_deref().map(str::as_bytes), &overrides);
-        match self {
-            _ if !response.is_plain_success() => {}
-            Backend::Otlp(_) => otlp::read_partial_success(&mut response, &reply.body),
-            Backend::RemoteWrite(Protocol::Two) => remote_write::check_written(&mut response, &reply.headers, items),
-            Backend::Loki | Backend::Pyroscope(..) | Backend::RemoteWrite(Protocol::One) => {}
-        }
-        response
-    }
 }
 
 impl Sender {
@@ -165,15 +115,13 @@ impl Sender {
         self.client.reconnect();
     }
 
-    /// Sends a request of `items` records after `retries` failures. Returns the response and the bytes sent. An empty
-    /// `tenant` stands for the destination's own.
-    pub(crate) async fn send(&self, body: Body, tenant: &str, (items, retries): (u64, u32)) -> (Response, u64) {
-        let (mut url, mut bytes, authorization) =
-            (self.url.clone(), body.bytes().len() as u64, self.credentials.read().await);
+    /// Sends a request, and returns the response and the bytes sent. An empty `tenant` stands for the destination's
+    /// own.
+    pub(crate) async fn send(&self, body: Body, tenant: &str, attempt: Attempt) -> (Response, u64) {
+        let mut transmission = Transmission { url: self.url.clone(), bytes: body.bytes().len() as u64 };
+        let authorization = self.credentials.read().await;
         let (response, sent) = match authorization {
-            Ok(sent) => {
-                (self.exchange((&mut url, &mut bytes), (body, tenant), (items, retries), &sent).await, Some(sent))
-            }
+            Ok(sent) => (self.exchange(&mut transmission, body, tenant, attempt, &sent).await, Some(sent)),
             Err(failure) => (Err(failure), None),
         };
         let mut response = response.unwrap_or_else(Response::none);
@@ -181,7 +129,7 @@ impl Sender {
             self.credentials.invalidate(sent).await;
         }
         if !response.is_plain_success() {
-            response.describe(&url, &self.credentials.mask(&self.url, sent.as_ref()));
+            response.describe(&transmission.url, &self.credentials.mask(&self.url, sent.as_ref()));
         }
         if let (Status::Http(403) | Status::WebPage(403) | Status::Grpc(7), Some(advice)) =
             (response.status, self.credentials.advice_when_forbidden())
@@ -191,15 +139,16 @@ impl Sender {
         if !tenant.is_empty() && !response.is_plain_success() {
             response.text = format!("{} (tenant {tenant})", response.text);
         }
-        (response, bytes)
+        (response, transmission.bytes)
     }
 
-    /// Updates `url` and `bytes` if the request goes elsewhere or is compressed.
+    /// Updates `transmission` if the request goes elsewhere or is compressed.
     async fn exchange(
         &self,
-        (url, bytes): (&mut String, &mut u64),
-        (given, tenant): (Body, &str),
-        (items, retries): (u64, u32),
+        transmission: &mut Transmission,
+        given: Body,
+        tenant: &str,
+        attempt: Attempt,
         authorization: &Authorization,
     ) -> Result<Response, NoReply> {
         let tenant = Some(tenant).filter(|name| !name.is_empty()).or(self.tenant.as_deref());
@@ -214,21 +163,24 @@ impl Sender {
             Backend::Otlp(compression) => body = otlp::compress(*compression, given).map_err(NoReply::not_sent)?,
             Backend::Pyroscope(base, labels) => {
                 if let Some(ingest) = pyroscope_ingest::decode(&body) {
-                    *url = pyroscope_ingest::url(base, &ingest.query, labels).map_err(NoReply::not_sent)?.into();
+                    transmission.url =
+                        pyroscope_ingest::url(base, &ingest.query, labels).map_err(NoReply::not_sent)?.into();
                     headers.clear();
                     headers.extend(HeaderValue::from_str(&ingest.content_type).ok().map(|kind| (CONTENT_TYPE, kind)));
                     body = ingest.body;
                 }
             }
             // Receivers count retries by this header.
-            Backend::RemoteWrite(_) if retries > 0 => drop(headers.insert("retry-attempt", retries.into())),
+            Backend::RemoteWrite(_) if attempt.retries > 0 => {
+                drop(headers.insert("retry-attempt", attempt.retries.into()))
+            }
             Backend::RemoteWrite(_) | Backend::Loki => {}
         }
         headers.extend(tenant);
         for (name, value) in &authorization.headers {
             headers.append(name, value.clone());
         }
-        *bytes = body.len() as u64;
-        Ok(self.backend.response(&self.client.post(url, headers, body).await?, items))
+        transmission.bytes = body.len() as u64;
+        Ok(self.backend.response(&self.client.post(&transmission.url, headers, body).await?, attempt.items))
     }
 }

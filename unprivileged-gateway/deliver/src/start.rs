@@ -110,7 +110,7 @@ fn stateful_encodings(
     move |directory| {
         Ok(match &receiver {
             Some(to) => {
-                let encoder = SeriesEncoder::new(to, (translation.clone(), directory), log.clone(), ledger.clone());
+                let encoder = SeriesEncoder::new(to, translation.clone(), directory, log.clone(), ledger.clone());
                 Encoding::Series(Box::new(encoder.map_err(|e| format!("write_relabel: {e}"))?))
             }
             None => Encoding::Otlp(

@@ -12,12 +12,13 @@
 //! Each address is one target, whatever the number of containers. The `container` label names the container that
 //! declares the port, and is omitted if none does. Terminated pods are not scraped.
 
-use crate::monitor::ObjectCache;
-use crate::relabel::Source;
+use crate::discovered::Source;
+use crate::object_cache::ObjectCache;
+use crate::provider::{Inputs, Needs, Provider};
 use crate::relabel_cache::{Identified, Identity, RelabelCache};
 use crate::role::labels::{Attached, sanitised, write_address};
 use crate::role::pod::PodPort;
-use crate::{Access, Job, Settings, TargetDefaults};
+use crate::{Access, Job, Jobs, Settings, TargetDefaults};
 use metrics::relabel::{Rule, Rules};
 use model::labels::LabelsBuilder;
 use pods::object::Pod;
@@ -146,6 +147,21 @@ fn annotated_ports(pod: &Arc<Pod>) -> Vec<AnnotatedPort> {
         endpoints.push(AnnotatedPort { at: PodPort::without_port(pod), port: None });
     }
     endpoints
+}
+
+impl Provider for AnnotatedPods {
+    fn owns(&self, id: &str) -> bool {
+        id == "annotated_pods"
+    }
+
+    fn needs(&mut self, _: &Inputs<'_>) -> Needs {
+        Needs::all_pods()
+    }
+
+    fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs {
+        let job = self.job(&inputs.caches.whole().pods);
+        Jobs::from([(job.id.clone(), job)])
+    }
 }
 
 #[cfg(test)]

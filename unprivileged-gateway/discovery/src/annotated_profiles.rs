@@ -7,8 +7,9 @@
 //! Each type is a job, because each has its own path. This module only finds targets.
 
 use crate::annotated::{annotation, copies, restricted_settings};
-use crate::monitor::ObjectCache;
-use crate::relabel::Source;
+use crate::discovered::Source;
+use crate::object_cache::ObjectCache;
+use crate::provider::{Inputs, Needs, Provider};
 use crate::relabel_cache::{Identified, Identity, RelabelCache};
 use crate::role::labels::{Attached, write_address};
 use crate::role::pod::PodPort;
@@ -213,6 +214,20 @@ pub fn settings(config: &Pull) -> Settings {
 /// Returns the configured profile types. `gateway check` rejects unknown names.
 pub fn types(config: &Pull) -> Vec<Profile> {
     Profile::ALL.into_iter().filter(|profile| config.types.iter().any(|name| name == profile.word())).collect()
+}
+
+impl Provider for ProfiledPods {
+    fn owns(&self, id: &str) -> bool {
+        id.starts_with("profiles/")
+    }
+
+    fn needs(&mut self, _: &Inputs<'_>) -> Needs {
+        Needs::all_pods()
+    }
+
+    fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs {
+        ProfiledPods::jobs(self, &inputs.caches.whole().pods)
+    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 //! It runs the real providers and rules, without DNS, files or requests. Objects of the Prometheus operator are
 //! considered only if the cluster's objects are supplied.
 
+use crate::enabled_providers;
 use crate::job_template::JobTemplate;
 use crate::monitor::{Cluster, Secrets};
 use crate::object_cache::Caches;
-use crate::provider::{self, Inputs};
+use crate::provider::Inputs;
 use crate::role::RoleQuery;
-use crate::{Job, Jobs, file_sd, http_sd, static_targets, synthetic_pods};
+use crate::{Job, Jobs, file_sd, http_list, http_sd, static_targets, synthetic_pods};
 use config::{Scrape, Secret};
 use metrics::relabel::RuleError;
 use model::labels::Labels;
@@ -49,7 +50,7 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
     }
     for (name, listed) in &scrape.http {
         let mut template = JobTemplate::new(http_sd::PROVIDER, name, &listed.requested)?;
-        let targets = found.iter().filter(|labels| labels.get(http_sd::URL_LABEL) == listed.url);
+        let targets = found.iter().filter(|labels| labels.get(http_list::URL_LABEL) == listed.url);
         jobs.insert(template.id(), template.build_job(targets.cloned().collect(), None));
     }
     for (name, job) in &scrape.kubernetes {
@@ -63,7 +64,8 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
     }
     let caches = Caches(BTreeMap::from([(String::new(), cluster)]));
     let inputs = Inputs { caches: &caches, lists: &BTreeMap::new(), secrets: &AnySecret };
-    for mut provider in provider::configured(&Scrape { kubernetes: BTreeMap::new(), ..scrape.clone() }, None)? {
+    for mut provider in enabled_providers::configured(&Scrape { kubernetes: BTreeMap::new(), ..scrape.clone() }, None)?
+    {
         jobs.extend(provider.jobs(&inputs));
     }
     Ok(jobs)

@@ -2,10 +2,12 @@
 //!
 //! A job holds its targets and settings by value, so it can be compared and outlives its provider.
 
-use crate::{Access, DiscoveredTarget};
+use crate::Access;
+use crate::discovered::{DiscoveredTarget, TargetDefaults};
 use metrics::relabel::{Rule, RuleError, Rules};
 use model::labels::Labels;
 use model::names::Names;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -227,6 +229,22 @@ impl Default for Settings {
             access: Arc::default(),
             clustered: true,
             keep_dropped: 100,
+        }
+    }
+}
+
+impl TargetDefaults {
+    /// Returns defaults with the scheme `http`, the path `/metrics` and no parameters.
+    pub fn new(job: &str, settings: &Settings) -> TargetDefaults {
+        TargetDefaults {
+            job: job.to_owned(),
+            labels: BTreeMap::new(),
+            https: false,
+            path: "/metrics".to_owned(),
+            params: BTreeMap::new(),
+            interval: settings.interval,
+            timeout: settings.timeout,
+            names: settings.names,
         }
     }
 }

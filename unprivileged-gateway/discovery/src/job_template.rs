@@ -2,7 +2,8 @@
 //!
 //! Unchanged targets give the same `Arc`, so consumers skip the job.
 
-use crate::relabel::{self, TargetDefaults};
+use crate::discovered::TargetDefaults;
+use crate::relabel;
 use crate::relabel_cache::{Identified, RelabelCache};
 use crate::{Job, Limits, Settings};
 use config::{Relabel, Scheme, ScrapeSettings};

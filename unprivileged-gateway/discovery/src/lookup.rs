@@ -3,7 +3,7 @@
 //! A failed attempt reports its problem and no targets, so that the previous list stays in use.
 
 use crate::file_sd::TargetFiles;
-use crate::http_sd::{HttpList, ListClient};
+use crate::http_list::{HttpList, ListClient};
 use crate::static_targets;
 use futures_util::Stream;
 use model::labels::Labels;
@@ -14,24 +14,6 @@ use std::time::Duration;
 
 /// The maximum delay after a failure. With a long `refresh`, a job would otherwise stay empty after a first failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-
-/// The maximum size of the labels of one list. Each target copies its group's labels, so a small list can expand a lot.
-const LABEL_BYTES_MAX: usize = 128 << 20;
-
-/// Gives each address the labels of its group. `bytes` sums their size over the list. The error is for users.
-pub(crate) fn expand_group(shared: &Labels, addresses: &[String], bytes: &mut usize) -> Result<Vec<Labels>, String> {
-    let mut labels = shared.edit();
-    let target = |address: &String| {
-        labels.set("__address__", address);
-        *bytes += labels.bytes();
-        if *bytes > LABEL_BYTES_MAX {
-            let mib = LABEL_BYTES_MAX >> 20;
-            return Err(format!("the labels of the targets total more than {mib} MiB; list fewer targets or labels"));
-        }
-        Ok(labels.finish())
-    };
-    addresses.iter().map(target).collect()
-}
 
 #[derive(Clone)]
 pub struct LookupClients {

@@ -2,7 +2,7 @@
 //!
 //! A change of any other field, such as a node's heartbeat, leaves the reduced object equal and causes no work.
 
-use pods::object::{Key, Map, Meta};
+use pods::object::{Map, Meta, ObjectKey};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,12 +88,12 @@ pub struct Endpoint {
     /// The value of `deprecatedTopology`.
     pub topology: Map,
     /// The kind (`Pod`, `Node`), the namespace and the name of the object behind it.
-    pub target: Option<(String, Key)>,
+    pub target: Option<(String, ObjectKey)>,
 }
 
 impl Endpoint {
     /// Returns the object behind this endpoint if it is of the given kind.
-    pub fn target_of(&self, kind: &str) -> Option<&Key> {
+    pub fn target_of(&self, kind: &str) -> Option<&ObjectKey> {
         self.target.as_ref().filter(|(actual, _)| actual == kind).map(|(_, key)| key)
     }
 }

@@ -4,16 +4,10 @@
 //! [`Needs`] is watched once. Needs may depend on the objects: a monitor decides in which namespaces services are
 //! needed.
 
-use crate::annotated::AnnotatedPods;
-use crate::annotated_profiles::{self, ProfiledPods};
-use crate::kubernetes::Resource;
+use crate::Jobs;
 use crate::lookup::{Lookup, TargetList};
-use crate::monitor::{CustomJobs, Monitors, ProbeSpec, ScrapeConfigSpec, Secrets};
-use crate::object_cache::Caches;
-use crate::role::RoleJob;
-use crate::{Jobs, Settings};
-use config::{Pull, Scrape};
-use metrics::relabel::RuleError;
+use crate::object_cache::{Caches, Resource};
+use crate::secrets::Secrets;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A source of jobs. It caches its results from one round to the next.
@@ -67,64 +61,9 @@ impl Needs {
         }
     }
 
-    fn all_pods() -> Needs {
+    pub(crate) fn all_pods() -> Needs {
         let mut needs = Needs::default();
         needs.watch(Resource::Pods, &[], "");
         needs
-    }
-}
-
-/// Returns the providers that a configuration enables. Fails if a relabelling rule is invalid.
-pub(crate) fn configured(scrape: &Scrape, pull: Option<&Pull>) -> Result<Vec<Box<dyn Provider>>, RuleError> {
-    let mut providers: Vec<Box<dyn Provider>> = Vec::new();
-    for (name, job) in &scrape.kubernetes {
-        providers.push(Box::new(RoleJob::new(name, job)?));
-    }
-    if let Some(monitors) = Monitors::configured(scrape) {
-        providers.push(Box::new(monitors));
-    }
-    if let Some(section) = &scrape.probes {
-        providers.push(Box::new(CustomJobs::<ProbeSpec>::new(section)));
-    }
-    if let Some(section) = &scrape.scrapeconfigs {
-        providers.push(Box::new(CustomJobs::<ScrapeConfigSpec>::new(section)));
-    }
-    if let Some(pods) = &scrape.annotated_pods {
-        let settings = Settings { names: pods.names, ..Settings::every(pods.interval, pods.clustered) };
-        providers.push(Box::new(AnnotatedPods::new(settings, pods.exclude_apps.clone())));
-    }
-    if let Some(pull) = pull {
-        let (settings, types) = (annotated_profiles::settings(pull), annotated_profiles::types(pull));
-        providers.push(Box::new(ProfiledPods::new(settings, &types)));
-    }
-    Ok(providers)
-}
-
-impl Provider for AnnotatedPods {
-    fn owns(&self, id: &str) -> bool {
-        id == "annotated_pods"
-    }
-
-    fn needs(&mut self, _: &Inputs<'_>) -> Needs {
-        Needs::all_pods()
-    }
-
-    fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs {
-        let job = self.job(&inputs.caches.whole().pods);
-        Jobs::from([(job.id.clone(), job)])
-    }
-}
-
-impl Provider for ProfiledPods {
-    fn owns(&self, id: &str) -> bool {
-        id.starts_with("profiles/")
-    }
-
-    fn needs(&mut self, _: &Inputs<'_>) -> Needs {
-        Needs::all_pods()
-    }
-
-    fn jobs(&mut self, inputs: &Inputs<'_>) -> Jobs {
-        ProfiledPods::jobs(self, &inputs.caches.whole().pods)
     }
 }

@@ -1,117 +1,24 @@
 //! Turns discovered labels into a target by applying the defaults (`job`, scheme, path) and then the relabelling rules.
 //!
 //! [`job`] handles a list of targets, and [`target`] one. As in Prometheus 3, a missing port defaults to 80 or 443 and
-//! is not added to `instance`. A target keeps its [`Source`] objects in memory.
+//! is not added to `instance`.
 
+pub use crate::discovered::{DiscoveredTarget, Source, TargetDefaults};
+
+use crate::discovered::{INTERVAL, PARAM, PATH, SCHEME, TIMEOUT};
 use crate::target_groups::odd_character;
 use crate::{Dropped, Job, Settings, Target, TargetOptions, duration};
 use metrics::relabel::Rules;
 use metrics::series::{SERIES_BYTES_MAX, SERIES_LABELS_MAX};
-use model::labels::{Labels, LabelsBuilder};
-use model::names::Names;
+use model::labels::LabelsBuilder;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::collections::{BTreeMap, HashSet};
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 const ADDRESS: &str = "__address__";
-const SCHEME: &str = "__scheme__";
-const PATH: &str = "__metrics_path__";
-const PARAM: &str = config::PARAMETER_LABEL_PREFIX;
-const INTERVAL: &str = "__scrape_interval__";
-const TIMEOUT: &str = "__scrape_timeout__";
 const NATIVE_HISTOGRAMS: &str = "__scrape_native_histograms__";
 const CLASSIC_HISTOGRAMS: &str = "__always_scrape_classic_histograms__";
-
-/// The values that every target of a job has before relabelling, unless discovery sets them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TargetDefaults {
-    pub job: String,
-    /// The `labels` of a job in the configuration.
-    pub labels: BTreeMap<String, String>,
-    pub https: bool,
-    pub path: String,
-    /// The query parameters. The first value of each becomes the label `__param_NAME`.
-    pub params: BTreeMap<String, Vec<String>>,
-    pub interval: Duration,
-    pub timeout: Duration,
-    /// The escaping that is applied to the target's label names after the rules.
-    pub names: Names,
-}
-
-impl TargetDefaults {
-    /// Returns defaults with the scheme `http`, the path `/metrics` and no parameters.
-    pub fn new(job: &str, settings: &Settings) -> TargetDefaults {
-        TargetDefaults {
-            job: job.to_owned(),
-            labels: BTreeMap::new(),
-            https: false,
-            path: "/metrics".to_owned(),
-            params: BTreeMap::new(),
-            interval: settings.interval,
-            timeout: settings.timeout,
-            names: settings.names,
-        }
-    }
-}
-
-/// The origin of a target. Its labels are many and long, so they are built only when a rule or a user reads them.
-pub trait Source: Debug + Send + Sync {
-    /// Sets `__address__`, `__meta_...` and any other labels of the provider.
-    fn describe(&self, labels: &mut LabelsBuilder);
-}
-
-impl Source for Labels {
-    fn describe(&self, labels: &mut LabelsBuilder) {
-        self.iter().for_each(|(name, value)| labels.set(name, value));
-    }
-}
-
-/// A target before relabelling.
-#[derive(Clone, Debug)]
-pub struct DiscoveredTarget {
-    pub defaults: Arc<TargetDefaults>,
-    pub source: Arc<dyn Source>,
-}
-
-impl DiscoveredTarget {
-    /// Returns all labels, including `__address__` and `__meta_...`.
-    pub fn labels(&self) -> Labels {
-        self.editor().finish()
-    }
-
-    /// Whether both have the same source object.
-    pub fn is(&self, other: &DiscoveredTarget) -> bool {
-        std::ptr::addr_eq(Arc::as_ptr(&self.source), Arc::as_ptr(&other.source))
-    }
-
-    fn editor(&self) -> LabelsBuilder {
-        let mut labels = LabelsBuilder::default();
-        self.source.describe(&mut labels);
-        let defaults = &*self.defaults;
-        let builtin = [
-            ("job", defaults.job.as_str()),
-            (SCHEME, if defaults.https { "https" } else { "http" }),
-            (PATH, &defaults.path),
-            (INTERVAL, &duration::print(defaults.interval)),
-            (TIMEOUT, &duration::print(defaults.timeout)),
-        ];
-        for (name, value) in defaults.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(builtin)
-        {
-            if labels.get(name).is_empty() {
-                labels.set(name, value);
-            }
-        }
-        for (name, values) in &defaults.params {
-            let name = format!("{PARAM}{name}");
-            if let Some(first) = values.first().filter(|_| labels.get(&name).is_empty()) {
-                labels.set(&name, first);
-            }
-        }
-        labels
-    }
-}
 
 /// The result of relabelling a target. Every variant holds the discovered target.
 #[derive(Clone, Debug)]
@@ -346,6 +253,7 @@ fn query_escape(text: &str) -> String {
 mod tests {
     use super::*;
     use metrics::relabel::Rule;
+    use model::labels::Labels;
 
     fn relabelled(labels: &[(&str, &str)], rules: &[(&str, &str)]) -> Outcome {
         let rule = |(target, text): &(&str, &str)| Rule {

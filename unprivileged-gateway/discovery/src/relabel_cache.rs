@@ -2,7 +2,8 @@
 //!
 //! Objects are immutable and shared, so their addresses identify a target's labels without building them.
 
-use crate::relabel::{self, Collector, DiscoveredTarget, Outcome, Source, TargetDefaults};
+use crate::discovered::{DiscoveredTarget, Source, TargetDefaults};
+use crate::relabel::{self, Collector, Outcome};
 use metrics::relabel::Rules;
 use std::collections::HashMap;
 use std::sync::Arc;

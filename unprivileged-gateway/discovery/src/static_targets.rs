@@ -120,7 +120,7 @@ pub(super) async fn resolve(
 
 async fn query(names: &DnsResolver, target: &str, family: Option<IpFamily>) -> Result<Vec<Labels>, String> {
     if let Some(name) = target.strip_prefix(SRV_PREFIX) {
-        let services = names.services(name).await?;
+        let services = names.services(name).await.map_err(|e| e.to_string())?;
         let labels = services.iter().map(|(host, port)| {
             Labels::new([
                 ("__address__", format!("{host}:{port}").as_str()),
@@ -134,7 +134,7 @@ async fn query(names: &DnsResolver, target: &str, family: Option<IpFamily>) -> R
     let (own_family, host_and_port) = split_dns_target(target).unwrap_or((None, target));
     let parts = host_and_port.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) = parts.ok_or_else(|| format!("`{target}` has no port; write dns+NAME:PORT"))?;
-    let addresses = names.addresses(host, own_family.or(family)).await?;
+    let addresses = names.addresses(host, own_family.or(family)).await.map_err(|e| e.to_string())?;
     let labels = addresses.iter().map(|ip| {
         Labels::new([("__address__", SocketAddr::new(*ip, port).to_string().as_str()), ("__meta_dns_name", host)])
     });

@@ -2,9 +2,9 @@
 //!
 //! The result suffices for discovery by annotation. Sanitised names are restored only where discovery depends on them.
 
-use crate::monitor::ObjectCache;
+use crate::object_cache::ObjectCache;
 use model::labels::Labels;
-use pods::object::{Container, ContainerPort, Key, Meta, Pod};
+use pods::object::{Container, ContainerPort, Meta, ObjectKey, Pod};
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "__meta_kubernetes_";
@@ -34,7 +34,7 @@ fn pod_from_labels(labels: &Labels, namespace: &str, name: &str) -> Pod {
     let meta = |name: &str| labels.get(&format!("{PREFIX}{name}"));
     Pod {
         meta: Meta {
-            key: Key { namespace: namespace.into(), name: name.into() },
+            key: ObjectKey { namespace: namespace.into(), name: name.into() },
             uid: meta("pod_uid").to_owned(),
             labels: below("label"),
             annotations: below("annotation"),

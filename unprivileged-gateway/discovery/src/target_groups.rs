@@ -3,7 +3,6 @@
 //! Programs and templates write these lists, so `null` or a missing value means "empty" wherever it does in Prometheus.
 //! An error names the position and the key. It never quotes a value, because a response may contain a credential.
 
-use crate::lookup::expand_group;
 use model::labels::{Labels, is_invisible};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -12,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// Maximum number of values in a YAML file, with each use of an alias counted.
 const YAML_VALUES_MAX: usize = 4_000_000;
+/// The maximum size of the labels of one list. Each target copies its group's labels, so a small list can expand a lot.
+const LABEL_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Syntax {
@@ -21,7 +22,7 @@ pub(crate) enum Syntax {
 
 /// Go matches JSON keys ignoring case, and Go programs that serialise a struct without tags capitalise them.
 #[derive(Deserialize)]
-struct Group {
+struct TargetGroup {
     #[serde(alias = "Targets", alias = "TARGETS")]
     targets: Option<Vec<Option<String>>>,
     #[serde(alias = "Labels", alias = "LABELS")]
@@ -39,7 +40,8 @@ pub(crate) struct Listed {
 
 /// Returns the labels of each target. `origin` is the meta label that names the list's file or URL.
 pub(crate) fn read(text: &str, syntax: Syntax, origin: (&str, &str)) -> Result<Listed, String> {
-    let groups: Option<Vec<Option<Group>>> = parse(text, syntax).map_err(|error| explain(text, syntax, &error))?;
+    let groups: Option<Vec<Option<TargetGroup>>> =
+        parse(text, syntax).map_err(|error| explain(text, syntax, &error))?;
     let (mut listed, mut bytes) = (Listed::default(), 0);
     for (number, group) in (1..).zip(groups.unwrap_or_default()) {
         // A YAML file that is being written may end with a dash.
@@ -57,9 +59,33 @@ pub(crate) fn read(text: &str, syntax: Syntax, origin: (&str, &str)) -> Result<L
         }
         let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_deref().unwrap_or_default()));
         let addresses: Vec<String> = group.targets.into_iter().flatten().map(Option::unwrap_or_default).collect();
-        listed.targets.extend(expand_group(&Labels::new(labels.chain([origin])), &addresses, &mut bytes)?);
+        let targets = expand_group(&Labels::new(labels.chain([origin])), &addresses, &mut bytes);
+        listed.targets.extend(targets.map_err(|e| e.to_string())?);
     }
     Ok(listed)
+}
+
+/// The labels of a list exceed [`LABEL_BYTES_MAX`].
+#[derive(Debug, thiserror::Error)]
+#[error("the labels of the targets total more than {} MiB; list fewer targets or labels", LABEL_BYTES_MAX >> 20)]
+pub(crate) struct TooManyLabels;
+
+/// Gives each address the labels of its group. `bytes` sums their size over the list. The error is for users.
+pub(crate) fn expand_group(
+    shared: &Labels,
+    addresses: &[String],
+    bytes: &mut usize,
+) -> Result<Vec<Labels>, TooManyLabels> {
+    let mut labels = shared.edit();
+    let target = |address: &String| {
+        labels.set("__address__", address);
+        *bytes += labels.bytes();
+        if *bytes > LABEL_BYTES_MAX {
+            return Err(TooManyLabels);
+        }
+        Ok(labels.finish())
+    };
+    addresses.iter().map(target).collect()
 }
 
 /// A parser's own message, and its line if it knows one.

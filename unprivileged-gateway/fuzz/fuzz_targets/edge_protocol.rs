@@ -6,7 +6,7 @@ mod edge_protocol;
 // The codecs alone: the rest of the gateway takes minutes to build.
 #[path = "../../peers/src/edge/bundle.rs"]
 mod bundle;
-#[path = "../../peers/src/edge/wire/mod.rs"]
+#[path = "../../peers/src/wire/mod.rs"]
 mod wire;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| edge_protocol::messages(data));

@@ -11,7 +11,7 @@ use config::Secret;
 use discovery::Settings;
 use discovery::monitor::{Cluster, Monitors, Secrets, ServiceMonitor};
 use discovery::objects::{Endpoint, EndpointSet, Port, Service, Subset};
-use pods::object::{Container, ContainerPort, Key, Map, Meta, Pod};
+use pods::object::{Container, ContainerPort, Map, Meta, ObjectKey, Pod};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ fn meta(namespace: &str, name: &str, labels: usize, app: &str) -> Meta {
     let mut map: Map = (0..labels).map(|at| (format!("example.com/label-{at}"), format!("value-{at}"))).collect();
     map.insert("app".to_owned(), app.to_owned());
     let annotations = (0..labels / 2).map(|at| (format!("example.com/note-{at}"), "some words".repeat(4))).collect();
-    let key = Key { namespace: namespace.into(), name: name.into() };
+    let key = ObjectKey { namespace: namespace.into(), name: name.into() };
     Meta { key, uid: name.to_owned(), labels: map, annotations }
 }
 

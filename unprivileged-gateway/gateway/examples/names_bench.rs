@@ -21,7 +21,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use pods::PodIndex;
 use pods::hop::Via;
-use pods::object::{Container, Key, Meta, Pod};
+use pods::object::{Container, Meta, ObjectKey, Pod};
 use prost::Message;
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
@@ -133,7 +133,7 @@ fn cluster() -> PodIndex {
         };
         Pod {
             meta: Meta {
-                key: Key { namespace: "shop".into(), name: name.into() },
+                key: ObjectKey { namespace: "shop".into(), name: name.into() },
                 uid: format!("6f2c7d1e-0000-4000-8000-{n:012x}"),
                 labels: labels.map(|(n, v)| (n.to_owned(), v.to_owned())).into(),
                 ..Meta::default()

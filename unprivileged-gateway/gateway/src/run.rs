@@ -336,7 +336,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         Ok(())
     });
     let closed = closing.await.map_err(|e| Failure(Exit::Failed, format!("failed to close the WAL: {e}")))?;
-    closed.map_err(|why| Failure(Exit::Failed, why))
+    closed.map_err(|lost: leave::RecordsLost| Failure(Exit::Failed, lost.to_string()))
 }
 
 /// The listener of the web UI and the API, bound and ready to serve.

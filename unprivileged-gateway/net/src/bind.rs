@@ -17,7 +17,16 @@ const BACKLOG: u32 = 1024;
 const LISTENING: &str = "0A";
 /// The state of an unconnected socket in `/proc/net/udp`.
 const UNCONNECTED: &str = "07";
+const TCP_LISTENERS: SocketTable = SocketTable { protocol: "tcp", state: LISTENING };
+const UDP_LISTENERS: SocketTable = SocketTable { protocol: "udp", state: UNCONNECTED };
 const PRIVILEGED_PORTS: u16 = 1024;
+
+/// A table in `/proc/net`, and the state that a listener has in it.
+#[derive(Clone, Copy)]
+struct SocketTable {
+    protocol: &'static str,
+    state: &'static str,
+}
 
 /// A listener could not be opened. The gateway exits with code 69.
 #[derive(Debug, thiserror::Error)]
@@ -66,16 +75,16 @@ impl fmt::Display for Holder {
 
 /// Opens a listener. Must run inside a tokio runtime.
 pub fn listen(key: &str, address: SocketAddr) -> Result<TcpListener, BindError> {
-    open(address).map_err(|source| bind_error(key, address, source, ("tcp", LISTENING)))
+    open(address).map_err(|source| bind_error(key, address, source, TCP_LISTENERS))
 }
 
 /// Opens a non-blocking UDP socket.
 pub fn listen_udp(key: &str, address: SocketAddr) -> Result<UdpSocket, BindError> {
     let socket = UdpSocket::bind(address).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-    socket.map_err(|source| bind_error(key, address, source, ("udp", UNCONNECTED)))
+    socket.map_err(|source| bind_error(key, address, source, UDP_LISTENERS))
 }
 
-fn bind_error(key: &str, address: SocketAddr, source: io::Error, table: (&str, &str)) -> BindError {
+fn bind_error(key: &str, address: SocketAddr, source: io::Error, table: SocketTable) -> BindError {
     let key = key.to_owned();
     match source.kind() {
         io::ErrorKind::AddrInUse => BindError::Taken { key, address, holder: holder(table, address.port()) },
@@ -93,7 +102,8 @@ fn open(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Returns the process whose socket of this protocol has this state on a local port, if this user may see it.
-fn holder((protocol, state): (&str, &str), port: u16) -> Holder {
+fn holder(table: SocketTable, port: u16) -> Holder {
+    let SocketTable { protocol, state } = table;
     let tables = ["", "6"].map(|family| std::fs::read_to_string(format!("/proc/net/{protocol}{family}")));
     let inodes: Vec<String> = tables.iter().flatten().flat_map(|table| listening_inodes(table, state, port)).collect();
     let process = if inodes.is_empty() { None } else { process_with_socket(&inodes) };

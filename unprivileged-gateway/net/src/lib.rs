@@ -1,14 +1,19 @@
 //! Networking shared by the gateway's listeners and clients.
 //!
-//! [`tls`] and [`bind`] serve listeners; [`http`] and [`oauth2`] serve clients, whose connections [`connect`] opens
-//! with [`dns`], [`proxy`] and [`client_tls`].
+//! [`tls`] and [`bind`] serve listeners; [`http`], [`credentials`] and [`oauth2`] serve clients, whose connections
+//! [`connect`] opens with [`dns`], [`proxy`] and [`client_tls`].
 
 pub mod bind;
+mod byte_stream;
 pub mod certificate;
 pub mod client_tls;
 pub mod connect;
+pub mod credentials;
 pub mod dns;
+mod file_version;
 pub mod http;
+mod http_text;
 pub mod oauth2;
 pub mod proxy;
+mod server_origin;
 pub mod tls;

@@ -4,6 +4,9 @@
 //! configuration is swapped at once, so certificate, key and client CAs always belong together. Limitation: open
 //! connections keep their configuration until they reach their maximum age.
 
+pub use crate::certificate::TlsError;
+pub use crate::file_version::FileVersion;
+
 use crate::certificate::{self, Pem, Trust};
 use arc_swap::ArcSwap;
 use config::ServerTls;
@@ -13,9 +16,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::future::Future;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -24,19 +27,6 @@ use tokio_rustls::server::TlsStream;
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
 pub const ALPN_HTTP2: &[u8] = b"h2";
-
-/// A certificate or key cannot be used. This is fatal at startup; on a renewal the old one stays in use.
-#[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    #[error("cannot read {path}: {source}; check that it exists and that this user may read it")]
-    Read { path: PathBuf, source: io::Error },
-    #[error("{origin} contains no {what} in PEM format: {why}")]
-    Pem { origin: String, what: &'static str, why: String },
-    #[error("{cert} and {key} cannot be used together: {why}")]
-    Pair { cert: PathBuf, key: PathBuf, why: String },
-    #[error("{path} cannot be used as client_ca_file: {why}")]
-    ClientCa { path: PathBuf, why: String },
-}
 
 impl TlsError {
     fn pair(files: &ServerTls, why: impl ToString) -> TlsError {
@@ -50,23 +40,6 @@ pub struct Server {
     alpn: Vec<Vec<u8>>,
     current: ArcSwap<ServerConfig>,
     seen: Mutex<Vec<Option<FileVersion>>>,
-}
-
-/// The metadata that reveals a changed file. Symlinks are followed, so that Kubernetes volume updates are detected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FileVersion {
-    modified: Option<SystemTime>,
-    length: u64,
-    inode: u64,
-}
-
-impl FileVersion {
-    /// Returns the current version of a file, or `None` if its metadata cannot be read.
-    pub fn of(path: &Path) -> Option<FileVersion> {
-        use std::os::unix::fs::MetadataExt;
-        let data = std::fs::metadata(path).ok()?;
-        Some(FileVersion { modified: data.modified().ok(), length: data.len(), inode: data.ino() })
-    }
 }
 
 #[derive(Debug)]
@@ -150,7 +123,7 @@ fn read(files: &ServerTls, alpn: &[Vec<u8>]) -> Result<ServerConfig, TlsError> {
         None => builder.with_no_client_auth(),
         Some(path) => {
             let trust = Trust::new(certificates(path)?, format!("`client_ca_file` ({})", path.display()));
-            let trust = trust.map_err(|why| TlsError::ClientCa { path: path.clone(), why })?;
+            let trust = trust.map_err(|why| TlsError::ClientCa { path: path.clone(), why: why.to_string() })?;
             builder.with_client_cert_verifier(Arc::new(certificate::ClientVerifier(trust)))
         }
     };

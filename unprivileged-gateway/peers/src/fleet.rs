@@ -13,7 +13,7 @@ use http_body_util::Full;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use net::client_tls::Alpn;
-use net::connect::{ConnectSettings, Connector, Origin};
+use net::connect::{ConnectSettings, Connector, ServerOrigin};
 use net::dns::DnsResolver;
 use net::http::{ClientOptions, HttpClient};
 use std::collections::BTreeMap;
@@ -77,7 +77,7 @@ impl Reporter {
         loop {
             let round = async {
                 let gateways = Gateways::of(fleet, self.node)?;
-                let mut addresses = resolver.addresses(&gateways.host, None).await?;
+                let mut addresses = resolver.addresses(&gateways.host, None).await.map_err(|e| e.to_string())?;
                 addresses.truncate(ADDRESSES_MAX);
                 links.retain(|address, _| addresses.contains(address));
                 for address in addresses.iter().filter(|_| fleet.allow_queries) {
@@ -155,7 +155,7 @@ impl Reporter {
         let failed = |error: hyper::Error| net::http::chain(&error);
         let gateways = Gateways::of(fleet, self.node)?;
         let (url, (mut headers, body)) = (gateways.at(address)?, self.report(fleet)?);
-        let (origin, port) = Origin::of(&url).zip(url.port_or_known_default()).ok_or("fleet.url has no host")?;
+        let (origin, port) = ServerOrigin::of(&url).zip(url.port_or_known_default()).ok_or("fleet.url has no host")?;
         let connector = Connector::new(gateways.settings, DnsResolver::system());
         let dialer = connector.dialer(&origin, Alpn::Http1).map_err(|e| e.to_string())?;
         let connection = dialer.connect(&[SocketAddr::new(address, port)], &mut |_| {}).await;

@@ -19,11 +19,11 @@ pub struct ChosenMetadata {
     has_rules: AtomicBool,
     /// A bit mask of the kinds of object whose first list is pending.
     awaited: AtomicU8,
-    state: RwLock<State>,
+    state: RwLock<RulesAndObjects>,
 }
 
 #[derive(Default)]
-struct State {
+struct RulesAndObjects {
     rules: Arc<[MetadataRule]>,
     namespaces: Objects,
     nodes: Objects,
@@ -124,7 +124,7 @@ impl Selection<'_> {
     }
 }
 
-impl State {
+impl RulesAndObjects {
     fn objects(&mut self, object: SourceObject) -> &mut Objects {
         if object == SourceObject::Node { &mut self.nodes } else { &mut self.namespaces }
     }
@@ -194,7 +194,7 @@ pub fn sample_rule(name: &str, from: &[&str]) -> MetadataRule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object::Key;
+    use crate::object::ObjectKey;
     use crate::sample;
 
     fn map(pairs: &[(&str, &str)]) -> Map {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     fn object(name: &str, labels: &[(&str, &str)]) -> Meta {
-        Meta { key: Key { name: name.into(), ..Key::default() }, labels: map(labels), ..Meta::default() }
+        Meta { key: ObjectKey { name: name.into(), ..ObjectKey::default() }, labels: map(labels), ..Meta::default() }
     }
 
     fn rendered_labels(chosen: &ChosenMetadata, target: MetadataTarget, pod: &Pod) -> String {

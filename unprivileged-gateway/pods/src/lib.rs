@@ -16,7 +16,7 @@ pub use waits::WAIT_MAX;
 
 use crate::object::{Container, Meta, Pod, bare};
 use chosen::ChosenMetadata;
-use index::{Index, Key};
+use index::{Index, PodLookupKey};
 use model::pod_metadata::SourceObject;
 use parking_lot::{Mutex, RwLock};
 use std::net::IpAddr;
@@ -34,10 +34,10 @@ const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A handle to the index; clones refer to the same one. Without a watch, the index is empty and a query costs one
 /// atomic load.
 #[derive(Clone, Default)]
-pub struct PodIndex(Arc<Shared>);
+pub struct PodIndex(Arc<IndexAndWaits>);
 
 #[derive(Default)]
-struct Shared {
+struct IndexAndWaits {
     /// Whether any pod was ever inserted.
     has_source: AtomicBool,
     /// Whether the first list is pending; see [`PodIndex::expect`].
@@ -173,16 +173,16 @@ impl PodIndex {
 
     /// Finds a pod by its UID, or by the hash under which the logs of a static pod are stored.
     pub fn by_uid(&self, uid: &str) -> Option<Arc<Pod>> {
-        self.find(&Key::Uid(uid))
+        self.find(&PodLookupKey::Uid(uid))
     }
 
     /// Finds a pod by a container ID, such as `0123...` or `containerd://0123...`.
     pub fn by_container(&self, id: &str) -> Option<Arc<Pod>> {
-        self.find(&Key::Container(bare(id)))
+        self.find(&PodLookupKey::Container(bare(id)))
     }
 
     pub fn by_name(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
-        self.find(&Key::Name(namespace, name))
+        self.find(&PodLookupKey::Name(namespace, name))
     }
 
     /// Finds the pod whose name or host name is `name` among those that `accepts` is true for, in any namespace.
@@ -195,7 +195,7 @@ impl PodIndex {
         self.0.index.read().runtime_of(node)
     }
 
-    fn find(&self, key: &Key<'_>) -> Option<Arc<Pod>> {
+    fn find(&self, key: &PodLookupKey<'_>) -> Option<Arc<Pod>> {
         if !self.has_source() {
             return None;
         }
@@ -214,7 +214,7 @@ impl PodIndex {
 
 /// Returns a running pod `shop/cart-UID` on node `n1` with one container, `web`, for tests.
 pub fn sample(uid: &str, ip: &str) -> Pod {
-    let key = object::Key { namespace: "shop".into(), name: format!("cart-{uid}").into() };
+    let key = object::ObjectKey { namespace: "shop".into(), name: format!("cart-{uid}").into() };
     let container = Container { name: "web".into(), id: format!("containerd://c-{uid}"), ..Container::default() };
     Pod {
         meta: Meta { key, uid: uid.into(), ..Meta::default() },

@@ -11,7 +11,7 @@ pub type Map = BTreeMap<String, String>;
 
 /// A namespace and a name, which are unique within a kind at any moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Key {
+pub struct ObjectKey {
     pub namespace: Arc<str>,
     pub name: Arc<str>,
 }
@@ -19,7 +19,7 @@ pub struct Key {
 /// The metadata that every object has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
-    pub key: Key,
+    pub key: ObjectKey,
     pub uid: String,
     pub labels: Map,
     pub annotations: Map,

@@ -21,5 +21,5 @@ mod unsynced;
 pub use denied::DeniedJobs;
 pub use local_scrape::{LocalTarget, STALE};
 pub use metrics::{MetricsScraper, how};
-pub use start::{Parts, Targets, files, http, listed, run_scrape_loop, start_local_scrapes};
+pub use start::{FetchTextError, Parts, Targets, files, http, listed, run_scrape_loop, start_local_scrapes};
 pub use target_set::{ActiveTarget, LastScrape};

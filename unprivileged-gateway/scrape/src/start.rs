@@ -1,7 +1,7 @@
 //! Starts scraping. Providers publish targets in the registry, and one loop scrapes them into the WAL.
 
 use crate::ActiveTarget;
-use crate::client::{Client, ScrapeResponse, secrets_of};
+use crate::client::{Client, FetchError, ScrapeResponse, secrets_of};
 use crate::host::{self, Host};
 use crate::local_scrape::{LocalScrape, LocalTarget};
 use crate::metrics::MetricsScraper;
@@ -48,13 +48,22 @@ impl Targets {
     /// Requests a target's metrics as text, now, with its job's credentials and limits. Nothing is stored.
     ///
     /// Returns the response, and the secrets that must be masked in it before it is shown.
-    pub async fn fetch_text(&self, active: &ActiveTarget) -> Result<(ScrapeResponse, SecretMask), String> {
-        let client = self.client.get().ok_or("scraping is not running")?;
+    pub async fn fetch_text(&self, active: &ActiveTarget) -> Result<(ScrapeResponse, SecretMask), FetchTextError> {
+        let client = self.client.get().ok_or(FetchTextError::NotRunning)?;
         let (target, settings) = (&active.target, &active.settings);
-        let response = client.get(target, settings, "text/plain", &mut Default::default()).await.map_err(|e| e.text)?;
+        let response = client.get(target, settings, "text/plain", &mut Default::default()).await?;
         let secrets = secrets_of(target, settings, response.authorization.as_ref());
         Ok((response, secrets))
     }
+}
+
+/// Why [`Targets::fetch_text`] has no response.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchTextError {
+    #[error("scraping is not running")]
+    NotRunning,
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
 }
 
 /// The dependencies of scraping.

@@ -123,7 +123,7 @@ pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<
 pub(super) async fn response(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     const SHOWN_BYTES: usize = 256 << 10;
     let fetched = app.parts.targets.fetch_text(&*find_target(&app, &uri)?).await;
-    let (response, secrets) = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why))?;
+    let (response, secrets) = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why.to_string()))?;
     let bytes = response.body.len();
     let text = secrets.apply(&String::from_utf8_lossy(&response.body[..bytes.min(SHOWN_BYTES)]));
     let (content_type, is_cut) = (response.content_type, bytes > SHOWN_BYTES);

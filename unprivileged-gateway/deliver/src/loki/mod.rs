@@ -3,9 +3,9 @@
 
 mod stream_rates;
 
-pub(crate) use stream_rates::{StreamRates, Unconfirmed};
+pub(crate) use stream_rates::StreamRates;
 
-use crate::push::{Form, Push, source_of};
+use crate::push::{Form, Push, Unconfirmed, source_of};
 use crate::response::Response;
 use logs::chunk::FileLabels;
 use logs::loki::push_response::{self, NO_METADATA, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};

@@ -12,7 +12,7 @@
 //! Limitations: the loads are computed when a push is encoded, and only for rates that differ by a factor of two.
 //! Limits below [`RATE_MIN`] are not expected. Other senders of the same stream are only estimated.
 
-use crate::push::source_of;
+use crate::push::{Unconfirmed, source_of};
 use logs::loki::{Amount, Part};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -69,17 +69,6 @@ struct Stream {
     old_since: Option<Instant>,
     /// The time of the round in which it was first busy.
     busy_since: Option<Instant>,
-}
-
-/// The busy streams that precede the last one of a push. They must be sent again if Loki turns out to limit them.
-#[derive(Debug, Default)]
-pub(crate) struct Unconfirmed {
-    /// These were encoded before any rate limit was known.
-    pub(crate) by_rate: Vec<u64>,
-    /// These may be new to Loki, and so exceed its number of streams.
-    pub(crate) by_count: Vec<u64>,
-    /// The last stream, which reaches a limit no later than they do.
-    pub(crate) last: u64,
 }
 
 /// What is known about the limit of one tenant.

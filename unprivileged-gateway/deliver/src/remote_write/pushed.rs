@@ -5,34 +5,15 @@
 //! are sent in parallel, after those of earlier waves. A sender's requests are never merged, so the same requests are
 //! repeated after a crash, and none of them mixes stored samples with new ones.
 //!
-//! The retry engine knows only queues, and sends two requests in order if they share one. So the queues form a square
-//! whose side is a prime, and a request takes one line through it: its wave is the slope, and its number in the wave is
-//! the offset. Lines with the same slope never meet, and lines with different slopes always do. A slope comes again
-//! after [`SIDE`] waves, and the waves in between order those two.
+//! [`crate::queue_square`] makes the retry engine keep the order of the waves.
 
 use crate::push::{Push, TargetPart};
+use crate::queue_square::{FIRST_QUEUE, Line};
 use metrics::remote_write::{Part, Protocol};
 use std::collections::HashMap;
 
-/// The side of the square of queues, which is also the maximum number of requests in flight.
-const SIDE: u64 = 31;
-/// The first queue of the square. Queue 0 is that of OTLP, and those of targets are hashes.
-const FIRST_QUEUE: u64 = 1;
 /// A wave with this many series is closed, which bounds the memory between two batches.
 const WAVE_SERIES_MAX: usize = 100_000;
-
-/// The queues of one request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
-    slope: u64,
-    offset: u64,
-}
-
-impl Line {
-    pub(crate) fn queues(self) -> impl Iterator<Item = u64> {
-        (0..SIDE).map(move |x| FIRST_QUEUE + x * SIDE + (self.offset + self.slope * x) % SIDE)
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Waves {
@@ -71,7 +52,7 @@ impl Waves {
         self.wave_of.shrink_to(WAVE_SERIES_MAX);
         let push = |(wave, part): (u64, TargetPart)| {
             self.requests += 1;
-            let line = Some(Line { slope: wave % SIDE, offset: self.requests % SIDE });
+            let line = Some(Line::new(wave, self.requests));
             Push::series(protocol, vec![TargetPart { line, ..part }])
         };
         self.pending.drain(..).map(push).collect()

@@ -70,7 +70,8 @@ impl SeriesEncoder {
     /// `sums` is the directory for the checkpoints of running sums.
     pub(crate) fn new(
         to: &config::RemoteWrite,
-        (translation, sums): (TranslateOptions, PathBuf),
+        translation: TranslateOptions,
+        sums: PathBuf,
         log: Log,
         ledger: Arc<Ledger>,
     ) -> Result<Self, RuleError> {

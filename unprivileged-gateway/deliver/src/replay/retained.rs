@@ -8,15 +8,32 @@ use crate::replay_sender::{ReplayCounts, ReplaySender};
 use api::SignalReplay;
 use config::{Config, DestinationKind};
 use model::signal::Signal;
+use net::http::SetupError;
 use std::time::Duration;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::release::Recipient;
 use store::{Store, VIEW, destinations_of};
 use wal::inspect::LogView;
-use wal::{DestinationId, MergedItem, MergedReader};
+use wal::{DestinationId, MergedItem, MergedReader, ReadError};
 
 /// How long a failing request is retried before the replay stops.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Why retained records cannot be replayed.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    /// Destinations of this kind cannot take records again.
+    #[error("cannot replay records to {id}: {why}")]
+    Unsupported { id: DestinationId, why: &'static str },
+    #[error("{id} is not in the configuration")]
+    NotConfigured { id: DestinationId },
+    #[error(transparent)]
+    Setup(#[from] SetupError),
+    #[error("cannot read the WAL: {0}")]
+    OpenWal(std::io::Error),
+    #[error("cannot read the WAL: {0}")]
+    ReadWal(ReadError),
+}
 
 /// A range of receive times, in Unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +49,7 @@ impl TimeRange {
 }
 
 /// Returns the signals that can be replayed to a destination, or the reason why there are none.
-pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, String> {
+pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, ReplayError> {
     let why = match DestinationKind::from_name(id.kind()) {
         Some(DestinationKind::RemoteWrite) => Some("remote-write receivers reject samples that are out of order"),
         Some(DestinationKind::Edge) => Some("the receiving gateway would discard them as duplicates"),
@@ -40,24 +57,25 @@ pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, Strin
         _ => None,
     };
     if let Some(why) = why {
-        return Err(format!("cannot replay records to {id}: {why}"));
+        return Err(ReplayError::Unsupported { id: id.clone(), why });
     }
     let is_sent = |signal: &Signal| destinations_of(config, *signal).iter().any(|known| known.id() == *id);
     let signals: Vec<Signal> = Signal::ALL.into_iter().filter(is_sent).collect();
-    if signals.is_empty() { Err(format!("{id} is not in the configuration")) } else { Ok(signals) }
+    if signals.is_empty() { Err(ReplayError::NotConfigured { id: id.clone() }) } else { Ok(signals) }
 }
 
 /// Sends the retained records that were received in `range`. Fails if the sender cannot be set up or the WAL read.
 pub async fn replay(
-    (store, config): (&Store, &Config),
+    store: &Store,
+    config: &Config,
     id: &DestinationId,
     signal: Signal,
     range: TimeRange,
-) -> Result<SignalReplay, String> {
-    let mut to = ReplaySender::new(config, store, id, signal).map_err(|e| e.to_string())?;
+) -> Result<SignalReplay, ReplayError> {
+    let mut to = ReplaySender::new(config, store, id, signal)?;
     let (mut readers, mut held_since) = (Vec::new(), 0);
     for shard in store.shards(signal) {
-        let view = LogView::live(&shard.log).map_err(|e| format!("cannot read the WAL: {e}"))?;
+        let view = LogView::live(&shard.log).map_err(ReplayError::OpenWal)?;
         let (first, since) = start_position(&view, range.from);
         // A shard that was added later and has deleted nothing is complete.
         if shard.shard == 0 || view.segments().next().is_some_and(|oldest| oldest.first_seq > 1) {
@@ -72,7 +90,7 @@ pub async fn replay(
     };
     let (mut reader, recipient) = (readers.into_iter().collect::<MergedReader>(), Recipient::new(config, id));
     loop {
-        let items = reader.read(BATCH_BYTES).map_err(|e| format!("cannot read the WAL: {e}"))?;
+        let items = reader.read(BATCH_BYTES).map_err(ReplayError::ReadWal)?;
         let mut frames: Vec<_> = items.iter().map(|(_, item)| item).filter_map(MergedItem::frame).cloned().collect();
         // Frames are in order of receipt, unless the clock was set back.
         let is_past = frames.iter().all(|frame| frame.appended_at >= range.to) && !frames.is_empty();

@@ -1,8 +1,8 @@
 //! Tests the interpretation of responses. `recorded.jsonl` has each distinct response recorded from real servers.
 
 use super::*;
+use crate::backend::Backend;
 use crate::push::Push;
-use crate::sender::Backend;
 use config::Compression;
 use metrics::remote_write::Protocol;
 use model::wire::put_bytes;

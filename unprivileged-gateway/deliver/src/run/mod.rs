@@ -17,11 +17,12 @@ mod report;
 
 pub(crate) use progress::ProgressFile;
 
+use crate::body::Body;
 use crate::checkpoints::Checkpoints;
 use crate::encoding::Encoding;
 use crate::push::Push;
 use crate::remote_write::concurrency_limit::ConcurrencyLimit;
-use crate::sender::{Body, Sender};
+use crate::sender::{Attempt, Sender};
 use crate::transform::EncodePosition;
 use batch_size::BatchSize;
 use config::OnQuarantineFull;
@@ -299,7 +300,7 @@ impl DestinationLoop {
             // A retry is compressed here, in case the backend cannot read the sender's compression.
             let original = push.original.clone().filter(|_| ticket.retries() == 0);
             let body = original.map_or_else(|| push.body().into(), Body::Compressed);
-            let sending = sender.send(body, &tenant, (push.items, ticket.retries()));
+            let sending = sender.send(body, &tenant, Attempt { items: push.items, retries: ticket.retries() });
             let Some((response, bytes)) = unless_stopped(&stop, sending).await else { return Done::Nothing };
             let (took, oldest_ns) = (begun.elapsed(), push.target_parts().iter().map(|part| part.received_at_ns).min());
             ledger.requested(Request {
@@ -332,7 +333,7 @@ impl DestinationLoop {
             work.push(Box::pin(async move {
                 let (body, remote) = (metrics::remote_write::body([&part].into_iter()), &ledger.account().remote);
                 remote.entered(part.tally);
-                match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, (0, 0))).await {
+                match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, Attempt::default())).await {
                     Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
                     Some((response, _)) => {
                         tracing::debug!(

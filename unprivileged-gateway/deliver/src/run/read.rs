@@ -5,7 +5,7 @@
 use super::batch_size::FEW_TENANTS;
 use super::{DestinationLoop, OpenBatch, READ_RETRY_DELAY, TRACKER_MAX, TenantState};
 use crate::push::{Form, Push, source_of};
-use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter};
+use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
 use logs::chunk::join::LineAssembler;
 use model::signal::Signal;
 use process::route::Target;
@@ -387,7 +387,7 @@ impl DestinationLoop {
         let tenant = self.tenants.get_mut(name)?;
         let is_isolated = |labels: &str| tenant.engine.is_isolated(source_of(labels));
         let encoding = tenant.state.encoding.as_mut().unwrap_or(&mut self.setup.encoding);
-        encoding.round(filter, frames, position, (name, deferred, &is_isolated))
+        encoding.round(filter, frames, position, SpecialStreams { tenant: name, deferred, is_isolated: &is_isolated })
     }
 
     pub(super) fn queue(&mut self, name: &str, mut push: Push, batch: u64, waiting_since: Instant) {

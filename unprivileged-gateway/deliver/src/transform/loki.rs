@@ -86,8 +86,9 @@ impl RecipientFilter<'_> {
         rates: &mut StreamRates,
         frames: &[Frame],
         position: &mut EncodePosition,
-        (tenant, deferred, is_isolated): SpecialStreams<'_>,
+        special: SpecialStreams<'_>,
     ) -> Option<PushBatch> {
+        let SpecialStreams { tenant, deferred, is_isolated } = special;
         let first = frames[..position.part.frames.end].get(position.at)?.seq;
         let mut out = PushBatch::default();
         self.encode_sections(encoders, frames, position, &mut out);

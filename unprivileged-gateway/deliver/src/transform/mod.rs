@@ -119,8 +119,20 @@ impl EncodePosition {
     }
 }
 
-/// The tenant, its Loki streams that are omitted, and a test for those that get pushes of their own.
-pub(super) type SpecialStreams<'a> = (&'a str, &'a BTreeSet<String>, &'a dyn Fn(&str) -> bool);
+/// The Loki streams of a tenant that are not encoded together with the others.
+#[derive(Clone, Copy)]
+pub(super) struct SpecialStreams<'a> {
+    pub(super) tenant: &'a str,
+    /// These streams are omitted.
+    pub(super) deferred: &'a BTreeSet<String>,
+    /// Whether a stream gets pushes of its own.
+    pub(super) is_isolated: &'a dyn Fn(&str) -> bool,
+}
+
+impl SpecialStreams<'static> {
+    /// Treats all streams of the destination's own tenant alike.
+    pub(super) const NONE: Self = SpecialStreams { tenant: "", deferred: &BTreeSet::new(), is_isolated: &|_| false };
+}
 
 /// Selects the records for one destination, skipping those it already has.
 #[derive(Clone, Copy)]
@@ -154,7 +166,8 @@ impl RecipientFilter<'_> {
     /// Encodes the next round for OTLP, if any, by concatenating requests up to [`REQUEST_BYTES`].
     pub(super) fn otlp(
         self,
-        (mut series, compression): (Option<&mut SeriesAsOtlp>, Compression),
+        mut series: Option<&mut SeriesAsOtlp>,
+        compression: Compression,
         frames: &[Frame],
         position: &mut EncodePosition,
     ) -> Option<PushBatch> {
@@ -177,9 +190,9 @@ impl RecipientFilter<'_> {
                     (false, records)
                 }
                 (Some(Ok(decoded)), Some(series)) if decoded.kind == FrameKind::Series => {
-                    (self.translated(series, (frame, &decoded), position, &mut parts, &mut out), translated)
+                    (self.translated(series, frame, &decoded, position, &mut parts, &mut out), translated)
                 }
-                (Some(decoded), _) => (self.requests((frame, decoded), position, &mut parts, &mut out), records),
+                (Some(decoded), _) => (self.requests(frame, decoded, position, &mut parts, &mut out), records),
             };
             // A frame that `process` has emptied has nothing to send.
             for (body, items) in parts.into_iter().filter(|(body, _)| !body.is_empty()) {
@@ -199,7 +212,8 @@ impl RecipientFilter<'_> {
     fn translated(
         self,
         series: &mut SeriesAsOtlp,
-        (frame, decoded): (&Frame, &DecodedFrame),
+        frame: &Frame,
+        decoded: &DecodedFrame,
         position: &mut EncodePosition,
         parts: &mut Vec<(Bytes, u64)>,
         out: &mut PushBatch,
@@ -220,7 +234,8 @@ impl RecipientFilter<'_> {
     /// Encodes one frame as requests. Returns `true` if more of the frame remains.
     fn requests(
         self,
-        (frame, decoded): (&Frame, Result<DecodedFrame, model::Malformed>),
+        frame: &Frame,
+        decoded: Result<DecodedFrame, model::Malformed>,
         position: &mut EncodePosition,
         parts: &mut Vec<(Bytes, u64)>,
         out: &mut PushBatch,

@@ -68,7 +68,7 @@ fn a_request_that_expands_is_sent_in_rounds_with_every_record_once() {
     let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let (mut rounds, mut items) = (0, 0);
     while let Some(round) =
-        filter.loki(&mut to, &mut StreamRates::default(), &frames, &mut position, ("", &BTreeSet::new(), &|_| false))
+        filter.loki(&mut to, &mut StreamRates::default(), &frames, &mut position, SpecialStreams::NONE)
     {
         assert!(round.rejected.is_empty() && round.skipped_deferred.is_empty());
         rounds += 1;
@@ -88,13 +88,19 @@ fn a_deferred_stream_is_omitted_and_reported() {
         &mut StreamRates::default(),
         &frames,
         &mut EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
-        ("", &BTreeSet::new(), &|_| false),
+        SpecialStreams::NONE,
     );
     let streams: BTreeSet<String> =
         all.expect("there should be a round").pushes.into_iter().flat_map(|p| p.streams.to_vec()).collect();
     let mut position = EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let round = filter
-        .loki(&mut to, &mut StreamRates::default(), &frames, &mut position, ("", &streams, &|_| false))
+        .loki(
+            &mut to,
+            &mut StreamRates::default(),
+            &frames,
+            &mut position,
+            SpecialStreams { deferred: &streams, ..SpecialStreams::NONE },
+        )
         .expect("there should be a round");
     assert!(round.skipped_deferred == streams && round.pushes.iter().all(|p| p.items == 0), "{round:?}");
 }
@@ -109,7 +115,8 @@ fn frames_done_for_a_destination_are_not_sent_again() {
     assert_eq!(filter.count_excluded(&frames), 3);
     let round = filter
         .otlp(
-            (None, Compression::None),
+            None,
+            Compression::None,
             &frames,
             &mut EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
         )
@@ -142,9 +149,7 @@ fn sent(
     position: &mut EncodePosition,
 ) -> (Vec<u8>, u64, usize) {
     let (mut raw, mut items, mut rounds) = (Vec::new(), 0, 0);
-    while let Some(round) =
-        filter.loki(to, &mut StreamRates::default(), frames, position, ("", &BTreeSet::new(), &|_| false))
-    {
+    while let Some(round) = filter.loki(to, &mut StreamRates::default(), frames, position, SpecialStreams::NONE) {
         assert!(round.rejected.is_empty());
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
@@ -173,7 +178,7 @@ fn streams_on(cores: usize, frames: &[Frame]) -> (BTreeMap<String, Vec<u8>>, usi
     let mut position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, new_assembler());
     let (mut to, mut streams, mut rounds) = (loki_on(cores), BTreeMap::<_, Vec<u8>>::new(), 0);
     while let Some(round) =
-        filter.loki(&mut to, &mut StreamRates::default(), frames, &mut position, ("", &BTreeSet::new(), &|_| false))
+        filter.loki(&mut to, &mut StreamRates::default(), frames, &mut position, SpecialStreams::NONE)
     {
         rounds += 1;
         for push in round.pushes {
@@ -259,7 +264,7 @@ fn a_chunk_of_empty_lines_is_sent_in_rounds() {
     assert!(rounds >= 4, "{rounds}");
     let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, new_assembler());
     let mut items = 0;
-    while let Some(round) = filter.otlp((None, Compression::None), &frames, &mut position) {
+    while let Some(round) = filter.otlp(None, Compression::None, &frames, &mut position) {
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
         assert!(round.pushes.iter().map(|p| p.body.len()).sum::<usize>() < 2 * PUSH_BYTES + REQUEST_BYTES);
     }
@@ -273,7 +278,8 @@ fn an_otlp_destination_gets_lines_of_files_as_requests_between_the_others() {
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let round = filter
         .otlp(
-            (None, Compression::None),
+            None,
+            Compression::None,
             &frames,
             &mut EncodePosition::new(Part { frames: 0..3, streams: None }, new_assembler()),
         )
@@ -335,8 +341,7 @@ fn pod_attributes_are_added_and_an_oversized_request_is_split_between_resources(
     let rounds = || {
         let mut position =
             EncodePosition::new(Part { frames: 0..3, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
-        std::iter::from_fn(|| filter.otlp((None, Compression::None), &frames, &mut position))
-            .collect::<Vec<PushBatch>>()
+        std::iter::from_fn(|| filter.otlp(None, Compression::None, &frames, &mut position)).collect::<Vec<PushBatch>>()
     };
     let pushes: Vec<Push> = rounds().into_iter().flat_map(|round| round.pushes).collect();
     assert!(pushes.iter().all(|push| push.body.len() <= REQUEST_BYTES), "a request exceeds the size limit");

@@ -4,15 +4,15 @@
 //! the watches connect, and retry forever. [`WatchRateLimit`] guards against a server that closes every watch
 //! immediately, since `kube` would then open hundreds of watches per second.
 
-use super::transport;
+use super::transport::{self, TransportError};
 use config::Api;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use kube::client::{Body, ConfigExt};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::{InClusterError, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -23,27 +23,51 @@ const TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
 /// The API's settings from the configuration and the environment.
 pub(super) enum ApiLocation {
-    /// The API is absent or disabled. The text tells users why.
-    Off(String),
+    Off(ApiUnused),
     At(Box<Config>),
 }
 
+/// Why the API is not used.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum ApiUnused {
+    #[error("`kubernetes.api` is off")]
+    Disabled,
+    #[error("not running in a pod, and `kubernetes.kubeconfig` is not set")]
+    NotInPod,
+}
+
+/// There is no client for the API. The message is for users.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    #[error("`kubernetes.api`: {help}")]
+    InvalidSetting { help: String },
+    #[error("cannot use the kubeconfig {path}: {error}")]
+    Kubeconfig { path: PathBuf, error: BoxError },
+    #[error("cannot use the pod's service account: {0}; check that its token is mounted")]
+    ServiceAccount(InClusterError),
+    #[error(transparent)]
+    Unused(ApiUnused),
+    #[error("cannot create a client for the Kubernetes API: {0}")]
+    Transport(TransportError),
+    #[error("cannot create a client for the Kubernetes API: {0}")]
+    Credentials(Box<kube::Error>),
+}
+
 /// Fails with a message for users if an API is expected and its settings cannot be read.
-pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation, String> {
-    let api = kubernetes.api().map_err(|help| format!("`kubernetes.api`: {help}"))?;
+pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation, ClientError> {
+    let api = kubernetes.api().map_err(|help| ClientError::InvalidSetting { help: help.to_string() })?;
     let config = match (api, &kubernetes.kubeconfig) {
-        (Api::Off, _) => return Ok(ApiLocation::Off("`kubernetes.api` is off".to_owned())),
+        (Api::Off, _) => return Ok(ApiLocation::Off(ApiUnused::Disabled)),
         (Api::Url(url), _) => Config::new(url),
         (Api::Auto, Some(path)) => {
-            read_kubeconfig(path).await.map_err(|e| format!("cannot use the kubeconfig {}: {e}", path.display()))?
+            read_kubeconfig(path).await.map_err(|error| ClientError::Kubeconfig { path: path.clone(), error })?
         }
         (Api::Auto, None)
             if std::env::var_os("KUBERNETES_SERVICE_HOST").is_none() && !Path::new(TOKEN_FILE).exists() =>
         {
-            return Ok(ApiLocation::Off("not running in a pod, and `kubernetes.kubeconfig` is not set".to_owned()));
+            return Ok(ApiLocation::Off(ApiUnused::NotInPod));
         }
-        (Api::Auto, None) => Config::incluster()
-            .map_err(|e| format!("cannot use the pod's service account: {e}; check that its token is mounted"))?,
+        (Api::Auto, None) => Config::incluster().map_err(ClientError::ServiceAccount)?,
     };
     Ok(ApiLocation::At(Box::new(config)))
 }
@@ -58,7 +82,7 @@ async fn read_kubeconfig(path: &Path) -> Result<Config, BoxError> {
     let has_own_proxy = own_proxy.is_some_and(|url| !url.is_empty());
     let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     if !has_own_proxy {
-        let server = config.cluster_url.to_string().parse().ok().as_ref().and_then(net::connect::Origin::of);
+        let server = config.cluster_url.to_string().parse().ok().as_ref().and_then(net::connect::ServerOrigin::of);
         let server = server.ok_or("its `server` must begin with https:// or http://")?;
         config.proxy_url = net::proxy::from_environment(&server)?.map(|url| url.expose().parse()).transpose()?;
     }
@@ -66,10 +90,10 @@ async fn read_kubeconfig(path: &Path) -> Result<Config, BoxError> {
 }
 
 /// Returns a client for single requests. The error is for users.
-pub async fn plain_client(kubernetes: &config::Kubernetes) -> Result<Client, String> {
+pub async fn plain_client(kubernetes: &config::Kubernetes) -> Result<Client, ClientError> {
     match find(kubernetes).await? {
         ApiLocation::At(found) => client(*found, Duration::ZERO, Arc::new(|_| ())),
-        ApiLocation::Off(why) => Err(why),
+        ApiLocation::Off(why) => Err(ClientError::Unused(why)),
     }
 }
 
@@ -83,15 +107,15 @@ pub(super) fn watch_id(uri: &http::Uri) -> String {
 }
 
 /// Fails with a message for users if certificates or credentials are unusable.
-pub(super) fn client(mut config: Config, min_interval: Duration, opened: Opened) -> Result<Client, String> {
-    let unusable = |why: &dyn std::fmt::Display| format!("cannot create a client for the Kubernetes API: {why}");
-    let transport = transport::service(&mut config).map_err(|e| unusable(&e))?;
+pub(super) fn client(mut config: Config, min_interval: Duration, opened: Opened) -> Result<Client, ClientError> {
+    let unusable = |error| ClientError::Credentials(Box::new(error));
+    let transport = transport::service(&mut config).map_err(ClientError::Transport)?;
     // There is no layer that retries: the watches have their own backoff, and their errors must be visible.
     let service = ServiceBuilder::new()
         .layer(WatchRateLimitLayer { min_interval, opened })
         .layer(config.base_uri_layer())
-        .option_layer(config.auth_layer().map_err(|e| unusable(&e))?)
-        .layer(config.extra_headers_layer().map_err(|e| unusable(&e))?)
+        .option_layer(config.auth_layer().map_err(unusable)?)
+        .layer(config.extra_headers_layer().map_err(unusable)?)
         .service(transport);
     Ok(Client::new(service, config.default_namespace))
 }

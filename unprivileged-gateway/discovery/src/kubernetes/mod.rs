@@ -10,26 +10,24 @@ pub mod status;
 mod client;
 mod identity;
 mod job_publisher;
-pub mod kubectl_output;
 mod pod_feed;
 mod pod_metadata;
 pub mod replicas;
-mod resource;
 mod secrets;
 mod transport;
 mod watch;
 mod watch_set;
-mod wire;
 
-pub use client::plain_client;
+pub use crate::kubectl_output;
+pub use client::{ApiUnused, ClientError, plain_client};
+pub use identity::IdentityError;
 pub use job_publisher::PROVIDER;
-pub use replicas::{ReplicaInfo, fetch_replica_info, ordinal};
+pub use replicas::{ReplicaInfo, ReplicaQueryError, fetch_replica_info, ordinal};
 pub use status::Status;
+pub use transport::TransportError;
 pub use watch::RetryDelays;
 
-pub(crate) use resource::Resource;
-
-use crate::{JobRegistry, LookupClients, provider};
+use crate::{JobRegistry, LookupClients, enabled_providers, wire};
 use client::ApiLocation;
 use config::{Config, KubernetesJob, Role};
 use job_publisher::{JobBuilder, JobPublisher};
@@ -73,7 +71,7 @@ impl WatchOutputs {
 pub async fn run(config: &Config, outputs: WatchOutputs, clients: LookupClients, delays: RetryDelays) {
     let scrape = config.scrape.clone().unwrap_or_default();
     let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
-    let providers = provider::configured(&scrape, pull).unwrap_or_else(|e| {
+    let providers = enabled_providers::configured(&scrape, pull).unwrap_or_else(|e| {
         tracing::error!("no Kubernetes targets are scraped, because a rule below `scrape.kubernetes` is invalid: {e}");
         Vec::new()
     });
@@ -126,10 +124,10 @@ async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, delays
                 outputs.status.connecting(&config::mask_url(&found.cluster_url.to_string()));
                 match client::client(*found, delays.watches, outputs.opened(feed)) {
                     Ok(client) => return Some(client),
-                    Err(why) => why,
+                    Err(why) => why.to_string(),
                 }
             }
-            Err(why) => why,
+            Err(why) => why.to_string(),
         };
         outputs.status.unused();
         if why != reported {

@@ -3,7 +3,7 @@
 //! It runs in the watches' own tasks, so that a record never waits for scrape jobs to be built.
 
 use super::watch::WatchEvent;
-use crate::kubernetes::Resource;
+use crate::object_cache::Resource;
 use crate::object_cache::{ObjectCache, Store};
 use crate::provider::{Needs, Scope};
 use config::Config;

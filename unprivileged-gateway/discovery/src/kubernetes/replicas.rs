@@ -2,7 +2,7 @@
 //!
 //! Each query has a connection of its own and no timeout, and depends on no watch.
 
-use super::client::{self, ApiLocation};
+use super::client::{self, ApiLocation, ClientError};
 use config::{Config, Kubernetes};
 use http::Request;
 use kube::Client;
@@ -14,6 +14,23 @@ use std::time::Duration;
 
 /// The maximum number of pods that one query returns, which is twice the maximum size of a cluster.
 const PODS_MAX: u32 = 256;
+
+/// A query for the replicas has failed. The message is for users.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplicaQueryError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    InvalidList(#[from] kube::core::request::Error),
+    #[error(transparent)]
+    InvalidPath(#[from] http::Error),
+    #[error("GET {path} is forbidden; grant the service account permission to list pods in {namespace}")]
+    Forbidden { path: String, namespace: String },
+    #[error("GET {path}: HTTP {code}: {message}")]
+    Rejected { path: String, code: u16, message: String },
+    #[error("GET {path}: {error}")]
+    Failed { path: String, error: Box<kube::Error> },
+}
 
 /// Another pod that may run a member of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,23 +114,27 @@ fn own_pod() -> (String, String) {
     (crate::own_namespace::read().unwrap_or_default(), pod)
 }
 
-fn connect(api: Box<kube::Config>) -> Result<Client, String> {
+fn connect(api: Box<kube::Config>) -> Result<Client, ClientError> {
     client::client(*api, Duration::ZERO, Arc::new(|_| ()))
 }
 
 /// Returns the pods that match `selector`, except this one and terminated ones. The error is for users.
-pub async fn list_peer_pods(kubernetes: &Kubernetes, namespace: &str, selector: &str) -> Result<Vec<PeerPod>, String> {
+pub async fn list_peer_pods(
+    kubernetes: &Kubernetes,
+    namespace: &str,
+    selector: &str,
+) -> Result<Vec<PeerPod>, ReplicaQueryError> {
     let client = client::plain_client(kubernetes).await?;
     let path = format!("/api/v1/namespaces/{namespace}/pods");
     // The address of a terminated pod may have been reassigned.
     let query = ListParams::default().labels(selector).fields("status.phase!=Succeeded,status.phase!=Failed");
-    let request = kube::core::Request::new(&path).list(&query.limit(PODS_MAX)).map_err(|e| e.to_string())?;
+    let request = kube::core::Request::new(&path).list(&query.limit(PODS_MAX))?;
     let list = client.request::<PodList>(request).await.map_err(|e| match e {
         kube::Error::Api(status) if status.code == 403 => {
-            format!("GET {path} is forbidden; grant the service account permission to list pods in {namespace}")
+            ReplicaQueryError::Forbidden { path, namespace: namespace.to_owned() }
         }
-        kube::Error::Api(status) => format!("GET {path}: HTTP {}: {}", status.code, status.message),
-        e => format!("GET {path}: {e}"),
+        kube::Error::Api(status) => ReplicaQueryError::Rejected { path, code: status.code, message: status.message },
+        e => ReplicaQueryError::Failed { path, error: Box::new(e) },
     })?;
     let (own_namespace, own_name) = own_pod();
     let others = list.items.into_iter().filter(|pod| own_namespace != namespace || pod.metadata.name != own_name);
@@ -125,7 +146,7 @@ pub async fn list_peer_pods(kubernetes: &Kubernetes, namespace: &str, selector: 
 }
 
 /// Returns `None` if this pod is not part of a StatefulSet, or there is no API. The error is for users.
-pub async fn fetch_replica_info(config: &Config) -> Result<Option<ReplicaInfo>, String> {
+pub async fn fetch_replica_info(config: &Config) -> Result<Option<ReplicaInfo>, ReplicaQueryError> {
     let (namespace, pod) = own_pod();
     let (Some((set, ordinal)), false) = (ordinal(&pod), namespace.is_empty()) else { return Ok(None) };
     let auto = Kubernetes::default();
@@ -134,12 +155,12 @@ pub async fn fetch_replica_info(config: &Config) -> Result<Option<ReplicaInfo>, 
     };
     let client = connect(found)?;
     let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}");
-    let request = Request::get(&path).body(Vec::new()).map_err(|e| e.to_string())?;
+    let request = Request::get(&path).body(Vec::new())?;
     match client.request::<StatefulSet>(request).await {
         Ok(StatefulSet { spec }) => Ok(Some(ReplicaInfo { ordinal, wanted: spec.ordinals.start + spec.replicas })),
         // The pod's name has the form of a replica's, but there is no such StatefulSet.
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-        Err(e) => Err(format!("GET {path}: {e}")),
+        Err(e) => Err(ReplicaQueryError::Failed { path, error: Box::new(e) }),
     }
 }
 

@@ -133,7 +133,7 @@ impl SecretCache {
     }
 }
 
-impl crate::monitor::Secrets for SecretCache {
+impl crate::secrets::Secrets for SecretCache {
     fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
         self.key(ObjectKind::Secret, namespace, name, key)
     }
@@ -191,7 +191,7 @@ async fn read_one(client: Client, object: &ObjectRef) -> Read {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::monitor::Secrets;
+    use crate::secrets::Secrets;
 
     #[test]
     fn monitors_may_read_local_files_only_if_the_configuration_allows_it() {

@@ -1,7 +1,7 @@
 //! Sends the requests of `kube` over the gateway's own HTTP client, so that names, proxies and certificates work as
 //! they do everywhere else. `kube` still reads the kubeconfig, and adds and renews tokens.
 
-use super::identity;
+use super::identity::{self, IdentityError};
 use bytes::Bytes;
 use config::{ProxyChoice, Secret};
 use http::{Request, Response};
@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use kube::Config;
 use kube::client::Body;
-use net::client_tls::{Pem, TlsSettings};
+use net::client_tls::{ClientTlsError, Pem, TlsSettings};
 use net::connect::ConnectSettings;
 use net::http::{ClientOptions, HttpClient};
 use net::proxy::ProxySettings;
@@ -25,14 +25,23 @@ const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 type ResponseBody = http_body_util::combinators::UnsyncBoxBody<Bytes, BoxError>;
 
+/// The certificates for the API server cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum TransportError {
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Tls(#[from] ClientTlsError),
+}
+
 /// Returns the service that sends requests. It may run the credential plugin, and then removes it from `config`.
 pub(super) fn service(
     config: &mut Config,
-) -> Result<BoxCloneService<Request<Body>, Response<ResponseBody>, BoxError>, String> {
+) -> Result<BoxCloneService<Request<Body>, Response<ResponseBody>, BoxError>, TransportError> {
     let read_timeout = config.read_timeout.unwrap_or(DEFAULT_READ_TIMEOUT);
     let options = ClientOptions { connect_timeout: CONNECT_TIMEOUT, ..ClientOptions::with_timeout(read_timeout) };
     let client = HttpClient::new(settings(config)?, options).ready_for(&config.cluster_url.to_string());
-    let client = Arc::new(client.map_err(|e| e.to_string())?);
+    let client = Arc::new(client?);
     Ok(BoxCloneService::new(tower::service_fn(move |request: Request<Body>| {
         let client = client.clone();
         async move {
@@ -43,7 +52,7 @@ pub(super) fn service(
     })))
 }
 
-fn settings(config: &mut Config) -> Result<ConnectSettings, String> {
+fn settings(config: &mut Config) -> Result<ConnectSettings, IdentityError> {
     let (cert, key) = identity::client_certificate(&mut config.auth_info)?.unzip();
     let listed =
         || config.root_cert.as_ref().map(|all| Pem::Text(Secret::new(all.iter().map(pem).collect::<String>())));

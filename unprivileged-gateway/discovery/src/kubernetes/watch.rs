@@ -6,11 +6,11 @@
 //! [`RetryDelays::watch_seconds`], so that a dead connection is noticed soon after that.
 
 use super::status::{ListWatchError, Status, WatchStatus};
-use super::wire::{Kind, WatchedObject};
+use crate::wire::{Kind, WatchedObject};
 use futures_util::StreamExt;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client, Resource};
-use pods::object::Key;
+use pods::object::ObjectKey;
 use retry::Backoff;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -81,7 +81,7 @@ pub(super) fn id<K: Kind>(namespace: Option<&str>, fields: &str) -> String {
 /// An object before and after a change. `old` is `None` for a new object, and `new` for a deleted one.
 #[derive(Clone, Debug)]
 pub(super) struct Change<O> {
-    pub(super) key: Key,
+    pub(super) key: ObjectKey,
     pub(super) old: Option<Arc<O>>,
     pub(super) new: Option<Arc<O>>,
 }
@@ -110,10 +110,10 @@ impl<O> WatchEvent<O> {
 }
 
 /// The known objects of a kind.
-struct ObjectMap<O>(BTreeMap<Key, Arc<O>>);
+struct ObjectMap<O>(BTreeMap<ObjectKey, Arc<O>>);
 
 impl<O: PartialEq> ObjectMap<O> {
-    fn put(&mut self, key: Key, new: O) -> Option<Change<O>> {
+    fn put(&mut self, key: ObjectKey, new: O) -> Option<Change<O>> {
         let old = self.0.get(&key).cloned();
         if old.as_deref() == Some(&new) {
             return None;
@@ -123,12 +123,12 @@ impl<O: PartialEq> ObjectMap<O> {
         Some(Change { key, old, new: Some(new) })
     }
 
-    fn remove(&mut self, key: Key) -> Option<Change<O>> {
+    fn remove(&mut self, key: ObjectKey) -> Option<Change<O>> {
         self.0.remove(&key).map(|old| Change { key, old: Some(old), new: None })
     }
 
-    fn replace(&mut self, all: BTreeMap<Key, O>) -> Vec<Change<O>> {
-        let deleted: Vec<Key> = self.0.keys().filter(|key| !all.contains_key(*key)).cloned().collect();
+    fn replace(&mut self, all: BTreeMap<ObjectKey, O>) -> Vec<Change<O>> {
+        let deleted: Vec<ObjectKey> = self.0.keys().filter(|key| !all.contains_key(*key)).cloned().collect();
         let mut changes: Vec<Change<O>> = deleted.into_iter().filter_map(|key| self.remove(key)).collect();
         changes.extend(all.into_iter().filter_map(|(key, new)| self.put(key, new)));
         changes
@@ -171,7 +171,7 @@ impl Watch {
         let mut known = ObjectMap(BTreeMap::new());
         let mut backoff = Backoff::default();
         loop {
-            let failure = self.until_relist::<K, F>((&api, &status), &mut known, &mut backoff, &mut notify).await;
+            let failure = self.until_relist::<K, F>(&api, &status, &mut known, &mut backoff, &mut notify).await;
             if failure == ListWatchError::Absent && !known.0.is_empty() {
                 // The definition was removed, and every object with it.
                 let changes = known.replace(BTreeMap::new());
@@ -183,7 +183,8 @@ impl Watch {
     /// Runs `kube`'s watcher until a new list is needed, and returns the reason.
     async fn until_relist<K, F>(
         &self,
-        (api, status): (&Api<WatchedObject<K>>, &WatchStatus),
+        api: &Api<WatchedObject<K>>,
+        status: &WatchStatus,
         known: &mut ObjectMap<K::Object>,
         backoff: &mut Backoff,
         notify: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),

@@ -5,13 +5,13 @@
 //! cache while one watch takes over from another, and are removed when no watch covers them.
 
 use super::pod_feed::PodFeed;
-use super::resource::{Cached, KindVisitor};
 use super::status::ListWatchError;
 use super::watch::{Watch, WatchEvent};
-use super::wire;
 use crate::lookup::{Lookup, LookupClients, LookupResult, TargetList};
+use crate::object_cache::{Cached, KindVisitor};
 use crate::object_cache::{Caches, Cluster};
 use crate::provider::{Needs, Scope};
+use crate::wire;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,16 +5,17 @@
 
 use super::endpoint_settings::{self, EndpointSettings};
 use super::selector::LabelSelector;
-use super::spec::{Custom, JobSpec, ScrapeSpec};
 use super::{Cluster, Section, empty_reason};
-use crate::http_sd::HttpList;
+use crate::http_list::HttpList;
 use crate::job::joined;
-use crate::kubernetes::Resource;
-use crate::lookup::{ListSource, Lookup, expand_group};
+use crate::lookup::{ListSource, Lookup};
 use crate::object_cache::ObjectCache;
+use crate::object_cache::Resource;
+use crate::operator::spec::{Custom, JobSpec, ScrapeSpec};
 use crate::provider::{Inputs, Needs, Provider};
 use crate::relabel_cache::RelabelCache;
 use crate::role::{Found, RoleQuery};
+use crate::target_groups::expand_group;
 use crate::{Job, Jobs, Settings, TargetDefaults};
 use metrics::relabel::{Rule, RuleError, Rules};
 use model::labels::Labels;
@@ -251,7 +252,8 @@ pub(super) fn listed<'a>(groups: impl Iterator<Item = (&'a Vec<String>, &'a Map)
     let (mut found, mut bytes) = (Vec::new(), 0);
     for (targets, labels) in groups {
         let shared = Labels::new(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-        found.extend(expand_group(&shared, targets, &mut bytes)?.into_iter().map(Arc::new));
+        let targets = expand_group(&shared, targets, &mut bytes).map_err(|e| e.to_string())?;
+        found.extend(targets.into_iter().map(Arc::new));
     }
     Ok(TargetSource::Listed(found))
 }

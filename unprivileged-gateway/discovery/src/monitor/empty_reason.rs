@@ -4,10 +4,10 @@
 
 use super::select_targets::{Ports, endpoint_sets};
 use super::selector::LabelSelector;
-use super::spec::Port;
 use super::{Cluster, CompiledEndpoint};
 use crate::object_cache::{Named, ObjectCache};
 use crate::objects::{Endpoint, Service};
+use crate::operator::spec::Port;
 use crate::role::place;
 use pods::object::Pod;
 use std::collections::BTreeSet;

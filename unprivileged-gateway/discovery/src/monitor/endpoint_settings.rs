@@ -6,7 +6,7 @@
 
 use super::Secrets;
 use super::rules::written;
-use super::spec::{JobSpec, KeySelector, ProxySpec, ScrapeSpec, SecretOrConfigMap, TlsConfig, filled};
+use crate::operator::spec::{JobSpec, KeySelector, ProxySpec, ScrapeSpec, SecretOrConfigMap, TlsConfig, filled};
 use crate::{Access, Credential, Protocol, Settings, TargetDefaults, duration};
 use config::{ProxyChoice, ProxyUrl, Secret, SecretSource};
 use net::client_tls::{Pem, TlsSettings};

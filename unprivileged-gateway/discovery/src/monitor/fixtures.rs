@@ -5,7 +5,7 @@ use crate::monitor::{Cluster, Monitors, PodMonitor, Secrets, ServiceMonitor};
 use crate::objects::{Endpoint, EndpointSet, Node, Port, Service, Subset};
 use crate::{Jobs, Settings};
 use config::Secret;
-use pods::object::{Container, ContainerPort, Key, Map, Meta, Pod};
+use pods::object::{Container, ContainerPort, Map, Meta, ObjectKey, Pod};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub(crate) fn map(pairs: &[(&str, &str)]) -> Map {
 }
 
 pub(crate) fn meta(namespace: &str, name: &str, labels: &[(&str, &str)]) -> Meta {
-    let key = Key { namespace: namespace.into(), name: name.into() };
+    let key = ObjectKey { namespace: namespace.into(), name: name.into() };
     Meta { key, uid: format!("uid-{name}"), labels: map(labels), annotations: Map::new() }
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn addresses(jobs: &Jobs, id: &str) -> Vec<String> {
 pub(crate) fn cluster_of(objects: &str) -> Cluster {
     let mut cluster = Cluster::default();
     for object in loadgen::kube::documents(objects).expect("the YAML is valid") {
-        assert_eq!(crate::kubernetes::kubectl_output::add(&mut cluster, object), Ok(true));
+        assert_eq!(crate::kubectl_output::add(&mut cluster, object), Ok(true));
     }
     cluster
 }

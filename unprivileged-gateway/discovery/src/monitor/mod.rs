@@ -17,47 +17,33 @@ mod empty_reason;
 mod endpoint_settings;
 #[cfg(test)]
 pub(super) mod fixtures;
-mod ignored;
 mod probe;
 mod rules;
 mod scrape_config;
 mod select_targets;
 mod selector;
-pub mod spec;
 #[cfg(test)]
 mod tests;
 
 pub use crate::object_cache::{Cluster, EndpointSliceCache, Named, ObjectCache};
+pub use crate::operator::{PodMonitor, Probe, ProbeSpec, ScrapeConfig, ScrapeConfigSpec, ServiceMonitor, spec};
+pub use crate::secrets::Secrets;
 pub(crate) use custom_jobs::CustomJobs;
-pub use probe::{Probe, ProbeSpec};
-pub use scrape_config::{ScrapeConfig, ScrapeConfigSpec};
-pub use spec::{PodMonitor, ServiceMonitor};
 
 use crate::job::joined;
-use crate::kubernetes::Resource;
+use crate::object_cache::Resource;
+use crate::operator::spec::{Monitor, PodEndpoint, Port, ScrapeSpec, ServiceEndpoint};
 use crate::provider::{Inputs, Needs, Provider};
 use crate::relabel_cache::{Identified, RelabelCache};
 use crate::{Job, Jobs, Settings, TargetDefaults};
-use config::{Scrape, Secret};
+use config::Scrape;
 use endpoint_settings::EndpointSettings;
 use metrics::relabel::{RuleError, Rules};
 use rules::Step;
 use select_targets::Ports;
 use selector::LabelSelector;
-use spec::{Monitor, PodEndpoint, Port, ScrapeSpec, ServiceEndpoint};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
-
-/// Looks up Secrets and ConfigMaps. It is called in each round, so results come from a cache. Errors are for users.
-pub trait Secrets {
-    fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String>;
-    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String>;
-    /// Whether a monitor may use this local file. The author of the monitor decides where its content is sent.
-    fn file(&self, path: &str) -> Result<PathBuf, String> {
-        Ok(PathBuf::from(path))
-    }
-}
 
 /// A section of the configuration, which selects the objects of a kind and holds their default settings.
 #[derive(Clone, Debug)]

@@ -2,78 +2,14 @@
 //! the blackbox exporter.
 
 use super::custom_jobs::{CustomSpec, TargetSource, Translation, listed};
-use super::ignored::Ignored;
 use super::selector::LabelSelector;
-use super::spec::{Custom, JobSpec, NamespaceSelector, ProxySpec, Relabeling, ScrapeSpec, Selector, filled};
 use super::{Cluster, rules};
-use crate::kubernetes::Resource;
 use crate::object_cache::ObjectCache;
+use crate::object_cache::Resource;
+use crate::operator::spec::{ScrapeSpec, filled};
+use crate::operator::{Probe, ProbeSpec};
 use crate::role::RoleQuery;
 use config::Role;
-use pods::object::Map;
-use serde::Deserialize;
-
-pub type Probe = Custom<ProbeSpec>;
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ProbeSpec {
-    job_name: Option<String>,
-    prober: Prober,
-    /// The `module` parameter. It overrides an entry of that name in `params`.
-    module: Option<String>,
-    params: Vec<Parameter>,
-    targets: Targets,
-    #[serde(flatten)]
-    job: JobSpec,
-    #[serde(flatten)]
-    requested: ScrapeSpec,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Prober {
-    /// `HOST:PORT`, without a scheme.
-    url: String,
-    scheme: Option<String>,
-    path: Option<String>,
-    #[serde(flatten)]
-    proxy: ProxySpec,
-    #[serde(flatten)]
-    ignored: Ignored,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(default)]
-struct Parameter {
-    name: String,
-    values: Vec<String>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Targets {
-    /// Static targets take precedence over `ingress`.
-    static_config: Option<StaticTargets>,
-    ingress: Option<IngressTargets>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct StaticTargets {
-    #[serde(rename = "static")]
-    targets: Vec<String>,
-    labels: Map,
-    relabeling_configs: Vec<Relabeling>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct IngressTargets {
-    selector: Selector,
-    namespace_selector: NamespaceSelector,
-    relabeling_configs: Vec<Relabeling>,
-}
 
 impl CustomSpec for ProbeSpec {
     const NAME: &'static str = "probe";
@@ -109,7 +45,7 @@ impl CustomSpec for ProbeSpec {
             }
             (None, Some(ingress)) => {
                 let namespaces = ingress.namespace_selector.names(namespace)?;
-                let query = RoleQuery::new(Role::Ingress, (&namespaces, false), &[], Default::default())?;
+                let query = RoleQuery::new(Role::Ingress, &namespaces, false, &[], Default::default())?;
                 let label_selector = LabelSelector::new(&ingress.selector)?;
                 (TargetSource::Ingresses(query, label_selector, namespaces), &ingress.relabeling_configs)
             }

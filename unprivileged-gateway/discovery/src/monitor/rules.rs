@@ -4,7 +4,7 @@
 //! Rules for the selector, port and phase are already checked on the objects before any label is built. They are marked
 //! [`Step::prechecked`] and are not evaluated twice.
 
-use super::spec::{Monitor, PodEndpoint, Port, Relabeling, Selector, ServiceEndpoint, filled};
+use crate::operator::spec::{Monitor, PodEndpoint, Port, Relabeling, Selector, ServiceEndpoint, filled};
 use crate::role::labels::sanitised;
 use metrics::relabel::{Action, Rule};
 

@@ -4,106 +4,21 @@
 //! Any other mechanism gets a notice, and the job keeps the targets of those that are supported.
 
 use super::custom_jobs::{CustomSpec, TargetSource, Translation, listed};
-use super::ignored::Ignored;
-use super::spec::{AttachMetadata, Custom, JobSpec, NAMESPACES_MAX, ScrapeSpec, filled};
 use super::{Cluster, endpoint_settings, rules};
-use crate::kubernetes::Resource;
 use crate::object_cache::ObjectCache;
+use crate::object_cache::Resource;
+use crate::operator::scrape_config::{DnsConfig, FileConfig, KubernetesConfig, Namespaces, WrittenSelector};
+use crate::operator::spec::{NAMESPACES_MAX, ScrapeSpec, filled};
+use crate::operator::{ScrapeConfig, ScrapeConfigSpec};
 use crate::role::RoleQuery;
 use crate::{duration, file_sd};
 use config::{Role, RoleSelector};
-use pods::object::Map;
-use serde::Deserialize;
 use std::time::Duration;
 
 /// Maximum number of lookups and Kubernetes queries of one object. Each is a task or a set of watches.
 const SOURCES_MAX: usize = 256;
 const REFRESH_MIN: Duration = Duration::from_secs(1);
 const DNS_REFRESH: Duration = Duration::from_secs(30);
-
-pub type ScrapeConfig = Custom<ScrapeConfigSpec>;
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ScrapeConfigSpec {
-    job_name: Option<String>,
-    metrics_path: Option<String>,
-    scrape_interval: Option<String>,
-    static_configs: Vec<StaticConfig>,
-    #[serde(rename = "fileSDConfigs")]
-    files: Vec<FileConfig>,
-    #[serde(rename = "httpSDConfigs")]
-    http: Vec<HttpConfig>,
-    #[serde(rename = "dnsSDConfigs")]
-    dns: Vec<DnsConfig>,
-    #[serde(rename = "kubernetesSDConfigs")]
-    kubernetes: Vec<KubernetesConfig>,
-    #[serde(flatten)]
-    job: JobSpec,
-    #[serde(flatten)]
-    requested: ScrapeSpec,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(default)]
-struct StaticConfig {
-    targets: Vec<String>,
-    labels: Map,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(default)]
-struct FileConfig {
-    files: Vec<String>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct HttpConfig {
-    url: String,
-    refresh_interval: Option<String>,
-    #[serde(flatten)]
-    request: ScrapeSpec,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct DnsConfig {
-    names: Vec<String>,
-    refresh_interval: Option<String>,
-    /// The type of record; the default is `SRV`.
-    #[serde(rename = "type")]
-    record: Option<String>,
-    port: Option<u16>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct KubernetesConfig {
-    api_server: Option<String>,
-    role: String,
-    namespaces: Namespaces,
-    selectors: Vec<WrittenSelector>,
-    attach_metadata: AttachMetadata,
-    #[serde(flatten)]
-    ignored: Ignored,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Namespaces {
-    names: Vec<String>,
-    /// As in Prometheus, this is the scraper's namespace and not the object's.
-    own_namespace: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(default)]
-struct WrittenSelector {
-    role: String,
-    label: String,
-    field: String,
-}
 
 impl CustomSpec for ScrapeConfigSpec {
     const NAME: &'static str = "scrapeConfig";
@@ -211,6 +126,6 @@ impl KubernetesConfig {
             return Err(format!("`namespaces` has more than {NAMESPACES_MAX} names; omit it to select all namespaces"));
         }
         let attach = config::AttachMetadata { node: self.attach_metadata.node, ..Default::default() };
-        RoleQuery::new(role(&self.role)?, (names, *own_namespace), &selectors, attach)
+        RoleQuery::new(role(&self.role)?, names, *own_namespace, &selectors, attach)
     }
 }

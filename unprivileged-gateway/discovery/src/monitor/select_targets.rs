@@ -7,11 +7,11 @@
 //! and the second address of a dual-stack pod are skipped, because an Endpoints object would not hold them.
 
 use super::rules::{self, Step};
-use super::spec::{DiscoveryRole, Monitor, PodEndpoint, Port, ScrapeSpec, ServiceEndpoint, filled};
 use super::{Cluster, CompiledEndpoint, Kind, empty_reason};
-use crate::kubernetes::Resource;
 use crate::object_cache::ObjectCache;
+use crate::object_cache::Resource;
 use crate::objects::{self, Endpoint, EndpointSet, Service};
+use crate::operator::spec::{DiscoveryRole, Monitor, PodEndpoint, Port, ScrapeSpec, ServiceEndpoint, filled};
 use crate::role::View;
 use crate::role::endpoints::{self, EndpointTarget, Filter, LabelNames, is_second_family};
 use crate::role::pod::PodPort;
@@ -127,7 +127,7 @@ impl Kind for ServiceEndpoint {
             for set in endpoint_sets(cluster, service) {
                 // Kubernetes calls a headless service without a selector dual-stack, but its hosts are all different.
                 if !(is_second_family(service, set) && (!as_endpoints || has_pods(service, set))) {
-                    endpoints::walk(&view, (set, Some(service)), LabelNames::Both, &filter, &mut keep);
+                    endpoints::walk(&view, set, Some(service), LabelNames::Both, &filter, &mut keep);
                 }
             }
         }

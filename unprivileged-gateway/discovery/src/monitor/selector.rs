@@ -3,7 +3,7 @@
 //! It examines the object before any meta label is built, and decides as the generated relabelling rules would. Those
 //! treat values as regular expressions, so the value `v1.2` matches `v1x2` here too.
 
-use super::spec::Selector;
+use crate::operator::spec::Selector;
 use model::pattern::{Budget, Pattern};
 use pods::object::Map;
 

@@ -5,12 +5,12 @@
 
 use super::labels::{Attached, Writer};
 use super::{View, pod};
+use crate::discovered::Source;
 use crate::objects::{Endpoint, EndpointSet, Port, Service};
-use crate::relabel::Source;
 use crate::relabel_cache::{Identified, Identity, address_of};
 use config::Role;
 use model::labels::LabelsBuilder;
-use pods::object::{Container, ContainerPort, Key, Pod};
+use pods::object::{Container, ContainerPort, ObjectKey, Pod};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ pub(super) fn targets(view: &View<'_>, role: Role, namespaces: &[String]) -> Vec
         let service = view.cluster(Role::Service).services.get(&set.meta.key.namespace, &set.service);
         let service = service.filter(|service| view.selects(Role::Service, &service.meta));
         if !service.is_some_and(|service| is_second_family(service, set)) {
-            walk(view, (set, service), names, &KeepAll, &mut |target| found.push(target));
+            walk(view, set, service, names, &KeepAll, &mut |target| found.push(target));
         }
     }
     found
@@ -87,7 +87,8 @@ pub(crate) fn is_second_family(service: &Service, set: &EndpointSet) -> bool {
 /// Passes every target of one endpoint set to `found`.
 pub(crate) fn walk(
     view: &View<'_>,
-    (set, service): (&Arc<EndpointSet>, Option<&Arc<Service>>),
+    set: &Arc<EndpointSet>,
+    service: Option<&Arc<Service>>,
     names: LabelNames,
     filter: &impl Filter,
     found: &mut impl FnMut(EndpointTarget),
@@ -101,7 +102,7 @@ pub(crate) fn walk(
         position,
         names,
     };
-    let mut served: BTreeMap<&Key, (&Arc<Pod>, Vec<u16>)> = BTreeMap::new();
+    let mut served: BTreeMap<&ObjectKey, (&Arc<Pod>, Vec<u16>)> = BTreeMap::new();
     for (subset, members) in set.subsets.iter().enumerate() {
         let ports = members.ports.iter().enumerate().filter(|(_, port)| filter.keeps_port(port));
         let ports: Vec<usize> = ports.map(|(at, _)| at).collect();

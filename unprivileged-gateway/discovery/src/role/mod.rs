@@ -14,12 +14,12 @@ mod service;
 #[cfg(test)]
 mod tests;
 
+use crate::discovered::Source;
 use crate::job_template::JobTemplate;
-use crate::kubernetes::Resource;
+use crate::object_cache::Resource;
 use crate::object_cache::{Caches, Cluster};
 use crate::objects::PodOwner;
 use crate::provider::{Inputs, Needs, Provider};
-use crate::relabel::Source;
 use crate::relabel_cache::{Identified, Identity, RelabelCache, address_of};
 use crate::{Job, Jobs};
 use config::{AttachMetadata, KubernetesJob, LabelSelector, Role, RoleSelector};
@@ -44,7 +44,8 @@ impl RoleQuery {
     /// `own_namespace` adds the gateway's namespace to `namespaces`. The error is for users.
     pub(crate) fn new(
         role: Role,
-        (namespaces, own_namespace): (&[String], bool),
+        namespaces: &[String],
+        own_namespace: bool,
         selectors: &[RoleSelector],
         attach: AttachMetadata,
     ) -> Result<RoleQuery, String> {
@@ -64,7 +65,7 @@ impl RoleQuery {
     }
 
     pub(crate) fn of_job(job: &KubernetesJob) -> Result<RoleQuery, String> {
-        RoleQuery::new(job.role, (&job.namespaces, job.own_namespace), &job.selectors, job.attach_metadata)
+        RoleQuery::new(job.role, &job.namespaces, job.own_namespace, &job.selectors, job.attach_metadata)
     }
 
     fn selector(&self, role: Role) -> Option<&(Role, LabelSelector, String)> {

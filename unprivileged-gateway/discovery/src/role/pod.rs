@@ -2,7 +2,7 @@
 
 use super::View;
 use super::labels::{Attached, Writer};
-use crate::relabel::Source;
+use crate::discovered::Source;
 use crate::relabel_cache::{Identified, Identity, address_of};
 use config::Role;
 use model::labels::LabelsBuilder;

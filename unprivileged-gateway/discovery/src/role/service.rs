@@ -2,8 +2,8 @@
 
 use super::View;
 use super::labels::{Attached, Writer};
+use crate::discovered::Source;
 use crate::objects::Service;
-use crate::relabel::Source;
 use crate::relabel_cache::{Identified, Identity, address_of};
 use config::Role;
 use model::labels::LabelsBuilder;

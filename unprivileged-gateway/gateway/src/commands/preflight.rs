@@ -181,7 +181,9 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
         let trying = async {
             match to {
                 DestinationRef::Edge(edge) => resolve(&edge.endpoint).await,
-                _ => deliver::check::try_destination(&format!("{}/{name}", to.kind()), to).await,
+                _ => deliver::check::try_destination(&format!("{}/{name}", to.kind()), to)
+                    .await
+                    .map_err(|e| e.to_string()),
             }
         };
         let url = config::mask_url(&to.url());
@@ -206,7 +208,7 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
 /// QUIC requires a client certificate, so only the name is resolved.
 async fn resolve(endpoint: &str) -> Result<String, String> {
     let (host, port) = host_and_port(endpoint).ok_or_else(|| format!("{endpoint} is not HOST:PORT"))?;
-    let addresses = net::dns::DnsResolver::system().addresses(&host, None).await?;
+    let addresses = net::dns::DnsResolver::system().addresses(&host, None).await.map_err(|e| e.to_string())?;
     let addresses: Vec<_> = addresses.into_iter().map(|ip| std::net::SocketAddr::new(ip, port).to_string()).collect();
     Ok(format!("{} (resolved only; the QUIC connection is not tested)", addresses.join(", ")))
 }

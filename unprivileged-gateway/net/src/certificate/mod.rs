@@ -2,6 +2,7 @@
 //!
 //! The rules are the same for outgoing connections, listeners and QUIC, whichever library runs the handshake (ADR 9).
 
+mod error;
 mod pem;
 mod rustls_adapter;
 mod signature;
@@ -9,6 +10,7 @@ mod signature;
 pub(crate) mod testing;
 mod trust;
 
+pub use error::TlsError;
 pub use pem::Pem;
 pub(crate) use rustls_adapter::{ClientVerifier, ServerVerifier};
 pub(crate) use signature::{KEY_MISMATCH, certified_key};

@@ -19,26 +19,36 @@ pub(crate) const KEY_MISMATCH: &str = "the key does not match the certificate; u
 const P521: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 const RSA_BITS_MIN: u32 = 2048;
 
+/// Why a certificate and a key cannot be used together.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyPairError {
+    #[error("the certificate is not valid X.509")]
+    InvalidCertificate,
+    #[error("the private key is invalid")]
+    InvalidKey,
+    #[error("{KEY_MISMATCH}")]
+    Mismatch,
+    #[error("unsupported key type; use RSA of 2,048 to 4,096 bits, P-256, P-384, P-521 or Ed25519")]
+    UnsupportedKey,
+}
+
 /// Pairs a chain with its key.
 pub(crate) fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-) -> Result<CertifiedKey, String> {
+) -> Result<CertifiedKey, KeyPairError> {
     if let Ok(certified) = CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider()) {
         return Ok(certified);
     }
     let public = chain.first().and_then(|leaf| X509::from_der(leaf).ok()?.public_key().ok());
-    let public = public.ok_or("the certificate is not valid X.509")?;
-    let private = PKey::private_key_from_der(key.secret_der()).map_err(|_| "the private key is invalid")?;
+    let public = public.ok_or(KeyPairError::InvalidCertificate)?;
+    let private = PKey::private_key_from_der(key.secret_der()).map_err(|_| KeyPairError::InvalidKey)?;
     if !public.public_eq(&private) {
-        return Err(KEY_MISMATCH.into());
+        return Err(KeyPairError::Mismatch);
     }
     let signer = match curve(&private) {
         Some(Nid::SECP521R1) => Arc::new(P521Key(private)),
-        _ => provider()
-            .key_provider
-            .load_private_key(key)
-            .map_err(|_| "unsupported key type; use RSA of 2,048 to 4,096 bits, P-256, P-384, P-521 or Ed25519")?,
+        _ => provider().key_provider.load_private_key(key).map_err(|_| KeyPairError::UnsupportedKey)?,
     };
     Ok(CertifiedKey::new(chain, signer))
 }
@@ -133,11 +143,11 @@ fn curve<T: HasPublic>(key: &PKeyRef<T>) -> Option<Nid> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::certificate::testing::{Key, Request};
+    use crate::certificate::testing::{KeyAlgorithm, Request};
 
     #[test]
     fn only_a_signature_of_this_key_over_this_message_is_valid() {
-        let [own, other] = [(); 2].map(|()| Request { key: Key::P521, ..Request::server() }.self_signed());
+        let [own, other] = [(); 2].map(|()| Request { key: KeyAlgorithm::P521, ..Request::server() }.self_signed());
         let der = own.certificate.to_der().unwrap();
         let signature = P521Key(own.key).sign(b"message").unwrap();
         assert!(verify(b"message", &der, P521, &signature, true).is_some());

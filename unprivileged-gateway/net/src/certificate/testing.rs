@@ -13,7 +13,7 @@ use openssl::x509::{X509, X509Name};
 use rustls::pki_types::UnixTime;
 
 #[derive(Clone, Copy)]
-pub(crate) enum Key {
+pub(crate) enum KeyAlgorithm {
     P256,
     P521,
     Rsa(u32),
@@ -26,7 +26,7 @@ pub(crate) struct Request {
     pub(crate) names: &'static [&'static str],
     pub(crate) is_ca: bool,
     pub(crate) is_for_clients_only: bool,
-    pub(crate) key: Key,
+    pub(crate) key: KeyAlgorithm,
     pub(crate) hash: MessageDigest,
     /// The validity, in days from now.
     pub(crate) days: (i64, i64),
@@ -45,7 +45,7 @@ impl Request {
             names: &["backend.example", "127.0.0.1"],
             is_ca: false,
             is_for_clients_only: false,
-            key: Key::P256,
+            key: KeyAlgorithm::P256,
             hash: MessageDigest::sha256(),
             days: (-1, 1),
         }
@@ -66,9 +66,9 @@ impl Request {
     fn issue(self, ca: Option<&Issued>) -> Issued {
         let on = |curve| PKey::from_ec_key(EcKey::generate(&EcGroup::from_curve_name(curve).unwrap()).unwrap());
         let key = match self.key {
-            Key::P256 => on(Nid::X9_62_PRIME256V1),
-            Key::P521 => on(Nid::SECP521R1),
-            Key::Rsa(bits) => PKey::from_rsa(Rsa::generate(bits).unwrap()),
+            KeyAlgorithm::P256 => on(Nid::X9_62_PRIME256V1),
+            KeyAlgorithm::P521 => on(Nid::SECP521R1),
+            KeyAlgorithm::Rsa(bits) => PKey::from_rsa(Rsa::generate(bits).unwrap()),
         };
         let key = key.unwrap();
         let mut subject = X509Name::builder().unwrap();

@@ -42,13 +42,18 @@ pub(crate) fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
+/// A list of CAs is empty, or none of them can be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("it contains no valid X.509 certificate")]
+pub(crate) struct NoValidCa;
+
 impl Trust {
-    pub(crate) fn new(anchors: Vec<CertificateDer<'static>>, origin: String) -> Result<Trust, String> {
+    pub(crate) fn new(anchors: Vec<CertificateDer<'static>>, origin: String) -> Result<Trust, NoValidCa> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(anchors.iter().cloned());
         let roots = Arc::new(roots);
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
-        let clients = clients.map_err(|_| "it contains no valid X.509 certificate")?;
+        let clients = clients.map_err(|_| NoValidCa)?;
         Ok(Trust { anchors, origin, roots, clients, parsed: OnceLock::new() })
     }
 

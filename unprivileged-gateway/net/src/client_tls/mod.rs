@@ -15,7 +15,8 @@ pub use explain::explain;
 pub use settings::{ClientTlsError, TlsSettings};
 
 use crate::certificate::{ServerVerifier, Trust, certified_key, provider};
-use crate::tls::{CHECK_EVERY, FileVersion};
+use crate::file_version::FileVersion;
+use crate::tls::CHECK_EVERY;
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslVerifyMode};
 use openssl::x509::{X509StoreContext, X509StoreContextRef};
@@ -57,14 +58,14 @@ pub enum HandshakeFailure {
 
 /// Opens TLS connections with one set of settings. Clones share their state.
 #[derive(Clone)]
-pub struct TlsClient(Arc<Shared>);
+pub struct TlsClient(Arc<ReloadingSettings>);
 
-struct Shared {
+struct ReloadingSettings {
     settings: TlsSettings,
-    state: Mutex<State>,
+    state: Mutex<CurrentCertificates>,
 }
 
-struct State {
+struct CurrentCertificates {
     loaded: Loaded,
     files: [Option<FileVersion>; 3],
     checked_at: Instant,
@@ -83,8 +84,8 @@ type Verdict = Arc<OnceLock<Result<(), String>>>;
 impl TlsClient {
     pub fn new(settings: TlsSettings) -> Result<TlsClient, ClientTlsError> {
         let files = settings.file_versions();
-        let state = State { loaded: Loaded::read(&settings, 0)?, files, checked_at: Instant::now() };
-        Ok(TlsClient(Arc::new(Shared { settings, state: Mutex::new(state) })))
+        let state = CurrentCertificates { loaded: Loaded::read(&settings, 0)?, files, checked_at: Instant::now() };
+        Ok(TlsClient(Arc::new(ReloadingSettings { settings, state: Mutex::new(state) })))
     }
 
     /// Returns a number that increases whenever changed files have been read. Older connections should not be reused.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::certificate::testing::{Issued, Key, Request};
+use crate::certificate::testing::{Issued, KeyAlgorithm, Request};
 use config::ServerTls;
 use openssl::hash::MessageDigest;
 use openssl::ssl::{NameType, SslContextBuilder, SslMethod, SslVersion};
@@ -58,9 +58,9 @@ async fn connect(settings: TlsSettings, server: SslContextBuilder) -> Result<(),
 #[tokio::test]
 async fn certificates_that_go_accepts_are_accepted() {
     let (server, ca) = (Request::server, Request::ca("ca").self_signed());
-    let p521_ca = Request { key: Key::P521, ..Request::ca("ca") }.self_signed();
+    let p521_ca = Request { key: KeyAlgorithm::P521, ..Request::ca("ca") }.self_signed();
     let namesake = Request::ca("backend").self_signed();
-    let middle = Request { key: Key::P521, ..Request::ca("middle") }.signed_by(&ca);
+    let middle = Request { key: KeyAlgorithm::P521, ..Request::ca("middle") }.signed_by(&ca);
     let (own, ordinary) = (Request { is_ca: true, ..server() }.self_signed(), server().signed_by(&ca));
     let cases = [
         ("usual", trusting(&ca), ordinary.clone()),
@@ -68,10 +68,10 @@ async fn certificates_that_go_accepts_are_accepted() {
         ("pinned leaf", trusting(&ordinary), ordinary),
         ("intermediate CA alone", trusting(&middle), server().signed_by(&middle)),
         ("CA with the server's subject", trusting(&namesake), server().signed_by(&namesake)),
-        ("P-521 server", trusting(&ca), Request { key: Key::P521, ..server() }.signed_by(&ca)),
+        ("P-521 server", trusting(&ca), Request { key: KeyAlgorithm::P521, ..server() }.signed_by(&ca)),
         ("P-521 CA", trusting(&p521_ca), server().signed_by(&p521_ca)),
         ("SHA-512", trusting(&ca), Request { hash: MessageDigest::sha512(), ..server() }.signed_by(&ca)),
-        ("RSA 1024", trusting(&ca), Request { key: Key::Rsa(1024), ..server() }.signed_by(&ca)),
+        ("RSA 1024", trusting(&ca), Request { key: KeyAlgorithm::Rsa(1024), ..server() }.signed_by(&ca)),
         ("short wildcard", trusting(&ca), Request { names: &["*.example"], ..server() }.signed_by(&ca)),
         ("version 1", insecure(), Request { names: &[], ..server() }.signed_by(&ca)),
         ("expired", insecure(), Request { days: (-9, -1), ..server() }.self_signed()),
@@ -157,7 +157,7 @@ async fn a_client_certificate_is_shown_only_to_a_trusted_server_and_a_missing_on
 
 #[tokio::test]
 async fn cbc_suites_work_and_older_servers_need_min_version() {
-    let own = Request { key: Key::Rsa(2048), ..Request::server() }.self_signed();
+    let own = Request { key: KeyAlgorithm::Rsa(2048), ..Request::server() }.self_signed();
     for (version, suite, is_default) in [
         (SslVersion::TLS1_2, "ECDHE-RSA-AES128-SHA", true),
         (SslVersion::TLS1_2, "AES128-GCM-SHA256", false),
@@ -260,8 +260,8 @@ async fn listener_accepts(own: &Issued, client: &Issued, client_ca: &Issued) -> 
 async fn listeners_and_quic_follow_the_same_rules() {
     let (server, ca) = (Request::server, Request::ca("ca").self_signed());
     let own = Request { is_ca: true, ..server() }.self_signed();
-    let p521 = Request { key: Key::P521, ..server() }.signed_by(&ca);
-    let version_1 = Request { names: &[], key: Key::Rsa(2048), ..server() }.signed_by(&ca);
+    let p521 = Request { key: KeyAlgorithm::P521, ..server() }.signed_by(&ca);
+    let version_1 = Request { names: &[], key: KeyAlgorithm::Rsa(2048), ..server() }.signed_by(&ca);
     let expired = Request { names: &[], days: (-9, -1), ..server() }.signed_by(&ca);
     assert_eq!(listener_accepts(&own, &own, &own).await, [true; 2], "self-signed");
     assert_eq!(listener_accepts(&p521, &p521, &ca).await, [true; 2], "P-521");

@@ -7,24 +7,22 @@
 mod alerts;
 mod race;
 
+pub use crate::byte_stream::ByteStream;
+pub use crate::server_origin::{InvalidAddress, ServerOrigin};
 pub use alerts::Alert;
 
 use crate::client_tls::{Alpn, ClientTlsError, HandshakeFailure, TlsClient, TlsSettings};
 use crate::dns::{DnsResolver, Freshness};
 use crate::proxy::{Proxies, Proxy, ProxySettings};
+use crate::server_origin::split;
 use config::{ClientTls, IpFamily, ProxyChoice, ProxyProtocol, Route};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use std::{fmt, io};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The maximum age of a connection whose server could change its address unnoticed.
 pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(50);
-
-/// A socket, with or without TLS around it.
-pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// The settings for outgoing connections. The default uses no proxy and trusts the system's CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,44 +47,6 @@ impl ConnectSettings {
             family: route.ip_family,
         }
     }
-}
-
-/// The scheme, host and port of a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
-    pub https: bool,
-    /// The address as `host:port`.
-    pub address: Arc<str>,
-}
-
-impl Origin {
-    /// Returns `None` unless the URL has a host and the scheme `http` or `https`.
-    pub fn of(url: &url::Url) -> Option<Origin> {
-        let address = format!("{}:{}", url.host_str()?, url.port_or_known_default()?).into();
-        matches!(url.scheme(), "http" | "https").then(|| Origin { https: url.scheme() == "https", address })
-    }
-
-    /// Whether the host is an IP address rather than a name.
-    pub fn is_ip(&self) -> bool {
-        self.address.parse::<SocketAddr>().is_ok()
-    }
-
-    pub(crate) fn host_and_port(&self) -> Result<(&str, u16), String> {
-        split(&self.address)
-    }
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", if self.https { "https" } else { "http" }, self.address)
-    }
-}
-
-/// Splits `host:port`. An IPv6 address loses its brackets.
-fn split(address: &str) -> Result<(&str, u16), String> {
-    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let parts = parts.map(|(host, port)| (host.trim_matches(['[', ']']), port));
-    parts.filter(|(host, _)| !host.is_empty()).ok_or_else(|| format!("{address:?} is not HOST:PORT"))
 }
 
 /// A step of opening a connection.
@@ -193,7 +153,7 @@ impl Connector {
     }
 
     /// Chooses the route to a server. It fails if the certificates or the proxy's URL cannot be used.
-    pub fn dialer<'a>(&'a self, origin: &'a Origin, alpn: Alpn) -> Result<Dialer<'a>, ConnectError> {
+    pub fn dialer<'a>(&'a self, origin: &'a ServerOrigin, alpn: Alpn) -> Result<Dialer<'a>, ConnectError> {
         let proxy = self.proxies.choose(origin, alpn == Alpn::Http2).map_err(because(Cause::Proxy))?;
         let tls = origin.https.then(|| self.tls.get()).transpose().map_err(because(Cause::Tls))?;
         Ok(Dialer { connector: self, origin, alpn, proxy, tls })
@@ -203,7 +163,7 @@ impl Connector {
 /// The route to one server.
 pub struct Dialer<'a> {
     connector: &'a Connector,
-    origin: &'a Origin,
+    origin: &'a ServerOrigin,
     alpn: Alpn,
     proxy: Option<&'a Arc<Proxy>>,
     tls: Option<&'a TlsClient>,

@@ -5,11 +5,13 @@
 //! threads, and a caller that has an earlier result waits only briefly for a new one. The library reports no TTL, so
 //! callers specify the maximum age of a result.
 
+mod error;
 mod srv;
 mod system;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use error::{ResolveError, SrvError};
 pub use system::LookupError;
 
 use config::IpFamily;
@@ -51,18 +53,18 @@ pub type Addresses = Arc<[SocketAddr]>;
 
 type Name = (String, Option<IpFamily>);
 type Lookup = dyn Fn(&str, Option<IpFamily>) -> Result<Vec<SocketAddr>, LookupError> + Send + Sync;
-type Outcome = Result<Addresses, String>;
+type Outcome = Result<Addresses, ResolveError>;
 
 /// A handle to a resolver. Clones share their results and threads.
 #[derive(Clone)]
-pub struct DnsResolver(Arc<Shared>);
+pub struct DnsResolver(Arc<Resolver>);
 
-struct Shared {
+struct Resolver {
     lookup: Box<Lookup>,
-    state: Mutex<State>,
+    state: Mutex<CacheAndPools>,
 }
 
-struct State {
+struct CacheAndPools {
     entries: HashMap<Name, CacheEntry>,
     /// The pools are in the order of [`THREADS_MAX`].
     pools: [Pool; 2],
@@ -108,12 +110,12 @@ impl DnsResolver {
     pub fn with(
         lookup: impl Fn(&str, Option<IpFamily>) -> Result<Vec<SocketAddr>, LookupError> + Send + Sync + 'static,
     ) -> DnsResolver {
-        let state = State { entries: HashMap::new(), pools: Default::default(), pruned: Instant::now() };
-        DnsResolver(Arc::new(Shared { lookup: Box::new(lookup), state: Mutex::new(state) }))
+        let state = CacheAndPools { entries: HashMap::new(), pools: Default::default(), pruned: Instant::now() };
+        DnsResolver(Arc::new(Resolver { lookup: Box::new(lookup), state: Mutex::new(state) }))
     }
 
     /// Looks a host up now, for a list of targets or peers. No earlier result is used.
-    pub async fn addresses(&self, host: &str, family: Option<IpFamily>) -> Result<Vec<IpAddr>, String> {
+    pub async fn addresses(&self, host: &str, family: Option<IpFamily>) -> Result<Vec<IpAddr>, ResolveError> {
         if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             let is_wanted = family.is_none_or(|family| (family == IpFamily::Ipv4) == ip.is_ipv4());
             return Ok(Vec::from_iter(is_wanted.then_some(ip)));
@@ -149,16 +151,16 @@ impl DnsResolver {
             false => Some(running.finished().await),
         };
         let last = self.0.state.lock().entries.get(&name).and_then(|entry| Some(entry.last.clone()?.1));
-        last.or(outcome).unwrap_or_else(|| Err(LookupError::NoResponse.describe(host, family)))
+        last.or(outcome).unwrap_or_else(|| Err(ResolveError::lookup(host, family, LookupError::NoResponse)))
     }
 
     /// Returns the hosts and ports of an SRV name.
-    pub async fn services(&self, name: &str) -> Result<Vec<(String, u16)>, String> {
+    pub async fn services(&self, name: &str) -> Result<Vec<(String, u16)>, ResolveError> {
         srv::lookup(name).await
     }
 
     /// Returns the lookup of a name that is in progress, or starts one.
-    fn start(&self, state: &mut State, name: Name) -> Result<Running, String> {
+    fn start(&self, state: &mut CacheAndPools, name: Name) -> Result<Running, ResolveError> {
         let requested = Instant::now();
         if requested >= state.pruned + KEEP_MAX {
             let is_used = |(at, _): &(Instant, Outcome)| requested < *at + KEEP_MAX;
@@ -171,16 +173,15 @@ impl DnsResolver {
         }
         let index = usize::from(entry.is_slow);
         let pool = &mut state.pools[index];
-        let failed = |why: String| LookupError::Failed(why).describe(&name.0, name.1);
         if pool.queue.len() >= QUEUE_MAX {
-            return Err(failed(format!("{QUEUE_MAX} other lookups are waiting; check the name servers")));
+            return Err(ResolveError::QueueFull { host: name.0 });
         }
         if pool.threads < THREADS_MAX[index] {
             let (shared, thread) = (self.0.clone(), std::thread::Builder::new().name("resolver".to_owned()));
             match thread.stack_size(STACK_BYTES).spawn(move || shared.work(index)) {
                 Ok(_) => pool.threads += 1,
                 Err(error) if pool.threads == 0 => {
-                    return Err(failed(format!("failed to spawn a resolver thread: {error}")));
+                    return Err(ResolveError::NoThread { host: name.0, why: error.to_string() });
                 }
                 // One of the running threads will take the job.
                 Err(_) => {}
@@ -195,11 +196,11 @@ impl DnsResolver {
 impl Running {
     async fn finished(mut self) -> Outcome {
         let outcome = self.outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-        outcome.unwrap_or_else(|| Err("the DNS lookup panicked".to_owned()))
+        outcome.unwrap_or(Err(ResolveError::Panicked))
     }
 }
 
-impl Shared {
+impl Resolver {
     /// Runs the jobs of one pool until its queue is empty.
     fn work(&self, pool: usize) {
         while let Some(Job { name, requested, outcome: sender }) = self.next_job(pool) {
@@ -207,7 +208,7 @@ impl Shared {
             let found = (self.lookup)(&name.0, name.1);
             let found = found.and_then(|found| if found.is_empty() { Err(LookupError::Unknown) } else { Ok(found) });
             let is_certain = matches!(found, Ok(_) | Err(LookupError::Unknown));
-            let outcome = found.map(Addresses::from).map_err(|error| error.describe(&name.0, name.1));
+            let outcome = found.map(Addresses::from).map_err(|error| ResolveError::lookup(&name.0, name.1, error));
             if let Some(entry) = self.state.lock().entries.get_mut(&name) {
                 (entry.running, entry.is_slow) = (None, begun.elapsed() >= WAIT_MAX);
                 if is_certain {

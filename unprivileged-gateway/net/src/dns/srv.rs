@@ -3,26 +3,27 @@
 //! The rules are those of `resolv.conf(5)`. The DNS library's own differ, so it is given one server and one complete
 //! name at a time. The file is read for each lookup, and nothing is cached.
 
+use super::{ResolveError, SrvError};
 use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::proto::rr::{Name, RData};
 use hickory_resolver::system_conf::parse_resolv_conf;
 
-pub(super) async fn lookup(name: &str) -> Result<Vec<(String, u16)>, String> {
+pub(super) async fn lookup(name: &str) -> Result<Vec<(String, u16)>, ResolveError> {
     let found = async {
-        let unusable = |why: String| format!("cannot use /etc/resolv.conf: {why}");
+        let unusable = |why: String| SrvError::ResolvConf { why };
         let text = std::fs::read("/etc/resolv.conf").map_err(|e| unusable(e.to_string()))?;
         let (config, options) = parse_resolv_conf(text).map_err(|e| unusable(e.to_string()))?;
         search(name, &config, options).await
     };
-    found.await.map_err(|why| format!("{name} cannot be resolved: {why}"))
+    found.await.map_err(|error| ResolveError::Srv { name: name.to_owned(), error })
 }
 
 pub(super) async fn search(
     name: &str,
     config: &ResolverConfig,
     mut options: ResolverOpts,
-) -> Result<Vec<(String, u16)>, String> {
+) -> Result<Vec<(String, u16)>, SrvError> {
     let rounds = std::mem::take(&mut options.attempts).max(1);
     (options.use_hosts_file, options.cache_size) = (ResolveHosts::Never, 0);
     let mut servers = config.name_servers().to_vec();
@@ -33,19 +34,19 @@ pub(super) async fn search(
                 Ok(found) if !found.is_empty() => return Ok(found),
                 Ok(_) => break,
                 Err(why) => {
-                    failure = Some(format!("the name server {} failed: {why}", servers[0].ip));
+                    failure = Some(SrvError::ServerFailed { server: servers[0].ip, why });
                     // The remaining candidates begin with the next server too, so that they do not wait again.
                     servers.rotate_left(1);
                 }
             }
         }
     }
-    Err(failure.unwrap_or_else(|| "DNS has no SRV record for it; check the name".to_owned()))
+    Err(failure.unwrap_or(SrvError::NoRecord))
 }
 
 /// Returns the complete names to try, in order. The host's own domain counts only where there is no search list.
-fn candidates(name: &str, config: &ResolverConfig, ndots: usize) -> Result<Vec<Name>, String> {
-    let mut plain = Name::from_str_relaxed(name).map_err(|e| e.to_string())?;
+fn candidates(name: &str, config: &ResolverConfig, ndots: usize) -> Result<Vec<Name>, SrvError> {
+    let mut plain = Name::from_str_relaxed(name).map_err(|e| SrvError::InvalidName { why: e.to_string() })?;
     if plain.is_fqdn() {
         return Ok(vec![plain]);
     }

@@ -15,19 +15,6 @@ pub enum LookupError {
     Failed(String),
 }
 
-impl LookupError {
-    pub(super) fn describe(&self, host: &str, family: Option<IpFamily>) -> String {
-        let why = match (self, family) {
-            (LookupError::Unknown, None) => "it is not known to DNS or /etc/hosts; check the name",
-            (LookupError::Unknown, Some(IpFamily::Ipv4)) => "it has no IPv4 address; check the name and the IP family",
-            (LookupError::Unknown, Some(IpFamily::Ipv6)) => "it has no IPv6 address; check the name and the IP family",
-            (LookupError::NoResponse, _) => "no name server responded; check /etc/resolv.conf and the network",
-            (LookupError::Failed(why), _) => why,
-        };
-        format!("{host} cannot be resolved: {why}")
-    }
-}
-
 pub(super) fn lookup(host: &str, family: Option<IpFamily>) -> Result<Vec<SocketAddr>, LookupError> {
     // The C library does not encode international names unless the process has a locale.
     let encoded = url::Host::parse(host).ok().filter(|_| !host.is_ascii()).map(|host| host.to_string());

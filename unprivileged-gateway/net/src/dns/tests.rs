@@ -35,7 +35,7 @@ async fn a_result_is_renewed_by_its_age_and_outlasts_an_outage_but_not_a_deletio
         skip(Duration::from_secs(seconds)).await;
         match (resolver.resolve("db", None, freshness).await, expected) {
             (Ok(found), Ok(number)) => assert_eq!(*found, [host(number)], "after {seconds} s"),
-            (Err(why), Err(expected)) => assert!(why.contains(expected), "{why}"),
+            (Err(why), Err(expected)) => assert!(why.to_string().contains(expected), "{why}"),
             other => panic!("after {seconds} s: {other:?}"),
         }
     }

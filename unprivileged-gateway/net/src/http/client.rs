@@ -6,10 +6,13 @@
 
 use super::balance::{Balancer, Health};
 use super::pool::{Link, Outgoing, Pool};
-use super::{NoReply, RESPONSE_BYTES_MAX, Reply, Stage, USER_AGENT, chain};
+use super::{NoReply, RESPONSE_BYTES_MAX, Reply, Stage, chain};
 use crate::client_tls::{Alpn, ClientTlsError};
-use crate::connect::{CONNECTION_AGE_MAX, ConnectError, ConnectSettings, Connector, Dialer, Origin, Progress, Step};
+use crate::connect::{
+    CONNECTION_AGE_MAX, ConnectError, ConnectSettings, Connector, Dialer, Progress, ServerOrigin, Step,
+};
 use crate::dns::{DnsResolver, Freshness};
+use crate::http_text::USER_AGENT;
 use crate::proxy::Proxy;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
@@ -183,7 +186,7 @@ impl HttpClient {
     }
 
     /// Returns the addresses for a request, best first. There is at least one.
-    async fn addresses(&self, dialer: &Dialer<'_>, origin: &Origin) -> Result<Vec<SocketAddr>, ConnectError> {
+    async fn addresses(&self, dialer: &Dialer<'_>, origin: &ServerOrigin) -> Result<Vec<SocketAddr>, ConnectError> {
         let has_failed = self.has_failed.swap(false, Ordering::Relaxed);
         let found = dialer.resolve(if has_failed { Freshness::Current } else { Freshness::Recent }).await;
         // Open connections stay in use while the name briefly fails to resolve.
@@ -229,9 +232,10 @@ impl HttpClient {
 }
 
 /// No error repeats the URL, which may hold a secret.
-fn parse(text: &str) -> Result<(Url, Origin), NoReply> {
+fn parse(text: &str) -> Result<(Url, ServerOrigin), NoReply> {
     let url = Url::parse(text).map_err(|error| NoReply::not_sent(format!("the URL is invalid: {error}")))?;
-    let origin = Origin::of(&url).ok_or_else(|| NoReply::not_sent("the URL must begin with http:// or https://"))?;
+    let origin =
+        ServerOrigin::of(&url).ok_or_else(|| NoReply::not_sent("the URL must begin with http:// or https://"))?;
     Ok((url, origin))
 }
 
@@ -271,6 +275,6 @@ fn broken(error: &hyper::Error) -> NoReply {
     NoReply { text: format!("the connection failed during the request: {}", chain(error)), stage: Stage::Sent }
 }
 
-fn rejected(origin: &Origin, alert: &str) -> NoReply {
+fn rejected(origin: &ServerOrigin, alert: &str) -> NoReply {
     NoReply { text: format!("TLS handshake with {} failed: {alert}", origin.address), stage: Stage::Handshake }
 }

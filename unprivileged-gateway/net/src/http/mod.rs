@@ -2,13 +2,12 @@
 
 mod balance;
 mod client;
-mod credentials;
 mod pool;
 #[cfg(test)]
 mod tests;
 
+pub use crate::http_text::{TEXT_MAX, one_line};
 pub use client::{ClientOptions, HttpClient};
-pub use credentials::{Authorization, Credentials};
 
 use crate::client_tls::ClientTlsError;
 use crate::connect::{Cause, ConnectError, ConnectSettings};
@@ -16,7 +15,6 @@ use config::{Common, DestinationTls, ProxyChoice, SecretMask};
 
 /// The maximum size of a response that is read. OTLP recommends this limit.
 pub const RESPONSE_BYTES_MAX: usize = 4 << 20;
-pub(crate) const USER_AGENT: &str = concat!("bulkhead/", env!("CARGO_PKG_VERSION"));
 
 /// A destination that cannot be set up at all. The message names it and what to fix.
 #[derive(Debug, thiserror::Error)]
@@ -92,14 +90,4 @@ pub fn chain(error: &dyn std::error::Error) -> String {
         cause = c.source();
     }
     one_line(SecretMask::default().apply(&text).as_bytes())
-}
-
-/// The maximum number of bytes of a backend's text that are kept, shown and logged.
-pub const TEXT_MAX: usize = 1024;
-
-/// Formats a backend's untrusted response as one line of bounded length.
-pub fn one_line(body: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&body[..body.len().min(TEXT_MAX)]);
-    let text: String = text.trim().chars().map(|c| if model::visible::is_hidden(c) { ' ' } else { c }).collect();
-    if text.is_empty() { "(no text)".into() } else { text }
 }

@@ -4,7 +4,7 @@
 //! balancer. Leaving the pool never interrupts a request: the socket closes when its last response has been read.
 
 use crate::client_tls::Alpn;
-use crate::connect::{Alert, CONNECTION_AGE_MAX, Connection, Origin};
+use crate::connect::{Alert, CONNECTION_AGE_MAX, Connection, ServerOrigin};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Request, Response};
@@ -28,7 +28,7 @@ pub(super) struct Pool(Arc<Mutex<Vec<Pooled>>>);
 
 /// The properties of a connection.
 pub(super) struct Link {
-    pub(super) origin: Origin,
+    pub(super) origin: ServerOrigin,
     pub(super) peer: SocketAddr,
     pub(super) opened: Instant,
     pub(super) alert: Alert,
@@ -52,7 +52,7 @@ impl Pool {
     pub(super) async fn add(
         &self,
         Connection { stream, peer, alert }: Connection,
-        (origin, generation): (Origin, u64),
+        (origin, generation): (ServerOrigin, u64),
         alpn: Alpn,
     ) -> hyper::Result<Pooled> {
         let (stream, opened) = (TokioIo::new(stream), Instant::now());
@@ -85,7 +85,7 @@ impl Pool {
     /// Returns a ready connection. The most recently used one is preferred, so that surplus ones expire.
     pub(super) fn take(
         &self,
-        origin: &Origin,
+        origin: &ServerOrigin,
         peer: SocketAddr,
         generation: u64,
         idle_max: Duration,
@@ -128,7 +128,7 @@ impl Pool {
     }
 
     /// Returns the addresses to which there are connections for a server.
-    pub(super) fn peers(&self, origin: &Origin) -> Vec<SocketAddr> {
+    pub(super) fn peers(&self, origin: &ServerOrigin) -> Vec<SocketAddr> {
         let all = self.0.lock();
         let peers = all.iter().filter(|pooled| pooled.link.origin == *origin).map(|pooled| pooled.link.peer);
         peers.collect::<std::collections::BTreeSet<_>>().into_iter().collect()

@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 const PROTOCOLS: [Alpn; 2] = [Alpn::Http1, Alpn::Http2];
-type Shared<T> = Arc<Mutex<T>>;
+type Recorded<T> = Arc<Mutex<T>>;
 
 fn at(host: u8, port: u16) -> SocketAddr {
     ([127, 0, 0, host], port).into()
@@ -52,12 +52,12 @@ async fn listen<F: Future<Output: Send> + Send + 'static>(
 /// A server that responds with the last number of its address.
 struct Server {
     port: u16,
-    status: Shared<u16>,
-    connections: Shared<usize>,
+    status: Recorded<u16>,
+    connections: Recorded<usize>,
 }
 
 async fn server(host: u8, port: u16, protocol: Alpn, tls: Option<SslContext>) -> Server {
-    let (status, connections) = (Arc::new(Mutex::new(200)), Shared::default());
+    let (status, connections) = (Arc::new(Mutex::new(200)), Recorded::default());
     let (current, count) = (status.clone(), Arc::clone(&connections));
     let serve = move |stream| {
         *count.lock().unwrap() += 1;
@@ -87,7 +87,7 @@ fn serving(own: &Issued, verify: SslVerifyMode) -> Option<SslContext> {
 /// A client for which every name has the addresses in `hosts`.
 struct Client {
     http: HttpClient,
-    hosts: Shared<Vec<u8>>,
+    hosts: Recorded<Vec<u8>>,
 }
 
 impl Client {
@@ -155,7 +155,7 @@ async fn a_silent_and_a_closed_address_fail_no_request() {
     silent.bind(at(1, good.port)).unwrap();
     let _silent = (silent.listen(0).unwrap(), TcpStream::connect(at(1, good.port)).await.unwrap());
     let connector = Connector::new(ConnectSettings::default(), DnsResolver::system());
-    let origin = crate::connect::Origin { https: false, address: "backend.example:1".into() };
+    let origin = crate::connect::ServerOrigin { https: false, address: "backend.example:1".into() };
     let (dialer, addresses) =
         (connector.dialer(&origin, Alpn::Http1).unwrap(), [1, 2, 3].map(|host| at(host, good.port)));
     let connection = tokio::time::timeout(Duration::from_secs(4), dialer.connect(&addresses, &mut drop)).await;
@@ -208,8 +208,8 @@ fn through(proxy: String, ca: Option<&Issued>) -> ConnectSettings {
 }
 
 /// Starts a proxy that leads to `port`, or that rejects a wrong password and repeats it.
-async fn http_proxy(port: u16, tls: Option<SslContext>) -> (u16, Shared<String>) {
-    let heads = Shared::<String>::default();
+async fn http_proxy(port: u16, tls: Option<SslContext>) -> (u16, Recorded<String>) {
+    let heads = Recorded::<String>::default();
     let seen = heads.clone();
     let serve = move |mut stream: Box<dyn ByteStream>| {
         let seen = seen.clone();

@@ -1,8 +1,9 @@
 //! Requests tokens for Azure's identities, and explains the errors of Microsoft Entra and of the metadata service.
 
-use super::request::{self, IssuedToken, TokenError, TokenRequest};
+use super::TokenError;
+use super::request::{self, IssuedToken, TokenRequest, TokenRequestError};
 use crate::http::{HttpClient, one_line};
-use config::{AzureAd, AzureIdentity, SecretMask, SecretSource, WorkloadIdentity, mask_url};
+use config::{AzureAd, AzureIdentity, SecretError, SecretMask, SecretSource, mask_url};
 use serde_json::Value;
 
 const METADATA_API_VERSION: &str = "2018-02-01";
@@ -10,29 +11,28 @@ const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-be
 /// Errors are shortened when they are shown, and the advice after the server's text must survive that.
 const DESCRIPTION_CHARS_MAX: usize = 450;
 
-pub(super) async fn fetch(azure: &AzureAd, client: &HttpClient) -> Result<IssuedToken, String> {
+pub(super) async fn fetch(azure: &AzureAd, client: &HttpClient) -> Result<IssuedToken, TokenError> {
     let (url, scope) = (azure.token_url(), azure.scope());
     let mut secrets = SecretMask::default();
     let mut post = |client_id: &str, name: &str, source: &SecretSource, more: &[(&str, &str)]| {
-        let secret = source.read().map_err(|e| e.to_string())?;
+        let secret = source.read()?;
         secrets.add(secret.expose());
         let fields =
             [("grant_type", "client_credentials"), ("client_id", client_id), ("scope", scope), (name, secret.expose())];
-        Ok::<_, String>(TokenRequest::post_form(&url, &[&fields, more].concat()))
+        Ok::<_, SecretError>(TokenRequest::post_form(&url, &[&fields, more].concat()))
     };
     let request = match &azure.identity {
         AzureIdentity::ClientSecret(application) => {
             post(&application.client_id, "client_secret", &application.client_secret, &[])?
         }
         AzureIdentity::Workload(workload) => {
-            let advice = WorkloadIdentity::SETUP_ADVICE;
             if let Some((key, variable)) = workload.missing().next() {
-                return Err(format!("the workload identity has no `{key}`, and {variable} is not set; {advice}"));
+                return Err(TokenError::IncompleteIdentity { key, variable });
             }
             let file = SecretSource::File(workload.token_file_path.clone());
             let client_id = workload.client_id.as_deref().unwrap_or_default();
             post(client_id, "client_assertion", &file, &[("client_assertion_type", ASSERTION_TYPE)])
-                .map_err(|why| format!("cannot read the federated token: {why}; on AKS, {advice}"))?
+                .map_err(|error| TokenError::FederatedToken(error.into()))?
         }
         AzureIdentity::Managed(managed) => {
             let resource = scope.strip_suffix("/.default").unwrap_or(scope);
@@ -42,14 +42,13 @@ pub(super) async fn fetch(azure: &AzureAd, client: &HttpClient) -> Result<Issued
         }
     };
     let result = request::send(client, request, &secrets).await;
-    result
-        .map_err(|error| format!("failed to get a token from {}: {}", mask_url(&url), explain(&error, &azure.identity)))
+    let is_managed = matches!(azure.identity, AzureIdentity::Managed(_));
+    result.map_err(|error| TokenError::AzureRequest { url: mask_url(&url), error, is_managed })
 }
 
 /// Returns the server's error with Entra's code, followed by what to do.
-fn explain(error: &TokenError, identity: &AzureIdentity) -> String {
-    let is_managed = matches!(identity, AzureIdentity::Managed(_));
-    let TokenError::Rejected { status, body } = error else {
+pub(super) fn explain(error: &TokenRequestError, is_managed: bool) -> String {
+    let TokenRequestError::Rejected { status, body } = error else {
         let advice = if is_managed {
             "a managed identity needs the metadata service of an Azure VM; in a pod, use `workload_identity`"
         } else {

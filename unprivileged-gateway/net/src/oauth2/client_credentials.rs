@@ -1,6 +1,7 @@
 //! Requests tokens by client credentials (OAuth 2.0, RFC 6749, section 4.4).
 
-use super::request::{self, IssuedToken, TokenError, TokenRequest};
+use super::TokenError;
+use super::request::{self, IssuedToken, TokenRequest, TokenRequestError};
 use crate::connect::ConnectSettings;
 use crate::http::HttpClient;
 use config::{ProxyChoice, Secret, SecretMask, SecretSource, mask_url};
@@ -44,19 +45,19 @@ impl From<OAuth2> for ClientCredentials {
 }
 
 impl ClientCredentials {
-    pub(super) async fn fetch(&self, client: &HttpClient) -> Result<IssuedToken, String> {
-        let read = |source: &SecretSource| source.read().map_err(|e| e.to_string());
-        let (id, secret) = (read(&self.settings.client_id)?, read(&self.settings.client_secret)?);
+    pub(super) async fn fetch(&self, client: &HttpClient) -> Result<IssuedToken, TokenError> {
+        let id = self.settings.client_id.read()?;
+        let secret = self.settings.client_secret.read()?;
         let in_body = self.in_body.load(Ordering::Relaxed);
         let result = match self.request(client, id.expose(), secret.expose(), in_body).await {
             // Servers differ in where they expect the secret, and do not advertise it.
-            Err(TokenError::Rejected { status, .. }) if status.is_client_error() => {
+            Err(TokenRequestError::Rejected { status, .. }) if status.is_client_error() => {
                 let other = self.request(client, id.expose(), secret.expose(), !in_body).await;
                 other.inspect(|_| self.in_body.store(!in_body, Ordering::Relaxed))
             }
             result => result,
         };
-        result.map_err(|error| format!("failed to get a token from {}: {error}", mask_url(&self.settings.token_url)))
+        result.map_err(|error| TokenError::Request { url: mask_url(&self.settings.token_url), error })
     }
 
     async fn request(
@@ -65,7 +66,7 @@ impl ClientCredentials {
         id: &str,
         secret: &str,
         in_body: bool,
-    ) -> Result<IssuedToken, TokenError> {
+    ) -> Result<IssuedToken, TokenRequestError> {
         let OAuth2 { token_url, scopes, endpoint_params, .. } = &self.settings;
         let scope = scopes.join(" ");
         let mut fields = vec![("grant_type", "client_credentials")];

@@ -5,11 +5,14 @@
 
 mod azure;
 mod client_credentials;
+mod error;
 mod request;
 #[cfg(test)]
 mod tests;
 
 pub use client_credentials::OAuth2;
+pub use error::TokenError;
+pub use request::TokenRequestError;
 
 use crate::client_tls::{ClientTlsError, TlsSettings};
 use crate::connect::ConnectSettings;
@@ -45,7 +48,7 @@ enum Grant {
 struct Cache {
     token: Option<CachedToken>,
     /// The last failure and its time. Callers that were waiting for that request share it.
-    failure: Option<(Instant, String)>,
+    failure: Option<(Instant, TokenError)>,
 }
 
 /// A token with its deadlines, which are absent if the server named no lifetime.
@@ -108,7 +111,7 @@ impl TokenSource {
     }
 
     /// Returns a token that is valid now. An error names the server and its response.
-    pub async fn token(&self) -> Result<Secret, String> {
+    pub async fn token(&self) -> Result<Secret, TokenError> {
         let called = Instant::now();
         let mut cache = self.cache.lock().await;
         let is_ahead = |deadline: Option<Instant>| deadline.is_none_or(|deadline| Instant::now() < deadline);
@@ -135,7 +138,7 @@ impl TokenSource {
         self.cache.lock().await.token.take_if(|cached| cached.value == *token);
     }
 
-    async fn fetch(&self) -> Result<CachedToken, String> {
+    async fn fetch(&self) -> Result<CachedToken, TokenError> {
         let requested = Instant::now();
         let token = match &self.grant {
             Grant::ClientCredentials(grant) => grant.fetch(&self.client).await?,

@@ -16,20 +16,21 @@ pub(super) struct IssuedToken {
 }
 
 /// Why a request gave no token. All texts are masked.
-pub(super) enum TokenError {
+#[derive(Clone, Debug)]
+pub enum TokenRequestError {
     NoResponse(String),
     Rejected { status: StatusCode, body: String },
     TooLong,
     NoToken,
 }
 
-impl fmt::Display for TokenError {
+impl fmt::Display for TokenRequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            TokenError::NoResponse(text) => f.write_str(text),
-            TokenError::Rejected { status, body } => write!(f, "HTTP {status}: {}", one_line(body.as_bytes())),
-            TokenError::TooLong => write!(f, "the response is longer than {RESPONSE_BYTES_MAX} bytes"),
-            TokenError::NoToken => f.write_str("the response contains no access_token"),
+            TokenRequestError::NoResponse(text) => f.write_str(text),
+            TokenRequestError::Rejected { status, body } => write!(f, "HTTP {status}: {}", one_line(body.as_bytes())),
+            TokenRequestError::TooLong => write!(f, "the response is longer than {RESPONSE_BYTES_MAX} bytes"),
+            TokenRequestError::NoToken => f.write_str("the response contains no access_token"),
         }
     }
 }
@@ -68,18 +69,19 @@ pub(super) async fn send(
     client: &HttpClient,
     TokenRequest { method, url, headers, body }: TokenRequest,
     secrets: &SecretMask,
-) -> Result<IssuedToken, TokenError> {
+) -> Result<IssuedToken, TokenRequestError> {
     let reply = client.fetch(method, &url, headers, body.into()).await;
-    let Reply { status, body, .. } = reply.map_err(|failure| TokenError::NoResponse(secrets.apply(&failure.text)))?;
+    let Reply { status, body, .. } =
+        reply.map_err(|failure| TokenRequestError::NoResponse(secrets.apply(&failure.text)))?;
     if body.len() > RESPONSE_BYTES_MAX {
-        return Err(TokenError::TooLong);
+        return Err(TokenRequestError::TooLong);
     }
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     if !status.is_success() {
-        return Err(TokenError::Rejected { status, body: secrets.apply(&String::from_utf8_lossy(&body)) });
+        return Err(TokenRequestError::Rejected { status, body: secrets.apply(&String::from_utf8_lossy(&body)) });
     }
-    let body: Value = serde_json::from_slice(&body).map_err(|_| TokenError::NoToken)?;
-    let value = body["access_token"].as_str().filter(|token| !token.is_empty()).ok_or(TokenError::NoToken)?;
+    let body: Value = serde_json::from_slice(&body).map_err(|_| TokenRequestError::NoToken)?;
+    let value = body["access_token"].as_str().filter(|token| !token.is_empty()).ok_or(TokenRequestError::NoToken)?;
     Ok(IssuedToken { value: Secret::new(value), lifetime: lifetime(&body) })
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use config::{ClientTls, SecretSource};
 use model::base64;
 use serde_json::json;
-use std::sync::{Arc, Mutex as Shared};
+use std::sync::{Arc, Mutex as BlockingMutex};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -18,17 +18,18 @@ async fn read_request(socket: &mut (impl AsyncRead + Unpin)) -> String {
     request
 }
 
-async fn respond(socket: &mut (impl AsyncWrite + Unpin), (status, body): (u16, String)) {
+async fn respond(socket: &mut (impl AsyncWrite + Unpin), response: (u16, String)) {
+    let (status, body) = response;
     let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
     socket.write_all(format!("{head}{body}").as_bytes()).await.expect("failed to write the response");
     socket.flush().await.expect("failed to write the response");
 }
 
 /// Starts a server that sends the next of `responses` (status and body) for each request, and records the requests.
-async fn token_server(responses: Vec<(u16, String)>) -> (String, Arc<Shared<Vec<String>>>) {
+async fn token_server(responses: Vec<(u16, String)>) -> (String, Arc<BlockingMutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("failed to bind");
     let url = format!("http://{}/token", listener.local_addr().expect("the listener should have an address"));
-    let requested = Arc::new(Shared::new(Vec::new()));
+    let requested = Arc::new(BlockingMutex::new(Vec::new()));
     let kept = requested.clone();
     tokio::spawn(async move {
         for response in responses {
@@ -57,6 +58,11 @@ fn tokens(token_url: String) -> TokenSource {
     TokenSource::new(oauth2_settings(token_url)).expect("plain HTTP should need no certificates")
 }
 
+/// Replaces an error with its message, because the I/O error that it may hold cannot be compared.
+fn comparable(result: Result<Secret, TokenError>) -> Result<Secret, String> {
+    result.map_err(|error| error.to_string())
+}
+
 fn token(name: &str, seconds: u32) -> (u16, String) {
     (200, format!(r#"{{"access_token":"{name}","token_type":"Bearer","expires_in":{seconds}}}"#))
 }
@@ -65,7 +71,7 @@ fn token(name: &str, seconds: u32) -> (u16, String) {
 async fn a_token_is_kept_until_it_is_refused_or_about_to_expire() {
     let (url, requested) = token_server(vec![token("a", 3600), token("b", 5), token("c", 3600)]).await;
     let tokens = tokens(url);
-    let get = async || tokens.token().await.map(|token| token.expose().to_owned());
+    let get = async || comparable(tokens.token().await).map(|token| token.expose().to_owned());
     assert_eq!((get().await, get().await), (Ok("a".into()), Ok("a".into())));
     tokens.invalidate(&Secret::new("another")).await;
     assert_eq!(get().await, Ok("a".into()));
@@ -88,8 +94,8 @@ async fn a_server_that_wants_the_secret_in_the_body_gets_it_there_from_then_on()
     let refusal = (401, r#"{"error":"invalid_client"}"#.to_owned());
     let (url, requested) = token_server(vec![refusal, token("a", 1), token("b", 3600)]).await;
     let tokens = tokens(url);
-    assert_eq!(tokens.token().await, Ok(Secret::new("a")));
-    assert_eq!(tokens.token().await, Ok(Secret::new("b")));
+    assert_eq!(comparable(tokens.token().await), Ok(Secret::new("a")));
+    assert_eq!(comparable(tokens.token().await), Ok(Secret::new("b")));
     let requested = requested.lock().expect("the lock is poisoned");
     assert!(
         requested[1..].iter().all(|r| r.contains("client_secret=hunter2") && !r.contains("Basic")),
@@ -105,10 +111,10 @@ async fn the_servers_error_is_passed_on_without_the_secret() {
     let refusal = (403, format!("go away: {pair} mimir in-the-url {padding} hunter2 hunter2 hunter2"));
     let (url, _) = token_server(vec![refusal.clone(), refusal]).await;
     let tokens = tokens(format!("{url}?code=in-the-url"));
-    let why = tokens.token().await.expect_err("the server should refuse the request");
+    let why = tokens.token().await.expect_err("the server should refuse the request").to_string();
     let expected = format!("{url}?code=(secret): HTTP 403 Forbidden: go away: (secret) (secret) (secret) x");
     assert!(why.contains(&expected) && !why.contains("hun"), "{why}");
-    let why = tokens.token().await.expect_err("the server should have stopped");
+    let why = tokens.token().await.expect_err("the server should have stopped").to_string();
     assert!(!why.contains("in-the-url"), "{why}");
 }
 
@@ -135,11 +141,11 @@ async fn a_workload_identity_reads_its_file_for_each_token() {
     let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
     let workload = json!({ "client_id": CLIENT, "tenant_id": "tenant", "token_file_path": file.path() });
     let tokens = azure(&url, json!({ "workload_identity": workload }));
-    let why = tokens.token().await.expect_err("an empty token file should fail");
+    let why = tokens.token().await.expect_err("an empty token file should fail").to_string();
     assert!(why.contains("is empty") && why.contains("azure.workload.identity/use"), "{why}");
     for (index, (assertion, token)) in [("first", "a"), ("second", "b")].into_iter().enumerate() {
         std::fs::write(&file, format!("{assertion}\n")).expect("failed to write the file");
-        assert_eq!(tokens.token().await, Ok(Secret::new(token)));
+        assert_eq!(comparable(tokens.token().await), Ok(Secret::new(token)));
         let request = &requested.lock().expect("the lock is poisoned")[index];
         let body = format!(
             "\r\n\r\ngrant_type=client_credentials&client_id={CLIENT}\
@@ -149,8 +155,11 @@ async fn a_workload_identity_reads_its_file_for_each_token() {
         );
         assert!(request.starts_with("POST /tenant/oauth2/v2.0/token ") && request.ends_with(&body), "{request}");
     }
-    let why =
-        azure(&url, json!({ "workload_identity": {} })).token().await.expect_err("an incomplete identity should fail");
+    let why = azure(&url, json!({ "workload_identity": {} }))
+        .token()
+        .await
+        .expect_err("an incomplete identity should fail")
+        .to_string();
     assert!(why.contains("AZURE_CLIENT_ID is not set"), "{why}");
 }
 
@@ -160,10 +169,10 @@ async fn a_managed_identity_asks_the_metadata_service() {
     let cached = json!({ "access_token": "a", "expires_in": "86400", "expires_on": soon.to_string() }).to_string();
     let (url, requested) = token_server(vec![(200, cached), token("b", 3600), token("c", 3600)]).await;
     let system = azure(&url, json!({}));
-    assert_eq!(system.token().await, Ok(Secret::new("a")));
-    assert_eq!(system.token().await, Ok(Secret::new("b")), "the first token was about to expire");
+    assert_eq!(comparable(system.token().await), Ok(Secret::new("a")));
+    assert_eq!(comparable(system.token().await), Ok(Secret::new("b")), "the first token was about to expire");
     let user = azure(&url, json!({ "managed_identity": { "client_id": CLIENT }, "scope": "api://own/.default" }));
-    assert_eq!(user.token().await, Ok(Secret::new("c")));
+    assert_eq!(comparable(user.token().await), Ok(Secret::new("c")));
     let requested = requested.lock().expect("the lock is poisoned");
     let start = "GET /metadata/identity/oauth2/token?api-version=2018-02-01&resource=";
     assert!(requested[0].starts_with(&format!("{start}https%3A%2F%2Fmonitor.azure.com%2F ")), "{requested:?}");
@@ -198,8 +207,10 @@ async fn callers_that_wait_together_share_one_failure() {
     let (url, _) = token_server(vec![(500, "down".into()), token("a", 3600)]).await;
     let tokens = azure(&url, application());
     let (first, second) = tokio::join!(tokens.token(), tokens.token());
+    let first = comparable(first);
+    let second = comparable(second);
     assert!(first.is_err() && first == second, "{first:?} {second:?}");
-    assert_eq!(tokens.token().await, Ok(Secret::new("a")));
+    assert_eq!(comparable(tokens.token().await), Ok(Secret::new("a")));
 }
 
 #[tokio::test]
@@ -222,7 +233,7 @@ async fn an_error_of_azure_has_its_code_and_advice_but_no_secret() {
         (json!({}), (410, String::new()), "the request will be retried"),
     ] {
         let (url, _) = token_server(vec![response]).await;
-        let why = azure(&url, keys).token().await.expect_err(expected);
+        let why = azure(&url, keys).token().await.expect_err(expected).to_string();
         assert!(why.contains(expected) && !why.contains("hunter2") && why.len() < crate::http::TEXT_MAX, "{why}");
     }
 }
@@ -297,6 +308,7 @@ async fn a_token_server_is_reached_through_the_proxy_of_its_backend_unless_it_ha
             "",
             &backend,
         );
-        assert_eq!(tokens.expect("plain HTTP should need no certificates").token().await, Ok(Secret::new(expected)));
+        let tokens = tokens.expect("plain HTTP should need no certificates");
+        assert_eq!(comparable(tokens.token().await), Ok(Secret::new(expected)));
     }
 }

@@ -6,9 +6,9 @@
 mod exemptions;
 mod tunnel;
 
-use crate::connect::Origin;
+use crate::server_origin::{InvalidAddress, ServerOrigin};
 use config::secret::read_file;
-use config::{ProxyChoice, ProxyProtocol, ProxyUrl, Secret, SecretMask, SecretSource};
+use config::{ProxyChoice, ProxyProtocol, ProxyUrl, Secret, SecretError, SecretMask, SecretSource};
 use exemptions::Exemptions;
 use http::header::PROXY_AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
@@ -29,6 +29,18 @@ pub struct ProxySettings {
     pub connect_headers: Vec<(String, Secret)>,
 }
 
+/// No proxy can be chosen for a server. The message never shows a proxy's URL, which may hold credentials.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProxyError {
+    #[error("the proxy's URL {why}")]
+    InvalidUrl { why: &'static str },
+    #[error("the variable {name} {why}")]
+    InvalidVariable { name: &'static str, why: &'static str },
+    /// The server's address cannot be compared with the exemptions.
+    #[error(transparent)]
+    Address(#[from] InvalidAddress),
+}
+
 pub struct Proxy {
     pub(crate) url: ProxyUrl,
     /// The URL as it was written, with its credentials.
@@ -46,19 +58,19 @@ impl Proxy {
     }
 
     /// Returns the user and the current password.
-    fn credentials(&self) -> Result<Option<[Vec<u8>; 2]>, String> {
+    fn credentials(&self) -> Result<Option<[Vec<u8>; 2]>, SecretError> {
         let Some((user, password)) = self.url.credentials.clone() else { return Ok(None) };
-        let read = self.settings.password_file.as_deref().map(read_file).transpose().map_err(|e| e.to_string())?;
+        let read = self.settings.password_file.as_deref().map(read_file).transpose()?;
         Ok(Some([user, read.map_or(password, |password| password.expose().into())]))
     }
 
     /// Returns the value of `Proxy-Authorization`.
-    fn authorization(&self) -> Result<Option<String>, String> {
+    fn authorization(&self) -> Result<Option<String>, SecretError> {
         Ok(self.credentials()?.map(|pair| format!("Basic {}", base64::encode(&pair.join(&b':')))))
     }
 
     /// Adds this proxy's credentials to a request that it forwards. It fails if their file cannot be read.
-    pub fn authorize(&self, headers: &mut HeaderMap) -> Result<(), String> {
+    pub fn authorize(&self, headers: &mut HeaderMap) -> Result<(), SecretError> {
         if let Some(mut value) = self.authorization()?.and_then(|text| HeaderValue::try_from(text).ok()) {
             value.set_sensitive(true);
             headers.entry(PROXY_AUTHORIZATION).or_insert(value);
@@ -87,7 +99,7 @@ impl Proxy {
 }
 
 /// A proxy, or the reason why its URL cannot be used. Requests then fail instead of bypassing it.
-type Chosen = Option<Result<Arc<Proxy>, String>>;
+type Chosen = Option<Result<Arc<Proxy>, ProxyError>>;
 
 /// The parsed form of [`ProxySettings`].
 #[derive(Default)]
@@ -105,18 +117,18 @@ impl Proxies {
         match &settings.choice {
             ProxyChoice::Off => Proxies::default(),
             ProxyChoice::Url(url) => {
-                let proxy = Some(Proxy::new(url.expose(), settings).map_err(|why| format!("the proxy's URL {why}")));
+                let proxy = Some(Proxy::new(url.expose(), settings).map_err(|why| ProxyError::InvalidUrl { why }));
                 let exemptions = Exemptions::parse(no_proxy);
                 Proxies { plain: proxy.clone(), secure: proxy, exemptions, exempts_this_machine: false }
             }
             ProxyChoice::Environment => {
                 let value = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase())).unwrap_or_default();
-                let proxy = |name: &str| {
+                let proxy = |name: &'static str| {
                     let text = value(name);
                     let url = if text.contains("://") { text } else { format!("http://{text}") };
                     match Proxy::new(&url, settings) {
                         // Other programs also ignore a value that is not a URL, but they would use these SOCKS proxies.
-                        Err(why) if url.starts_with("socks") => Some(Err(format!("the variable {name} {why}"))),
+                        Err(why) if url.starts_with("socks") => Some(Err(ProxyError::InvalidVariable { name, why })),
                         proxy => proxy.ok().map(Ok),
                     }
                 };
@@ -131,18 +143,18 @@ impl Proxies {
     }
 
     /// gRPC needs a tunnel even without TLS, and uses `HTTPS_PROXY` for it, as grpc-go does.
-    pub(crate) fn choose(&self, origin: &Origin, is_grpc: bool) -> Result<Option<&Arc<Proxy>>, String> {
+    pub(crate) fn choose(&self, origin: &ServerOrigin, is_grpc: bool) -> Result<Option<&Arc<Proxy>>, ProxyError> {
         let Some(proxy) = (if origin.https || is_grpc { &self.secure } else { &self.plain }) else { return Ok(None) };
         let (host, port) = origin.host_and_port()?;
         if self.exempts_this_machine && is_this_machine(host) || self.exemptions.contain(host, port) {
             return Ok(None);
         }
-        proxy.as_ref().map(Some).map_err(String::clone)
+        proxy.as_ref().map(Some).map_err(ProxyError::clone)
     }
 }
 
 /// Returns the URL, with its credentials, of the proxy that the environment names for a server.
-pub fn from_environment(origin: &Origin) -> Result<Option<Secret>, String> {
+pub fn from_environment(origin: &ServerOrigin) -> Result<Option<Secret>, ProxyError> {
     let settings = ProxySettings { choice: ProxyChoice::Environment, ..ProxySettings::default() };
     let proxies = Proxies::new(&settings, |name| std::env::var(name).ok());
     Ok(proxies.choose(origin, false)?.map(|proxy| proxy.written.clone()))
@@ -160,10 +172,10 @@ mod tests {
     fn chosen(settings: &ProxySettings, variables: &[(&str, &str)], url: &str) -> String {
         let variable = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).into());
         let (scheme, address) = url.split_once("://").expect("the URL should have a scheme");
-        let origin = Origin { https: scheme == "https", address: address.into() };
+        let origin = ServerOrigin { https: scheme == "https", address: address.into() };
         match Proxies::new(settings, variable).choose(&origin, scheme == "grpc") {
             Ok(proxy) => proxy.map_or("direct".to_owned(), |proxy| proxy.url.to_string()),
-            Err(why) => why,
+            Err(why) => why.to_string(),
         }
     }
 

@@ -3,8 +3,9 @@
 //! The proxy resolves the server's name. No byte beyond its response is read, because that belongs to the server.
 
 use super::Proxy;
-use crate::connect::{ByteStream, Origin};
-use crate::http::{USER_AGENT, one_line};
+use crate::byte_stream::ByteStream;
+use crate::http_text::{USER_AGENT, one_line};
+use crate::server_origin::ServerOrigin;
 use http::{HeaderName, HeaderValue};
 use std::io::{Error, Result};
 use std::net::IpAddr;
@@ -16,7 +17,7 @@ const CREDENTIALS_ADVICE: &str = "check the proxy's user and password";
 
 impl Proxy {
     /// Turns a connection to this proxy into one to `origin`.
-    pub(crate) async fn tunnel(&self, stream: &mut dyn ByteStream, origin: &Origin) -> Result<()> {
+    pub(crate) async fn tunnel(&self, stream: &mut dyn ByteStream, origin: &ServerOrigin) -> Result<()> {
         if self.speaks_http() { self.connect(stream, &origin.address).await } else { self.socks(stream, origin).await }
     }
 
@@ -63,7 +64,7 @@ impl Proxy {
         Err(Error::other(format!("{}; {advice}", one_line(self.mask().apply(line).as_bytes()))))
     }
 
-    async fn socks(&self, stream: &mut dyn ByteStream, origin: &Origin) -> Result<()> {
+    async fn socks(&self, stream: &mut dyn ByteStream, origin: &ServerOrigin) -> Result<()> {
         const ANONYMOUS: u8 = 0;
         const PASSWORD: u8 = 2;
         let credentials = self.credentials().map_err(Error::other)?;

@@ -22,7 +22,7 @@ pub use calls::CallForwarder;
 pub use engine::Engine;
 pub use transport::{EXCHANGE_PATH, PACKET_PATH};
 
-use crate::leave::OrphanedLogs;
+use crate::orphans::OrphanedLogs;
 use ::cluster::{Member, MemberInfo, MemberState, Name, Node, Refused, Ring, Secret, Settings};
 use arc_swap::ArcSwap;
 use config::{Config, SecretError, Transport};
@@ -41,6 +41,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+/// How long a node is still named as missing after it was lost.
+pub(crate) const MISSED_FOR: Duration = Duration::from_secs(600);
 /// The interval at which the warning about a misconfigured peer is repeated.
 const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
 
@@ -308,7 +310,7 @@ impl Cluster {
             },
             is_leaving: info.state == MemberState::Terminating,
         });
-        let since_ms = telemetry::unix_ms().saturating_sub(crate::query::MISSED_FOR.as_millis() as u64);
+        let since_ms = telemetry::unix_ms().saturating_sub(MISSED_FOR.as_millis() as u64);
         let lost = self.0.event_log.lock().lost_since(since_ms).into_iter().map(|(name, at_ms)| OtherMember {
             name: name.to_string(),
             incarnation: at_ms,

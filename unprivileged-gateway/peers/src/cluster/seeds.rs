@@ -7,7 +7,7 @@ use super::address;
 use config::{Config, Kubernetes, Seed, SeedKind};
 use discovery::kubernetes::replicas::list_peer_pods;
 use futures_util::future::join_all;
-use net::dns::DnsResolver;
+use net::dns::{DnsResolver, ResolveError};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -90,7 +90,7 @@ impl Seeds {
             async move {
                 let pods = timeout(LOOKUP_MAX, list_peer_pods(&self.kubernetes, &namespace, &selector)).await;
                 let late = |_| format!("the Kubernetes API did not respond within {} s", LOOKUP_MAX.as_secs());
-                Ok::<_, String>((port, pods.map_err(late)??))
+                Ok::<_, String>((port, pods.map_err(late)?.map_err(|e| e.to_string())?))
             }
         };
         let queries: Vec<_> = self.entries.iter().filter_map(|seed| Some(list((seed, seed.pods()?)))).collect();
@@ -130,7 +130,7 @@ impl Seeds {
         Lookup { expected: lookup.addresses.clone(), ..lookup }
     }
 
-    async fn resolve(&self, seed: &Seed, port: u16) -> Result<Vec<SocketAddr>, String> {
+    async fn resolve(&self, seed: &Seed, port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
         let with = |port: u16| move |ip: IpAddr| SocketAddr::new(ip, port);
         if seed.kind != SeedKind::Services {
             let found = self.names.addresses(&seed.host, None).await;

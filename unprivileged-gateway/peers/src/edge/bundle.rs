@@ -4,7 +4,7 @@
 //! are independent of each other, and their layout is in `docs/wire.md`. The first frame of a bundle is delayed until
 //! the last one has arrived.
 
-use super::wire::{BUNDLE_BYTES_MAX, Bundle, Frame, HEAD_BYTES, Message, MessageHeader};
+use crate::wire::{BUNDLE_BYTES_MAX, Bundle, Frame, HEAD_BYTES, Message, MessageHeader};
 use bytes::{Buf, Bytes};
 use model::Malformed;
 

@@ -4,10 +4,10 @@
 //! frames it already has. Its side is in `receive/`, and `leave/` chooses it. One connection carries all signals of a
 //! shard.
 
-use super::cluster_auth::{self, ANY_NAME, ClusterAuth, Role};
-use super::message_reader::{MessageReader, ReceivedMessage};
-use super::transport;
-use super::wire::{
+use super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
+use crate::cluster_auth::{self, ANY_NAME, ClusterAuth, PeerMismatch, Role};
+use crate::transport;
+use crate::wire::{
     Ack, Begin, Cause, Frame as FrameMessage, Gap, HAND_OVER_ALPN, Hello, Message, PendingDestination, QUARANTINE,
     Refused, UndeliveredRest, VERSION,
 };
@@ -15,6 +15,8 @@ use ::cluster::HandOverOutcome;
 use config::Congestion;
 use futures_util::future::{join_all, try_join_all};
 use model::signal::Signal;
+use net::client_tls::ClientTlsError;
+use quinn::crypto::rustls::NoInitialCipherSuite;
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,12 +26,47 @@ use store::reader::cursor_tracker::{Counts, CursorStep};
 use store::{INTAKE_OFF, SignalLog, Store, VIEW};
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOverReader, Log, NodeId};
+use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOverReader, Log, NodeId, ReadError};
 
 /// The timeout for a member to accept the connection.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLOSED: VarInt = VarInt::from_u32(0);
+
+/// Why a member cannot become the successor.
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    #[error(transparent)]
+    Tls(#[from] ClientTlsError),
+    #[error(transparent)]
+    CipherSuite(#[from] NoInitialCipherSuite),
+    #[error(transparent)]
+    Socket(#[from] std::io::Error),
+    #[error(transparent)]
+    Connect(#[from] quinn::ConnectError),
+    #[error(transparent)]
+    Connection(#[from] quinn::ConnectionError),
+    #[error(transparent)]
+    Write(#[from] quinn::WriteError),
+    #[error(transparent)]
+    Read(#[from] ReadFailure),
+    #[error("no response within {} s", WELCOME_MAX.as_secs())]
+    TimedOut,
+    #[error("the TLS session exports no keying material")]
+    NoKeyingMaterial,
+    #[error("the peer refused the connection: {why}")]
+    Refused { why: String },
+    #[error("the peer did not send Welcome")]
+    NoWelcome,
+    #[error("the peer did not send a key proof")]
+    NoKeyProof,
+    #[error(transparent)]
+    Mismatch(#[from] PeerMismatch),
+    #[error("the peer did not report its stored positions")]
+    NoPositions,
+    #[error("the peer closed the connection")]
+    Closed,
+}
 
 /// An authenticated member that is ready to take over.
 pub struct SuccessorConnection {
@@ -62,17 +99,18 @@ impl SuccessorConnection {
         cluster_auth: &ClusterAuth,
         store: &Store,
         name: &str,
-    ) -> Result<SuccessorConnection, String> {
-        let connect = |shard| ShardConnection::connect(at, cluster_auth, (store, shard), name);
+    ) -> Result<SuccessorConnection, HandshakeError> {
+        let connect = |shard| ShardConnection::connect(at, cluster_auth, store, shard, name);
         let shards = try_join_all((0..store.shard_count()).map(connect)).await?;
         Ok(SuccessorConnection { name: shards[0].successor.clone(), shards })
     }
 
     /// Marks the frames that the successor already has as delivered, and returns their number of records. It must be
     /// called before any of them is sent elsewhere.
-    pub fn apply_known(&self, store: &Store, scope: HandOverScope) -> Result<u64, String> {
+    pub fn apply_known(&self, store: &Store, scope: HandOverScope) -> Result<u64, ReadError> {
         let apply = |(source, to): (LogSource<'_>, &ShardConnection)| {
-            source.advance_cursors(source.transfer().skip_to(to.held[usize::from(source.number())]))
+            let advances = source.transfer().skip_to(to.held[usize::from(source.number())])?;
+            Ok(source.advance_cursors(advances))
         };
         self.log_sources(store, scope).into_iter().map(apply).sum()
     }
@@ -116,51 +154,50 @@ impl ShardConnection {
     async fn connect(
         at: SocketAddr,
         cluster_auth: &ClusterAuth,
-        (store, shard): (&Store, usize),
+        store: &Store,
+        shard: usize,
         name: &str,
-    ) -> Result<ShardConnection, String> {
-        let config = transport::client(cluster_auth::client(HAND_OVER_ALPN)?, Congestion::default())
-            .map_err(|e| e.to_string())?;
-        let endpoint = transport::outgoing(at).map_err(|e| e.to_string())?;
+    ) -> Result<ShardConnection, HandshakeError> {
+        let config = transport::client(cluster_auth::client(HAND_OVER_ALPN)?, Congestion::default())?;
+        let endpoint = transport::outgoing(at)?;
         let handshake = async {
-            let connection = endpoint.connect_with(config, at, ANY_NAME).map_err(|e| e.to_string())?;
-            let connection = connection.await.map_err(|e| e.to_string())?;
-            ShardConnection::introduce(endpoint, connection, cluster_auth, (store, shard), name).await
+            let connection = endpoint.connect_with(config, at, ANY_NAME)?;
+            let connection = connection.await?;
+            ShardConnection::introduce(endpoint, connection, cluster_auth, store, shard, name).await
         };
-        let late = |_| format!("no response within {} s", WELCOME_MAX.as_secs());
-        timeout(WELCOME_MAX, handshake).await.map_err(late)?
+        timeout(WELCOME_MAX, handshake).await.map_err(|_| HandshakeError::TimedOut)?
     }
 
     async fn introduce(
         endpoint: Endpoint,
         connection: Connection,
         cluster_auth: &ClusterAuth,
-        (store, shard): (&Store, usize),
+        store: &Store,
+        shard: usize,
         name: &str,
-    ) -> Result<ShardConnection, String> {
+    ) -> Result<ShardConnection, HandshakeError> {
         let node = hand_over_id(store.directory().node().of_shard(shard));
-        let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
-        let key_proof = cluster_auth
-            .prove_key(&connection, Role::LeavingNode, node)
-            .ok_or("the TLS session exports no keying material")?;
+        let (mut control, from) = connection.open_bi().await?;
+        let key_proof =
+            cluster_auth.prove_key(&connection, Role::LeavingNode, node).ok_or(HandshakeError::NoKeyingMaterial)?;
         let hello =
             Hello { version: VERSION, node, epoch: store.directory().epoch(), name: name.to_owned(), queries: None };
         let reported = [Message::Hello(hello).bytes(0), Message::KeyProof(key_proof).bytes(0)].concat();
-        control.write_all(&reported).await.map_err(|e| e.to_string())?;
+        control.write_all(&reported).await?;
         let mut responses = MessageReader::new(from, None);
         let welcome = match next(&mut responses).await? {
             Message::Welcome(welcome) => welcome,
-            Message::Refused(refused) => return Err(format!("the peer refused the connection: {}", refused.why)),
-            _ => return Err("the peer did not send Welcome".to_owned()),
+            Message::Refused(refused) => return Err(HandshakeError::Refused { why: refused.why }),
+            _ => return Err(HandshakeError::NoWelcome),
         };
         let Message::KeyProof(theirs) = next(&mut responses).await? else {
-            return Err("the peer did not send a key proof".to_owned());
+            return Err(HandshakeError::NoKeyProof);
         };
-        cluster_auth.verify_peer(&connection, (Role::Successor, node), &theirs).map_err(|(_, why)| why.to_owned())?;
+        cluster_auth.verify_peer(&connection, Role::Successor, node, &theirs)?;
         let mut held = [0; Signal::ALL.len() + 1];
         for _ in 0..held.len() {
             let Message::Held(reported) = next(&mut responses).await? else {
-                return Err("the peer did not report its stored positions".into());
+                return Err(HandshakeError::NoPositions);
             };
             if let Some(held) = held.get_mut(usize::from(reported.signal)) {
                 *held = reported.upto;
@@ -192,9 +229,9 @@ impl ShardConnection {
     }
 }
 
-async fn next(inbox: &mut MessageReader<RecvStream>) -> Result<Message, String> {
-    let arrived = inbox.next().await.map_err(|fault| fault.to_string())?;
-    arrived.map(|arrived| arrived.message).ok_or_else(|| "the peer closed the connection".to_owned())
+async fn next(inbox: &mut MessageReader<RecvStream>) -> Result<Message, HandshakeError> {
+    let arrived = inbox.next().await?;
+    arrived.map(|arrived| arrived.message).ok_or(HandshakeError::Closed)
 }
 
 /// The reason why a WAL was not handed over completely.
@@ -248,9 +285,9 @@ impl LogSource<'_> {
     }
 
     /// Moves cursors and their ledgers. Returns the records of the destination that was furthest behind.
-    fn advance_cursors<E: ToString>(&self, advances: Result<Vec<CursorAdvance>, E>) -> Result<u64, String> {
+    fn advance_cursors(&self, advances: Vec<CursorAdvance>) -> u64 {
         let mut got = BTreeMap::<DestinationId, u64>::new();
-        for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in advances.map_err(|e| e.to_string())? {
+        for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in advances {
             *got.entry(id.clone()).or_default() += items;
             let ledger = if let LogSource::Of(of) = self { of.ledger(&id) } else { None };
             let Some(ledger) = ledger else {
@@ -262,7 +299,7 @@ impl LogSource<'_> {
             counts += Counts::dropped(INTAKE_OFF, excluded);
             ledger.pass(self.log(), &CursorStep { seq: upto, sent_upto: upto, items, counts, ahead: 0 });
         }
-        Ok(got.into_values().max().unwrap_or_default())
+        got.into_values().max().unwrap_or_default()
     }
 }
 
@@ -340,8 +377,8 @@ impl HandOverStream<'_> {
         loop {
             match inbox.next().await {
                 Ok(Some(ReceivedMessage { message: Message::Durable(Ack { upto }), .. })) => {
-                    let advances = self.transfer.borrow_mut().ack(upto);
-                    self.log_source.advance_cursors(advances).map_err(broken)?;
+                    let advances = self.transfer.borrow_mut().ack(upto).map_err(broken)?;
+                    self.log_source.advance_cursors(advances);
                     self.acked.notify_one();
                 }
                 Ok(Some(ReceivedMessage { message: Message::Refused(Refused { why, .. }), .. })) => {

@@ -2,7 +2,7 @@
 //!
 //! [`MessageReader::next`] is cancel-safe. A stalled message holds its memory for at most [`STALL_MAX`].
 
-use super::wire::{HEAD_BYTES, Message, MessageHeader};
+use crate::wire::{HEAD_BYTES, Message, MessageHeader};
 use bytes::{BufMut, Bytes, BytesMut};
 use model::Malformed;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct ReceivedMessage {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadFailure {
+pub enum ReadFailure {
     #[error("{0}")]
     Gone(String),
     #[error(transparent)]
@@ -157,8 +157,8 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::wire::{Ack, Frame};
     use super::*;
+    use crate::wire::{Ack, Frame};
     use tokio::io::AsyncWriteExt;
     use wal::Codec;
 

@@ -8,18 +8,16 @@
 //! which may receive the frames in flight again. These are counted.
 
 mod bundle;
-mod cluster_auth;
 pub mod hand_over;
-pub(crate) mod member_queries;
 mod message_reader;
 pub mod receive;
 pub mod send;
 #[cfg(test)]
 pub(crate) mod tests;
-mod transport;
-pub mod wire;
 
-pub use cluster_auth::ClusterAuth;
+pub use crate::cluster_auth::{CertificateError, ClusterAuth, PeerMismatch};
+pub use crate::wire;
+pub use message_reader::ReadFailure;
 
 fn hop_limit_message() -> String {
     format!("the frame has passed {} gateways; check for a forwarding loop", wire::HOPS_MAX)

@@ -6,15 +6,13 @@
 //!
 //! Limitation: if a successor is unreachable after a crash, the last second of the hand-over is delivered twice.
 
-mod orphans;
-
-pub use orphans::OrphanedLogs;
+pub use crate::orphans::OrphanedLogs;
 
 use crate::cluster::{Cluster, HandOverInfo};
-use crate::edge::ClusterAuth;
+use crate::cluster_auth::ClusterAuth;
 use crate::edge::hand_over::{HandOverScope, SuccessorConnection};
-use crate::edge::receive::{Listener, Parts};
-use crate::edge::wire::UndeliveredRest;
+use crate::edge::receive::{HandOverListenError, Listener, Parts};
+use crate::wire::UndeliveredRest;
 use ::cluster::{HandOverOutcome, HandOverRecord, LeavePlan, LeaveStep, ReturnPlan, ReturnStep};
 use config::{Config, Transport};
 use discovery::kubernetes;
@@ -65,6 +63,7 @@ impl LeaveReason {
         }
         config.cluster.as_ref().filter(|cluster| cluster.enabled)?;
         let replica = tokio::time::timeout(QUERY_TIMEOUT, kubernetes::fetch_replica_info(config)).await;
+        let replica = replica.map(|replica| replica.map_err(|e| e.to_string()));
         match replica.unwrap_or_else(|_| Err(format!("no response within {} s", QUERY_TIMEOUT.as_secs()))) {
             Ok(Some(replica)) if replica.ordinal >= replica.wanted => {
                 Some(LeaveReason::ScaledDown { wanted: replica.wanted })
@@ -114,7 +113,7 @@ impl HandOverListener {
         config: &Config,
         cluster_auth: &ClusterAuth,
         parts: &Parts<'_>,
-    ) -> Result<(Listener, HandOverInfo), String> {
+    ) -> Result<(Listener, HandOverInfo), HandOverListenError> {
         let cluster = config.cluster.clone().unwrap_or_default();
         let ip = match cluster.transport {
             Transport::UdpTcp => cluster.listen.ip(),
@@ -151,9 +150,22 @@ pub struct LeavingNode<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepHandOverFile(bool);
 
+/// An ephemeral disk holds records that no other member has.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "records that were not handed over are lost with {path} (storage.ephemeral): {records} in the backlog ({bytes} \
+     bytes) and {quarantined} in quarantine"
+)]
+pub struct RecordsLost {
+    pub path: PathBuf,
+    pub records: u64,
+    pub bytes: u64,
+    pub quarantined: u64,
+}
+
 impl LeavingNode<'_> {
     /// Hands over the backlog and logs the result. Fails if records will be lost with an ephemeral disk.
-    pub async fn leave(&self, until: Instant) -> Result<KeepHandOverFile, String> {
+    pub async fn leave(&self, until: Instant) -> Result<KeepHandOverFile, RecordsLost> {
         let (UndeliveredRest { records, bytes, .. }, unsure) = self.hand_over(until).await;
         check_undelivered(self.config, self.store)?;
         if records > 0 {
@@ -239,7 +251,7 @@ impl LeavingNode<'_> {
         let scope = hand_over_scope(self.config);
         let (outcome, why) = match successor.apply_known(self.store, scope) {
             Ok(_) => timeout_at(until, successor.transfer(self.store, scope)).await.ok()?,
-            Err(why) => (HandOverOutcome::Refused, why),
+            Err(why) => (HandOverOutcome::Refused, why.to_string()),
         };
         if outcome != HandOverOutcome::All {
             tracing::warn!("the hand-over to {} is incomplete: {why}", successor.name);
@@ -253,17 +265,13 @@ fn hand_over_scope(config: &Config) -> HandOverScope {
 }
 
 /// Fails if the disk is ephemeral and holds records that no other member has.
-pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverFile, String> {
+pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverFile, RecordsLost> {
     let UndeliveredRest { records, bytes, .. } = waiting(store);
     let kept = store.quarantine().kept();
     if !config.storage.ephemeral || records + kept == 0 {
         return Ok(KeepHandOverFile(false));
     }
-    Err(format!(
-        "records that were not handed over are lost with {} (storage.ephemeral): {records} in the backlog ({bytes} \
-         bytes) and {kept} in quarantine",
-        config.storage.path.display()
-    ))
+    Err(RecordsLost { path: config.storage.path.clone(), records, bytes, quarantined: kept })
 }
 
 /// Returns the backlog, which is the sum over the slowest destination of each WAL.
@@ -342,11 +350,12 @@ async fn query(
     store: &Store,
     cluster_auth: &ClusterAuth,
 ) -> Result<(String, u64), String> {
-    let successor = SuccessorConnection::connect(at, cluster_auth, store, &config.node.name).await?;
+    let successor = SuccessorConnection::connect(at, cluster_auth, store, &config.node.name).await;
+    let successor = successor.map_err(|e| e.to_string())?;
     let settled =
         successor.apply_known(store, hand_over_scope(config)).map(|records| (successor.name.clone(), records));
     successor.finish(None).await;
-    settled
+    settled.map_err(|e| e.to_string())
 }
 
 /// Removes the hand-over record after the last commit, unless cursors are unsynced or a successor may have

@@ -3,8 +3,9 @@
 //! A node that has disconnected stays listed for [`MISSED_FOR`]. Beyond [`LINKS_MAX`], the entry that would expire
 //! first makes room, and a further node is not listed if all are connected.
 
-use super::wire::{Link, Signals, shown};
-use super::{Channel, MISSED_FOR};
+use super::wire::{Link, shown};
+use super::{Channel, Signals};
+use crate::cluster::MISSED_FOR;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ const ONLY_REPORTS: &str = "it sends reports but accepts no queries; set `fleet.
     upgrade it if it does not know that key";
 
 #[derive(Clone, Default)]
-pub struct Links(Arc<Mutex<BTreeMap<Key, Entry>>>);
+pub struct Links(Arc<Mutex<BTreeMap<LinkKey, Entry>>>);
 
 /// A node's ID, and whether it has connected as an edge. One node can be both an edge and a collector.
-type Key = (String, bool);
+type LinkKey = (String, bool);
 
 struct Entry {
     name: String,
@@ -33,7 +34,7 @@ struct Entry {
 /// Marks the node as disconnected when it is dropped.
 pub(crate) struct Registration {
     links: Links,
-    key: Key,
+    key: LinkKey,
     connection: u64,
 }
 
@@ -71,7 +72,7 @@ impl Links {
     pub(super) fn list(&self) -> Vec<Link> {
         let (mut links, now) = (self.0.lock(), Instant::now());
         links.retain(|_, entry| entry.expires.is_none_or(|at| at > now));
-        let link = |((node, _), entry): (&Key, &Entry)| Link {
+        let link = |((node, _), entry): (&LinkKey, &Entry)| Link {
             node: node.clone(),
             name: entry.name.clone(),
             connection: entry.connection,
@@ -83,7 +84,7 @@ impl Links {
     }
 }
 
-fn insert(links: &mut BTreeMap<Key, Entry>, key: Key, entry: Entry) {
+fn insert(links: &mut BTreeMap<LinkKey, Entry>, key: LinkKey, entry: Entry) {
     if links.len() >= LINKS_MAX && !links.contains_key(&key) {
         let first = links.iter().filter_map(|(key, entry)| Some((entry.expires?, key))).min();
         let Some(first) = first.map(|(_, key)| key.clone()) else {

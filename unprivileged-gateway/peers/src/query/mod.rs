@@ -1,8 +1,8 @@
 //! Passes requests of the API to other nodes, and serves theirs (ADR 32).
 //!
 //! The node that a user asks finds all others ([`walk`]), and each of them responds only for itself. Members are
-//! reached over QUIC with the cluster key. Edges and collectors are reached over the connection that they have opened
-//! ([`links`]), through the node that holds it. [`quic`] and [`http2`] carry the messages of [`wire`].
+//! reached over QUIC with the cluster key ([`members`]). Edges and collectors are reached over the connection that they
+//! have opened ([`links`]), through the node that holds it. [`quic`] and [`http2`] carry the messages of [`wire`].
 //!
 //! Invariants: a node responds only on a connection for which its own configuration allows that, and the [`Handler`]
 //! decides which requests it runs. Every response is read as soon as it arrives, so that it never occupies the receive
@@ -10,16 +10,18 @@
 
 pub mod http2;
 pub(crate) mod links;
+pub(crate) mod members;
 pub(crate) mod quic;
 #[cfg(test)]
 mod tests;
 mod walk;
 mod wire;
 
+pub use crate::wire::Signals;
 pub use walk::{Reach, Reply};
-pub use wire::{ApiRequest, RESPONSE_BYTES_MAX, Signals};
+pub use wire::{ApiRequest, RESPONSE_BYTES_MAX};
 
-use crate::edge::ClusterAuth;
+use crate::cluster_auth::ClusterAuth;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
@@ -34,8 +36,6 @@ use wire::{Listing, Request};
 
 /// How long a node may take to respond to a request of the API.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node is still named as missing after it was lost.
-pub(crate) const MISSED_FOR: Duration = Duration::from_secs(600);
 /// The maximum number of requests of other nodes that run at a time.
 const RUNNING_MAX: usize = 16;
 /// The maximum number of open requests on one connection.
@@ -58,7 +58,7 @@ struct Inner {
     links: Links,
     running: Semaphore,
     memory: Arc<Semaphore>,
-    walks: walk::Shared,
+    walks: walk::WalkLimits,
 }
 
 /// A connection on which this node can send requests.
@@ -83,7 +83,7 @@ impl Queries {
             links: Links::default(),
             running: Semaphore::new(RUNNING_MAX),
             memory: Arc::new(Semaphore::new(MEMORY_BYTES)),
-            walks: walk::Shared::default(),
+            walks: walk::WalkLimits::default(),
         }))
     }
 

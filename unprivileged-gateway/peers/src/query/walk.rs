@@ -5,10 +5,9 @@
 //! asked by the shortest route, is not missed at one gateway while it is connected to another, and ends a loop.
 
 use super::links::LINKS_MAX;
-use super::wire::{self, ApiRequest, Link, Listing, Request, Signals};
-use super::{Channel, Queries, RESPONSE_TIMEOUT};
+use super::wire::{self, ApiRequest, Link, Listing, Request};
+use super::{Channel, Queries, RESPONSE_TIMEOUT, Signals, members};
 use crate::cluster::{Cluster, OtherMember};
-use crate::edge::member_queries;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
@@ -47,15 +46,15 @@ pub struct Reply {
 }
 
 /// The state that all queries of this node share.
-pub(super) struct Shared {
+pub(super) struct WalkLimits {
     turns: Semaphore,
     /// The time and the reason of each recent failure, by [`Node::life`].
     skipped: Mutex<BTreeMap<(String, u64), (Instant, String)>>,
 }
 
-impl Default for Shared {
-    fn default() -> Shared {
-        Shared { turns: Semaphore::new(WALKS_MAX), skipped: Mutex::default() }
+impl Default for WalkLimits {
+    fn default() -> WalkLimits {
+        WalkLimits { turns: Semaphore::new(WALKS_MAX), skipped: Mutex::default() }
     }
 }
 
@@ -127,8 +126,8 @@ impl Queries {
         }
         let listing = async {
             if let Some(member) = &node.member {
-                let connection = member_queries::connect(self.0.cluster_auth.as_ref(), member.address.clone()?).await?;
-                node.route.member = Some(Channel::Quic(connection));
+                let connection = members::connect(self.0.cluster_auth.as_ref(), member.address.clone()?).await;
+                node.route.member = Some(Channel::Quic(connection.map_err(|e| e.to_string())?));
             }
             self.send(&node.route, None).await
         };

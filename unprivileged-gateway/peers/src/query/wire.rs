@@ -1,8 +1,7 @@
 //! The messages of queries, as specified in `docs/wire.md`. Each request has one response.
 
-use crate::edge::wire::HOPS_MAX;
+use crate::wire::{HOPS_MAX, Signals};
 use bytes::Bytes;
-use model::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 /// The maximum size of a request. The API accepts a target of 16 KiB, which escapes can make three times as long.
@@ -51,20 +50,6 @@ pub(super) struct Link {
     /// Why the node cannot be asked.
     pub(super) error: Option<String>,
     pub(super) is_lost: bool,
-}
-
-/// A set of signals, with one bit for each in the order of [`Signal::ALL`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Signals(pub u8);
-
-impl Signals {
-    pub fn of(signals: &[Signal]) -> Signals {
-        Signals(signals.iter().fold(0, |bits, signal| bits | 1 << *signal as u8))
-    }
-
-    pub fn contains(self, other: Signals) -> bool {
-        self.0 & other.0 == other.0
-    }
 }
 
 impl Request {

@@ -48,29 +48,29 @@ pub enum NameMatch {
 
 /// A lookup key that belongs to one pod at a time.
 #[derive(Clone, Copy, Hash)]
-pub(crate) enum Key<'a> {
+pub(crate) enum PodLookupKey<'a> {
     Ip(IpAddr),
     Uid(&'a str),
     Container(&'a str),
     Name(&'a str, &'a str),
 }
 
-impl Key<'_> {
+impl PodLookupKey<'_> {
     fn is_of(&self, pod: &Pod) -> bool {
         match *self {
-            Key::Ip(ip) => !pod.host_network && pod.has_address(ip),
-            Key::Uid(uid) => pod.meta.uid == uid || pod.mirror.as_deref() == Some(uid),
-            Key::Container(id) => pod.container_by_id(id).is_some(),
-            Key::Name(namespace, name) => *pod.meta.key.namespace == *namespace && *pod.meta.key.name == *name,
+            PodLookupKey::Ip(ip) => !pod.host_network && pod.has_address(ip),
+            PodLookupKey::Uid(uid) => pod.meta.uid == uid || pod.mirror.as_deref() == Some(uid),
+            PodLookupKey::Container(id) => pod.container_by_id(id).is_some(),
+            PodLookupKey::Name(namespace, name) => *pod.meta.key.namespace == *namespace && *pod.meta.key.name == *name,
         }
     }
 }
 
-fn keys(pod: &Pod) -> impl Iterator<Item = Key<'_>> {
-    let ips = pod.ips.iter().filter(|_| !pod.host_network).map(|ip| Key::Ip(ip.to_canonical()));
-    let uids = [Some(pod.meta.uid.as_str()), pod.mirror.as_deref()].into_iter().flatten().map(Key::Uid);
-    let containers = pod.containers.iter().flat_map(|container| container.ids()).map(Key::Container);
-    ips.chain(uids).chain(containers).chain([Key::Name(&pod.meta.key.namespace, &pod.meta.key.name)])
+fn keys(pod: &Pod) -> impl Iterator<Item = PodLookupKey<'_>> {
+    let ips = pod.ips.iter().filter(|_| !pod.host_network).map(|ip| PodLookupKey::Ip(ip.to_canonical()));
+    let uids = [Some(pod.meta.uid.as_str()), pod.mirror.as_deref()].into_iter().flatten().map(PodLookupKey::Uid);
+    let containers = pod.containers.iter().flat_map(|container| container.ids()).map(PodLookupKey::Container);
+    ips.chain(uids).chain(containers).chain([PodLookupKey::Name(&pod.meta.key.namespace, &pod.meta.key.name)])
 }
 
 /// The pod's name, and its host name if that differs.
@@ -148,18 +148,18 @@ impl Index {
         self.entries.get(at as usize)?.as_ref()
     }
 
-    fn entry_of(&self, key: &Key<'_>) -> Option<&PodEntry> {
+    fn entry_of(&self, key: &PodLookupKey<'_>) -> Option<&PodEntry> {
         let entry = self.entry(*self.by_key.get(&self.seed.hash_one(key))?)?;
         (entry.is_findable() && key.is_of(&entry.pod)).then_some(entry)
     }
 
-    pub(crate) fn find(&self, key: &Key<'_>) -> Option<Arc<Pod>> {
+    pub(crate) fn find(&self, key: &PodLookupKey<'_>) -> Option<Arc<Pod>> {
         self.entry_of(key).map(|entry| entry.pod.clone())
     }
 
     /// Returns the owner of an address. `is_watched` is true if the index would learn of a pod that has taken it over.
     pub(crate) fn owner(&self, address: IpAddr, waiting_since: Option<Instant>, is_watched: bool) -> AddressOwner {
-        let entry = self.entry_of(&Key::Ip(address));
+        let entry = self.entry_of(&PodLookupKey::Ip(address));
         let found = |entry: &PodEntry| AddressOwner::Pod(entry.pod.clone(), entry.role);
         match entry.map(|entry| (entry, entry.lifecycle)) {
             Some((entry, Lifecycle::Running)) => found(entry),
@@ -233,7 +233,7 @@ impl Index {
     }
 
     fn slot_of(&self, uid: &str) -> Option<u32> {
-        let at = *self.by_key.get(&self.seed.hash_one(Key::Uid(uid)))?;
+        let at = *self.by_key.get(&self.seed.hash_one(PodLookupKey::Uid(uid)))?;
         self.entry(at).filter(|entry| entry.pod.meta.uid == uid).map(|_| at)
     }
 
@@ -346,7 +346,7 @@ impl Index {
     }
 
     /// Removes the keys of a pod that `is_selected` selects and that still point to its slot `at`.
-    fn remove_keys(&mut self, at: u32, pod: &Pod, is_selected: impl Fn(&Key<'_>) -> bool) {
+    fn remove_keys(&mut self, at: u32, pod: &Pod, is_selected: impl Fn(&PodLookupKey<'_>) -> bool) {
         for key in keys(pod).filter(is_selected) {
             let hash = self.seed.hash_one(key);
             if self.by_key.get(&hash) == Some(&at) {

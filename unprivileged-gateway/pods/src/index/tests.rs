@@ -70,9 +70,13 @@ fn deleted_pod_is_found_for_a_while_and_its_address_is_reassigned_immediately() 
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("a"), "a pod's last spans may arrive after its deletion");
     index.put(Arc::new(pod("b", "10.0.0.1")), now + LATER);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"));
-    assert_eq!(uid_of(index.find(&Key::Uid("a"))).as_deref(), Some("a"), "the deleted pod keeps its other keys");
+    assert_eq!(
+        uid_of(index.find(&PodLookupKey::Uid("a"))).as_deref(),
+        Some("a"),
+        "the deleted pod keeps its other keys"
+    );
     index.put(Arc::new(pod("c", "10.0.0.3")), now + DELETED_RETENTION);
-    assert_eq!(uid_of(index.find(&Key::Uid("a"))), None);
+    assert_eq!(uid_of(index.find(&PodLookupKey::Uid("a"))), None);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"), "evicting the old pod keeps the new one's address");
     assert_eq!(index.entries.len(), 2, "the slot is reused");
 }
@@ -104,7 +108,7 @@ fn a_new_list_removes_pods_that_are_not_on_it() {
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"));
     index.replace_all(vec![Arc::new(pod("b", "10.0.0.2"))], now);
     assert_eq!(
-        uid_of(index.find(&Key::Uid("young"))).as_deref(),
+        uid_of(index.find(&PodLookupKey::Uid("young"))).as_deref(),
         Some("young"),
         "a deleted pod is still found by its UID"
     );
@@ -173,7 +177,7 @@ fn a_short_name_finds_a_pod_only_if_no_other_has_it() {
     let (mut index, now) = (Index::default(), Instant::now());
     let named = |uid: &str, namespace: &str| {
         let mut pod = pod(uid, "");
-        pod.meta.key = crate::object::Key { namespace: namespace.into(), name: "web-0".into() };
+        pod.meta.key = crate::object::ObjectKey { namespace: namespace.into(), name: "web-0".into() };
         Arc::new(pod)
     };
     let find = |index: &Index, name, namespace: &str| match index

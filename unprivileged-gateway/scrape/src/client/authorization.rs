@@ -36,7 +36,7 @@ impl AuthHeaders {
                     .tokens(access)?
                     .token()
                     .await
-                    .map_err(|why| FetchError::new(FailureReason::Credential, why))?;
+                    .map_err(|why| FetchError::new(FailureReason::Credential, why.to_string()))?;
                 format!("Bearer {}", token.expose())
             }
         };

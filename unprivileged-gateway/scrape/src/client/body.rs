@@ -85,7 +85,8 @@ impl Reservation {
     async fn reserve(
         &mut self,
         buffer: &mut Vec<u8>,
-        (bytes, max): (u64, u64),
+        bytes: u64,
+        max: u64,
         memory: &Memory,
         connection: &mut TargetConnection,
     ) {
@@ -207,7 +208,7 @@ async fn gather(
         if !reservation.is_large() {
             reservation.permit.force_charge(data.len() as u64);
         }
-        reservation.reserve(&mut all, (taken, max), memory, connection).await;
+        reservation.reserve(&mut all, taken, max, memory, connection).await;
         match first.is_empty() && all.is_empty() {
             // Most bodies arrive in one chunk, which is never copied.
             true => first = data,
@@ -237,7 +238,7 @@ async fn decompress(
         // One byte more than allowed is read, to distinguish "exactly full" from "too large".
         let more = size.min(max.saturating_add(1) - out.len() as u64);
         let bytes = out.len() as u64 + more;
-        reservation.reserve(&mut out, (bytes, max), memory, connection).await;
+        reservation.reserve(&mut out, bytes, max, memory, connection).await;
         if !reservation.is_large() {
             connection.step = RequestPhase::Budget;
             let max_wait = deadline.saturating_duration_since(Instant::now());

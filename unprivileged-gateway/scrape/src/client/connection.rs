@@ -5,7 +5,7 @@ use super::connection_limit::ConnectionSlot;
 use futures_util::FutureExt;
 use metrics::scrape::FailureReason;
 use model::quantity::print_duration;
-use net::connect::{ByteStream, Connection, Connector, Dialer, Origin, Step};
+use net::connect::{ByteStream, Connection, Connector, Dialer, ServerOrigin, Step};
 use net::proxy::Proxy;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(super) struct OpenConnection {
 
 /// The peer of a connection, and the settings with which it was opened.
 pub(super) struct Link {
-    endpoint: Origin,
+    endpoint: ServerOrigin,
     peer: SocketAddr,
     opened: Instant,
     /// This is `None` for plain HTTP without a proxy, so that such a connection survives a change of the job's
@@ -40,7 +40,7 @@ pub(super) struct Link {
 impl OpenConnection {
     pub(super) fn new(
         Connection { stream, peer, .. }: Connection,
-        endpoint: &Origin,
+        endpoint: &ServerOrigin,
         connector: &Arc<Connector>,
         dialer: &Dialer<'_>,
         slot: ConnectionSlot,
@@ -74,7 +74,7 @@ impl TargetConnection {
     /// peer.
     pub(super) async fn reuse(
         &mut self,
-        endpoint: &Origin,
+        endpoint: &ServerOrigin,
         connector: &Arc<Connector>,
         dialer: &Dialer<'_>,
     ) -> Option<OpenConnection> {

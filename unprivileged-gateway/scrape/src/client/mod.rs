@@ -25,7 +25,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, StatusCode, header};
 use metrics::scrape::FailureReason;
 use net::client_tls::Alpn;
-use net::connect::{Dialer, Origin};
+use net::connect::{Dialer, ServerOrigin};
 use net::dns::DnsResolver;
 use net::http::chain;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl FetchError {
 
 /// The destination of a request, and whether it may carry credentials.
 struct RequestTarget {
-    endpoint: Origin,
+    endpoint: ServerOrigin,
     /// The `Host` header has no port.
     is_port_implied: bool,
     /// The path and the query.
@@ -155,7 +155,7 @@ impl Client {
         deadline: Instant,
     ) -> Result<ScrapeResponse, FetchError> {
         let mut destination = RequestTarget {
-            endpoint: Origin { https: target.https, address: target.address.clone() },
+            endpoint: ServerOrigin { https: target.https, address: target.address.clone() },
             is_port_implied: target.options.is_port_implied,
             path: target.path.to_string(),
             access: settings.access.clone(),
@@ -350,7 +350,7 @@ impl RequestTarget {
             request = request.header(header::AUTHORIZATION, authorization.clone());
         }
         if let Some((proxy, headers)) = dialer.forwarding_proxy().zip(request.headers_mut()) {
-            proxy.authorize(headers).map_err(|why| FetchError::new(FailureReason::Credential, why))?;
+            proxy.authorize(headers).map_err(|why| FetchError::new(FailureReason::Credential, why.to_string()))?;
         }
         request.body(()).map_err(|e| {
             FetchError::new(FailureReason::Name, format!("{}{} is not a valid URL: {e}", self.endpoint, self.path))
@@ -376,7 +376,7 @@ impl RequestTarget {
         let path = format!("{}{query}", next.path());
         let is_port_implied = if is_same_host { self.is_port_implied } else { next.port().is_none() };
         Ok(RequestTarget {
-            endpoint: Origin { https, address },
+            endpoint: ServerOrigin { https, address },
             is_port_implied,
             path,
             same_host: is_same_host,

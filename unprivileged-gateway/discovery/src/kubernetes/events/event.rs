@@ -78,7 +78,7 @@ impl Event {
         pairs.push(("msg", short("/message")));
         let line = match format {
             EventFormat::Json => serde_json::to_string(&BTreeMap::from_iter(pairs)).unwrap_or_default(),
-            EventFormat::Logfmt => pairs.iter().map(logfmt).collect::<Vec<_>>().join(" "),
+            EventFormat::Logfmt => pairs.iter().map(|(key, value)| logfmt(key, value)).collect::<Vec<_>>().join(" "),
         };
         Entry {
             namespace: self.namespace().to_owned(),
@@ -90,8 +90,8 @@ impl Event {
 }
 
 /// Quotes the message, and any other value that could be mistaken for further pairs.
-fn logfmt((key, value): &(&str, Value)) -> String {
-    let is_bare = |text: &&str| *key != "msg" && text.bytes().all(|b| b.is_ascii_graphic() && !b"\"=\\".contains(&b));
+fn logfmt(key: &str, value: &Value) -> String {
+    let is_bare = |text: &&str| key != "msg" && text.bytes().all(|b| b.is_ascii_graphic() && !b"\"=\\".contains(&b));
     value.as_str().filter(is_bare).map_or_else(|| format!("{key}={value}"), |text| format!("{key}={text}"))
 }
 

@@ -7,7 +7,7 @@ mod targets;
 
 use super::WatchOutputs;
 use super::watch::{RetryDelays, Watch, WatchEvent};
-use super::wire::{Kind, ObjectMetadata};
+use crate::wire::{Kind, ObjectMetadata};
 use kube::Client;
 use model::pod_metadata::{MetadataRule, MetadataTarget, SourceObject};
 use pods::PodIndex;

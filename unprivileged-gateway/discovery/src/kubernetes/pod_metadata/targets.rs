@@ -130,7 +130,7 @@ mod tests {
     use crate::{DiscoveredTarget, Settings, TargetDefaults};
     use model::labels::Labels;
     use pods::chosen::sample_rule;
-    use pods::object::{Key, Meta};
+    use pods::object::{Meta, ObjectKey};
 
     fn target(labels: &[(&str, &str)]) -> Arc<Target> {
         let source = Arc::new(Labels::new(labels.iter().copied().chain([("__address__", "10.0.0.1:80")])));
@@ -161,7 +161,7 @@ mod tests {
                 !published.has_changed().unwrap(),
                 "nothing may be published before the first list or without a change"
             );
-            let key = Key { name: "shop".into(), ..Key::default() };
+            let key = ObjectKey { name: "shop".into(), ..ObjectKey::default() };
             let meta = Meta { key, labels: [("team".into(), team.into())].into(), ..Meta::default() };
             pods.chosen().put(SourceObject::Namespace, meta.into());
             pods.stop_awaiting(SourceObject::Namespace);

@@ -33,7 +33,7 @@ impl Scenario {
         self.watches.spawn(async move { run(&config, outputs, clients(), short_delays()).await });
     }
 
-    fn put(&self, kind: &str, (namespace, name): (&str, &str), spec: Value) {
+    fn put(&self, kind: &str, namespace: &str, name: &str, spec: Value) {
         let version = if kind == "ScrapeConfig" { "v1alpha1" } else { "v1" };
         let metadata = json!({ "namespace": namespace, "name": name, "labels": { "name": name } });
         let api_version = format!("monitoring.coreos.com/{version}");
@@ -117,10 +117,10 @@ async fn jobs_share_one_watch_of_each_kind() {
 async fn roles_in_some_namespaces_suffice_for_monitors_that_are_limited_to_them() {
     let mut scenario = Scenario::new().await;
     scenario.api.grant_only(Some(&["infra", "shop"]));
-    scenario.put("ServiceMonitor", ("infra", "chosen"), web_monitor(json!({ "matchNames": ["shop"] })));
-    scenario.put("ServiceMonitor", ("infra", "wide"), web_monitor(json!({ "any": true })));
-    scenario.put("ServiceMonitor", ("infra", "unlabelled"), web_monitor(json!({})));
-    scenario.put("ServiceMonitor", ("shop", "chosen"), web_monitor(json!({})));
+    scenario.put("ServiceMonitor", "infra", "chosen", web_monitor(json!({ "matchNames": ["shop"] })));
+    scenario.put("ServiceMonitor", "infra", "wide", web_monitor(json!({ "any": true })));
+    scenario.put("ServiceMonitor", "infra", "unlabelled", web_monitor(json!({})));
+    scenario.put("ServiceMonitor", "shop", "chosen", web_monitor(json!({})));
     let section = json!({ "namespaces": ["infra"], "selector": "name in (chosen,wide)" });
     scenario.run(&[], json!({ "servicemonitors": section })).await;
     let job = scenario.targets("serviceMonitor/infra/chosen/0", 1).await;
@@ -142,8 +142,8 @@ async fn roles_in_some_namespaces_suffice_for_monitors_that_are_limited_to_them(
 #[tokio::test]
 async fn with_kubernetes_namespaces_nothing_is_requested_elsewhere() {
     let mut scenario = Scenario::new().await;
-    scenario.put("ServiceMonitor", ("infra", "wide"), web_monitor(json!({ "any": true })));
-    scenario.put("ServiceMonitor", ("infra", "outside"), web_monitor(json!({ "matchNames": ["kube-system"] })));
+    scenario.put("ServiceMonitor", "infra", "wide", web_monitor(json!({ "any": true })));
+    scenario.put("ServiceMonitor", "infra", "outside", web_monitor(json!({ "matchNames": ["kube-system"] })));
     scenario.run(&["infra", "shop"], json!({ "servicemonitors": {} })).await;
     scenario.targets("serviceMonitor/infra/wide/0", 1).await;
     scenario.problem("serviceMonitor/infra/outside/0", "not in `kubernetes.namespaces`").await;
@@ -187,7 +187,7 @@ async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
         "dnsSDConfigs": [{ "names": ["127.0.0.1", "::1"], "type": "A", "port": 2 }],
         "kubernetesSDConfigs": [{ "role": "Ingress" }],
     });
-    scenario.put("ScrapeConfig", ("shop", "all"), spec);
+    scenario.put("ScrapeConfig", "shop", "all", spec);
     // The token is `listed`, which the test's client returns as the target.
     let metadata = json!({ "namespace": "shop", "name": "s" });
     scenario
@@ -213,9 +213,9 @@ async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
 #[tokio::test]
 async fn probes_and_scrape_configs_are_off_unless_they_are_configured() {
     let mut scenario = Scenario::new().await;
-    scenario.put("ScrapeConfig", ("shop", "c"), json!({ "staticConfigs": [{ "targets": ["a:1"] }] }));
-    scenario.put("ServiceMonitor", ("shop", "m"), web_monitor(json!({})));
-    scenario.put("PodMonitor", ("shop", "m"), json!({ "podMetricsEndpoints": [{ "port": "web" }] }));
+    scenario.put("ScrapeConfig", "shop", "c", json!({ "staticConfigs": [{ "targets": ["a:1"] }] }));
+    scenario.put("ServiceMonitor", "shop", "m", web_monitor(json!({})));
+    scenario.put("PodMonitor", "shop", "m", json!({ "podMetricsEndpoints": [{ "port": "web" }] }));
     scenario.run(&[], json!({ "servicemonitors": {} })).await;
     scenario.targets("podMonitor/shop/m/0", 1).await;
     assert_eq!(scenario.lists(), ["endpointslices", "podmonitors", "pods", "servicemonitors", "services"]);

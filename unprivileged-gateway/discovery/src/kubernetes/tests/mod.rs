@@ -6,7 +6,7 @@ use super::*;
 use config::Kubernetes;
 use loadgen::kube::{Api, Options, generate};
 use loadgen::sink::fault::Fault;
-use pods::object::{Key, Pod};
+use pods::object::{ObjectKey, Pod};
 use serde_json::{Value, json};
 use telemetry::kubernetes::{ApiState, KubernetesSnapshot};
 use testkit::eventually_async;
@@ -300,7 +300,7 @@ fn only_needed_fields_of_a_pod_are_kept() {
     raw["spec"]["initContainers"] = json!([{ "name": "first", "image": "i", "ports": null }]);
     let arrived: wire::WatchedObject<wire::Pods> = serde_json::from_str(&raw.to_string()).unwrap();
     let kept = arrived.object;
-    assert_eq!(kept.meta.key, Key { namespace: "team-0".into(), name: "app-0-5d9f8b7c6d-00003".into() });
+    assert_eq!(kept.meta.key, ObjectKey { namespace: "team-0".into(), name: "app-0-5d9f8b7c6d-00003".into() });
     assert_eq!((kept.ips.as_slice(), &*kept.node), (&["10.0.0.4".parse().unwrap()][..], "node-0"));
     assert_eq!((kept.phase.as_str(), kept.ready), ("Running", Some(true)));
     assert_eq!(kept.controller, Some(("ReplicaSet".to_owned(), "app-0-5d9f8b7c6d".to_owned())));

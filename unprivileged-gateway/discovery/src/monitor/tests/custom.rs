@@ -1,7 +1,7 @@
 //! Tests the jobs of Probes and ScrapeConfigs.
 
 use super::super::fixtures::*;
-use crate::kubernetes::kubectl_output::add;
+use crate::kubectl_output::add;
 use crate::{Job, dry_run};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::super::fixtures::*;
 use crate::Job;
-use crate::kubernetes::kubectl_output::add;
-use crate::monitor::Cluster;
+use crate::kubectl_output::add;
+use crate::object_cache::Cluster;
 use serde_json::{Value, json};
 use std::sync::Arc;
 

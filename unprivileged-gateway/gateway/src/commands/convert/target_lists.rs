@@ -42,7 +42,7 @@ impl SavedTargets {
             if document["kind"] == "List" {
                 if let Value::Array(objects) = document["items"].take() {
                     for object in objects {
-                        understood |= kubectl_output::add(&mut self.cluster, object)?;
+                        understood |= kubectl_output::add(&mut self.cluster, object).map_err(|e| e.to_string())?;
                     }
                 }
                 continue;

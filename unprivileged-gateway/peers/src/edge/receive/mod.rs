@@ -13,19 +13,20 @@ mod quarantine;
 mod session;
 mod signal_receiver;
 
-use super::cluster_auth::{self, ClusterAuth};
-use super::transport;
-use super::wire::{ALPN, BUNDLE_BYTES_MAX};
-use crate::leave::OrphanedLogs;
+use crate::cluster_auth::{self, CertificateError, ClusterAuth};
+use crate::orphans::OrphanedLogs;
 use crate::query::Queries;
+use crate::transport;
+use crate::wire::{ALPN, BUNDLE_BYTES_MAX};
 use config::EdgeReceiver;
 use net::tls::{self, ReloadOutcome, TlsError};
 use node_connections::NodeConnections;
 use node_owners::NodeOwners;
 use parking_lot::Mutex;
+use quinn::crypto::rustls::NoInitialCipherSuite;
 use quinn::{Endpoint, Incoming, TokioRuntime, VarInt};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -66,6 +67,19 @@ pub enum ListenError {
     Tls(#[from] TlsError),
     #[error("receive.edge.tls: {0}")]
     Unusable(String),
+}
+
+/// Why the listener for hand-overs cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum HandOverListenError {
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    #[error(transparent)]
+    CipherSuite(#[from] NoInitialCipherSuite),
+    #[error("cannot bind a UDP port on {ip}: {error}")]
+    Bind { ip: IpAddr, error: io::Error },
+    #[error(transparent)]
+    Endpoint(io::Error),
 }
 
 /// How a peer authenticates.
@@ -191,19 +205,19 @@ impl Listener {
         cluster_auth: ClusterAuth,
         orphans: OrphanedLogs,
         parts: &Parts<'_>,
-    ) -> Result<Listener, String> {
-        let server = transport::server(cluster_auth::server()?).map_err(|e| e.to_string())?;
+    ) -> Result<Listener, HandOverListenError> {
+        let server = transport::server(cluster_auth::server()?)?;
         let socket = transport::socket(at).or_else(|error| {
             tracing::info!(%error, "UDP {at} (cluster.hand_over_port) is not available; using another port");
             transport::socket(SocketAddr::new(at.ip(), 0))
         });
-        let socket = socket.map_err(|e| format!("cannot bind a UDP port on {}: {e}", at.ip()))?;
+        let socket = socket.map_err(|error| HandOverListenError::Bind { ip: at.ip(), error })?;
         let secret = parts.store.directory().node().0;
         let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime));
         let members = PeerAuth::Members { cluster_auth, orphans };
         let context = SessionContext::new(parts, members, parts.connections(), MEMBER_AGE);
         Ok(Listener {
-            endpoint: Arc::new(endpoint.map_err(|e| e.to_string())?),
+            endpoint: Arc::new(endpoint.map_err(HandOverListenError::Endpoint)?),
             tls: None,
             context,
             max_connections: MEMBERS_MAX,

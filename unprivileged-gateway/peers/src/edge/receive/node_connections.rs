@@ -4,7 +4,7 @@
 //! not respond within [`LIVENESS_TIMEOUT`]; otherwise it is rejected as a duplicate identity, with both addresses. All
 //! connections share one budget of receive windows.
 
-use super::super::transport::CONNECTION_WINDOW;
+use crate::transport::CONNECTION_WINDOW;
 use parking_lot::Mutex;
 use quinn::{Connection, VarInt};
 use std::collections::BTreeMap;

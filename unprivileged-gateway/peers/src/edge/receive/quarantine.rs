@@ -4,9 +4,9 @@
 //! member still holds.
 
 use super::super::message_reader::{MessageReader, ReceivedMessage};
-use super::super::wire::{Ack, Begin, Frame, Message, Reason, Refused};
-use super::signal_receiver::{Origin, refused};
+use super::signal_receiver::{SendingNode, refused};
 use super::{SessionContext, session};
+use crate::wire::{Ack, Begin, Frame, Message, Reason, Refused};
 use futures_util::FutureExt;
 use quinn::{RecvStream, SendStream};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     context: &SessionContext,
-    origin: &Origin,
+    origin: &SendingNode,
     begin: Begin,
     mut inbox: MessageReader<RecvStream>,
     mut out: SendStream,
@@ -33,7 +33,7 @@ pub(super) async fn run(
 
 async fn receive_frames(
     context: &SessionContext,
-    origin: &Origin,
+    origin: &SendingNode,
     begin: Begin,
     inbox: &mut MessageReader<RecvStream>,
     out: &mut SendStream,

@@ -3,18 +3,16 @@
 //!
 //! At the maximum connection age or at shutdown, no further frame is read, and the synced frames are acknowledged.
 
-use super::super::cluster_auth::{ClusterAuth, Role};
-use super::super::member_queries;
 use super::super::message_reader::{MessageReader, ReceivedMessage};
-use super::super::wire::{
-    GoAway, Hello, Message, Permission, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome,
-};
 use super::node_connections::NodeSlot;
 use super::node_owners::names_of;
-use super::signal_receiver::{self, Origin};
+use super::signal_receiver::{self, SendingNode};
 use super::{CLOSED, PeerAuth, SessionContext};
+use crate::cluster_auth::{ClusterAuth, Role};
 use crate::query::links::Registration;
+use crate::query::members;
 use crate::query::{Channel, Signals};
+use crate::wire::{GoAway, Hello, Message, Permission, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome};
 use model::signal::Signal;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -57,9 +55,9 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
         }
     };
     if let PeerAuth::Members { cluster_auth, .. } = &context.listener
-        && member_queries::is_for_queries(&connection)
+        && members::is_for_queries(&connection)
     {
-        let served = member_queries::serve(cluster_auth, &context.queries, &connection);
+        let served = members::serve(cluster_auth, &context.queries, &connection);
         if stopped.run_until_cancelled(served).await == Some(false) {
             tracing::warn!(%address, "refused a query: the peer did not prove the cluster key");
             context.telemetry.edges().refused(Reason::Key.name());
@@ -159,8 +157,8 @@ async fn admit(
             else {
                 return Err(refused(Reason::Malformed, 60_000, "expected a key proof".into()));
             };
-            let checked = cluster_auth.verify_peer(connection, (Role::LeavingNode, hello.node), &key_proof);
-            checked.map_err(|(reason, why)| refused(reason, 60_000, why.to_owned()))?;
+            let checked = cluster_auth.verify_peer(connection, Role::LeavingNode, hello.node, &key_proof);
+            checked.map_err(|mismatch| refused(mismatch.reason(), 60_000, mismatch.to_string()))?;
         }
     }
     let slot = context.connections.take(hello.node, hello.epoch, connection).await;
@@ -190,7 +188,7 @@ async fn serve(
     {
         return why;
     }
-    let origin = Origin { node: hello.node, turns: Arc::new(Signal::ALL.map(|_| Mutex::new(()))) };
+    let origin = SendingNode { node: hello.node, turns: Arc::new(Signal::ALL.map(|_| Mutex::new(()))) };
     let leaving = CancellationToken::new();
     let mut receivers = JoinSet::new();
     let age = tokio::time::sleep(context.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
@@ -203,8 +201,8 @@ async fn serve(
             () = &mut age => break GoAway::Aged,
             Some(_) = receivers.join_next(), if !receivers.is_empty() => {}
             stream = connection.accept_bi() => match stream {
-                Ok(stream) => {
-                    receivers.spawn(signal_receiver::run(context.clone(), origin.clone(), stream, leaving.clone()));
+                Ok((out, from)) => {
+                    receivers.spawn(signal_receiver::run(context.clone(), origin.clone(), out, from, leaving.clone()));
                 }
                 Err(e) => {
                     // The connection is lost, but the appended frames remain in the WAL.

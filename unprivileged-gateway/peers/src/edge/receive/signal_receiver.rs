@@ -7,8 +7,8 @@
 use super::super::bundle::BundleReader;
 use super::super::hop_limit_message;
 use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
-use super::super::wire::{Ack, Begin, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
 use super::{PeerAuth, SessionContext, quarantine, session};
+use crate::wire::{Ack, Begin, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
 use bytes::Bytes;
 use model::Malformed;
 use model::signal::Signal;
@@ -40,7 +40,7 @@ const UNSERVED: Duration = Duration::from_secs(30);
 
 /// The sender of the frames.
 #[derive(Clone)]
-pub(super) struct Origin {
+pub(super) struct SendingNode {
     pub(super) node: NodeId,
     /// These locks allow one stream per signal. The next stream waits until the previous one has finished.
     pub(super) turns: Arc<[Mutex<()>; 4]>,
@@ -93,8 +93,9 @@ struct SignalReceiver {
 
 pub(super) async fn run(
     context: Arc<SessionContext>,
-    origin: Origin,
-    (mut out, from): (SendStream, RecvStream),
+    origin: SendingNode,
+    mut out: SendStream,
+    from: RecvStream,
     leaving: CancellationToken,
 ) {
     let mut inbox = MessageReader::new(from, Some(context.budget.clone()));

@@ -5,7 +5,7 @@
 //! sent unbundled.
 
 use super::super::bundle::BundleBuilder;
-use super::super::wire::{Begin, Cause, Frame as FrameMessage, Gap, Message};
+use crate::wire::{Begin, Cause, Frame as FrameMessage, Gap, Message};
 use bytes::Bytes;
 use quinn::PathStats;
 use std::collections::VecDeque;

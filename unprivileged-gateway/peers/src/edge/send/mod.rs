@@ -10,9 +10,9 @@ mod in_flight;
 mod signal_sender;
 
 use super::message_reader::MessageReader;
-use super::transport;
-use super::wire::{ALPN, GoAway, Hello, Message, Permission, QueryOffer, Refused, VERSION, Welcome};
 use crate::query::{self, Queries, Signals};
+use crate::transport;
+use crate::wire::{ALPN, GoAway, Hello, Message, Permission, QueryOffer, Refused, VERSION, Welcome};
 use config::{Config, DestinationRef, EdgeDestination};
 use core_selection::CoreSelector;
 use futures_util::FutureExt;
@@ -21,7 +21,7 @@ use net::client_tls::quic_config;
 use net::http::SetupError;
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
 use retry::Backoff;
-use signal_sender::SignalSender;
+use signal_sender::{SenderSettings, SignalSender};
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -89,7 +89,11 @@ pub fn start(
             let logs = to.signals.iter().filter_map(|signal| store.shards(*signal).get(shard));
             let sender = |log: &SignalLog| {
                 let router = Router::new(config, &id, DestinationRef::Edge(to), log.signal).map_err(failed)?;
-                let settings = (to.common.on_quarantine_full, Recipient::new(config, &id), router);
+                let settings = SenderSettings {
+                    on_quarantine_full: to.common.on_quarantine_full,
+                    recipient: Recipient::new(config, &id),
+                    router,
+                };
                 let sender = SignalSender::new(&id, log, store, telemetry, settings, stop);
                 sender.ok_or_else(|| failed("the destination is not registered in the WAL".into()))
             };

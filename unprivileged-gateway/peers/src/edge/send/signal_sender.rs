@@ -7,8 +7,8 @@
 
 use super::super::hop_limit_message;
 use super::super::message_reader::{MessageReader, ReadFailure};
-use super::super::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use super::in_flight::InFlight;
+use crate::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use config::OnQuarantineFull;
 use model::signal::Signal;
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
@@ -89,6 +89,13 @@ enum Event {
     More,
 }
 
+/// What the configuration of a destination decides for one [`SignalSender`].
+pub(super) struct SenderSettings {
+    pub(super) on_quarantine_full: OnQuarantineFull,
+    pub(super) recipient: Recipient,
+    pub(super) router: Option<Router>,
+}
+
 impl SignalSender {
     /// Returns `None` if the destination is not registered in this WAL.
     pub(super) fn new(
@@ -96,9 +103,10 @@ impl SignalSender {
         log: &SignalLog,
         store: &Store,
         telemetry: &Telemetry,
-        (on_quarantine_full, recipient, router): (OnQuarantineFull, Recipient, Option<Router>),
+        settings: SenderSettings,
         stop: &CancellationToken,
     ) -> Option<SignalSender> {
+        let SenderSettings { on_quarantine_full, recipient, router } = settings;
         Some(SignalSender {
             id: id.clone(),
             signal: log.signal,

@@ -5,7 +5,8 @@ mod edge_protocol;
 #[path = "../../../../fuzz/bodies/smoke.rs"]
 mod smoke;
 
-use super::super::{bundle, wire};
+use super::super::bundle;
+use crate::wire;
 use wal::{Codec, Epoch, NodeId};
 use wire::{
     Ack, Begin, Cause, Frame, Gap, GoAway, Hello, KeyProof, Message, PendingDestination, Reason, Refused, StoredUpTo,

@@ -1,11 +1,11 @@
 //! Tests that a hand-over transfers only the needed frames, each once, and only between members with the same key and
 //! destinations.
 
-use super::super::cluster_auth::ClusterAuth;
 use super::super::hand_over::{HandOverScope, SuccessorConnection};
-use super::super::wire;
 use super::*;
-use crate::leave::OrphanedLogs;
+use crate::cluster_auth::ClusterAuth;
+use crate::orphans::OrphanedLogs;
+use crate::wire;
 use ::cluster::HandOverOutcome;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
         .await
         .unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(
-        (one.name.as_str(), one.apply_known(&leaving_node.store, HandOverScope::Quarantine)),
+        (one.name.as_str(), one.apply_known(&leaving_node.store, HandOverScope::Quarantine).map_err(|e| e.to_string())),
         ("successor", Ok(0))
     );
     copy(&leaving_node.config.storage.path, &before);
@@ -127,7 +127,7 @@ async fn the_backlog_reaches_the_successor_once_with_its_done_sets() {
     let one =
         SuccessorConnection::connect(address, &ours, &again.store, "leaver").await.unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(
-        one.apply_known(&again.store, HandOverScope::Quarantine),
+        one.apply_known(&again.store, HandOverScope::Quarantine).map_err(|e| e.to_string()),
         Ok(20),
         "17 records of the backlog and 3 quarantined items"
     );
@@ -158,7 +158,7 @@ async fn every_shard_is_handed_over_once_also_after_an_interruption() {
         let one = SuccessorConnection::connect(address, &ours, &leaver.store, "leaver")
             .await
             .expect("the connection succeeds");
-        assert_eq!(one.apply_known(&leaver.store, HandOverScope::Waiting), Ok(known));
+        assert_eq!(one.apply_known(&leaver.store, HandOverScope::Waiting).map_err(|e| e.to_string()), Ok(known));
         assert_eq!(one.transfer(&leaver.store, HandOverScope::Waiting).await, (HandOverOutcome::All, String::new()));
         assert_eq!(leaver.waits(Signal::Logs, "loki/a"), 0);
         one.finish(None).await;
@@ -182,8 +182,11 @@ async fn a_peer_with_another_key_or_other_destinations_is_refused() {
         ("mover", "a key of all members", &*elsewhere, "`send` section differs", "rules"),
     ] {
         let (leaving_node, ours) = scenario.member(name, key, sends);
-        let refused =
-            SuccessorConnection::connect(address, &ours, &leaving_node.store, name).await.err().unwrap_or_default();
+        let refused = SuccessorConnection::connect(address, &ours, &leaving_node.store, name)
+            .await
+            .err()
+            .map(|e| e.to_string())
+            .unwrap_or_default();
         assert!(refused.contains(word), "{name}: {refused}");
         assert_eq!(successor.refused(reason), 1);
         leaving_node.end(Vec::new()).await;
@@ -210,15 +213,16 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_accepts_queries_only_with_its_key() {
-    use super::super::{cluster_auth, member_queries, transport};
+    use crate::query::members;
+    use crate::{cluster_auth, transport};
     let setup = TestSetup::new();
     let (member, auth) = setup.member("asked", "the same key of the members", SENDS);
     let (address, _, _task) = member.listen(&auth);
     // Other destinations prevent a hand-over, but not a query.
     let (_same, same) = setup.member("same", "the same key of the members", "");
-    member_queries::connect(Some(&same), address).await.expect("the key is accepted");
+    members::connect(Some(&same), address).await.expect("the key is accepted");
     let (_other, other) = setup.member("other", "the key of another cluster", SENDS);
-    let refused = member_queries::connect(Some(&other), address).await.expect_err("the key is refused");
+    let refused = members::connect(Some(&other), address).await.expect_err("the key is refused").to_string();
     assert!(refused.contains("another cluster key"), "{refused}");
 
     // The listener must refuse by itself, also if the peer does not check the listener's proof.

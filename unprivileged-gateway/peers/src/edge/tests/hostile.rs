@@ -1,11 +1,9 @@
 //! Tests unauthenticated clients, edges that violate the protocol, and a core that sends false acknowledgements.
 
 use super::super::message_reader::MessageReader;
-use super::super::transport;
-use super::super::wire::{
-    self, ALPN, Ack, Begin, Frame as FrameMessage, HOPS_MAX, Hello, Message, Reason, Refused, Welcome,
-};
 use super::*;
+use crate::transport;
+use crate::wire::{self, ALPN, Ack, Begin, Frame as FrameMessage, HOPS_MAX, Hello, Message, Reason, Refused, Welcome};
 use config::{ClientTls, Congestion, ServerTls};
 use net::client_tls::quic_config;
 use quinn::{Connection, Endpoint, RecvStream, SendStream, TokioRuntime};

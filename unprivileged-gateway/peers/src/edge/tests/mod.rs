@@ -34,7 +34,7 @@ const SENDERS: u32 = 8;
 
 /// Returns the accepting and the connecting end of a QUIC connection with the settings of core and edge.
 pub(crate) async fn connected_pair() -> (quinn::Connection, quinn::Connection) {
-    use super::{cluster_auth, transport, wire};
+    use crate::{cluster_auth, transport, wire};
     let server = transport::server(cluster_auth::server().unwrap()).unwrap();
     let server = quinn::Endpoint::server(server, SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
     let address = server.local_addr().unwrap();

@@ -1,10 +1,10 @@
 //! Tests that frames are bundled on a slow, lossy path and arrive unchanged.
 
 use super::super::message_reader::MessageReader;
-use super::super::wire::{Ack, Bundle, Frame as FrameMessage, Message, Reason, Refused};
 use super::exactly_once::comparable;
 use super::hostile::{responses, start, welcome};
 use super::*;
+use crate::wire::{Ack, Bundle, Frame as FrameMessage, Message, Reason, Refused};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep_until;

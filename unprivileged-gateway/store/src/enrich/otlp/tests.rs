@@ -142,7 +142,7 @@ fn one_resource_from_elsewhere_shows_that_the_sender_forwards() {
 fn a_host_name_of_several_namespaces_needs_a_namespace_or_address() {
     let pods = cluster();
     let mut twin = sample("twin", "10.0.0.3");
-    twin.meta.key = pods::object::Key { namespace: "bank".into(), name: "cart-a".into() };
+    twin.meta.key = pods::object::ObjectKey { namespace: "bank".into(), name: "cart-a".into() };
     pods.put(Arc::new(twin));
     let (host, mesh) = (("host.name", "cart-a"), direct("127.0.0.6"));
     assert_eq!(attributed(&pods, mesh, &[&[host]]), "- ambiguous_name");

@@ -3,11 +3,11 @@
 //! [`MessageHeader::read`] checks every length before memory is allocated. Unknown trailing fields are skipped, so a
 //! field can be added at the end of a message and never removed.
 
+use super::Signals;
 use super::message::{
     Ack, BUNDLE_BYTES_MAX, Begin, Bundle, Cause, Frame, Gap, GoAway, Hello, KeyProof, Message, PendingDestination,
     Permission, QueryOffer, Reason, Refused, StoredUpTo, UndeliveredRest, Welcome,
 };
-use crate::query::Signals;
 use api::NodeReport;
 use model::Malformed;
 use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};

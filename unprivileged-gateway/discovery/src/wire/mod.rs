@@ -1,7 +1,7 @@
 //! Parses the JSON of the Kubernetes API directly into reduced objects.
 //!
 //! Unneeded fields are skipped while parsing and never stored. [`Kind`] defines a kind's API path and format, and
-//! [`WatchedObject`] adapts it for [`super::watch`]. In a built-in kind, a value of an unexpected type fails the whole
+//! [`WatchedObject`] adapts it for the watches. In a built-in kind, a value of an unexpected type fails the whole
 //! page, but the server validates those types. It may not do so for custom resources, so each `spec` is decoded
 //! separately.
 
@@ -23,7 +23,7 @@ pub(crate) use service::Services;
 
 use crate::objects::Port;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pods::object::{Key, Map, Meta};
+use pods::object::{Map, Meta, ObjectKey};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer};
 use std::borrow::Cow;
@@ -70,7 +70,7 @@ impl ObjectMetadata {
     pub(crate) fn meta(&mut self) -> Meta {
         self.annotations.remove(LAST_APPLIED);
         Meta {
-            key: Key { namespace: self.namespace.clone(), name: self.name.clone() },
+            key: ObjectKey { namespace: self.namespace.clone(), name: self.name.clone() },
             uid: std::mem::take(&mut self.uid),
             labels: std::mem::take(&mut self.labels),
             annotations: std::mem::take(&mut self.annotations),
@@ -90,9 +90,9 @@ pub(crate) struct WatchedObject<K: Kind> {
 }
 
 impl<K: Kind> WatchedObject<K> {
-    pub(crate) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> ObjectKey {
         let text = |part: &Option<String>| part.as_deref().unwrap_or_default().into();
-        Key { namespace: text(&self.meta.namespace), name: text(&self.meta.name) }
+        ObjectKey { namespace: text(&self.meta.namespace), name: text(&self.meta.name) }
     }
 }
 
@@ -126,16 +126,16 @@ impl<K: Kind> kube::Resource for WatchedObject<K> {
     type DynamicType = ();
     type Scope = kube::core::DynamicResourceScope;
 
-    fn kind((): &()) -> Cow<'_, str> {
+    fn kind(_: &()) -> Cow<'_, str> {
         K::KIND.into()
     }
-    fn group((): &()) -> Cow<'_, str> {
+    fn group(_: &()) -> Cow<'_, str> {
         K::GROUP.into()
     }
-    fn version((): &()) -> Cow<'_, str> {
+    fn version(_: &()) -> Cow<'_, str> {
         K::VERSION.into()
     }
-    fn plural((): &()) -> Cow<'_, str> {
+    fn plural(_: &()) -> Cow<'_, str> {
         K::PLURAL.into()
     }
     fn meta(&self) -> &ObjectMeta {

@@ -2,7 +2,7 @@
 //!
 //! Discriminants are written by [`super::bytes`] and never reused.
 
-use crate::query::Signals;
+use super::Signals;
 use api::NodeReport;
 use wal::{Codec, Epoch, NodeId};
 

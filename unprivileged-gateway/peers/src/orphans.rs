@@ -2,7 +2,7 @@
 //!
 //! If the file cannot be written, the list is lost at exit, and the other members relay it again.
 
-use crate::edge::wire::UndeliveredRest;
+use crate::wire::UndeliveredRest;
 use ::cluster::{BacklogReport, KnownBacklog, Member};
 use api::OrphanedLog;
 use parking_lot::Mutex;
@@ -59,11 +59,11 @@ struct Inner {
     file: PathBuf,
     orphaned_after: Duration,
     origin: Instant,
-    state: Mutex<State>,
+    state: Mutex<Backlogs>,
 }
 
 #[derive(Debug)]
-struct State {
+struct Backlogs {
     list: ::cluster::OrphanedLogs,
     /// The content and time of the last attempt to write the file.
     saved: Vec<KnownBacklog>,
@@ -77,7 +77,7 @@ impl OrphanedLogs {
         let lines = [FILE, DECLARED_FILE].into_iter().filter_map(read).flatten();
         let list = ::cluster::OrphanedLogs::restore(lines.map(KnownBacklog::from));
         let origin = Instant::now();
-        let state = Mutex::new(State { list, saved: Vec::new(), saved_at: origin });
+        let state = Mutex::new(Backlogs { list, saved: Vec::new(), saved_at: origin });
         OrphanedLogs(Arc::new(Inner { file: storage.join(FILE), orphaned_after, origin, state }))
     }
 

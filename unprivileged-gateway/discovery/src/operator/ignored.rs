@@ -18,7 +18,7 @@ pub struct Ignored(BTreeMap<String, Value>);
 
 impl Ignored {
     /// Returns a notice for each field whose value would change something. `parent` is the prefix of their names.
-    pub(super) fn notices<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = String> + 'a {
+    pub(crate) fn notices<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = String> + 'a {
         let fields = self.0.iter().filter(|(name, value)| has_effect(name, value)).take(FIELDS_MAX);
         fields.map(move |(name, _)| {
             let shown: String = name.chars().take(NAME_CHARS_MAX).flat_map(char::escape_default).collect();

@@ -2,9 +2,11 @@
 
 pub mod bytes;
 mod message;
+mod signals;
 
 pub use bytes::{BODY_BYTES_MAX, HEAD_BYTES, MessageHeader};
 pub use message::*;
+pub use signals::Signals;
 
 /// The protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"bulkhead-hop/1";

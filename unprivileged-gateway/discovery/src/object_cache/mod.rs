@@ -3,12 +3,15 @@
 //! Objects are grouped by namespace, since most jobs select within a few. An unchanged one is recognised by
 //! `Arc::ptr_eq`.
 
-use crate::kubernetes::Resource;
-use crate::kubernetes::status::ListWatchError;
-use crate::monitor::spec::{Custom, Monitor};
-use crate::monitor::{PodMonitor, Probe, ScrapeConfig, ServiceMonitor};
+mod resource;
+
+pub(crate) use resource::{Cached, KindVisitor, Resource};
+
+use crate::list_watch_error::ListWatchError;
 use crate::objects::{EndpointSet, Ingress, Namespace, Node, PodOwner, Service};
-use pods::object::{Key, Meta, Pod};
+use crate::operator::spec::{Custom, Monitor};
+use crate::operator::{PodMonitor, Probe, ScrapeConfig, ServiceMonitor};
+use pods::object::{Meta, ObjectKey, Pod};
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
@@ -32,7 +35,7 @@ named!(Pod, Service, EndpointSet, Node, Namespace, Ingress, PodOwner, Monitor<E>
 /// The changes that a watch makes to a cache.
 pub(crate) trait Store<T> {
     fn insert(&mut self, object: Arc<T>);
-    fn delete(&mut self, key: &Key);
+    fn delete(&mut self, key: &ObjectKey);
     /// Removes the objects of every namespace for which `keep` is false.
     fn retain_namespaces(&mut self, keep: &dyn Fn(&str) -> bool);
 }
@@ -50,11 +53,11 @@ impl<T> Default for ObjectCache<T> {
 impl<T: Named> ObjectCache<T> {
     /// Inserts an object, and returns the one that it replaces.
     pub fn put(&mut self, object: Arc<T>) -> Option<Arc<T>> {
-        let Key { namespace, name } = object.meta().key.clone();
+        let ObjectKey { namespace, name } = object.meta().key.clone();
         self.0.entry(namespace).or_default().insert(name, object)
     }
 
-    pub fn remove(&mut self, key: &Key) -> Option<Arc<T>> {
+    pub fn remove(&mut self, key: &ObjectKey) -> Option<Arc<T>> {
         let of_namespace = self.0.get_mut(&key.namespace)?;
         let object = of_namespace.remove(&key.name);
         if of_namespace.is_empty() {
@@ -86,7 +89,7 @@ impl<T: Named> Store<T> for ObjectCache<T> {
         self.put(object);
     }
 
-    fn delete(&mut self, key: &Key) {
+    fn delete(&mut self, key: &ObjectKey) {
         self.remove(key);
     }
 
@@ -100,7 +103,7 @@ impl<T: Named> Store<T> for ObjectCache<T> {
 pub struct EndpointSliceCache {
     all: ObjectCache<EndpointSet>,
     /// The slices by the key of their service, and then by their own name.
-    by_service: BTreeMap<Key, BTreeMap<Arc<str>, Arc<EndpointSet>>>,
+    by_service: BTreeMap<ObjectKey, BTreeMap<Arc<str>, Arc<EndpointSet>>>,
 }
 
 impl EndpointSliceCache {
@@ -115,7 +118,7 @@ impl EndpointSliceCache {
     }
 
     /// Returns the slices of a service in the order of their names.
-    pub fn of(&self, service: &Key) -> impl Iterator<Item = &Arc<EndpointSet>> + use<'_> {
+    pub fn of(&self, service: &ObjectKey) -> impl Iterator<Item = &Arc<EndpointSet>> + use<'_> {
         self.by_service.get(service).into_iter().flat_map(BTreeMap::values)
     }
 }
@@ -125,7 +128,7 @@ impl Store<EndpointSet> for EndpointSliceCache {
         self.put(slice);
     }
 
-    fn delete(&mut self, key: &Key) {
+    fn delete(&mut self, key: &ObjectKey) {
         let Some(slice) = self.all.remove(key) else { return };
         let service = service_of(&slice);
         if let Some(slices) = self.by_service.get_mut(&service) {
@@ -142,8 +145,8 @@ impl Store<EndpointSet> for EndpointSliceCache {
     }
 }
 
-fn service_of(slice: &EndpointSet) -> Key {
-    Key { namespace: slice.meta.key.namespace.clone(), name: slice.service.clone() }
+fn service_of(slice: &EndpointSet) -> ObjectKey {
+    ObjectKey { namespace: slice.meta.key.namespace.clone(), name: slice.service.clone() }
 }
 
 /// The objects that targets are built from. Only the kinds that some provider needs are filled.

@@ -18,14 +18,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The idle timeout of a connection.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The edge sends a keep-alive at least this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// This allows one stream per signal, one for control, and spares for streams that are ending.
-pub(super) const STREAMS_MAX: u32 = 8;
+pub(crate) const STREAMS_MAX: u32 = 8;
 /// The receive windows of one stream and of one connection, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
-pub(super) const CONNECTION_WINDOW: u32 = 16 << 20;
+pub(crate) const CONNECTION_WINDOW: u32 = 16 << 20;
 /// The receive window for the core's responses, which have a few bytes each, and for its queries.
 const RESPONSE_WINDOW: u32 = 64 << 10;
 /// The maximum number of unacknowledged bytes that an edge's connection buffers.
@@ -49,7 +49,7 @@ fn common() -> TransportConfig {
 }
 
 /// Builds the core's configuration. Fails if TLS has no cipher suite for QUIC's initial packets.
-pub(super) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoInitialCipherSuite> {
+pub(crate) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoInitialCipherSuite> {
     let mut transport = common();
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
@@ -68,7 +68,7 @@ pub(super) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoI
 }
 
 /// Builds the configuration of the edge, which sends the bulk data.
-pub(super) fn client(tls: rustls::ClientConfig, congestion: Congestion) -> Result<ClientConfig, NoInitialCipherSuite> {
+pub(crate) fn client(tls: rustls::ClientConfig, congestion: Congestion) -> Result<ClientConfig, NoInitialCipherSuite> {
     let mut transport = common();
     transport
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -109,7 +109,7 @@ impl ConnectionIdGenerator for RandomIds {
 }
 
 /// Builds the endpoint configuration of a core. `secret` is the content of its private key file.
-pub(super) fn listening(secret: &[u8]) -> EndpointConfig {
+pub(crate) fn listening(secret: &[u8]) -> EndpointConfig {
     let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"bulkhead hop: stateless reset");
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref())));
     config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
@@ -117,14 +117,14 @@ pub(super) fn listening(secret: &[u8]) -> EndpointConfig {
 }
 
 /// Opens an endpoint with a socket of its own, for a connection to `peer`.
-pub(super) fn outgoing(peer: SocketAddr) -> io::Result<Endpoint> {
+pub(crate) fn outgoing(peer: SocketAddr) -> io::Result<Endpoint> {
     let any = if peer.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
     Endpoint::new(EndpointConfig::default(), None, socket(SocketAddr::new(any, 0))?, Arc::new(TokioRuntime))
 }
 
 /// Binds a UDP socket with the largest buffers that the kernel allows. At the default size, a burst of one stream is
 /// lost.
-pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
+pub(crate) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     use nix::sys::socket::{setsockopt, sockopt};
     let socket = UdpSocket::bind(address)?;
     // Smaller buffers are slower, but still correct.

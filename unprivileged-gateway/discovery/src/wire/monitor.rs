@@ -4,8 +4,8 @@
 //! therefore read as plain JSON and decoded separately, so that an invalid one does not fail the whole list.
 
 use super::{Kind, ObjectMetadata};
-use crate::monitor::spec::{Custom, Monitor};
-use crate::monitor::{PodMonitor, Probe, ScrapeConfig, ServiceMonitor};
+use crate::operator::spec::{Custom, Monitor};
+use crate::operator::{PodMonitor, Probe, ScrapeConfig, ServiceMonitor};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -4,11 +4,11 @@
 //! session, which is valid only for this connection, role and node. A hash of `send` accompanies it, so that a member
 //! with other destinations gets no data.
 
-use super::wire::{HAND_OVER_ALPN, KeyProof, QUERY_ALPN, Reason};
+use crate::wire::{HAND_OVER_ALPN, KeyProof, QUERY_ALPN, Reason};
 use arc_swap::ArcSwap;
 use config::{Config, Secret, SecretError};
 use net::certificate::provider;
-use net::client_tls::{TlsSettings, quic_config};
+use net::client_tls::{ClientTlsError, TlsSettings, quic_config};
 use quinn::Connection;
 use ring::hmac;
 use rustls::pki_types::PrivateKeyDer;
@@ -16,18 +16,47 @@ use std::sync::Arc;
 use wal::NodeId;
 
 /// The name in the certificates, which is not verified.
-pub(super) const ANY_NAME: &str = "member.invalid";
+pub(crate) const ANY_NAME: &str = "member.invalid";
 const EXPORTED: &[u8] = b"EXPORTER-bulkhead-hand-over";
 
 /// The side that sends the proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     /// This side opens the connection.
     LeavingNode = 1,
     Successor = 2,
     /// This side opens a connection for queries.
     Asking = 3,
     Responding = 4,
+}
+
+/// Why a peer must not take part in a hand-over. The message includes the remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PeerMismatch {
+    #[error("the peer does not have the key of this cluster; give all members the same `cluster.key_file`")]
+    OtherKey,
+    #[error("the peer's `send` section differs, so records would go to other destinations; they are not handed over")]
+    OtherDestinations,
+}
+
+impl PeerMismatch {
+    pub(crate) fn reason(self) -> Reason {
+        match self {
+            PeerMismatch::OtherKey => Reason::Key,
+            PeerMismatch::OtherDestinations => Reason::ConfigMismatch,
+        }
+    }
+}
+
+/// The self-signed certificate of the hand-over listener cannot be made or used.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    #[error(transparent)]
+    Generate(#[from] rcgen::Error),
+    #[error("{0}")]
+    InvalidKey(&'static str),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
 }
 
 /// The cluster key and configuration that members must share. It is cheap to clone.
@@ -53,16 +82,16 @@ impl ClusterAuth {
         Ok(Some(ClusterAuth { key, has_key, config }))
     }
 
-    pub(super) fn has_key(&self) -> bool {
+    pub(crate) fn has_key(&self) -> bool {
         self.has_key
     }
 
     /// Returns `None` if the TLS session exports no keying material.
-    pub(super) fn proof(&self, connection: &Connection, side: Role, node: &[u8]) -> Option<[u8; 32]> {
+    pub(crate) fn proof(&self, connection: &Connection, side: Role, node: &[u8]) -> Option<[u8; 32]> {
         hmac::sign(&self.key, &keying_material(connection, side, node)?).as_ref().try_into().ok()
     }
 
-    pub(super) fn is_proven(&self, connection: &Connection, side: Role, node: &[u8], proof: &[u8]) -> bool {
+    pub(crate) fn is_proven(&self, connection: &Connection, side: Role, node: &[u8], proof: &[u8]) -> bool {
         keying_material(connection, side, node)
             .is_some_and(|material| hmac::verify(&self.key, &material, proof).is_ok())
     }
@@ -72,28 +101,24 @@ impl ClusterAuth {
     }
 
     /// Returns `None` if the TLS session exports no keying material.
-    pub(super) fn prove_key(&self, connection: &Connection, side: Role, node: NodeId) -> Option<KeyProof> {
+    pub(crate) fn prove_key(&self, connection: &Connection, side: Role, node: NodeId) -> Option<KeyProof> {
         Some(KeyProof { proof: self.proof(connection, side, &node.0)?, rules: self.rules() })
     }
 
     /// Verifies that the peer, which claims to be `node`, has the same key and destinations. The error includes the
     /// remedy.
-    pub(super) fn verify_peer(
+    pub(crate) fn verify_peer(
         &self,
         connection: &Connection,
-        (side, node): (Role, NodeId),
+        side: Role,
+        node: NodeId,
         key_proof: &KeyProof,
-    ) -> Result<(), (Reason, &'static str)> {
+    ) -> Result<(), PeerMismatch> {
         if !self.is_proven(connection, side, &node.0, &key_proof.proof) {
-            return Err((
-                Reason::Key,
-                "the peer does not have the key of this cluster; give all members the same `cluster.key_file`",
-            ));
+            return Err(PeerMismatch::OtherKey);
         }
         if key_proof.rules != self.rules() {
-            let why = "the peer's `send` section differs, so records would go to other destinations; they are not \
-                handed over";
-            return Err((Reason::ConfigMismatch, why));
+            return Err(PeerMismatch::OtherDestinations);
         }
         Ok(())
     }
@@ -107,20 +132,19 @@ fn keying_material(connection: &Connection, side: Role, node: &[u8]) -> Option<[
 }
 
 /// Builds the successor's TLS configuration, with a self-signed certificate.
-pub(super) fn server() -> Result<Arc<rustls::ServerConfig>, String> {
-    let certified = rcgen::generate_simple_self_signed([ANY_NAME.to_owned()]).map_err(|e| e.to_string())?;
-    let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).map_err(str::to_owned)?;
+pub(crate) fn server() -> Result<Arc<rustls::ServerConfig>, CertificateError> {
+    let certified = rcgen::generate_simple_self_signed([ANY_NAME.to_owned()])?;
+    let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).map_err(CertificateError::InvalidKey)?;
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key))
-        .map_err(|e| e.to_string())?;
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key))?;
     config.alpn_protocols = vec![HAND_OVER_ALPN.to_vec(), QUERY_ALPN.to_vec()];
     Ok(Arc::new(config))
 }
 
 /// Builds the TLS configuration of the member that connects.
-pub(super) fn client(alpn: &[u8]) -> Result<rustls::ClientConfig, String> {
+pub(crate) fn client(alpn: &[u8]) -> Result<rustls::ClientConfig, ClientTlsError> {
     // The peer proves the cluster key before anything else is sent.
     let any_certificate = TlsSettings { insecure: true, ..TlsSettings::default() };
-    quic_config(&any_certificate, alpn).map_err(|e| e.to_string())
+    quic_config(&any_certificate, alpn)
 }

@@ -1,6 +1,6 @@
 //! The headers and credentials of a destination, which are read or fetched for each request.
 
-use super::{NoReply, SetupError, destination_settings};
+use crate::http::{NoReply, SetupError, destination_settings};
 use crate::oauth2::TokenSource;
 use config::{Common, Credential, Secret, SecretMask};
 

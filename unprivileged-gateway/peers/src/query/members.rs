@@ -3,33 +3,47 @@
 //! They use the hand-over port with their own ALPN. Both sides prove the cluster key on the first stream. A cluster
 //! without a key has no queries, because any local process could then read records without the web UI's credentials.
 
-use super::cluster_auth::{self, ANY_NAME, ClusterAuth, Role};
-use super::receive::CLOSED;
-use super::transport;
-use super::wire::QUERY_ALPN;
-use crate::query::{self, Queries};
+use super::{Queries, quic};
+use crate::cluster_auth::{self, ANY_NAME, ClusterAuth, Role};
+use crate::transport;
+use crate::wire::QUERY_ALPN;
 use config::Congestion;
+use net::client_tls::ClientTlsError;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, ConnectionError, RecvStream, SendStream, TransportErrorCode};
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, TransportErrorCode, VarInt};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+const CLOSED: VarInt = VarInt::from_u32(0);
 /// The TLS alert `no_application_protocol`.
 const UNKNOWN_ALPN: u8 = 120;
-const NO_KEY: &str = "members query each other only with a cluster key; set `cluster.key_file` on all of them";
-const OTHER_KEY: &str = "it has another cluster key; give all members the same `cluster.key_file`";
+
+/// Why a member cannot be queried. The message follows the member's name.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MemberConnectError {
+    #[error("members query each other only with a cluster key; set `cluster.key_file` on all of them")]
+    NoKey,
+    #[error("it has another cluster key; give all members the same `cluster.key_file`")]
+    OtherKey,
+    #[error("it runs an older release, which accepts no queries; upgrade it")]
+    OlderRelease,
+    #[error(transparent)]
+    Tls(#[from] ClientTlsError),
+    #[error("cannot connect to UDP {address}: {why}")]
+    Unreachable { address: SocketAddr, why: String },
+}
 
 /// Connects to the member at `address`. The connection closes when its last clone is dropped.
-pub(crate) async fn connect(auth: Option<&ClusterAuth>, address: SocketAddr) -> Result<Connection, String> {
-    let auth = auth.filter(|auth| auth.has_key()).ok_or(NO_KEY)?;
-    let failed = |e: &dyn std::fmt::Display| format!("cannot connect to UDP {address}: {e}");
+pub(crate) async fn connect(auth: Option<&ClusterAuth>, address: SocketAddr) -> Result<Connection, MemberConnectError> {
+    let auth = auth.filter(|auth| auth.has_key()).ok_or(MemberConnectError::NoKey)?;
+    let failed = |e: &dyn std::fmt::Display| MemberConnectError::Unreachable { address, why: e.to_string() };
     let config = transport::client(cluster_auth::client(QUERY_ALPN)?, Congestion::Cubic).map_err(|e| failed(&e))?;
     let endpoint = transport::outgoing(address).map_err(|e| failed(&e))?;
     let connection = match endpoint.connect_with(config, address, ANY_NAME).map_err(|e| failed(&e))?.await {
         Ok(connection) => connection,
         Err(ConnectionError::ConnectionClosed(end)) if end.error_code == TransportErrorCode::crypto(UNKNOWN_ALPN) => {
-            return Err("it runs an older release, which accepts no queries; upgrade it".to_owned());
+            return Err(MemberConnectError::OlderRelease);
         }
         Err(e) => return Err(failed(&e)),
     };
@@ -37,20 +51,20 @@ pub(crate) async fn connect(auth: Option<&ClusterAuth>, address: SocketAddr) -> 
     prove(auth, &connection, Role::Asking, out).await;
     if !is_proven(auth, &connection, Role::Responding, from).await {
         return Err(match connection.close_reason() {
-            None | Some(ConnectionError::ApplicationClosed(_)) => OTHER_KEY.to_owned(),
+            None | Some(ConnectionError::ApplicationClosed(_)) => MemberConnectError::OtherKey,
             Some(e) => failed(&e),
         });
     }
     Ok(connection)
 }
 
-pub(super) fn is_for_queries(connection: &Connection) -> bool {
+pub(crate) fn is_for_queries(connection: &Connection) -> bool {
     let data = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
     data.is_some_and(|data| data.protocol.as_deref() == Some(QUERY_ALPN))
 }
 
 /// Responds to a member's queries until the connection ends. Returns false if the peer has not proven the key.
-pub(super) async fn serve(auth: &ClusterAuth, queries: &Queries, connection: &Connection) -> bool {
+pub(crate) async fn serve(auth: &ClusterAuth, queries: &Queries, connection: &Connection) -> bool {
     let admit = async {
         let (out, from) = connection.accept_bi().await.ok()?;
         (auth.has_key() && is_proven(auth, connection, Role::Asking, from).await).then_some(out)
@@ -62,7 +76,7 @@ pub(super) async fn serve(auth: &ClusterAuth, queries: &Queries, connection: &Co
         return is_cancelled;
     };
     prove(auth, connection, Role::Responding, out).await;
-    query::quic::serve(queries, connection).await;
+    quic::serve(queries, connection).await;
     true
 }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 
 /// Maximum number of namespaces that one object may name. Each may need watches of its own.
-pub(super) const NAMESPACES_MAX: usize = 1_000;
+pub(crate) const NAMESPACES_MAX: usize = 1_000;
 
 /// A Probe or a ScrapeConfig.
 #[derive(Clone, Debug, PartialEq)]
@@ -153,7 +153,7 @@ pub struct NamespaceSelector {
 
 impl NamespaceSelector {
     /// Returns the namespaces that an object in `own` selects. An empty list means all.
-    pub(super) fn names(&self, own: &str) -> Result<Vec<String>, String> {
+    pub(crate) fn names(&self, own: &str) -> Result<Vec<String>, String> {
         match self.match_names.len() {
             _ if self.any => Ok(Vec::new()),
             0 => Ok(vec![own.to_owned()]),
@@ -239,14 +239,14 @@ pub struct PodEndpoint {
 
 impl ServiceEndpoint {
     /// Returns the selected container port, which applies if `port` is not set.
-    pub(super) fn container_port(&self) -> Option<Port> {
+    pub(crate) fn container_port(&self) -> Option<Port> {
         self.target_port.clone().filter(Port::is_some)
     }
 }
 
 impl PodEndpoint {
     /// Returns the selected container port. `None` means all ports.
-    pub(super) fn container_port(&self) -> Option<Port> {
+    pub(crate) fn container_port(&self) -> Option<Port> {
         let name = filled(&self.port).map(|name| Port::Name(name.to_owned()));
         let number = || self.port_number.map(Port::Number).filter(Port::is_some);
         name.or_else(number).or_else(|| self.target_port.clone().filter(Port::is_some))
@@ -254,7 +254,7 @@ impl PodEndpoint {
 }
 
 /// Returns the text unless it is empty, which the Prometheus operator treats as absent.
-pub(super) fn filled(text: &Option<String>) -> Option<&str> {
+pub(crate) fn filled(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 

@@ -1,7 +1,7 @@
 //! The table of kinds that providers can request, with the wire format and the cache of each.
 
-use super::wire::{self, Kind};
-use crate::object_cache::{Cluster, Store};
+use super::{Cluster, Store};
+use crate::wire::{self, Kind};
 
 /// A kind whose objects are kept in a [`Cluster`].
 pub(crate) trait Cached: Kind {

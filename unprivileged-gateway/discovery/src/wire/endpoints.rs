@@ -2,7 +2,7 @@
 
 use super::{Kind, ObjectMetadata, PortWire, absent};
 use crate::objects::{Endpoint, EndpointSet, Subset};
-use pods::object::{Key, Map};
+use pods::object::{Map, ObjectKey};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -56,8 +56,8 @@ struct TargetWire {
 }
 
 impl TargetWire {
-    fn target(self) -> (String, Key) {
-        (self.kind, Key { namespace: self.namespace, name: self.name })
+    fn target(self) -> (String, ObjectKey) {
+        (self.kind, ObjectKey { namespace: self.namespace, name: self.name })
     }
 }
 

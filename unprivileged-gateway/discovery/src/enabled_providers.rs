@@ -1,0 +1,37 @@
+//! Creates the providers of Kubernetes targets that a configuration enables. No other module knows all of them.
+
+use crate::Settings;
+use crate::annotated::AnnotatedPods;
+use crate::annotated_profiles::{self, ProfiledPods};
+use crate::monitor::{CustomJobs, Monitors};
+use crate::operator::{ProbeSpec, ScrapeConfigSpec};
+use crate::provider::Provider;
+use crate::role::RoleJob;
+use config::{Pull, Scrape};
+use metrics::relabel::RuleError;
+
+/// Returns the providers that a configuration enables. Fails if a relabelling rule is invalid.
+pub(crate) fn configured(scrape: &Scrape, pull: Option<&Pull>) -> Result<Vec<Box<dyn Provider>>, RuleError> {
+    let mut providers: Vec<Box<dyn Provider>> = Vec::new();
+    for (name, job) in &scrape.kubernetes {
+        providers.push(Box::new(RoleJob::new(name, job)?));
+    }
+    if let Some(monitors) = Monitors::configured(scrape) {
+        providers.push(Box::new(monitors));
+    }
+    if let Some(section) = &scrape.probes {
+        providers.push(Box::new(CustomJobs::<ProbeSpec>::new(section)));
+    }
+    if let Some(section) = &scrape.scrapeconfigs {
+        providers.push(Box::new(CustomJobs::<ScrapeConfigSpec>::new(section)));
+    }
+    if let Some(pods) = &scrape.annotated_pods {
+        let settings = Settings { names: pods.names, ..Settings::every(pods.interval, pods.clustered) };
+        providers.push(Box::new(AnnotatedPods::new(settings, pods.exclude_apps.clone())));
+    }
+    if let Some(pull) = pull {
+        let (settings, types) = (annotated_profiles::settings(pull), annotated_profiles::types(pull));
+        providers.push(Box::new(ProfiledPods::new(settings, &types)));
+    }
+    Ok(providers)
+}
