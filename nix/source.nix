@@ -22,6 +22,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/convert
     ../unprivileged-gateway/deliver
     ../unprivileged-gateway/discovery
+    ../unprivileged-gateway/frames
     ../unprivileged-gateway/fuzz/bodies
     ../unprivileged-gateway/fuzz/seeds
     ../unprivileged-gateway/gateway
@@ -31,6 +32,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/peers
     ../unprivileged-gateway/pods
     ../unprivileged-gateway/receive
+    ../unprivileged-gateway/render
     ../unprivileged-gateway/retry
     ../unprivileged-gateway/scrape
     ../unprivileged-gateway/store

@@ -49,7 +49,7 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Response {
 pub(super) async fn reload(State(app): State<Arc<App>>) -> Response {
     match app.parts.reloads.reload().await {
         Ok(report) => text(StatusCode::OK, &report),
-        Err(why) => text(StatusCode::BAD_REQUEST, &why),
+        Err(error) => text(StatusCode::BAD_REQUEST, &error.to_string()),
     }
 }
 

@@ -29,6 +29,7 @@ mod targets;
 pub mod token;
 mod usage;
 mod wal;
+mod wal_reports;
 pub mod wal_service;
 
 pub use api_error::ApiError;
@@ -328,7 +329,7 @@ async fn process_log() -> Response {
 
 /// Sets the log level. The `level` parameter has the syntax of `gateway log-level`.
 async fn log_level(uri: Uri) -> Result<Response, ApiError> {
-    logging::set_filter(Query::parse(uri.query()).text("level")).map_err(ApiError::bad)?;
+    logging::set_filter(Query::parse(uri.query()).text("level")).map_err(|error| ApiError::bad(error.to_string()))?;
     Ok(json(StatusCode::OK, &LogLevelResponse { level: logging::filter() }))
 }
 

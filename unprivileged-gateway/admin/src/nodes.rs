@@ -45,7 +45,7 @@ pub(super) struct Answer {
 /// Sends a request to the other nodes of `scope`, and yields each reply as it arrives. Each node responds once and only
 /// for itself, as with `scope=node`. Dropping the stream cancels the requests.
 pub(super) fn ask(app: &App, scope: Scope, method: Method, path: &str, query: &Query) -> BoxStream<'static, Answer> {
-    replies(app, scope, None, (method, path, query)).map(|Reply { name, body, .. }| Answer { name, body }).boxed()
+    replies(app, scope, None, method, path, query).map(|Reply { name, body, .. }| Answer { name, body }).boxed()
 }
 
 /// Like [`ask`], but omits the edges that forward all of the signals in `counted`.
@@ -53,7 +53,9 @@ fn replies(
     app: &App,
     scope: Scope,
     counted: Option<Signals>,
-    (method, path, query): (Method, &str, &Query),
+    method: Method,
+    path: &str,
+    query: &Query,
 ) -> BoxStream<'static, Reply> {
     let cluster = match scope {
         Scope::Node => return stream::empty().boxed(),
@@ -82,19 +84,20 @@ impl Gathering {
         path: &str,
         query: &Query,
     ) -> Option<Gathering> {
-        let mut replies = replies(app, scope, counted, (Method::GET, path, query));
+        let mut replies = replies(app, scope, counted, Method::GET, path, query);
         let replies = stream::iter([replies.next().await?]).chain(replies).boxed();
         Some(Gathering { replies, nodes: vec![NodeAnswer { name: app.parts.node.name.clone(), ..Default::default() }] })
     }
 
     /// Returns the next body that `parse` accepts, and the signals that its node forwards to another of the nodes.
-    pub(super) async fn next<T: Send + 'static>(
+    pub(super) async fn next<T: Send + 'static, E: ToString + 'static>(
         &mut self,
-        parse: fn(&[u8]) -> Result<T, String>,
+        parse: fn(&[u8]) -> Result<T, E>,
     ) -> Option<(T, Signals)> {
         loop {
             let Reply { name, forwards, body } = self.replies.next().await?;
-            let parsed = crate::blocking(move || parse(&body?)).await.unwrap_or_else(|error| Err(error.message));
+            let parse_body = move || parse(&body?).map_err(|error| error.to_string());
+            let parsed = crate::blocking(parse_body).await.unwrap_or_else(|error| Err(error.message));
             self.nodes.push(NodeAnswer { name, held_since_ms: None, error: parsed.as_ref().err().cloned() });
             if let Ok(parsed) = parsed {
                 return Some((parsed, forwards));
@@ -114,8 +117,13 @@ impl Gathering {
     }
 }
 
-pub(super) fn from_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body).map_err(|e| format!("its response is invalid: {e}"))
+/// Another node's response is not the expected JSON. The message is phrased to follow the node's name.
+#[derive(Debug, thiserror::Error)]
+#[error("its response is invalid: {0}")]
+pub(super) struct InvalidResponse(serde_json::Error);
+
+pub(super) fn from_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, InvalidResponse> {
+    serde_json::from_slice(body).map_err(InvalidResponse)
 }
 
 /// Returns whether other nodes may send this request.

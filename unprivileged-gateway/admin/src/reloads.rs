@@ -11,8 +11,22 @@ use tokio::sync::{mpsc, oneshot};
 /// The maximum number of requests that can queue while a reload is running.
 const QUEUE_LEN: usize = 16;
 
-/// The message for the client. After an error, nothing has changed.
-pub type ReloadResult = Result<String, String>;
+/// Why a reload has changed nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum ReloadError {
+    #[error("cannot reload because the gateway is shutting down")]
+    ShuttingDown,
+    #[error("{0}")]
+    Invalid(config::Findings),
+    #[error("loading the configuration panicked: {0}")]
+    Panicked(tokio::task::JoinError),
+    /// The configuration is valid, but a component cannot use it.
+    #[error("error: {0}\nconfiguration not loaded")]
+    NotApplied(Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// The report for the client, or why nothing has changed.
+pub type ReloadResult = Result<String, ReloadError>;
 pub type ReloadRequests = mpsc::Receiver<oneshot::Sender<ReloadResult>>;
 
 #[derive(Clone, Debug, Default)]
@@ -70,9 +84,8 @@ impl ReloadHandle {
     /// Requests a reload and waits for its result.
     pub async fn reload(&self) -> ReloadResult {
         let (reply, result) = oneshot::channel();
-        let shutting_down = || "cannot reload because the gateway is shutting down".to_owned();
-        self.requests.send(reply).await.map_err(|_| shutting_down())?;
-        result.await.map_err(|_| shutting_down())?
+        self.requests.send(reply).await.map_err(|_| ReloadError::ShuttingDown)?;
+        result.await.map_err(|_| ReloadError::ShuttingDown)?
     }
 
     pub fn change(&self, change: impl FnOnce(&mut ConfigStatus)) {

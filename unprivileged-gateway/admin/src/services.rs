@@ -32,7 +32,7 @@ struct Combined {
 async fn own_counts(app: &App, query: &Query, curves_to_ms: u64) -> Result<ServiceCounts, ApiError> {
     let (view, query) = (view(app)?, query.clone());
     let _permit = search_permit(app).await?;
-    blocking(move || view.service_counts((query.text("name"), query.text("route")), unix_ms(), curves_to_ms)).await
+    blocking(move || view.service_counts(query.text("name"), query.text("route"), unix_ms(), curves_to_ms)).await
 }
 
 /// Returns `None` if the request covers no other node.

@@ -43,7 +43,7 @@ pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
     read(&app, Signal::Logs, move |shards, config| {
         let page =
-            stored::lines(shards, config, (&filter(&query)?, query.text("context") == "1"), query.number("cursor")?);
+            stored::lines(shards, config, &filter(&query)?, query.text("context") == "1", query.number("cursor")?);
         Ok(json(StatusCode::OK, &page.map_err(unreadable)?))
     })
     .await

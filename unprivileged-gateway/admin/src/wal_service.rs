@@ -1,6 +1,6 @@
 //! Serves `/api/v1/wal/*` from the running store. One replay or purge runs at a time.
 
-use crate::{ApiError, WalAdmin};
+use crate::{ApiError, WalAdmin, wal_reports};
 use api::{
     DestinationReplay, ExportResponse, ForgetResponse, PurgeResponse, QuarantineItemResponse, QuarantineReplayResponse,
     QuarantineResponse, ReplayResponse, SetAsideRecords, SetAsideResponse, VerifyResponse, WalStatsResponse,
@@ -57,15 +57,15 @@ impl WalAdmin for StoreAdmin {
     }
 
     fn stats(&self) -> Result<WalStatsResponse, ApiError> {
-        self.store.wal_stats().map_err(failed)
+        wal_reports::stats(&self.store).map_err(failed)
     }
 
     fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<QuarantineResponse, ApiError> {
-        self.store.quarantine_list(limit, before).map_err(failed)
+        wal_reports::quarantine_list(&self.store, limit, before).map_err(failed)
     }
 
     fn quarantined(&self, id: u64) -> Result<QuarantineItemResponse, ApiError> {
-        let item = self.store.quarantine_show(id).map_err(failed)?;
+        let item = wal_reports::quarantine_show(&self.store, id).map_err(failed)?;
         item.ok_or_else(|| ApiError::missing(format!("no quarantined item has the ID {id}")))
     }
 
@@ -171,11 +171,11 @@ impl WalAdmin for StoreAdmin {
     }
 
     fn verify(&self) -> Result<VerifyResponse, ApiError> {
-        self.store.wal_verify().map_err(failed)
+        wal_reports::verify(&self.store).map_err(failed)
     }
 
     fn export(&self, log: &str, from: u64) -> Result<ExportResponse, ApiError> {
-        let page = self.store.wal_export(log, from).map_err(failed)?;
+        let page = wal_reports::export(&self.store, log, from).map_err(failed)?;
         page.ok_or_else(|| ApiError::missing(format!("the storage directory has no WAL named {log}")))
     }
 }

@@ -20,7 +20,7 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 const TAIL_BYTES: usize = 6 << 20;
 
 #[derive(Default)]
-struct State {
+struct LogContents {
     /// The start positions of the existing files, oldest first.
     segments: VecDeque<u64>,
     /// Groups in memory with the position of their first byte, oldest first.
@@ -29,14 +29,14 @@ struct State {
     synced: u64,
 }
 
-struct Shared {
+struct SharedLog {
     directory: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<LogContents>,
     grown: Condvar,
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl SharedLog {
+    fn state(&self) -> MutexGuard<'_, LogContents> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -46,7 +46,7 @@ impl Shared {
 }
 
 pub(crate) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     file: File,
     start: u64,
     end: u64,
@@ -54,7 +54,7 @@ pub(crate) struct Writer {
 }
 
 pub(crate) struct Reader {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     file: Option<(u64, File)>,
     pub(crate) position: u64,
 }
@@ -63,13 +63,14 @@ pub(crate) struct Reader {
 pub(crate) fn create(directory: &Path) -> io::Result<(Writer, Reader)> {
     let _ = fs::remove_dir_all(directory);
     fs::create_dir_all(directory)?;
-    let shared = Arc::new(Shared { directory: directory.to_owned(), state: Mutex::default(), grown: Condvar::new() });
+    let shared =
+        Arc::new(SharedLog { directory: directory.to_owned(), state: Mutex::default(), grown: Condvar::new() });
     let file = new_segment(&shared, 0)?;
     let reader = Reader { shared: shared.clone(), file: None, position: 0 };
     Ok((Writer { shared, file, start: 0, end: 0, group: Vec::new() }, reader))
 }
 
-fn new_segment(shared: &Shared, start: u64) -> io::Result<File> {
+fn new_segment(shared: &SharedLog, start: u64) -> io::Result<File> {
     let file = File::create(shared.path(start))?;
     // The directory is synced so that the file's name survives a crash.
     File::open(&shared.directory)?.sync_all()?;
@@ -124,7 +125,7 @@ impl Reader {
         let state = self.shared.state();
         let waited = self.shared.grown.wait_while(state, |s| s.synced == self.position);
         let state = waited.unwrap_or_else(PoisonError::into_inner);
-        let short = |s: &mut State| s.synced - self.position < enough;
+        let short = |s: &mut LogContents| s.synced - self.position < enough;
         let waited = self.shared.grown.wait_timeout_while(state, linger, short);
         waited.unwrap_or_else(PoisonError::into_inner).0.synced - self.position
     }

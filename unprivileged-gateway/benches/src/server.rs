@@ -23,19 +23,19 @@ const REQUEST_MAX: usize = 16 << 20;
 /// The size at which a group is committed immediately. Larger groups cause writeback stalls and save nothing.
 const GROUP_BYTES_MAX: usize = 1 << 20;
 
-struct Group {
+struct CommitGroup {
     writer: Writer,
     waiters: Vec<Waker>,
     commits: u64,
 }
 
-thread_local! { static GROUP_OF_THIS_LISTENER: RefCell<Option<Group>> = const { RefCell::new(None) } }
+thread_local! { static GROUP_OF_THIS_LISTENER: RefCell<Option<CommitGroup>> = const { RefCell::new(None) } }
 
-fn with_group<R>(f: impl FnOnce(&mut Group) -> R) -> R {
+fn with_group<R>(f: impl FnOnce(&mut CommitGroup) -> R) -> R {
     GROUP_OF_THIS_LISTENER.with_borrow_mut(|g| f(g.as_mut().expect("the group is set before the runtime starts")))
 }
 
-impl Group {
+impl CommitGroup {
     fn commit(&mut self) {
         if self.writer.pending() == 0 {
             return;
@@ -79,9 +79,9 @@ async fn accept(parts: Vec<Bytes>, length: usize) {
 }
 
 pub(crate) fn run(at: SocketAddr, writer: Writer) -> io::Result<()> {
-    GROUP_OF_THIS_LISTENER.set(Some(Group { writer, waiters: Vec::new(), commits: 0 }));
+    GROUP_OF_THIS_LISTENER.set(Some(CommitGroup { writer, waiters: Vec::new(), commits: 0 }));
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_io().event_interval(256).on_thread_park(|| with_group(Group::commit)).build()?;
+    let runtime = builder.enable_io().event_interval(256).on_thread_park(|| with_group(CommitGroup::commit)).build()?;
     runtime.block_on(async {
         let listener = tokio::net::TcpListener::bind(at).await?;
         loop {

@@ -75,7 +75,8 @@ impl ReplaySender {
     pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<ReplaySender, SetupError> {
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
         let to = config.send.find(id.as_str()).ok_or_else(|| failed("it is not in the configuration".into()))?;
-        let (router, mut series) = (Router::new(config, id, to, signal).map_err(failed)?, None);
+        let (router, mut series) =
+            (Router::new(config, id, to, signal).map_err(|error| failed(error.to_string()))?, None);
         let sender = match to {
             // The quarantine holds requests of protocol 1, which every receiver supports.
             DestinationRef::RemoteWrite(to) => {

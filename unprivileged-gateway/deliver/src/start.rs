@@ -68,7 +68,7 @@ pub fn start(config: &Config, store: &Store, stop: &CancellationToken) -> Result
                 options: retry_options(config, to, signal),
                 concurrency,
                 recipient: Recipient::new(config, &id),
-                router: Router::new(config, &id, to, signal).map_err(&failed)?,
+                router: Router::new(config, &id, to, signal).map_err(|error| failed(error.to_string()))?,
                 tenants,
                 ledger,
                 quarantine: store.quarantine().clone(),

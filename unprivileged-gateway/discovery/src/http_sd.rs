@@ -12,7 +12,7 @@ use crate::role::Found;
 use crate::{Job, JobRegistry, Jobs};
 use config::HttpSdJob;
 use futures_util::StreamExt;
-use metrics::relabel::{RuleError, Rules};
+use metrics::relabel::RuleError;
 use model::labels::{Labels, LabelsBuilder};
 use std::collections::BTreeMap;
 use std::sync::Arc;

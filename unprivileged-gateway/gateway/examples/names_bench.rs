@@ -76,8 +76,14 @@ fn compare(name: &str, rounds: usize, mut work: impl FnMut(bool) -> usize) {
 }
 
 /// Does the listener's work: validates the request, finds its pods, and builds the WAL frame.
-fn receive(pods: &Attributor, signal: Signal, kind: (RequestKind, FrameKind), request: &[u8]) -> Bytes {
-    black_box(check(kind.0, request).expect("a request"));
+fn receive(
+    pods: &Attributor,
+    signal: Signal,
+    request_kind: RequestKind,
+    frame_kind: FrameKind,
+    request: &[u8],
+) -> Bytes {
+    black_box(check(request_kind, request).expect("a request"));
     let peer = IpAddr::from(Ipv4Addr::new(10, 0, 0, 7));
     let sender = Sender::new(peer, Via::Direct);
     let attributed = pin!(pods.attribute(sender, request.len(), |finder| metadata(finder, signal, request)));
@@ -90,7 +96,7 @@ fn receive(pods: &Attributor, signal: Signal, kind: (RequestKind, FrameKind), re
         resources: attributed.unwrap_or_default().0.resources,
         ..IntakeMetadata::default()
     };
-    let mut frame = envelope::header(kind.1, &intake_meta);
+    let mut frame = envelope::header(frame_kind, &intake_meta);
     frame.extend_from_slice(request);
     frame.into()
 }
@@ -98,7 +104,7 @@ fn receive(pods: &Attributor, signal: Signal, kind: (RequestKind, FrameKind), re
 fn otlp(pods: &Attributor, request: &[u8]) -> usize {
     let mut sent = 0;
     for _ in 0..REQUESTS {
-        let frame = receive(pods, Signal::Traces, (RequestKind::Traces, FrameKind::OtlpTraces), black_box(request));
+        let frame = receive(pods, Signal::Traces, RequestKind::Traces, FrameKind::OtlpTraces, black_box(request));
         let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         let mut body = Vec::with_capacity(raw.len() + 512);
         if intake_meta.resources.is_empty() {
@@ -114,7 +120,7 @@ fn otlp(pods: &Attributor, request: &[u8]) -> usize {
 
 fn loki(pods: &Attributor, request: &[u8], encoder: &mut Encoder) -> usize {
     for seq in 0..REQUESTS {
-        let frame = receive(pods, Signal::Logs, (RequestKind::Logs, FrameKind::OtlpLogs), black_box(request));
+        let frame = receive(pods, Signal::Logs, RequestKind::Logs, FrameKind::OtlpLogs, black_box(request));
         let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         black_box(encoder.add(seq as u64, &intake_meta, raw));
     }

@@ -11,7 +11,7 @@ use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use store::intake::{IncomingFrame, Refusal};
-use store::process::received::ReceivedLogs;
+use store::received::ReceivedLogs;
 use store::{AppendResult, Store};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};

@@ -4,6 +4,7 @@ mod allocator;
 
 use config::{Loaded, Request, SystemEnvironment};
 use gateway::cli::{self, Exit, Invocation};
+use gateway::commands::configuration;
 use model::visible::Escaping;
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -27,7 +28,7 @@ fn main() -> ExitCode {
             }
         }
         Invocation::Check { request, offline, format } => {
-            exit_code(cli::check(&request, offline, format, &mut stdout(), &mut stderr()))
+            exit_code(configuration::check(&request, offline, format, &mut stdout(), &mut stderr()))
         }
         Invocation::Test { request, files, format } => exit_code(gateway::commands::test::run(
             &request,
@@ -46,9 +47,9 @@ fn main() -> ExitCode {
                 Err(code) => code,
             }
         }
-        Invocation::ConfigSchema => exit_code(cli::config_schema(&mut stdout())),
+        Invocation::ConfigSchema => exit_code(configuration::config_schema(&mut stdout())),
         Invocation::ConfigPrint { request, explain } => {
-            exit_code(cli::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
+            exit_code(configuration::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
         }
         Invocation::Demo { endpoint } => demo(endpoint.as_deref().unwrap_or("http://127.0.0.1:4318")),
         Invocation::Relabel { rules, labels, format } => {
@@ -158,7 +159,7 @@ fn load(request: &Request) -> Result<Loaded, ExitCode> {
             }
             Ok(loaded)
         }
-        Err(findings) => Err(exit_code(cli::refuse(&findings, &mut stderr()))),
+        Err(findings) => Err(exit_code(configuration::refuse(&findings, &mut stderr()))),
     }
 }
 

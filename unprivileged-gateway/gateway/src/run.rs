@@ -140,9 +140,9 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         pods.expect();
         watched.status.expect();
     }
-    let mut shared = listener::Shared::new(budget.clone(), Arc::new(telemetry.clone()));
+    let mut shared = listener::ListenerContext::new(budget.clone(), Arc::new(telemetry.clone()));
     let members = cluster.clone();
-    let remote_write = remote_write::State::new(move || members.is_member_leaving());
+    let remote_write = remote_write::RemoteWriteState::new(move || members.is_member_leaving());
     if config.receive.remote_write.is_some() {
         remote_write.recover(&store);
     }
@@ -204,7 +204,8 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     let (reloads, reload_requests) = reloads(loaded, &request, &addresses);
     let web_ui =
         AdminListener::open(loaded, &services, view.clone(), http, &reloads, &active_config, leave_signal.clone())?;
-    let supervisor = Supervisor::start(services, &config, listeners).map_err(|why| Failure(Exit::Config, why))?;
+    let supervisor =
+        Supervisor::start(services, &config, listeners).map_err(|error| Failure(Exit::Config, error.to_string()))?;
     let mut threads = Vec::new();
     if let Some(view) = &view {
         threads.extend(

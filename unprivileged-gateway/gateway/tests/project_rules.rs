@@ -54,9 +54,9 @@ fn a_crate_uses_only_lower_layers() {
         &["gateway"],
         &["admin"],
         &["receive", "scrape", "deliver", "view", "peers"],
-        &["store", "discovery"],
+        &["store", "render", "discovery"],
         &["net"],
-        &["config", "telemetry", "pods"],
+        &["config", "telemetry", "pods", "frames"],
         &["model", "wal", "cluster", "convert", "retry", "api"],
         &["ipc", "ebpf-abi"],
     ];

@@ -17,6 +17,7 @@ pub mod run;
 pub mod send_log;
 pub mod sequence_set;
 pub mod sink;
+pub mod summary;
 pub mod targets;
 pub mod verify;
 pub mod wire;

@@ -293,7 +293,7 @@ fn certificates(args: &CertificatesArgs) -> std::io::Result<()> {
     args.names.iter().try_for_each(|name| authority.issue(name, &[name, "localhost", "127.0.0.1"]).map(drop))
 }
 
-fn failed(code: u8, why: &str) -> ExitCode {
+fn failed(code: u8, why: &dyn std::fmt::Display) -> ExitCode {
     eprintln!("loadgen: {why}");
     ExitCode::from(code)
 }
@@ -341,7 +341,7 @@ async fn targets_command(args: TargetsArgs) -> ExitCode {
     let mut scripts = Vec::new();
     for path in &args.script {
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
-        let read = std::fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()));
+        let read = std::fs::read_to_string(path).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()));
         match read.and_then(|text| Script::read(&name, &text, start_ms)) {
             Ok(script) => scripts.push(script),
             Err(e) => return failed(2, &e),

@@ -7,12 +7,11 @@
 use crate::connection::{Connection, Target};
 use crate::payload::{Shape, Template, VARIANTS};
 use crate::send_log::{self, Outcome, Writer};
+use crate::summary::{Latency, Second, Summary};
 use crate::{Compression, Endpoint, Protocol, Signal};
 use bytes::{Bytes, BytesMut};
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -112,61 +111,6 @@ impl Options {
     }
 }
 
-/// Latency quantiles in microseconds.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Latency {
-    pub calls: u64,
-    pub p50: u64,
-    pub p90: u64,
-    pub p99: u64,
-    pub p999: u64,
-    pub max: u64,
-}
-
-impl Latency {
-    fn of(h: &Histogram<u64>) -> Latency {
-        let at = |q| h.value_at_quantile(q);
-        Latency { calls: h.len(), p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max: h.max() }
-    }
-}
-
-/// The records of one second by outcome.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Second {
-    pub acked: u64,
-    pub refused: u64,
-    pub broken: u64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Summary {
-    pub elapsed_s: f64,
-    /// The numbers of records by outcome.
-    pub acked: u64,
-    pub refused: u64,
-    pub broken: u64,
-    /// The numbers of requests by outcome, and of failed attempts to connect.
-    pub calls_acked: u64,
-    pub calls_refused: u64,
-    pub calls_broken: u64,
-    pub connects_failed: u64,
-    /// The refused requests whose response had RetryInfo or Retry-After.
-    pub refused_with_retry: u64,
-    pub refusals_by_code: BTreeMap<u16, u64>,
-    pub broken_by_reason: BTreeMap<String, u64>,
-    /// The total size of the request bodies after compression.
-    pub bytes: u64,
-    pub offered_rate: Option<f64>,
-    /// The records sent per second, whatever the response.
-    pub sent_rate: f64,
-    pub acked_rate: f64,
-    /// The batches that were due but not sent by the end of the run, because the sender or the receiver was too slow.
-    pub late: u64,
-    pub acked_latency_us: Latency,
-    pub refused_latency_us: Latency,
-    pub seconds: Vec<Second>,
-}
-
 struct RunStats {
     summary: Summary,
     acked: Histogram<u64>,
@@ -174,7 +118,7 @@ struct RunStats {
     ledger: Writer,
 }
 
-struct Shared {
+struct RunContext {
     options: Options,
     target: Target,
     stats: Mutex<RunStats>,
@@ -197,7 +141,7 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
     };
     // The templates are built before the clock starts, since on a slow machine this takes as long as a short run.
     let templates: Vec<Template> = (0..VARIANTS).map(|variant| Template::build(shape, variant)).collect();
-    let shared = Arc::new(Shared::new(options, stop)?);
+    let shared = Arc::new(RunContext::new(options, stop)?);
     let o = &shared.options;
     let mut workers = tokio::task::JoinSet::new();
     for connection in 0..o.connections.max(1) {
@@ -236,8 +180,8 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
     shared.finish()
 }
 
-impl Shared {
-    fn new(options: Options, stop: watch::Receiver<bool>) -> io::Result<Shared> {
+impl RunContext {
+    fn new(options: Options, stop: watch::Receiver<bool>) -> io::Result<RunContext> {
         let mut ledger = Writer::create(options.out.as_deref())?;
         ledger.write(&send_log::Line::Begin {
             version: 1,
@@ -250,7 +194,7 @@ impl Shared {
         let batch = options.batch.max(1) as u64;
         let by_rate = options.rate.map(|r| (r * options.duration.as_secs_f64() / batch as f64).ceil() as u64);
         let by_records = options.records.map(|r| r.div_ceil(batch));
-        Ok(Shared {
+        Ok(RunContext {
             target: Target {
                 protocol: options.endpoint.protocol,
                 address: options.endpoint.address,
@@ -362,7 +306,7 @@ impl Shared {
 }
 
 struct Worker {
-    shared: Arc<Shared>,
+    shared: Arc<RunContext>,
     connection: Arc<Connection>,
     sender: u32,
     next_seq: Arc<AtomicU64>,

@@ -6,6 +6,7 @@
 
 use crate::Signal;
 use crate::sequence_set::normalise_ranges;
+use crate::summary::Summary;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -45,7 +46,7 @@ pub enum Line {
     Acked(u32, u64, u64),
     Refused(u32, u64, u64, Refusal),
     Broken(u32, u64, u64, String),
-    End(Box<crate::run::Summary>),
+    End(Box<Summary>),
 }
 
 /// Half-open runs by sender.
@@ -114,7 +115,7 @@ pub struct SendLog {
     pub refused: Runs,
     pub broken: Runs,
     pub refusals: Vec<Refusal>,
-    pub summary: Option<Box<crate::run::Summary>>,
+    pub summary: Option<Box<Summary>>,
 }
 
 impl SendLog {

@@ -7,6 +7,7 @@ use crate::send_log::SendLog;
 use crate::sequence_set::{common, count, without};
 use crate::sink::record::{RecordKind, Report};
 use crate::{Signal, http_get};
+use anyhow::{Context, anyhow};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -40,9 +41,9 @@ pub fn lane_of(signal: Signal, report: &Report) -> RecordKind {
 }
 
 /// Fails if the report has no runs, or has untracked numbers.
-pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<Verification, String> {
+pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> anyhow::Result<Verification> {
     if report.untracked > 0 {
-        return Err(format!(
+        return Err(anyhow!(
             "cannot verify, because the sink reached its memory limit (untracked records: {})",
             report.untracked
         ));
@@ -50,7 +51,7 @@ pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<V
     let mut present: BTreeMap<u32, &[(u64, u64)]> = BTreeMap::new();
     let mut verdict = Verification::default();
     for sender in report.senders.iter().filter(|s| s.lane == lane) {
-        let runs = sender.runs.as_deref().ok_or("the report has no runs; request /report?runs=1")?;
+        let runs = sender.runs.as_deref().context("the report has no runs; request /report?runs=1")?;
         present.insert(sender.sender, runs);
         let ours = [&ledger.acked, &ledger.refused, &ledger.broken].iter().any(|r| r.contains_key(&sender.sender));
         if ours {
@@ -81,8 +82,8 @@ pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<V
 pub fn verify_until_idle(
     ledger: &SendLog,
     max_wait: Duration,
-    mut report: impl FnMut() -> Result<Report, String>,
-) -> Result<Verification, String> {
+    mut report: impl FnMut() -> anyhow::Result<Report>,
+) -> anyhow::Result<Verification> {
     let (mut seen, mut since) = (None, Instant::now());
     loop {
         let now = report()?;
@@ -98,14 +99,14 @@ pub fn verify_until_idle(
 }
 
 /// Reads a report from a file, or from a control port (`http://127.0.0.1:PORT`).
-pub fn fetch(from: &str) -> Result<Report, String> {
+pub fn fetch(from: &str) -> anyhow::Result<Report> {
     let text = match from.strip_prefix("http://") {
         Some(rest) => {
             let address = rest.split('/').next().unwrap_or("");
-            let address = address.parse().map_err(|e| format!("{from}: {e}"))?;
-            http_get(address, "/report?runs=1").map_err(|e| format!("{from}: {e}"))?
+            let address = address.parse().map_err(|e| anyhow!("{from}: {e}"))?;
+            http_get(address, "/report?runs=1").map_err(|e| anyhow!("{from}: {e}"))?
         }
-        None => std::fs::read(from).map_err(|e| format!("{from}: {e}"))?,
+        None => std::fs::read(from).map_err(|e| anyhow!("{from}: {e}"))?,
     };
-    serde_json::from_slice(&text).map_err(|e| format!("{from}: invalid sink report: {e}"))
+    serde_json::from_slice(&text).map_err(|e| anyhow!("{from}: invalid sink report: {e}"))
 }

@@ -1,9 +1,10 @@
 //! Tests the load generator against its own sinks. It must detect a sink that acknowledges records and loses them.
 
-use loadgen::run::{Options, Summary, run};
+use loadgen::run::{Options, run};
 use loadgen::send_log::SendLog;
 use loadgen::sink::fault::{Fault, InvalidResponse};
 use loadgen::sink::{self, Sink};
+use loadgen::summary::Summary;
 use loadgen::verify::{Verification, evaluate, lane_of};
 use loadgen::{Compression, Endpoint, Protocol, Signal};
 use std::net::SocketAddr;

@@ -72,11 +72,11 @@ pub struct Budget(Arc<Inner>);
 
 struct Inner {
     limit: u64,
-    state: Mutex<State>,
+    state: Mutex<Reservations>,
 }
 
 #[derive(Default)]
-struct State {
+struct Reservations {
     used: [u64; BudgetShare::ALL.len()],
     /// The permit that exceeds its share's guarantee. Only one may, which bounds the memory needed for it to finish.
     overdraft_holder: Option<(BudgetShare, u64)>,
@@ -131,7 +131,7 @@ impl Budget {
 
 impl Inner {
     /// Charges the bytes if they fit now.
-    fn charge(&self, state: &mut State, share: BudgetShare, permit: u64, bytes: u64) -> bool {
+    fn charge(&self, state: &mut Reservations, share: BudgetShare, permit: u64, bytes: u64) -> bool {
         let total: u64 = state.used.iter().sum();
         if total.saturating_add(bytes) > self.limit {
             return false;
@@ -152,7 +152,7 @@ impl Inner {
 
     /// Grants queued requests in order. A request that does not fit blocks the later ones of its share, so that small
     /// requests cannot starve a large one.
-    fn serve_queue(&self, state: &mut State) {
+    fn serve_queue(&self, state: &mut Reservations) {
         let mut blocked = [false; BudgetShare::ALL.len()];
         let mut at = 0;
         while let Some(request) = state.queue.get(at) {

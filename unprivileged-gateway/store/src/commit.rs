@@ -45,7 +45,7 @@ const IDLE: u8 = 0;
 const GATHERING: u8 = 1;
 const BUSY: u8 = 2;
 
-struct Shared {
+struct CommitControl {
     stop: Mutex<bool>,
     wake: Condvar,
     phase: AtomicU8,
@@ -71,7 +71,7 @@ struct WindowState {
 
 /// A handle to the commit thread of a WAL. Dropping it does not stop the thread; call [`Committer::stop`].
 pub struct Committer {
-    shared: Arc<Shared>,
+    shared: Arc<CommitControl>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -84,17 +84,18 @@ impl Committer {
         telemetry: Telemetry,
         ended: Arc<CommitEnded>,
     ) -> std::io::Result<Committer> {
-        Committer::with_timing(name, log, (window, DEFERRED_WAIT_MAX), telemetry, ended)
+        Committer::with_timing(name, log, window, DEFERRED_WAIT_MAX, telemetry, ended)
     }
 
     fn with_timing(
         name: &'static str,
         log: Log,
-        (window, max_wait): (Duration, Duration),
+        window: Duration,
+        max_wait: Duration,
         telemetry: Telemetry,
         ended: Arc<CommitEnded>,
     ) -> std::io::Result<Committer> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(CommitControl {
             stop: Mutex::new(false),
             wake: Condvar::new(),
             phase: AtomicU8::new(BUSY),
@@ -178,7 +179,7 @@ struct Worker {
     max_wait: Duration,
     telemetry: Telemetry,
     ended: Arc<CommitEnded>,
-    shared: Arc<Shared>,
+    shared: Arc<CommitControl>,
 }
 
 impl Worker {
@@ -349,9 +350,8 @@ mod tests {
         let epoch = Epoch { counter: 1, random: 1 };
         let options = LogOptions::new("metrics", NodeId([1; 16]), epoch, space, Box::new(|| fastrand::u64(..)));
         let (log, _) = Log::open(disk, options, 1).expect("failed to open the WAL");
-        let committer =
-            Committer::with_timing("metrics", log.clone(), (window, HOUR), Telemetry::new(), Arc::default())
-                .expect("failed to start the commit thread");
+        let committer = Committer::with_timing("metrics", log.clone(), window, HOUR, Telemetry::new(), Arc::default())
+            .expect("failed to start the commit thread");
         (log, committer)
     }
 

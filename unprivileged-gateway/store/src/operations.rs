@@ -1,12 +1,9 @@
 //! Inspects a running gateway's WALs ([`wal::inspect`]), and removes unconfigured destinations ([`Store::forget`]).
 //!
-//! WALs that are not served are shown but never changed. Verification competes with delivery for the disk.
+//! WALs that are not served are shown but never changed.
 
-use crate::{QuarantineLog, Store, destinations_of, log_json};
-use api::{
-    DroppedBacklog, ExportResponse, QuarantineItemResponse, QuarantineResponse, StorageInfo, VerifyResponse, WalStats,
-    WalStatsResponse,
-};
+use crate::{QuarantineLog, Store, destinations_of};
+use api::DroppedBacklog;
 use config::Config;
 use model::signal::Signal;
 use std::collections::BTreeSet;
@@ -58,8 +55,9 @@ impl Store {
         self.logs().map(|l| &l.log).chain([self.quarantine().log()])
     }
 
-    /// Returns every WAL in the storage directory, with those that are not served last.
-    fn views(&self) -> Result<Vec<(LogView, Option<&Log>)>, ReadError> {
+    /// Returns every WAL in the storage directory, with those that are not served last. An open WAL comes with its
+    /// handle.
+    pub fn views(&self) -> Result<Vec<(LogView, Option<&Log>)>, ReadError> {
         let mut views = Vec::new();
         for log in self.open_logs() {
             let view = LogView::live(log).map_err(|source| ReadError::Log { log: log.name().to_owned(), source })?;
@@ -73,60 +71,9 @@ impl Store {
         Ok(views)
     }
 
-    /// Describes the size, segments and destinations of every WAL.
-    pub fn wal_stats(&self) -> Result<WalStatsResponse, ReadError> {
-        let mut logs = Vec::new();
-        for (view, open) in self.views()? {
-            let stats = open.map(Log::stats);
-            let configured = |id: &DestinationId| {
-                let known = stats.iter().flat_map(|s| &s.destinations).find(|d| d.id == *id);
-                Some(known.is_some_and(|d| d.configured))
-            };
-            logs.push(WalStats {
-                served: Some(stats.is_some()),
-                fill: stats.as_ref().map(|stats| stats.pressure.fraction),
-                damage: stats
-                    .as_ref()
-                    .map(|stats| stats.damage.iter().map(|(kind, n)| (kind.to_string(), *n)).collect()),
-                ..log_json::stats(&view, now_ns(), &configured)
-            });
-        }
-        Ok(WalStatsResponse { storage: self.storage_info(), max_bytes: self.space().max(), logs })
-    }
-
-    /// Verifies every record of every WAL.
-    pub fn wal_verify(&self) -> Result<VerifyResponse, ReadError> {
-        let logs: Vec<_> = self.views()?.iter().map(|(view, _)| log_json::verify(view)).collect();
-        Ok(VerifyResponse { ok: logs.iter().all(|log| log.ok), storage: self.storage_info(), logs })
-    }
-
-    fn storage_info(&self) -> StorageInfo {
-        let (path, node) = (self.directory().path().display().to_string(), self.directory().node().to_string());
-        StorageInfo { path, pid: Some(std::process::id()), node: Some(node), problems: None }
-    }
-
     pub fn quarantine_view(&self) -> Result<LogView, ReadError> {
         let source = |source| ReadError::Log { log: QUARANTINE.to_owned(), source };
         LogView::live(self.quarantine().log()).map_err(source)
-    }
-
-    /// Lists up to `limit` quarantined items older than `before`, newest first.
-    pub fn quarantine_list(&self, limit: usize, before: Option<u64>) -> Result<QuarantineResponse, ReadError> {
-        let mut summary = self.quarantine().summary();
-        Ok(log_json::quarantine_list(&self.quarantine_view()?, &mut summary, limit, before))
-    }
-
-    /// Describes one quarantined item with its payload.
-    pub fn quarantine_show(&self, id: u64) -> Result<Option<QuarantineItemResponse>, ReadError> {
-        let mut summary = self.quarantine().summary();
-        Ok(log_json::quarantine_show(&self.quarantine_view()?, &mut summary, id))
-    }
-
-    /// Returns one page of a WAL's frames from `from` on, or `None` if there is no such WAL.
-    pub fn wal_export(&self, log: &str, from: u64) -> Result<Option<ExportResponse>, ReadError> {
-        let view = self.views()?.into_iter().map(|(view, _)| view).find(|view| view.name == log);
-        let start = |view: &LogView| if log == QUARANTINE { log_json::quarantine_start(view).max(from) } else { from };
-        Ok(view.map(|view| log_json::export_page(&view, start(&view), log_json::PAGE_BYTES)))
     }
 
     /// Drops a destination's backlog from every WAL for which it is no longer configured, and syncs the change.

@@ -5,7 +5,7 @@
 
 use crate::append::unavailable;
 use crate::intake::{Refusal, RefusalReason};
-use crate::{Store, release};
+use crate::{Store, recipient};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
 use telemetry::now_ns;
@@ -44,7 +44,7 @@ impl Store {
         };
         let origin = FrameOrigin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
         let is_forwarded = signal_log.is_forwarded.load(Ordering::Relaxed);
-        let is_copy = release::addressee(frame.codec, frame.payload).is_some();
+        let is_copy = recipient::addressee(frame.codec, frame.payload).is_some();
         let spans =
             (signal == Signal::Traces && !is_copy).then(|| self.0.spans.of_relayed(frame, source, is_forwarded));
         let (spans, marked) = spans.flatten().unzip();
@@ -66,7 +66,7 @@ impl Store {
         };
         let append = || signal_log.log.append(new);
         let appended = if is_copy { self.0.releases.notes.cover(&signal_log.log, append) } else { Ok(append()) };
-        let appended = appended.map_err(|why| unavailable(RefusalReason::DiskFailed, why))?;
+        let appended = appended.map_err(|error| unavailable(RefusalReason::DiskFailed, error.to_string()))?;
         match appended.map_err(|e| self.refusal(signal_log, &e))? {
             Appended::New { seq } => {
                 if let Some(spans) = spans {
@@ -89,7 +89,8 @@ impl Store {
     pub fn begin_relay(
         &self,
         signal: Signal,
-        (node, epoch): (NodeId, Epoch),
+        node: NodeId,
+        epoch: Epoch,
         first: u64,
         next: u64,
     ) -> Result<(), Refusal> {
@@ -127,13 +128,7 @@ impl Store {
     }
 
     /// Records, in order with the frames, that the sender will never supply `[from, to)`.
-    pub fn declare_gap(
-        &self,
-        signal: Signal,
-        stream: &Stream,
-        (from, to): (u64, u64),
-        cause: &str,
-    ) -> Result<(), Refusal> {
+    pub fn declare_gap(&self, signal: Signal, stream: &Stream, from: u64, to: u64, cause: &str) -> Result<(), Refusal> {
         let signal_log = self.log_for(signal)?;
         signal_log.log.gap(stream, from, to, cause, now_ns()).map_err(|e| self.refusal(signal_log, &e))?;
         signal_log.committer.wake(signal_log.log.pending().bytes, true);
@@ -179,7 +174,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let store = store(dir.path());
         let appended = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, epoch_of(counter))).appended;
-        let begin = |counter, first, next| store.begin_relay(Signal::Logs, (NODE, epoch_of(counter)), first, next);
+        let begin = |counter, first, next| store.begin_relay(Signal::Logs, NODE, epoch_of(counter), first, next);
         assert!(begin(1, 5, 5).is_ok());
         assert_eq!(
             [5, 6, 5, 8].map(|seq| append_frames(&store, epoch_of(1), seq)),

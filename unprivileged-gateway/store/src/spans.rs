@@ -60,7 +60,7 @@ struct Schedule {
     interval: Duration,
 }
 
-struct State {
+struct SpanAnalysis {
     analyzer: Analyzer,
     /// How `analyzer` recognises calls.
     calls: CallSettings,
@@ -73,7 +73,7 @@ struct State {
 }
 
 pub(crate) struct Spans {
-    state: Mutex<State>,
+    state: Mutex<SpanAnalysis>,
     /// The held requests in the order of their appends, and their size.
     unsynced: Mutex<(VecDeque<Unsynced>, usize)>,
     /// The metrics that are configured.
@@ -88,7 +88,7 @@ impl Spans {
         let has_view = config.local_view.is_some();
         let analyzer = Analyzer::new(fastrand::u64(..), has_view);
         let (calls, schedules, ended) = Default::default();
-        let state = Mutex::new(State { analyzer, calls, schedules, ended, has_changed: false });
+        let state = Mutex::new(SpanAnalysis { analyzer, calls, schedules, ended, has_changed: false });
         let (unsynced, counts, new_facts) = Default::default();
         Spans { state, unsynced, counts, has_view, since: now_ns(), new_facts }
     }
@@ -244,7 +244,7 @@ impl Store {
     pub async fn export_span_metrics(&self, is_last: bool) {
         self.count_synced_spans();
         let exports = {
-            let State { analyzer, schedules, ended, has_changed, .. } = &mut *self.0.spans.state.lock();
+            let SpanAnalysis { analyzer, schedules, ended, has_changed, .. } = &mut *self.0.spans.state.lock();
             let (mut exports, now) = (std::mem::take(ended), now_ns());
             let is_forced = is_last && std::mem::take(has_changed);
             if is_last {
@@ -354,7 +354,8 @@ mod tests {
             std::fs::write(&file, [&storage, send, "span_metrics: {}", "service_graph: {}"].join("\n")).unwrap();
             let loaded = load(&Request { files: vec![file], ..Request::default() }, &FakeEnvironment::default());
             let store = Store::open(&loaded.unwrap_or_else(|e| panic!("{e}")).config, Telemetry::new()).unwrap();
-            store.begin_relay(Signal::Traces, SENDER, 0, 0).unwrap();
+            let (node, epoch) = SENDER;
+            store.begin_relay(Signal::Traces, node, epoch, 0, 0).unwrap();
             store.shards(Signal::Traces)[0].committer.stop();
             let member = Member { store, directory };
             member.sync();

@@ -3,10 +3,13 @@
 //! If Alloy counts something that cannot happen here, such as a full queue, the series exists and stays at zero. Queue
 //! size and capacity are both given in bytes of the WAL, so their ratio is correct.
 
-use crate::destination::{Destination, ExportProtocol, NOT_OTLP};
+use crate::destination::{Destination, NOT_OTLP};
+use crate::destination_info::ExportProtocol;
 use crate::exposition::{Family, Labels};
+use crate::labels::{component, with};
+use crate::memory::memory_bytes;
 use crate::source::Source;
-use crate::{Arc, DestinationStatus, LedgerSnapshot, StatusSnapshot, Telemetry, remote_storage};
+use crate::{Arc, DestinationStatus, LedgerSnapshot, StatusSnapshot, Telemetry, remote_storage_families};
 use model::signal::Signal;
 
 const RECEIVER_ID: &str = "otelcol.receiver.otlp.default";
@@ -28,18 +31,10 @@ pub(super) fn parity(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Fa
     families.extend(loki_totals(snapshot));
     families.extend(pyroscope_totals(snapshot));
     families.extend(loki_requests(&destinations));
-    families.extend(remote_storage::families(&destinations, snapshot, &telemetry.metrics_log()));
+    families.extend(remote_storage_families::families(&destinations, snapshot, &telemetry.metrics_log()));
     families.extend(crate::kubernetes::families(snapshot));
-    families.extend(crate::cluster::families(snapshot, telemetry.scrapes().shared()));
+    families.extend(crate::cluster::families(snapshot.cluster.as_ref(), telemetry.scrapes().shared()));
     families
-}
-
-pub(super) fn component(id: &str) -> Labels {
-    vec![("component_id", id.to_owned()), ("component_path", "/".to_owned())]
-}
-
-pub(super) fn with(labels: Labels, more: &[(&'static str, &str)]) -> Labels {
-    labels.into_iter().chain(more.iter().map(|(name, value)| (*name, (*value).to_owned()))).collect()
 }
 
 fn controller(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
@@ -110,21 +105,6 @@ fn cpu_seconds() -> f64 {
     let Ok(usage) = nix::sys::resource::getrusage(nix::sys::resource::UsageWho::RUSAGE_SELF) else { return 0.0 };
     let seconds = |time: nix::sys::time::TimeVal| time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6;
     seconds(usage.user_time()) + seconds(usage.system_time())
-}
-
-/// Returns the resident and virtual memory in bytes, or zeros without `/proc`. `/proc/self/status` is used because its
-/// unit does not depend on the page size.
-pub fn memory_bytes() -> (u64, u64) {
-    status_bytes(["VmRSS:", "VmSize:"]).into()
-}
-
-pub(crate) fn status_bytes(keys: [&str; 2]) -> [u64; 2] {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = |key: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(key))?;
-        line.trim().trim_end_matches("kB").trim().parse::<u64>().ok()
-    };
-    keys.map(|key| kib(key).unwrap_or(0) * 1024)
 }
 
 /// The OpenTelemetry Collector's metric names for one signal. It has none for profiles.

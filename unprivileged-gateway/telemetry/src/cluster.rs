@@ -1,14 +1,13 @@
 //! The metrics of a cluster member, under Alloy's names. A standalone gateway has none of them.
 
-use crate::StatusSnapshot;
 use crate::exposition::Family;
 use ::cluster::{Counters, MemberState};
 use api::OrphanedLog;
 use prometheus_client::metrics::histogram::Histogram;
 
 /// `targets` holds the number of clustered targets, and the number of those that this member scrapes.
-pub(super) fn families(snapshot: &StatusSnapshot, targets: [u64; 2]) -> Vec<Family> {
-    let Some(cluster) = &snapshot.cluster else { return Vec::new() };
+pub(super) fn families(cluster: Option<&ClusterSnapshot>, targets: [u64; 2]) -> Vec<Family> {
+    let Some(cluster) = cluster else { return Vec::new() };
     [labelled_families(cluster), gauges(cluster, targets), transport_counters(cluster)].into_iter().flatten().collect()
 }
 

@@ -3,6 +3,7 @@
 //! The cursor is moved and the counters are read under one lock, so a record is counted exactly once. The closure that
 //! moves the cursor must not do I/O.
 
+use crate::destination_info::{DestinationInfo, ExportProtocol, Pace, RECENT_S, Request};
 use crate::remote_storage::RemoteStorage;
 use crate::snapshot::{BacklogTotals, LedgerSnapshot, RecordsAndBytes};
 use model::signal::Signal;
@@ -10,67 +11,6 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
-
-/// A destination's protocol, which determines the Alloy metric names that it is also exported under.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ExportProtocol {
-    LokiPush,
-    OtlpGrpc,
-    OtlpHttp,
-    PyroscopePush,
-    RemoteWrite,
-    /// QUIC to another gateway.
-    Edge,
-    /// The destination is the local view, or is no longer configured.
-    None,
-}
-
-/// A destination's identity, which does not change after registration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DestinationInfo {
-    /// One of `loki`, `otlp`, `pyroscope`, `remote_write`, `edge` and `view`.
-    pub kind: String,
-    pub name: String,
-    pub wire: ExportProtocol,
-    pub signals: Vec<Signal>,
-    /// The URL with secrets masked. It is empty if the destination has none.
-    pub url: String,
-    /// The `host:port` of the URL.
-    pub host: String,
-    pub tenant: String,
-}
-
-impl DestinationInfo {
-    /// Describes a destination that is registered in a WAL but no longer configured.
-    pub fn orphan(kind: &str, name: &str, signals: Vec<Signal>) -> DestinationInfo {
-        DestinationInfo {
-            kind: kind.to_owned(),
-            name: name.to_owned(),
-            wire: ExportProtocol::None,
-            signals,
-            url: String::new(),
-            host: String::new(),
-            tenant: String::new(),
-        }
-    }
-
-    /// Returns `kind/name`, the value of the `destination` label.
-    pub fn label(&self) -> String {
-        format!("{}/{}", self.kind, self.name)
-    }
-
-    /// Returns the ID of the equivalent Alloy component, if there is one.
-    pub fn component_id(&self) -> Option<String> {
-        match self.wire {
-            ExportProtocol::LokiPush => Some(format!("loki.write.{}", self.name)),
-            ExportProtocol::OtlpGrpc => Some(format!("otelcol.exporter.otlp.{}", self.name)),
-            ExportProtocol::OtlpHttp => Some(format!("otelcol.exporter.otlphttp.{}", self.name)),
-            ExportProtocol::PyroscopePush => Some(format!("pyroscope.write.{}", self.name)),
-            ExportProtocol::RemoteWrite => Some(format!("prometheus.remote_write.{}", self.name)),
-            ExportProtocol::Edge | ExportProtocol::None => None,
-        }
-    }
-}
 
 /// Records that leave the backlog together.
 #[derive(Clone, Debug, Default)]
@@ -87,24 +27,6 @@ pub struct FinishedRecords<'a> {
     pub cut: u64,
 }
 
-/// A finished request to a backend, whether or not it succeeded.
-#[derive(Clone, Copy, Debug)]
-pub struct Request {
-    pub signal: Signal,
-    /// The HTTP or gRPC status, or -1 if there was no response.
-    pub status: i32,
-    pub seconds: f64,
-    /// The size of the body as sent.
-    pub bytes: u64,
-    pub items: u64,
-    /// The time since the oldest record of the request was received.
-    pub age_s: Option<f64>,
-    /// The WAL shard that the records were read from.
-    pub shard: usize,
-    /// The sequence number of the request's last frame, or 0 if it is unknown.
-    pub last_seq: u64,
-}
-
 #[derive(Default)]
 struct Account {
     sent: u64,
@@ -118,18 +40,8 @@ struct Account {
     released: u64,
 }
 
-/// [`Pace`] is computed from the events of this many seconds, but from at most `RECENT_MAX` events.
-pub(super) const RECENT_S: u64 = 10;
+/// [`Pace`] is computed from at most this many events.
 const RECENT_MAX: usize = 2048;
-
-/// A destination's throughput and latency over the last ten seconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Pace {
-    /// Counts the records that were recorded as sent, because a 2xx status alone does not prove delivery.
-    pub records_per_s: f64,
-    /// The 99th percentile of the duration of all requests, including failed ones.
-    pub p99_ms: f64,
-}
 
 /// An event from which [`Pace`] is computed.
 #[derive(Clone, Copy)]

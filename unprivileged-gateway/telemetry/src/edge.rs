@@ -13,7 +13,7 @@ const REFUSED: [&str; 5] = ["handshake", "name", "in_use", "crowded", "order"];
 const CAUSES: [&str; 4] = ["damaged", "unused", "excluded", "quarantined"];
 
 #[derive(Default)]
-struct State {
+struct EdgeCounters {
     /// The connected edges, by node ID.
     peers: BTreeMap<String, ConnectedEdge>,
     refused: BTreeMap<&'static str, u64>,
@@ -25,7 +25,7 @@ struct State {
 }
 
 #[derive(Default)]
-pub struct Edges(Mutex<State>);
+pub struct Edges(Mutex<EdgeCounters>);
 
 impl Edges {
     pub fn arrived(&self, node: String, peer: ConnectedEdge) {

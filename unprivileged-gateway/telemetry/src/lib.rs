@@ -9,15 +9,19 @@ pub mod attribution;
 mod buckets;
 pub mod cluster;
 pub mod destination;
+mod destination_info;
 mod edge;
 mod exposition;
 mod families;
 pub mod fleet;
 pub mod kubernetes;
+mod labels;
 mod listeners;
 pub mod logging;
+mod memory;
 mod probe;
 mod remote_storage;
+mod remote_storage_families;
 pub mod scrape;
 mod snapshot;
 pub mod source;
@@ -25,12 +29,13 @@ mod span_metrics;
 mod spans;
 pub mod usage;
 
-pub use alloy::memory_bytes;
 pub use api::{FailingTenant, LastError, Suspects, Waiting};
-pub use destination::{Destination, DestinationInfo, ExportProtocol, FinishedRecords, Pace, Request};
+pub use destination::{Destination, FinishedRecords};
+pub use destination_info::{DestinationInfo, ExportProtocol, Pace, Request};
 pub use edge::Edges;
 pub use exposition::{Format, negotiate};
 pub use listeners::Listeners;
+pub use memory::memory_bytes;
 pub use probe::{FileFault, Probe, ProbeGap};
 pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
@@ -328,9 +333,9 @@ impl Telemetry {
         self.0.recoveries.lock().insert(log, took);
     }
 
-    fn metrics_log(&self) -> remote_storage::MetricsLog {
+    fn metrics_log(&self) -> remote_storage_families::MetricsLog {
         let name = Signal::Metrics.name();
-        remote_storage::MetricsLog {
+        remote_storage_families::MetricsLog {
             newest_s: self.0.newest_metrics.load(Ordering::Relaxed) as f64 / 1000.0,
             recovery_s: self.0.recoveries.lock().get(name).map_or(0.0, Duration::as_secs_f64),
             damage: self.0.damaged.lock().iter().filter(|((log, _), _)| *log == name).map(|(_, count)| count).sum(),

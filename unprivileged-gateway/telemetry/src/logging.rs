@@ -54,7 +54,32 @@ const PARTS: [(&str, &str); 20] = [
 /// The maximum total size of the lines that are kept in memory.
 const KEPT_BYTES_MAX: usize = 128 << 10;
 
-type ReloadFilter = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
+/// Why the log level was not set.
+#[derive(Debug, thiserror::Error)]
+pub enum FilterError {
+    #[error(
+        "invalid log level `{text}`: {problem}; use error, warn, info, debug, trace, or a filter such as \
+         info,gateway::scrape=debug"
+    )]
+    Invalid { text: String, problem: FilterProblem },
+    #[error("logging has not been started")]
+    NotStarted,
+    #[error(transparent)]
+    Reload(#[from] tracing_subscriber::reload::Error),
+}
+
+/// What is wrong with the text of a filter.
+#[derive(Debug, thiserror::Error)]
+pub enum FilterProblem {
+    #[error("it is empty")]
+    Empty,
+    #[error("`{word}` is unknown")]
+    UnknownWord { word: String },
+    #[error(transparent)]
+    Syntax(#[from] tracing_subscriber::filter::ParseError),
+}
+
+type ReloadFilter = Box<dyn Fn(EnvFilter) -> Result<(), tracing_subscriber::reload::Error> + Send + Sync>;
 
 static RELOAD_FILTER: OnceLock<ReloadFilter> = OnceLock::new();
 static FILTER: Mutex<String> = Mutex::new(String::new());
@@ -62,7 +87,7 @@ static RECENT_LINES: Mutex<RecentLines> = Mutex::new(RecentLines { lines: VecDeq
 
 /// Starts logging. Unless `json` is given, the format is text on a terminal and JSON lines otherwise. `filter` has the
 /// syntax of [`set_filter`] and defaults to `RUST_LOG`, then to `info`. Fails if the filter is invalid.
-pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
+pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), FilterError> {
     let requested =
         filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
     let text = requested.unwrap_or_else(|| "info".to_owned());
@@ -72,12 +97,12 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
         let builder = builder.json().with_env_filter(filter).with_filter_reloading();
         let handle = builder.reload_handle();
         builder.init();
-        Box::new(move |filter| handle.reload(filter).map_err(|e| e.to_string()))
+        Box::new(move |filter| handle.reload(filter))
     } else {
         let builder = builder.with_target(false).with_env_filter(filter).with_filter_reloading();
         let handle = builder.reload_handle();
         builder.init();
-        Box::new(move |filter| handle.reload(filter).map_err(|e| e.to_string()))
+        Box::new(move |filter| handle.reload(filter))
     };
     let _ = RELOAD_FILTER.set(reload);
     *FILTER.lock() = text;
@@ -86,9 +111,9 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
 
 /// Sets the log level to `error`, `warn`, `info`, `debug` or `trace`, optionally per module, as in
 /// `info,gateway::scrape=debug`. An invalid filter returns an error and changes nothing.
-pub fn set_filter(text: &str) -> Result<(), String> {
+pub fn set_filter(text: &str) -> Result<(), FilterError> {
     let filter = parse_filter(text)?;
-    let reload = RELOAD_FILTER.get().ok_or("logging has not been started")?;
+    let reload = RELOAD_FILTER.get().ok_or(FilterError::NotStarted)?;
     reload(filter)?;
     let before = std::mem::replace(&mut *FILTER.lock(), text.to_owned());
     tracing::info!(target: LEVEL_CHANGES, before, now = text, "log level changed");
@@ -105,24 +130,19 @@ pub fn last_lines() -> String {
     RECENT_LINES.lock().text()
 }
 
-fn parse_filter(text: &str) -> Result<EnvFilter, String> {
-    let invalid = |why: String| {
-        format!(
-            "invalid log level `{text}`: {why}; use error, warn, info, debug, trace, or a filter such as \
-             info,gateway::scrape=debug"
-        )
-    };
+fn parse_filter(text: &str) -> Result<EnvFilter, FilterError> {
+    let invalid = |problem| FilterError::Invalid { text: text.to_owned(), problem };
     if text.trim().is_empty() {
-        return Err(invalid("it is empty".to_owned()));
+        return Err(invalid(FilterProblem::Empty));
     }
     // A misspelt level would be parsed as a module name, which would silence all logging.
     let is_unknown_word =
         |part: &str| !part.contains(['=', ':', '[']) && part.parse::<tracing::Level>().is_err() && part != "off";
     if let Some(part) = text.split(',').map(str::trim).find(|part| is_unknown_word(part)) {
-        return Err(invalid(format!("`{part}` is unknown")));
+        return Err(invalid(FilterProblem::UnknownWord { word: part.to_owned() }));
     }
     let parts: Vec<String> = text.split(',').map(str::trim).flat_map(with_crates).collect();
-    EnvFilter::try_new(format!("{QUIET},{LEVEL_CHANGES}=info,{}", parts.join(","))).map_err(|e| invalid(e.to_string()))
+    EnvFilter::try_new(format!("{QUIET},{LEVEL_CHANGES}=info,{}", parts.join(","))).map_err(|e| invalid(e.into()))
 }
 
 /// Expands a directive for `gateway` to the crates that it covers.
@@ -197,7 +217,10 @@ mod tests {
             assert!(parse_filter(good).is_ok(), "{good}");
         }
         for bad in ["", "debg", "info,verbose", "gateway=loud"] {
-            assert!(parse_filter(bad).is_err_and(|why| why.contains("info,gateway::scrape=debug")), "{bad}");
+            assert!(
+                parse_filter(bad).is_err_and(|why| why.to_string().contains("info,gateway::scrape=debug")),
+                "{bad}"
+            );
         }
     }
 

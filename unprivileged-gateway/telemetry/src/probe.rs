@@ -77,7 +77,7 @@ struct MonotonicCounter {
 }
 
 #[derive(Default)]
-struct State {
+struct ProbeCounters {
     connected: bool,
     /// Why the probe is not sampling although both sides are configured for it.
     sampling_error: Option<String>,
@@ -91,7 +91,7 @@ struct State {
 }
 
 #[derive(Default)]
-pub struct Probe(Mutex<State>);
+pub struct Probe(Mutex<ProbeCounters>);
 
 impl Probe {
     pub fn connected(&self, connected: bool) {
@@ -231,7 +231,7 @@ impl Probe {
     }
 }
 
-impl State {
+impl ProbeCounters {
     fn update(&mut self, kind: CounterKind, label: &str, value: u64) {
         let label = label.get(..label.floor_char_boundary(LABEL_BYTES_MAX)).unwrap_or_default().to_owned();
         let full = self.counters.len() >= LABELS_MAX;

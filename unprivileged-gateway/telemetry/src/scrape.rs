@@ -3,9 +3,9 @@
 //! Quantiles cover the last [`QUANTILE_WINDOW`] values. The exposition library does not support summaries, so they are
 //! exported as gauges with the same names and labels.
 
-use crate::alloy::component;
 use crate::buckets;
 use crate::exposition::{Family, Labels};
+use crate::labels::component;
 use metrics::scrape::ScrapeCounts;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;

@@ -1,6 +1,6 @@
 //! A consistent snapshot of the WALs and destinations, from which the metrics, the status and the web UI are built.
 
-use crate::destination::{DestinationInfo, Pace, RECENT_S};
+use crate::destination_info::{DestinationInfo, Pace, RECENT_S};
 use api::{DestinationTotals, FailingTenant, KubernetesSnapshot, LastError, Suspects, Waiting};
 use model::signal::Signal;
 use std::collections::BTreeMap;
@@ -121,7 +121,7 @@ pub struct MemoryStatus {
 impl MemoryStatus {
     /// Breaks the resident memory down by purpose. Reserved bytes count although they may not be resident yet.
     pub fn parts(&self) -> [(&'static str, u64); 5] {
-        let [anonymous, program] = crate::alloy::status_bytes(["RssAnon:", "RssFile:"]);
+        let [anonymous, program] = crate::memory::status_bytes(["RssAnon:", "RssFile:"]);
         [
             ("requests", self.used_bytes.saturating_sub(self.scrape_bytes)),
             ("scrapes", self.scrape_bytes),

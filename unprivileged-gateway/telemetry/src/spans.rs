@@ -4,7 +4,7 @@
 //! failed ones. A push is the child of the sampled commit that contains its last record. Spans go only to the local
 //! view, so they cause no further commits or pushes.
 
-use crate::destination::{DestinationInfo, ExportProtocol, Request};
+use crate::destination_info::{DestinationInfo, ExportProtocol, Request};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};

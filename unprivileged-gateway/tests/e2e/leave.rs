@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const RECORD_BYTES: u64 = 256;
 
 /// Configures one of two cluster members that have the same destinations.
-fn member(name: &str, sink: &loadgen::sink::Sink, (own, other): (SocketAddr, SocketAddr), key: &Path) -> Setup {
+fn member(name: &str, sink: &loadgen::sink::Sink, own: SocketAddr, other: SocketAddr, key: &Path) -> Setup {
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
     setup.name = name.to_owned();
     setup.extra = format!(
@@ -41,7 +41,7 @@ fn pair(names: [&str; 2], sink: &loadgen::sink::Sink) -> (e2e::Scratch, [Setup; 
     let key = stored.path().join("key");
     std::fs::write(&key, "a key that both of them know").expect("write the file");
     let [one, other] = [free_port(), free_port()].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    let both = [member(names[0], sink, (one, other), &key), member(names[1], sink, (other, one), &key)];
+    let both = [member(names[0], sink, one, other, &key), member(names[1], sink, other, one, &key)];
     (stored, both)
 }
 

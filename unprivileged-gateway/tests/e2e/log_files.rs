@@ -47,7 +47,8 @@ async fn unlimited_sink(keep: usize) -> Sink {
 /// arrived. `check` is called after each stop and at the end, and must panic if a line is corrupt.
 fn campaign(
     sink: &Sink,
-    (setup, probe_setup): &(Setup, ProbeSetup),
+    setup: &Setup,
+    probe_setup: &ProbeSetup,
     options: pod_logs::Options,
     signal: Signal,
     check: impl Fn(),
@@ -99,16 +100,23 @@ async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_
     let _guard = alone().await;
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let sink = unlimited_sink(0).await;
-        let both = setups(&sink, "{ pods: {} }");
+        let (setup, probe_setup) = setups(&sink, "{ pods: {} }");
         let behaviour = Behaviour { split_lines: true, compress: true, ..Behaviour::default() };
-        let options = pod_logs::Options::new(&both.1.log_root, 2, LINES_PER_SECOND, 10_000_000, behaviour);
+        let options = pod_logs::Options::new(&probe_setup.log_root, 2, LINES_PER_SECOND, 10_000_000, behaviour);
         let check = || {
             let loki = sink.report(false).listeners.remove("loki").unwrap_or_default();
             let expected_bytes = loki.records * u64::from(LINE_BYTES);
             assert_eq!((loki.unnumbered, loki.line_bytes), (0, expected_bytes), "some lines are corrupt");
         };
         block_in_place(|| {
-            campaign(&sink, &both, pod_logs::Options { line_bytes: LINE_BYTES, ..options }, signal, check)
+            campaign(
+                &sink,
+                &setup,
+                &probe_setup,
+                pod_logs::Options { line_bytes: LINE_BYTES, ..options },
+                signal,
+                check,
+            )
         });
     }
 }
@@ -127,23 +135,23 @@ async fn stack_traces_stay_whole_and_redacted_through_rotations_and_kills() {
     }
     let _guard = alone().await;
     let sink = unlimited_sink(usize::MAX).await;
-    let mut both = setups(&sink, "{ pods: { parse: auto } }");
+    let (mut setup, probe_setup) = setups(&sink, "{ pods: { parse: auto } }");
     let redact = format!("process: [ {{ name: keys, signal: logs, redact: {{ line: '{SECRET_PATTERN}' }} }} ]\n");
-    both.0.extra.push_str(&redact);
+    setup.extra.push_str(&redact);
     let seed = u64::from(rounds("BULKHEAD_ROTATION_SEED", 1));
     let behaviour = Behaviour { split_lines: true, compress: true, churn: Some(seed), ..Behaviour::default() };
-    let options = pod_logs::Options::new(&both.1.log_root, 4, TRACES_PER_SECOND, 300_000, behaviour);
+    let options = pod_logs::Options::new(&probe_setup.log_root, 4, TRACES_PER_SECOND, 300_000, behaviour);
     let saw_stored_text = Cell::new(false);
     let check = || {
         for record in sink.take_recent() {
             let text = record["line"].as_str().unwrap_or_default();
             assert!(is_whole_and_redacted(text), "a record of {} is corrupt:\n{text}", record["labels"]);
         }
-        assert!(!is_stored(&both.0.storage, &SECRET_MARKS), "a secret is in the storage directory");
-        saw_stored_text.set(saw_stored_text.get() || is_stored(&both.0.storage, &["has no price"]));
+        assert!(!is_stored(&setup.storage, &SECRET_MARKS), "a secret is in the storage directory");
+        saw_stored_text.set(saw_stored_text.get() || is_stored(&setup.storage, &["has no price"]));
     };
     let options = pod_logs::Options { traces: true, ..options };
-    let written = block_in_place(|| campaign(&sink, &both, options, Signal::SIGKILL, check));
+    let written = block_in_place(|| campaign(&sink, &setup, &probe_setup, options, Signal::SIGKILL, check));
     assert!(saw_stored_text.get(), "the WAL never held readable text, so the search for secrets proves nothing");
     assert!(written.rotations_in_a_record > 5, "too few records were cut by a rotation: {written:?}");
 }

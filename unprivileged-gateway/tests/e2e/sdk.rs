@@ -83,8 +83,9 @@ fn compare(sent: &Value, sink: &Sink) {
     let received = spans_of(&kept);
     assert_eq!(received.len(), 2 * RECORDS, "each span should arrive once");
     for span in spans {
-        let found = received.get(text(&span["span_id"])).unwrap_or_else(|| panic!("span {span} did not arrive"));
-        compare_span(span, found, &sent["resource"]);
+        let (found, resource) =
+            received.get(text(&span["span_id"])).unwrap_or_else(|| panic!("span {span} did not arrive"));
+        compare_span(span, found, resource, &sent["resource"]);
     }
 }
 
@@ -156,7 +157,7 @@ fn plain_value(any: &Value) -> Value {
     }
 }
 
-fn compare_span(sent: &Value, (span, resource): &(Value, Value), sent_resource: &Value) {
+fn compare_span(sent: &Value, span: &Value, resource: &Value, sent_resource: &Value) {
     for (ours, theirs) in [("trace_id", "traceId"), ("parent_id", "parentSpanId"), ("name", "name")] {
         assert_eq!(text(&sent[ours]), text(&span[theirs]), "{ours} of {span:#}");
     }

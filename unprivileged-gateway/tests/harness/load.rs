@@ -2,10 +2,11 @@
 
 use crate::gateway::Setup;
 use loadgen::pod_logs::{self, Behaviour, Kubelet, Written};
-use loadgen::run::{Options, Summary, run};
+use loadgen::run::{Options, run};
 use loadgen::send_log::SendLog;
 use loadgen::sink::record::RecordKind;
 use loadgen::sink::{self, Sink};
+use loadgen::summary::Summary;
 use loadgen::verify::{Verification, verify_until_idle};
 use loadgen::{Endpoint, Protocol, Signal};
 use std::net::SocketAddr;

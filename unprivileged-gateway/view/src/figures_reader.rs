@@ -4,7 +4,7 @@
 //! those frames are analysed again, and their figures are those of the stored spans.
 
 use crate::View;
-use crate::reader::first_since;
+use crate::seek::first_since;
 use metrics::spans::Input;
 use model::envelope::FrameKind;
 use store::frame_codec;

@@ -6,6 +6,7 @@
 
 pub mod disk;
 mod figures_reader;
+mod instance;
 mod log_line;
 mod logs;
 mod metrics;
@@ -15,6 +16,7 @@ mod profiles;
 pub mod reader;
 mod records;
 mod search;
+mod seek;
 mod services;
 mod span;
 pub mod stored;
@@ -27,7 +29,7 @@ pub use logs::{LINES_MAX, LineId, LogFilter, LogQuery};
 pub use metrics::{BadSelector, NAMES_MAX, POINTS_MAX, RESPONSE_SERIES_MAX, RangeQuery, Selector, Sum};
 pub use patterns::PatternFilter;
 pub use profiles::{ExportError, GROUPS_MAX, MergedProfile, NODES_MAX, PROCESSES_MAX, ProfileQuery};
-pub use services::combined::{COUNTS_VERSION, ServiceCounts};
+pub use services::combined::{COUNTS_VERSION, InvalidCounts, ServiceCounts};
 pub use tail::Tail;
 pub use traces::{SPANS_MAX, TRACES_MAX, TraceOrder, TraceQuery};
 
@@ -157,7 +159,8 @@ impl View {
     /// number, or 0 if the frame was already added.
     pub fn lines(
         &self,
-        (seq, first): (u64, u32),
+        seq: u64,
+        first: u32,
         received_at: u64,
         lines: &[::logs::record::Line<'_>],
         labels: &FileLabels,
@@ -169,7 +172,7 @@ impl View {
             }
             logs.seen
         };
-        let chunks = log_line::of_files((seq, first), received_at, lines, labels, seen);
+        let chunks = log_line::of_files(seq, first, received_at, lines, labels, seen);
         self.add_chunks(seq, received_at, chunks, false);
         lines.len() as u64
     }
@@ -284,7 +287,8 @@ impl View {
     /// Groups the matching lines by pattern. It takes about twice as long as a search.
     pub fn patterns(&self, filter: &LogFilter) -> PatternsResponse {
         let (chunks, covers) = self.buffers().logs.snapshot();
-        patterns::patterns(&chunks, covers, &CompiledFilter::new(filter))
+        let filter = CompiledFilter::new(filter);
+        patterns::patterns(&chunks, covers, |group, line| filter.passes(group, line))
     }
 
     /// Runs a query on the state of the services. Its second argument returns whether a service has recent samples.
@@ -307,7 +311,7 @@ impl View {
     /// Describes a service, or one of its routes unless `route` is empty. It parses thousands of spans, so call it
     /// where blocking is allowed.
     pub fn service(&self, name: &str, route: &str, now_ms: u64) -> Result<ServiceResponse, UnknownService> {
-        let page = self.query_services(now_ms, |services, has_metrics| services.page((name, route), has_metrics));
+        let page = self.query_services(now_ms, |services, has_metrics| services.page(name, route, has_metrics));
         let mut page = page.ok_or_else(|| self.buffers().services.unknown(name))?;
         self.examine(&page).add_to(&mut page);
         self.add_processes(std::slice::from_mut(&mut page.summary), now_ms);

@@ -2,9 +2,9 @@
 //!
 //! Lines of one resource and scope share their labels and common metadata. A line is truncated at [`LINE_BYTES_MAX`].
 
+use crate::instance::{instance_of, is_loopback};
 use crate::records::{DecodeError, Encoded};
-use crate::services::{instance_of, is_loopback};
-use crate::value::{VALUE_BYTES_MAX, cut, hex, metadata_name, text};
+use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX, cut, hex, metadata_name, text};
 use api::Instance;
 use logs::chunk::FileLabels;
 use logs::loki::{LabelTable, is_on_lines, severity_level};
@@ -17,8 +17,6 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum length of a line in the view.
-pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
 /// The maximum number of lines in a chunk, which is stored and evicted as a unit.
 pub(super) const CHUNK_LINES_MAX: usize = 256;
 /// A chunk also ends with the line that reaches this size.
@@ -32,25 +30,28 @@ pub(super) type Pairs = Vec<(String, String)>;
 
 /// The labels and metadata that the lines of one resource and scope share.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct LineGroup {
     pub(super) service: String,
     pub(super) instance: Option<Instance>,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) metadata: BTreeMap<String, String>,
 }
 
-impl Group {
+impl LineGroup {
     pub(super) fn origin(&self) -> Vec<&str> {
         api::origin(&self.service, &self.labels, &self.metadata)
     }
 
-    fn with_instance(self, peer: &str) -> Group {
+    fn with_instance(self, peer: &str) -> LineGroup {
         let label = |name| self.labels.get(name).map(String::as_str);
         let pid = self
             .metadata
             .get("process_pid")
             .filter(|_| is_loopback(peer) && !self.metadata.contains_key("container_id"));
-        Group { instance: instance_of(label("namespace"), label("pod"), pid.and_then(|pid| pid.parse().ok())), ..self }
+        LineGroup {
+            instance: instance_of(label("namespace"), label("pod"), pid.and_then(|pid| pid.parse().ok())),
+            ..self
+        }
     }
 }
 
@@ -86,7 +87,7 @@ pub(super) struct Chunk {
     pub(super) first_number: u64,
     /// The receive time in Unix nanoseconds.
     pub(super) received_at: u64,
-    pub(super) group: Arc<Group>,
+    pub(super) group: Arc<LineGroup>,
     pub(super) lines: Box<[Line]>,
     /// The chunk's total size. A shared group is counted in each of its chunks, so the sum is never too small.
     pub(super) bytes: usize,
@@ -97,12 +98,12 @@ fn pairs_bytes<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> usi
     pairs.map(|(name, value)| each + name.len() + value.len()).sum()
 }
 
-fn group_bytes(group: &Group) -> usize {
+fn group_bytes(group: &LineGroup) -> usize {
     // A map allocates its entries in nodes of eleven, which are at least half full.
     let map_bytes = |map: &BTreeMap<String, String>| {
         pairs_bytes(map.iter()) + if map.is_empty() { 0 } else { map.len().max(11) * size_of::<(String, String)>() }
     };
-    size_of::<Group>() + group.service.len() + map_bytes(&group.labels) + map_bytes(&group.metadata)
+    size_of::<LineGroup>() + group.service.len() + map_bytes(&group.labels) + map_bytes(&group.metadata)
 }
 
 fn line_bytes(line: &Line) -> usize {
@@ -111,7 +112,7 @@ fn line_bytes(line: &Line) -> usize {
 }
 
 /// Returns the approximate size of a line in a response, which repeats the labels and metadata of its group.
-pub(super) fn shown_bytes(group: &Group, line: &Line) -> usize {
+pub(super) fn shown_bytes(group: &LineGroup, line: &Line) -> usize {
     group.service.len() + pairs_bytes(group.labels.iter().chain(&group.metadata)) + line_bytes(line)
 }
 
@@ -136,7 +137,7 @@ pub(super) fn decode(
             if records.peek().is_none() {
                 continue;
             }
-            let group = otlp_group(intake_meta, (i, &resource), &scope_logs.header()?);
+            let group = otlp_group(intake_meta, i, &resource, &scope_logs.header()?);
             let group = Arc::new(group.with_instance(&intake_meta.peer));
             let mut bytes = 0;
             while let Some(record) = records.next() {
@@ -168,7 +169,8 @@ pub(super) fn decode(
 
 /// Converts file lines to chunks. Adjacent lines of one file and output stream share a chunk.
 pub(super) fn of_files(
-    (seq, first): (u64, u32),
+    seq: u64,
+    first: u32,
     received_at: u64,
     lines: &[record::Line<'_>],
     labels: &FileLabels,
@@ -201,13 +203,13 @@ pub(super) fn of_files(
     chunks
 }
 
-pub(super) fn file_group(line: &record::Line<'_>, files: &FileLabels) -> Group {
+pub(super) fn file_group(line: &record::Line<'_>, files: &FileLabels) -> LineGroup {
     let (labels, metadata) = files.of(&line.source, line.stream);
     let labels: BTreeMap<String, String> = labels.into_iter().map(|(n, v)| (n, cut(&v, VALUE_BYTES_MAX))).collect();
     let service =
         line.source.service().or_else(|| labels.get("job").map(String::as_str)).unwrap_or_default().to_owned();
     let metadata = metadata.into_iter().map(|(n, v)| (metadata_name(&n), cut(&v, VALUE_BYTES_MAX))).collect();
-    Group { service, instance: None, labels, metadata }.with_instance("")
+    LineGroup { service, instance: None, labels, metadata }.with_instance("")
 }
 
 pub(super) fn file_level(line: &record::Line<'_>) -> &'static str {
@@ -234,10 +236,11 @@ pub(super) fn file_line(line: &record::Line<'_>) -> Line {
 /// Returns the group of a scope. `number` is the position of its resource in the request.
 pub(super) fn otlp_group(
     intake_meta: &IntakeMetadata,
-    (number, resource): (usize, &Resource),
+    number: usize,
+    resource: &Resource,
     scope: &InstrumentationScope,
-) -> Group {
-    let (mut group, resource) = (Group::default(), &resource.attributes);
+) -> LineGroup {
+    let (mut group, resource) = (LineGroup::default(), &resource.attributes);
     let known = intake_meta.enrichment_of(number).filter(|(name, _)| is_on_lines(name, &intake_meta.promoted));
     let table = LabelTable::of(&intake_meta.labels, |wanted| resource.iter().any(|attribute| attribute.key == wanted));
     let mut put = |name: &str, value: String| {

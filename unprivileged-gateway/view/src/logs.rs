@@ -2,7 +2,7 @@
 //!
 //! A query scans a snapshot without an index, which takes tens of milliseconds for 64 MiB.
 
-use crate::log_line::{Chunk, Group, Line, shown_bytes};
+use crate::log_line::{Chunk, Line, LineGroup, shown_bytes};
 use crate::patterns::PatternFilter;
 use crate::search::{Search, Searchable};
 use crate::value::metadata_name;
@@ -144,7 +144,7 @@ impl CompiledFilter {
     }
 
     /// Applies all conditions except time, level and service.
-    fn matches_content(&self, group: &Group, line: &Line) -> bool {
+    fn matches_content(&self, group: &LineGroup, line: &Line) -> bool {
         let trace = self.filter.trace_id.is_empty() || self.trace_id.is_some_and(|id| id == line.trace_id);
         let pairs = || self.filter.pairs.iter().all(|(name, value)| label(group, line, name).as_ref() == Some(value));
         let pattern = || self.filter.pattern.as_ref().is_none_or(|pattern| pattern.matches(group, line));
@@ -156,7 +156,7 @@ impl CompiledFilter {
         self.trace_id.is_none_or(|id| memchr::memmem::find(encoded, &id).is_some()) && self.search.may_be_in(encoded)
     }
 
-    pub(super) fn passes(&self, group: &Group, line: &Line) -> bool {
+    pub(super) fn passes(&self, group: &LineGroup, line: &Line) -> bool {
         self.in_time(line)
             && self.has_level(|| line.level)
             && self.filter.has_service(&group.service)
@@ -165,7 +165,7 @@ impl CompiledFilter {
 }
 
 /// Looks up a field. The record takes precedence over scope and resource, and metadata over labels.
-fn label(group: &Group, line: &Line, name: &str) -> Option<String> {
+fn label(group: &LineGroup, line: &Line, name: &str) -> Option<String> {
     match name {
         "trace_id" => return Some(line.trace_hex()),
         "span_id" => return Some(line.span_hex()),
@@ -175,7 +175,7 @@ fn label(group: &Group, line: &Line, name: &str) -> Option<String> {
     own.or_else(|| group.metadata.get(name)).or_else(|| group.labels.get(name)).cloned()
 }
 
-impl Searchable for (&Group, &Line) {
+impl Searchable for (&LineGroup, &Line) {
     fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool {
         test(&self.1.line) || self.1.metadata.iter().any(|(name, value)| name != "detected_level" && test(value))
     }
@@ -197,7 +197,7 @@ pub(super) fn shown(chunk: &Chunk, index: usize) -> Option<LogLine> {
     Some(shown_line(&chunk.group, chunk.lines.get(index)?, id_of(chunk, index).to_text()))
 }
 
-pub(super) fn shown_line(group: &Group, line: &Line, id: String) -> LogLine {
+pub(super) fn shown_line(group: &LineGroup, line: &Line, id: String) -> LogLine {
     let mut metadata = group.metadata.clone();
     metadata.extend(line.metadata.iter().cloned());
     LogLine {

@@ -8,8 +8,7 @@
 //! Lines are counted in a second pass, each for the most specific pattern that covers it. That rule needs no state, so
 //! a [`PatternFilter`] selects exactly the lines that were counted.
 
-use crate::log_line::{Chunk, Group, Line};
-use crate::logs::CompiledFilter;
+use crate::log_line::{Chunk, Line, LineGroup};
 use api::{CoveredRange, LogPattern, PatternsResponse};
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -41,7 +40,7 @@ fn words(line: &str) -> Words<'_> {
 /// words and the first word.
 type Shape<'a> = (&'a str, &'a str, usize, &'a str);
 
-fn shape<'a>(group: &'a Group, line: &Line, words: &Words<'a>) -> Shape<'a> {
+fn shape<'a>(group: &'a LineGroup, line: &Line, words: &Words<'a>) -> Shape<'a> {
     (&group.service, line.level, words.len(), words.first().map_or("", |(word, _)| word))
 }
 
@@ -63,33 +62,39 @@ fn similarity(pattern: &Words<'_>, line: &Words<'_>) -> Option<usize> {
 
 /// Identifies a pattern by the positions of its constant words, and by a hash of those words and of its shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Key {
+struct PatternKey {
     constants: u64,
     hash: u64,
 }
 
-impl Key {
-    fn of(shape: Shape<'_>, pattern: &Words<'_>) -> Key {
+impl PatternKey {
+    fn of(shape: Shape<'_>, pattern: &Words<'_>) -> PatternKey {
         let constants = pattern.iter().enumerate().filter(|(_, (word, _))| *word != VARIABLE);
-        Key::at(constants.map(|(at, _)| 1 << at).sum(), shape, pattern)
+        PatternKey::at(constants.map(|(at, _)| 1 << at).sum(), shape, pattern)
     }
 
-    fn at(constants: u64, shape: Shape<'_>, words: &Words<'_>) -> Key {
+    fn at(constants: u64, shape: Shape<'_>, words: &Words<'_>) -> PatternKey {
         let kept = words.iter().enumerate().filter(|(at, _)| constants >> at & 1 == 1).map(|(_, (word, _))| *word);
-        Key { constants, hash: BuildHasherDefault::<DefaultHasher>::new().hash_one((shape, kept.collect::<Vec<_>>())) }
+        PatternKey {
+            constants,
+            hash: BuildHasherDefault::<DefaultHasher>::new().hash_one((shape, kept.collect::<Vec<_>>())),
+        }
     }
 }
 
 /// Selects the lines that a pattern covers and that no more specific one does. The first key is that of the pattern.
 #[derive(Clone, Debug)]
-pub struct PatternFilter(Vec<Key>);
+pub struct PatternFilter(Vec<PatternKey>);
 
 impl PatternFilter {
     /// Parses the `filter` of a [`LogPattern`], and returns `None` for anything else.
     pub fn parse(text: &str) -> Option<PatternFilter> {
         let key = |text: &str| {
             let (constants, hash) = text.split_once('-')?;
-            Some(Key { constants: u64::from_str_radix(constants, 16).ok()?, hash: u64::from_str_radix(hash, 16).ok()? })
+            Some(PatternKey {
+                constants: u64::from_str_radix(constants, 16).ok()?,
+                hash: u64::from_str_radix(hash, 16).ok()?,
+            })
         };
         text.splitn(SERVICE_PATTERNS_MAX, '.').map(key).collect::<Option<_>>().map(PatternFilter)
     }
@@ -98,15 +103,15 @@ impl PatternFilter {
         self.0.iter().map(|key| format!("{:x}-{:x}", key.constants, key.hash)).collect::<Vec<_>>().join(".")
     }
 
-    pub(super) fn matches(&self, group: &Group, line: &Line) -> bool {
+    pub(super) fn matches(&self, group: &LineGroup, line: &Line) -> bool {
         let words = words(&line.line);
-        let is_covered = |key: &Key| Key::at(key.constants, shape(group, line, &words), &words) == *key;
+        let is_covered = |key: &PatternKey| PatternKey::at(key.constants, shape(group, line, &words), &words) == *key;
         self.0.split_first().is_some_and(|(own, others)| is_covered(own) && !others.iter().any(is_covered))
     }
 }
 
 /// Returns the patterns of each shape, the most specific first.
-fn learn<'a>(lines: impl Iterator<Item = (&'a Group, &'a Line)>) -> HashMap<Shape<'a>, Vec<Words<'a>>> {
+fn learn<'a>(lines: impl Iterator<Item = (&'a LineGroup, &'a Line)>) -> HashMap<Shape<'a>, Vec<Words<'a>>> {
     let mut shapes: HashMap<Shape<'_>, Vec<Words<'_>>> = HashMap::new();
     let mut found: HashMap<(Option<&str>, &str), usize> = HashMap::new();
     for (group, line) in lines {
@@ -134,13 +139,14 @@ fn learn<'a>(lines: impl Iterator<Item = (&'a Group, &'a Line)>) -> HashMap<Shap
     shapes
 }
 
+/// Returns the patterns of the lines that `passes` selects.
 pub(super) fn patterns(
     chunks: &VecDeque<Arc<Chunk>>,
     range: CoveredRange,
-    filter: &CompiledFilter,
+    passes: impl Fn(&LineGroup, &Line) -> bool,
 ) -> PatternsResponse {
     let lines = chunks.iter().rev().flat_map(|chunk| chunk.lines.iter().rev().map(move |line| (chunk, line)));
-    let lines = lines.filter(|(chunk, line)| filter.passes(&chunk.group, line));
+    let lines = lines.filter(|(chunk, line)| passes(&chunk.group, line));
     let mut by_level: HashMap<&str, u64> = HashMap::new();
     lines.clone().for_each(|(_, line)| *by_level.entry(line.level).or_default() += 1);
     let weight = |line: &Line| by_level[line.level].div_ceil(SAMPLE_MAX);
@@ -173,7 +179,7 @@ fn empty_row(shape: Shape<'_>, pattern: &Words<'_>, preferred: &[Words<'_>]) -> 
     let keys = std::iter::once(pattern).chain(preferred.iter().filter(|other| overlap(pattern, other)));
     LogPattern {
         pattern: pattern.iter().copied().flat_map(<[&str; 2]>::from).collect(),
-        filter: PatternFilter(keys.map(|pattern| Key::of(shape, pattern)).collect()).to_text(),
+        filter: PatternFilter(keys.map(|pattern| PatternKey::of(shape, pattern)).collect()).to_text(),
         service: shape.0.to_owned(),
         level: shape.1.to_owned(),
         count: 0,

@@ -4,6 +4,7 @@
 
 use crate::View;
 use crate::figures_reader::FiguresReader;
+use crate::seek::first_since;
 use config::Config;
 use futures_util::future::select_all;
 use logs::chunk::FileLabels;
@@ -26,8 +27,6 @@ use wal::{DestinationId, Frame, Log, MergedItem, MergedReader, SkipReason};
 
 /// The interval at which old records expire while nothing arrives.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
-/// The number of bytes read in each step of the binary search.
-const PROBE_BYTES: usize = 64 << 10;
 /// The maximum number of a file chunk's lines that are added to the view at a time.
 const LINES_AT_A_TIME: usize = 4096;
 /// The maximum length of an assembled line. The web UI shows no more than this.
@@ -193,7 +192,7 @@ impl ViewReader {
                 shown.push(Line { source: line.source, record: line.record.into_owned() });
                 shown.len() < LINES_AT_A_TIME
             });
-            self.view.lines((self.number, first), received_at, &shown, &self.labels);
+            self.view.lines(self.number, first, received_at, &shown, &self.labels);
             first += shown.len() as u32;
             if !more {
                 return;
@@ -227,21 +226,4 @@ pub(super) fn is_time_profile(intake_meta: &IntakeMetadata) -> bool {
         .enrichment
         .iter()
         .any(|(name, value)| name == "__name__" && ![pprof::CPU, pprof::OFF_CPU].contains(&&**value))
-}
-
-/// Returns the first frame appended at or after `since` (Unix nanoseconds), by binary search. If the clock was set
-/// back, the result may be slightly early or late.
-pub(super) fn first_since(log: &Log, since: u64) -> u64 {
-    let stats = log.stats();
-    let (mut low, mut high) = (stats.oldest_seq, stats.synced_seq);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let found =
-            log.reader(middle).read(PROBE_BYTES).ok().and_then(|b| b.frames.first().map(|f| (f.seq, f.appended_at)));
-        match found {
-            Some((seq, at)) if at < since => low = seq.max(middle) + 1,
-            Some(_) | None => high = middle,
-        }
-    }
-    low
 }

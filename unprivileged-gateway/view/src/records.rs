@@ -3,8 +3,7 @@
 //! The memory that this takes does not depend on the number of records. A single record, resource or scope with very
 //! many values is shortened before it is decoded, and gets the attribute [`CUT_ATTRIBUTE`].
 
-use crate::log_line::LINE_BYTES_MAX;
-use crate::value::VALUE_BYTES_MAX;
+use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use model::otlp::{FieldLimit, RequestKind, Shape, occurrences};
 use model::wire::WireError;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};

@@ -7,8 +7,10 @@
 
 use crate::logs::{self, CompiledFilter};
 use crate::profiles::Window;
-use crate::reader::{first_since, is_time_profile};
+use crate::reader::is_time_profile;
 use crate::search::Search;
+use crate::seek::first_since;
+use crate::value::LINE_BYTES_MAX;
 use crate::{LogFilter, MergedProfile, ProfileQuery, TraceQuery, log_line, span, text_search, traces};
 use api::{LogLine, StoredPage};
 use config::Config;
@@ -114,7 +116,8 @@ impl<T: Default> Page<T> {
     /// Reads one page. `visit` offers a frame's matches, and returns the first frame of its shard that it still needs.
     fn read(
         shards: &[Log],
-        (from_ms, to_ms): (Option<u64>, Option<u64>),
+        from_ms: Option<u64>,
+        to_ms: Option<u64>,
         cursor: Option<Cursor>,
         mut visit: impl FnMut(&Frame, &mut Page<T>) -> Result<Option<u64>, ReadError>,
     ) -> Result<Page<T>, ReadError> {
@@ -166,7 +169,8 @@ impl<T: Default> Page<T> {
 pub fn lines(
     shards: &[Log],
     config: &Config,
-    (filter, with_context): (&LogFilter, bool),
+    filter: &LogFilter,
+    with_context: bool,
     cursor: Option<Cursor>,
 ) -> Result<StoredPage<LogLine>, ReadError> {
     let LogFilter { services, from_ms, to_ms, .. } = filter.clone();
@@ -174,8 +178,8 @@ pub fn lines(
     let (wanted, compiled) =
         (CompiledFilter::new(filter), CompiledFilter::new(if with_context { &context } else { filter }));
     let labels = file_lines::labels(config);
-    let mut assembler = file_lines::assembler(config, log_line::LINE_BYTES_MAX);
-    let mut page = Page::read(shards, (filter.from_ms, filter.to_ms), cursor, |frame, page| {
+    let mut assembler = file_lines::assembler(config, LINE_BYTES_MAX);
+    let mut page = Page::read(shards, filter.from_ms, filter.to_ms, cursor, |frame, page| {
         // Files are in the first shard. The shard's number keeps the ids of lines unique.
         let (has_files, number) = (page.shard == 0, (page.shard as u64) << 56 | frame.seq);
         let mut offer = |chunk: log_line::Chunk| {
@@ -195,7 +199,7 @@ pub fn lines(
                     && compiled.has_level(|| log_line::file_level(&line))
                 {
                     let received_at = chunk.decoded.intake_meta.received_at;
-                    for lines in log_line::of_files((number, index), received_at, &[line], &labels, 0) {
+                    for lines in log_line::of_files(number, index, received_at, &[line], &labels, 0) {
                         offer(lines);
                     }
                 }
@@ -220,7 +224,7 @@ pub fn spans(
     cursor: Option<Cursor>,
 ) -> Result<StoredPage<api::Span>, ReadError> {
     let (search, id) = (Search::new(&query.q), text_search::trace_id(trace_id));
-    Page::read(shards, (query.from_ms, query.to_ms), cursor, |frame, page| {
+    Page::read(shards, query.from_ms, query.to_ms, cursor, |frame, page| {
         let decoded = frame_codec::open(frame)?;
         if decoded.kind == FrameKind::OtlpTraces
             && id.is_none_or(|id| memchr::memmem::find(&decoded.raw, &id).is_some())
@@ -243,7 +247,7 @@ pub fn spans(
 pub fn profile(shards: &[Log], query: &ProfileQuery) -> Result<MergedProfile, ReadError> {
     let (mut merged, mut cursor) = (MergedProfile::default(), None);
     loop {
-        let page = Page::<()>::read(shards, (query.from_ms, query.to_ms), cursor, |frame, _| {
+        let page = Page::<()>::read(shards, query.from_ms, query.to_ms, cursor, |frame, _| {
             let decoded = frame_codec::open(frame)?;
             if decoded.kind == FrameKind::Pprof && is_time_profile(&decoded.intake_meta) {
                 let window = Window::read(&decoded.intake_meta, &decoded.raw)?;

@@ -5,7 +5,7 @@
 
 use crate::log_line::ALLOCATION_BYTES;
 use crate::search::Search;
-use crate::span::{HeldSpan, Origin, origin_bytes, shown_bytes};
+use crate::span::{HeldSpan, SpanResource, origin_bytes, shown_bytes};
 use api::{CoveredRange, TraceResponse, TraceSummary, TracesResponse};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -102,7 +102,7 @@ impl Traces {
         self.newest_at = self.newest_at.max(received_at);
         let before = self.next;
         // A resource's size is counted once per trace and batch.
-        let mut counted: BTreeSet<([u8; 16], *const Origin)> = BTreeSet::new();
+        let mut counted: BTreeSet<([u8; 16], *const SpanResource)> = BTreeSet::new();
         for span in spans {
             let shared = match counted.insert((span.trace_id, Arc::as_ptr(&span.origin))) {
                 true => origin_bytes(&span.origin),

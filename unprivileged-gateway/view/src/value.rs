@@ -12,6 +12,8 @@ use std::fmt::Write as _;
 pub(super) const DEPTH_MAX: usize = 32;
 /// The maximum length of an attribute value that is shown.
 pub(super) const VALUE_BYTES_MAX: usize = 8 * 1024;
+/// The maximum length of a line in the view.
+pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
 const TOO_DEEP: &str = "(truncated: nested too deeply)";
 
 /// Returns lowercase hexadecimal digits.

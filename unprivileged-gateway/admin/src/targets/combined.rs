@@ -5,7 +5,7 @@
 
 use super::{TargetsQuery, list_targets};
 use crate::api_error::ApiError;
-use crate::nodes::{Gathering, Scope, from_json};
+use crate::nodes::{Gathering, InvalidResponse, Scope, from_json};
 use crate::query_string::Query;
 use crate::{App, blocking};
 use api::{ScrapeJob, TargetsData, TargetsResponse};
@@ -55,10 +55,10 @@ async fn own(app: &App, query: &Query) -> Result<TargetsData, ApiError> {
     let filter = TargetsQuery::parse(query, &node)?;
     // Serialising masks the labels.
     let masked = blocking(move || serde_json::to_vec(&list_targets(&targets, &filter, &node))).await?;
-    from_json(&masked.unwrap_or_default()).map_err(ApiError::busy)
+    from_json(&masked.unwrap_or_default()).map_err(|error| ApiError::busy(error.to_string()))
 }
 
-fn parse(body: &[u8]) -> Result<TargetsData, String> {
+fn parse(body: &[u8]) -> Result<TargetsData, InvalidResponse> {
     from_json(body).map(|response: TargetsResponse| response.data)
 }
 

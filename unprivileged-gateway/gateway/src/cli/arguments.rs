@@ -1,7 +1,6 @@
 //! The flags of the commands that have no file of their own in this directory.
 
 use super::{CONFIGURATION, ConfigArgs, WalCommand};
-use crate::commands::parse::ParseRequest;
 use clap::builder::FalseyValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use model::labels::Labels;
@@ -171,6 +170,30 @@ pub struct ShownTargets {
     /// Output format.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub format: Format,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct ParseRequest {
+    /// A log file, or `-` for standard input.
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    /// The source whose rules apply: the name of a set of files, `pods`, or NAMESPACE/POD/CONTAINER. Without it,
+    /// `logs.parse` applies.
+    #[arg(long, value_name = "SOURCE", env = "BULKHEAD_SOURCE", hide_env_values = true)]
+    pub source: Option<String>,
+    /// Settings of `parse` in YAML, which replace those of the source. The default without a configuration is `auto`.
+    #[arg(long, value_name = "SETTINGS", env = "BULKHEAD_PARSE", hide_env_values = true)]
+    pub parse: Option<String>,
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
+    pub format: Format,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RefreshOptions {
+    pub interval: Duration,
+    /// The number of refreshes, or `None` to run until the user quits.
+    pub count: Option<u64>,
 }
 
 #[derive(Args)]

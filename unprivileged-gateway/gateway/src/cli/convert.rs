@@ -1,6 +1,5 @@
 //! The arguments of `gateway convert`.
 
-use crate::commands::convert::ConvertRequest;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
@@ -36,6 +35,18 @@ enum SourceFormat {
     Promtail,
     /// OpenTelemetry Collector configuration.
     Otelcol,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConvertRequest {
+    pub from: ::convert::SourceFormat,
+    /// Files, or directories whose `*.alloy` files are read in name order.
+    pub files: Vec<PathBuf>,
+    /// The configuration goes to standard output if this is `None`.
+    pub output: Option<PathBuf>,
+    pub report: Option<PathBuf>,
+    /// Target lists that were saved from Prometheus or Alloy.
+    pub targets: Vec<PathBuf>,
 }
 
 impl From<ConvertArgs> for ConvertRequest {

@@ -5,7 +5,6 @@
 
 mod alloy;
 mod arguments;
-mod config_commands;
 mod config_flags;
 mod convert;
 mod exit;
@@ -15,15 +14,12 @@ pub mod release;
 mod verbs;
 mod wal;
 
-pub use arguments::{ClusterCommand, Format, LogFormat, ScopeArgs, ShownTargets};
-pub use config_commands::{check, config_print, config_schema, refuse};
+pub use arguments::{ClusterCommand, Format, LogFormat, ParseRequest, RefreshOptions, ScopeArgs, ShownTargets};
+pub use convert::ConvertRequest;
 pub use exit::Exit;
 pub use man_pages::{completions, man};
 pub use wal::{QuarantineCommand, WalCommand};
 
-use crate::commands::convert::ConvertRequest;
-use crate::commands::parse::ParseRequest;
-use crate::commands::top::RefreshOptions;
 use arguments::{ConfigCommand, RunArgs, ShowArgs, TopArgs};
 use clap::{CommandFactory, FromArgMatches};
 use config::Request;

@@ -4,6 +4,7 @@
 
 pub mod client;
 pub mod cluster;
+pub mod configuration;
 pub mod convert;
 pub mod demo;
 pub mod diff;

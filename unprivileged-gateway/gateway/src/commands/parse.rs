@@ -1,33 +1,15 @@
 //! `gateway parse`: shows what the rules make of a sample of a log, record by record. It needs no running gateway.
 
-use crate::cli::{Exit, Format};
+use crate::cli::{Exit, Format, ParseRequest};
 use api::SampleRecord;
 use config::Config;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
 use store::process::sample::{self, Sample};
 
 /// Only this much of a file is read.
 const SAMPLE_BYTES_MAX: u64 = 4 << 20;
 const SAMPLE_LINES_MAX: usize = 50_000;
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct ParseRequest {
-    /// A log file, or `-` for standard input.
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
-    /// The source whose rules apply: the name of a set of files, `pods`, or NAMESPACE/POD/CONTAINER. Without it,
-    /// `logs.parse` applies.
-    #[arg(long, value_name = "SOURCE", env = "BULKHEAD_SOURCE", hide_env_values = true)]
-    pub source: Option<String>,
-    /// Settings of `parse` in YAML, which replace those of the source. The default without a configuration is `auto`.
-    #[arg(long, value_name = "SETTINGS", env = "BULKHEAD_PARSE", hide_env_values = true)]
-    pub parse: Option<String>,
-    /// Output format.
-    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
-    pub format: Format,
-}
 
 /// `config` is `None` if no configuration file was given.
 pub fn run(

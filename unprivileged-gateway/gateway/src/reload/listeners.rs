@@ -16,7 +16,7 @@ pub struct BoundListeners(pub(super) BTreeMap<Component, Bound>);
 
 impl BoundListeners {
     /// Binds all listeners of a configuration. Fails if an address cannot be bound or a certificate cannot be loaded.
-    pub fn of(config: &Config, services: &SharedServices) -> Result<BoundListeners, String> {
+    pub fn of(config: &Config, services: &SharedServices) -> anyhow::Result<BoundListeners> {
         BoundListeners::of_components(&Component::enabled_in(config), config, services)
     }
 
@@ -24,7 +24,7 @@ impl BoundListeners {
         components: impl IntoIterator<Item = &'a Component>,
         config: &Config,
         services: &SharedServices,
-    ) -> Result<BoundListeners, String> {
+    ) -> anyhow::Result<BoundListeners> {
         let mut all = BoundListeners::default();
         for component in components {
             all.0.extend(bind(&component.slice(config), services)?.map(|bound| (component.clone(), bound)));
@@ -38,7 +38,7 @@ impl BoundListeners {
 }
 
 /// The slice of a component holds at most one section of `receive`.
-fn bind(slice: &Config, services: &SharedServices) -> Result<Option<Bound>, String> {
+fn bind(slice: &Config, services: &SharedServices) -> anyhow::Result<Option<Bound>> {
     let SharedServices { store, listeners, watched, telemetry, .. } = services;
     // The pattern names every field, so that a new listener does not compile until it is bound here.
     let config::Receive { otlp, remote_write, loki, syslog, edge } = &slice.receive;
@@ -47,16 +47,16 @@ fn bind(slice: &Config, services: &SharedServices) -> Result<Option<Bound>, Stri
     } else if let Some(receiver) = remote_write {
         remote_write::bind(receiver, services.remote_write.clone(), store.clone(), listeners)
     } else if let Some(receiver) = loki {
-        return loki::bind(receiver, store.clone(), listeners).map(Some);
+        return Ok(Some(loki::bind(receiver, store.clone(), listeners)?));
     } else if let Some((name, receiver)) = syslog.first_key_value() {
-        return syslog::bind(name, receiver, store.clone(), telemetry.clone(), listeners).map(Some);
+        return Ok(Some(syslog::bind(name, receiver, store.clone(), telemetry.clone(), listeners)?));
     } else {
         return edge.as_ref().map(|edge| bind_edge(edge, slice, services)).transpose();
     };
-    bound.map(Some).map_err(|e| e.to_string())
+    Ok(Some(bound?))
 }
 
-fn bind_edge(config: &config::EdgeReceiver, slice: &Config, services: &SharedServices) -> Result<Bound, String> {
+fn bind_edge(config: &config::EdgeReceiver, slice: &Config, services: &SharedServices) -> anyhow::Result<Bound> {
     let SharedServices { store, telemetry, budget, edges, queries, .. } = services;
     let parts = edge::receive::Parts {
         store,
@@ -66,7 +66,7 @@ fn bind_edge(config: &config::EdgeReceiver, slice: &Config, services: &SharedSer
         storage: &slice.storage.path,
         name: &slice.node.name,
     };
-    let listener = edges.bind(config, &parts).map_err(|e| e.to_string())?;
+    let listener = edges.bind(config, &parts)?;
     let address =
         listener.local_addr().map(|address| LocalAddress { source: Source::Edge, address, is_tls: true, is_udp: true });
     Ok(Bound::new(address.into_iter().collect(), async |stop: Stop| {

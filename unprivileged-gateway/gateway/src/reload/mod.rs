@@ -9,7 +9,7 @@ mod listeners;
 mod span_metrics;
 mod supervisor;
 
-use admin::reloads::{ReloadHandle, ReloadRequests, ReloadResult};
+use admin::reloads::{ReloadError, ReloadHandle, ReloadRequests, ReloadResult};
 pub use listeners::BoundListeners;
 pub use supervisor::{SharedServices, Supervisor};
 
@@ -80,13 +80,13 @@ impl Reloader {
         let loaded = tokio::task::spawn_blocking(move || config::load(&request, &SystemEnvironment)).await;
         let loaded = match loaded {
             Ok(Ok(loaded)) => loaded,
-            Ok(Err(findings)) => return Err(self.refuse(trigger, findings.to_string())),
-            Err(e) => return Err(self.refuse(trigger, format!("loading the configuration panicked: {e}"))),
+            Ok(Err(findings)) => return Err(self.refuse(trigger, ReloadError::Invalid(findings))),
+            Err(e) => return Err(self.refuse(trigger, ReloadError::Panicked(e))),
         };
         let (config, needs_restart) = config::restart_only::retain_fixed(&self.config.load(), loaded.config.clone());
         let change = match self.supervisor.apply(&config).await {
             Ok(change) => change,
-            Err(why) => return Err(self.refuse(trigger, format!("error: {why}\nconfiguration not loaded"))),
+            Err(error) => return Err(self.refuse(trigger, ReloadError::NotApplied(error.into()))),
         };
         self.admin.set_authorization(&config.http);
         self.config.store(Arc::new(config));
@@ -103,11 +103,12 @@ impl Reloader {
     }
 
     /// Logs a failed reload and publishes it in the status. The previous configuration stays active.
-    fn refuse(&self, trigger: &str, text: String) -> String {
+    fn refuse(&self, trigger: &str, error: ReloadError) -> ReloadError {
+        let text = error.to_string();
         tracing::error!(asked_by = trigger, "reload failed; keeping the previous configuration:\n{text}");
         self.telemetry.config_refused();
-        self.reloads.change(|status| status.refused = Some(api::FailedReload { at_ms: unix_ms(), text: text.clone() }));
-        text
+        self.reloads.change(|status| status.refused = Some(api::FailedReload { at_ms: unix_ms(), text }));
+        error
     }
 }
 

@@ -55,8 +55,8 @@ pub struct SharedServices {
     pub probe: Option<probe::ProbeState>,
     /// The token that is cancelled when the gateway shuts down.
     pub stopped: CancellationToken,
-    pub listeners: listener::Shared,
-    pub remote_write: remote_write::State,
+    pub listeners: listener::ListenerContext,
+    pub remote_write: remote_write::RemoteWriteState,
     pub edges: edge::receive::Binder,
 }
 
@@ -102,7 +102,7 @@ pub(super) struct Change {
 
 impl Supervisor {
     /// Starts all components. `listeners` must have been bound for `config`. After an error the process should exit.
-    pub fn start(services: SharedServices, config: &Config, listeners: BoundListeners) -> Result<Supervisor, String> {
+    pub fn start(services: SharedServices, config: &Config, listeners: BoundListeners) -> anyhow::Result<Supervisor> {
         let (workers, process) = (BTreeMap::new(), config.process.clone());
         let span_sections = (config.span_metrics.clone(), config.service_graph.clone());
         let span_metrics = SpanMetricsTask::start(&services);
@@ -126,12 +126,12 @@ impl Supervisor {
     }
 
     /// Applies `config`. After an error, every component keeps its previous configuration.
-    pub(super) async fn apply(&mut self, config: &Config) -> Result<Change, String> {
+    pub(super) async fn apply(&mut self, config: &Config) -> anyhow::Result<Change> {
         let enabled = Component::enabled_in(config);
         let to_start: Vec<Component> =
             enabled.iter().filter(|component| self.needs_restart(component, config)).cloned().collect();
         for component in &to_start {
-            deliver::start::validate(&component.slice(config)).map_err(|e| e.to_string())?;
+            deliver::start::validate(&component.slice(config))?;
         }
         let listeners = BoundListeners::of_components(&to_start, config, &self.services)?;
         let stages = Stages::new(config, &self.services.watched.pods)?;
@@ -151,9 +151,7 @@ impl Supervisor {
 
         let (store, new_config) = (self.services.store.clone(), config.clone());
         let registered = tokio::task::spawn_blocking(move || store.reconfigure(&new_config)).await;
-        if let Err(why) =
-            registered.map_err(|e| e.to_string()).and_then(|registered| registered.map_err(|e| e.to_string()))
-        {
+        if let Err(why) = registered.map_err(anyhow::Error::from).and_then(|registered| Ok(registered?)) {
             for (component, slice) in before {
                 if let Err(why) = self.start_component(component, &slice) {
                     tracing::error!("{why}; the start is retried at the next reload");
@@ -168,7 +166,7 @@ impl Supervisor {
         let mut change = Change::default();
         for component in to_start.iter().filter(|component| !component.is_listener()) {
             if let Err(why) = self.start_component(component.clone(), config) {
-                change.failed.push(why);
+                change.failed.push(why.to_string());
             }
         }
         let removed = to_stop.into_iter().filter(|component| !to_start.contains(component)).collect::<Vec<_>>();
@@ -213,12 +211,12 @@ impl Supervisor {
         })
     }
 
-    fn start_component(&mut self, component: Component, config: &Config) -> Result<(), String> {
+    fn start_component(&mut self, component: Component, config: &Config) -> anyhow::Result<()> {
         let mut worker = RunningComponent::new(component.slice(config));
         let stopped = worker.stop.token().clone();
         if let Err(why) = self.set_up(&component, &stopped, &mut worker) {
             // Dropping `worker` stops the tasks and threads that have already started.
-            return Err(format!("{component}: {why}"));
+            return Err(anyhow::anyhow!("{component}: {why}"));
         }
         self.workers.insert(component, worker);
         Ok(())
@@ -229,10 +227,7 @@ impl Supervisor {
         component: &Component,
         stopped: &CancellationToken,
         worker: &mut RunningComponent,
-    ) -> Result<(), String> {
-        fn to_message(e: impl std::fmt::Display) -> String {
-            e.to_string()
-        }
+    ) -> anyhow::Result<()> {
         let SharedServices { store, budget, status, telemetry, cluster, targets, watched, probe, .. } = &self.services;
         let RunningComponent { slice, tasks, threads, .. } = worker;
         let parts = scrape::Parts {
@@ -247,12 +242,12 @@ impl Supervisor {
         match component {
             Component::Send(config::DestinationKind::Edge, _) => {
                 let queries = &self.services.queries;
-                threads.extend(edge::send::start(slice, store, telemetry, queries, stopped).map_err(to_message)?)
+                threads.extend(edge::send::start(slice, store, telemetry, queries, stopped)?)
             }
-            Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(to_message)?),
+            Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped)?),
             // `serve` starts the listeners.
             Component::Otlp | Component::RemoteWrite | Component::Loki | Component::Syslog(_) | Component::Edges => {}
-            Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped).map_err(to_message)?),
+            Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped)?),
             Component::Events => {
                 let (store, telemetry, status) = (store.clone(), telemetry.clone(), watched.status.clone());
                 tasks.spawn(crate::events::run(slice.clone(), store, telemetry, status, stopped.clone()));
@@ -260,14 +255,12 @@ impl Supervisor {
             Component::Probe => {
                 let Some(registry) = probe else { return Ok(()) };
                 let client = probe::start(slice, registry, store, budget, telemetry, &watched.pods, stopped);
-                threads.extend(client.map_err(to_message)?);
+                threads.extend(client?);
             }
             Component::LocalMetrics => scrape::start_local_scrapes(&parts, tasks),
-            Component::StaticTargets => {
-                drop(tasks.spawn(scrape::listed(&parts, &targets.registry).map_err(to_message)?))
-            }
-            Component::Files => drop(tasks.spawn(scrape::files(&parts, &targets.registry).map_err(to_message)?)),
-            Component::HttpTargets => drop(tasks.spawn(scrape::http(&parts, targets).map_err(to_message)?)),
+            Component::StaticTargets => drop(tasks.spawn(scrape::listed(&parts, &targets.registry)?)),
+            Component::Files => drop(tasks.spawn(scrape::files(&parts, &targets.registry)?)),
+            Component::HttpTargets => drop(tasks.spawn(scrape::http(&parts, targets)?)),
             Component::ProfiledPrograms => {
                 let pull = slice.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
                 profiles::list(pull, &watched.profiles);

@@ -4,7 +4,8 @@
 //! run with `BULKHEAD_REGENERATE=1` and review the diff.
 
 use config::{FakeEnvironment, Request, load};
-use gateway::cli::{Format, check};
+use gateway::cli::Format;
+use gateway::commands::configuration::check;
 use std::error::Error;
 use std::path::PathBuf;
 

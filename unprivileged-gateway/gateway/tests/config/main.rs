@@ -8,6 +8,7 @@ mod reference;
 
 use config::{Config, FakeEnvironment, Layer, Loaded, Override, OverrideValue, Request, load};
 use gateway::cli;
+use gateway::commands::configuration;
 use serde_json::Value as Json;
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -501,11 +502,11 @@ fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let storage = format!("storage: {{ path: '{}' }}\n", dir.path().join("wal").display());
     let good = write("good.yaml", &format!("{storage}receive: {{ otlp: {{}} }}\nlocal_view: {{}}\n"))?;
-    assert_eq!(cli::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
+    assert_eq!(configuration::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
     assert!(String::from_utf8(out.clone())?.ends_with("good.yaml: valid\n") && err.is_empty());
     let bad = write("bad.yaml", &with_secrets().replace("listen", "listn"))?;
-    assert_eq!(cli::check(&bad, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Config);
-    assert_eq!(cli::check(&bad, true, cli::Format::Json, &mut out, &mut err)?, cli::Exit::Config);
+    assert_eq!(configuration::check(&bad, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Config);
+    assert_eq!(configuration::check(&bad, true, cli::Format::Json, &mut out, &mut err)?, cli::Exit::Config);
     let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let alone = write(
         "alone.yaml",
@@ -513,8 +514,8 @@ fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
             "{storage}receive: {{ otlp: {{}} }}\nsend: {{ otlp: {{ x: {{ endpoint: 'http://127.0.0.1:{port}' }} }} }}\n"
         ),
     )?;
-    assert_eq!(cli::check(&alone, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
-    assert_eq!(cli::check(&alone, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Unavailable);
+    assert_eq!(configuration::check(&alone, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
+    assert_eq!(configuration::check(&alone, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Unavailable);
     let file = write(
         "below-a-file.yaml",
         &format!(
@@ -522,14 +523,14 @@ fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
             dir.path().join("good.yaml").display()
         ),
     )?;
-    assert_eq!(cli::check(&file, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Storage);
+    assert_eq!(configuration::check(&file, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Storage);
     let keyless = write(
         "keyless.yaml",
         &format!(
             "{storage}http: {{ auth: {{ bearer_file: /no/such }} }}\nreceive: {{ otlp: {{}} }}\nlocal_view: {{}}\n"
         ),
     )?;
-    assert_eq!(cli::check(&keyless, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Config);
+    assert_eq!(configuration::check(&keyless, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Config);
     for text in [String::from_utf8(out)?, String::from_utf8(err)?] {
         assert!(!text.contains(MARKER), "{text}");
     }

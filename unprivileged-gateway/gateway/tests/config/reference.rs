@@ -5,7 +5,7 @@
 //! that these sections have in common, which their own tables then omit.
 
 use super::{Test, load_texts};
-use gateway::cli;
+use gateway::commands::configuration;
 use serde_json::Value as Json;
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ fn assert_current(path: &Path, text: &str) -> Test {
 #[test]
 fn the_committed_schema_matches_the_types() -> Test {
     let mut text = Vec::new();
-    cli::config_schema(&mut text)?;
+    configuration::config_schema(&mut text)?;
     assert_current(&docs().join("config.schema.json"), &String::from_utf8(text)?)
 }
 

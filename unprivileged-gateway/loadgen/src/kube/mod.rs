@@ -14,6 +14,7 @@ mod serve;
 
 use crate::server::accept_loop;
 use crate::sink::fault::{Fault, Faults};
+use anyhow::anyhow;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::io;
@@ -55,7 +56,7 @@ impl Default for Options {
 }
 
 /// The state that all connections share.
-pub(crate) struct Shared {
+pub(crate) struct ApiServerState {
     store: Mutex<Store>,
     /// The newest resource version; watches wait for it to increase.
     version: watch::Sender<u64>,
@@ -72,7 +73,7 @@ pub(crate) struct Shared {
     watch_max: Duration,
 }
 
-impl Shared {
+impl ApiServerState {
     fn change<T>(&self, act: impl FnOnce(&mut Store) -> T) -> T {
         let (done, version) = {
             let mut store = self.store.lock();
@@ -86,7 +87,7 @@ impl Shared {
 
 /// A running server. Dropping it closes its listener and connections.
 pub struct Api {
-    shared: Arc<Shared>,
+    shared: Arc<ApiServerState>,
     _tasks: JoinSet<()>,
     address: SocketAddr,
 }
@@ -102,7 +103,7 @@ impl Api {
             TcpListener::bind(at).await.map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {at}: {e}")))?;
         let address = listener.local_addr()?;
         let store = Store::new(options.history);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ApiServerState {
             version: watch::Sender::new(store.version()),
             store: Mutex::new(store),
             cuts: watch::Sender::new(0),
@@ -135,9 +136,9 @@ impl Api {
     }
 
     /// Applies every document of a YAML text.
-    pub fn apply_yaml(&self, text: &str) -> Result<(), String> {
+    pub fn apply_yaml(&self, text: &str) -> anyhow::Result<()> {
         for object in documents(text)? {
-            self.apply(object).map_err(|e| e.to_string())?;
+            self.apply(object)?;
         }
         Ok(())
     }
@@ -184,8 +185,8 @@ impl Api {
 }
 
 /// Loads the objects of a file, or of all YAML and JSON files in a directory. CustomResourceDefinitions come first.
-pub fn load(path: &Path) -> Result<Vec<Value>, String> {
-    let failed = |e: io::Error| format!("{}: {e}", path.display());
+pub fn load(path: &Path) -> anyhow::Result<Vec<Value>> {
+    let failed = |e: io::Error| anyhow!("{}: {e}", path.display());
     let mut files = vec![path.to_owned()];
     if path.is_dir() {
         let entries: Result<Vec<PathBuf>, io::Error> =
@@ -198,16 +199,16 @@ pub fn load(path: &Path) -> Result<Vec<Value>, String> {
     }
     let mut objects = Vec::new();
     for file in files {
-        let text = std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
-        objects.extend(documents(&text).map_err(|e| format!("{}: {e}", file.display()))?);
+        let text = std::fs::read_to_string(&file).map_err(|e| anyhow!("{}: {e}", file.display()))?;
+        objects.extend(documents(&text).map_err(|e| anyhow!("{}: {e}", file.display()))?);
     }
     objects.sort_by_key(|object| object["kind"] != "CustomResourceDefinition");
     Ok(objects)
 }
 
 /// Parses the documents of a YAML text. A `List` is replaced by its items.
-pub fn documents(text: &str) -> Result<Vec<Value>, String> {
-    let documents: Vec<Value> = serde_saphyr::from_multiple(text).map_err(|e| e.to_string())?;
+pub fn documents(text: &str) -> anyhow::Result<Vec<Value>> {
+    let documents: Vec<Value> = serde_saphyr::from_multiple(text)?;
     let unpacked = documents.into_iter().flat_map(|mut document| match document["kind"] == "List" {
         true => serde_json::from_value::<Vec<Value>>(document["items"].take()).unwrap_or_default(),
         false => vec![document],

@@ -1,5 +1,6 @@
 //! Parses and evaluates the label and field selectors of a query.
 
+use anyhow::anyhow;
 use serde_json::Value;
 
 /// One requirement on a label or a field.
@@ -22,9 +23,9 @@ pub struct Selector {
 
 impl Selector {
     /// `labels` and `fields` are the decoded values of `labelSelector` and `fieldSelector`.
-    pub fn parse(labels: &str, fields: &str) -> Result<Selector, String> {
+    pub fn parse(labels: &str, fields: &str) -> anyhow::Result<Selector> {
         let parse =
-            |text: &str| split(text).into_iter().map(parse_requirement).collect::<Result<Vec<Requirement>, String>>();
+            |text: &str| split(text).into_iter().map(parse_requirement).collect::<anyhow::Result<Vec<Requirement>>>();
         Ok(Selector { labels: parse(labels)?, fields: parse(fields)? })
     }
 
@@ -69,11 +70,15 @@ fn split(text: &str) -> Vec<&str> {
     parts.into_iter().map(str::trim).filter(|part| !part.is_empty()).collect()
 }
 
-fn parse_requirement(text: &str) -> Result<Requirement, String> {
+fn parse_requirement(text: &str) -> anyhow::Result<Requirement> {
     let own = |text: &str| text.trim().to_owned();
-    let set = |rest: &str| -> Result<Vec<String>, String> {
+    let set = |rest: &str| -> anyhow::Result<Vec<String>> {
         let inner = rest.trim().strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
-        Ok(inner.ok_or(format!("`{text}`: a set must be enclosed in parentheses"))?.split(',').map(own).collect())
+        Ok(inner
+            .ok_or_else(|| anyhow!("`{text}`: a set must be enclosed in parentheses"))?
+            .split(',')
+            .map(own)
+            .collect())
     };
     if let Some((name, rest)) = text.split_once(" notin ") {
         return Ok(Requirement::NotIn(own(name), set(rest)?));

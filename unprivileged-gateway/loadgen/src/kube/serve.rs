@@ -5,8 +5,8 @@
 //! /control/requests` are for manual tests.
 
 use super::select::Selector;
-use super::store::{Kind, Refused, StoredObject, refused};
-use super::{REQUESTS_KEPT, Shared};
+use super::store::{Kind, Refused, refused};
+use super::{ApiServerState, REQUESTS_KEPT};
 use crate::server::query_parameter;
 use crate::sink::fault::{Fault, FaultDecision, InvalidResponse};
 use bytes::Bytes;
@@ -33,14 +33,14 @@ const EVENT_QUEUE_CAPACITY: usize = 64;
 
 type ApiResponse = Response<UnsyncBoxBody<Bytes, io::Error>>;
 
-pub(super) async fn connection(socket: TcpStream, shared: Arc<Shared>) {
+pub(super) async fn connection(socket: TcpStream, shared: Arc<ApiServerState>) {
     let service = service_fn(move |request| handle_request(request, shared.clone()));
     let mut http1 = hyper::server::conn::http1::Builder::new();
     // Errors of a client's connection are ignored.
     let _ = http1.timer(TokioTimer::new()).serve_connection(TokioIo::new(socket), service).await;
 }
 
-async fn handle_request(request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<ApiResponse> {
+async fn handle_request(request: Request<Incoming>, shared: Arc<ApiServerState>) -> io::Result<ApiResponse> {
     let (parts, body) = request.into_parts();
     let body = Limited::new(body, BODY_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
     if let Some(verb) = parts.uri.path().strip_prefix("/control/") {
@@ -103,7 +103,13 @@ impl Path {
         Some(Path { api_version, plural, namespace, name, subresource: parts.next() })
     }
 
-    fn serve(self, method: &Method, uri: &Uri, body: &[u8], shared: &Arc<Shared>) -> Result<ApiResponse, Refused> {
+    fn serve(
+        self,
+        method: &Method,
+        uri: &Uri,
+        body: &[u8],
+        shared: &Arc<ApiServerState>,
+    ) -> Result<ApiResponse, Refused> {
         if shared.granted.lock().as_ref().is_some_and(|granted| !granted.contains(&self.namespace)) {
             return Err(refused(403, "Forbidden", format!("{} is forbidden in this scope", self.plural)));
         }
@@ -137,7 +143,13 @@ impl Path {
 
     /// Creates or replaces an object. Under `/status`, only the status is replaced. A PATCH is treated as a server-side
     /// apply by the only manager.
-    fn write(&self, kind: &Kind, name: Option<&str>, body: &[u8], shared: &Shared) -> Result<ApiResponse, Refused> {
+    fn write(
+        &self,
+        kind: &Kind,
+        name: Option<&str>,
+        body: &[u8],
+        shared: &ApiServerState,
+    ) -> Result<ApiResponse, Refused> {
         let bad = |e: &dyn std::fmt::Display| refused(400, "BadRequest", e.to_string());
         let text = std::str::from_utf8(body).map_err(|e| bad(&e))?;
         let mut object: Value = serde_saphyr::from_str(text).map_err(|e| bad(&e))?;
@@ -194,7 +206,7 @@ impl Query {
         let selector =
             Selector::parse(&given("labelSelector").unwrap_or_default(), &given("fieldSelector").unwrap_or_default());
         Ok(Query {
-            selector: selector.map_err(|why| refused(400, "BadRequest", why))?,
+            selector: selector.map_err(|error| refused(400, "BadRequest", error.to_string()))?,
             limit: number("limit").filter(|limit| *limit > 0).map_or(usize::MAX, |limit| limit as usize),
             from: given("continue"),
             watch: flag("watch"),
@@ -205,7 +217,7 @@ impl Query {
     }
 }
 
-fn list(kind: &Kind, namespace: &str, query: &Query, shared: &Shared) -> Result<ApiResponse, Refused> {
+fn list(kind: &Kind, namespace: &str, query: &Query, shared: &ApiServerState) -> Result<ApiResponse, Refused> {
     let page =
         shared.store.lock().page(&kind.plural, namespace, &query.selector, query.limit, query.from.as_deref())?;
     let mut metadata = json!({ "resourceVersion": page.version.to_string() });
@@ -229,7 +241,7 @@ fn list(kind: &Kind, namespace: &str, query: &Query, shared: &Shared) -> Result<
 }
 
 /// Streams events, one per line.
-fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Result<ApiResponse, Refused> {
+fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<ApiServerState>) -> Result<ApiResponse, Refused> {
     let (sender, receiver) = mpsc::channel(EVENT_QUEUE_CAPACITY);
     let (mut version, mut cuts) = (shared.version.subscribe(), shared.cuts.subscribe());
     let mut at = query.version.unwrap_or_else(|| shared.store.lock().version());
@@ -249,7 +261,11 @@ fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Re
                 return sender.closed().await;
             }
             let lines: Vec<Bytes> = match &changes {
-                Ok(changes) => changes.iter().filter_map(|change| change.notified(&query.selector)).map(line).collect(),
+                Ok(changes) => changes
+                    .iter()
+                    .filter_map(|change| change.notified(&query.selector))
+                    .map(|(what, held)| event(what, &held.json))
+                    .collect(),
                 Err(expired) => vec![event("ERROR", failure(expired).to_string().as_bytes())],
             };
             for line in lines {
@@ -283,10 +299,6 @@ fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Re
     let mut response = Response::new(Lines(receiver).boxed_unsync());
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
     Ok(response)
-}
-
-fn line((what, held): (&str, &StoredObject)) -> Bytes {
-    event(what, &held.json)
 }
 
 fn event(what: &str, object: &[u8]) -> Bytes {
@@ -324,7 +336,7 @@ fn json_response(status: StatusCode, body: impl Into<Bytes>) -> ApiResponse {
     response
 }
 
-fn control(method: &Method, verb: &str, body: &[u8], shared: &Shared) -> ApiResponse {
+fn control(method: &Method, verb: &str, body: &[u8], shared: &ApiServerState) -> ApiResponse {
     let done = || json_response(StatusCode::OK, "{}");
     match (method.as_str(), verb) {
         ("POST", "fault") => match serde_json::from_slice::<Fault>(if body.is_empty() { b"{}" } else { body }) {

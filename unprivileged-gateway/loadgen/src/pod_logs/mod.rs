@@ -8,8 +8,8 @@ pub mod traces;
 
 use crate::Signal;
 use crate::payload::{self, ID_LEN, Shape};
-use crate::run::Summary;
 use crate::send_log::{Outcome, Writer};
+use crate::summary::Summary;
 use anyhow::Context;
 use fastrand::Rng;
 use flate2::write::GzEncoder;

@@ -6,9 +6,10 @@
 use super::Options;
 use super::system::{System, own_busy_seconds};
 use crate::Signal;
-use crate::run::{self, Live, Summary};
+use crate::run::{self, Live};
 use crate::send_log::SendLog;
 use crate::sink::Sink;
+use crate::summary::Summary;
 use crate::verify::{self, Verification};
 use serde::Serialize;
 use std::fmt;
@@ -214,8 +215,7 @@ impl<'a> LoadTest<'a> {
             self.sample(rate, phase).await?;
             idle_samples = if self.totals.delivered > before { 0 } else { idle_samples + 1 };
             let report = self.sink.report(true);
-            let arrived = verify::evaluate(&ledger, &report, verify::lane_of(Signal::Logs, &report))
-                .map_err(anyhow::Error::msg)?;
+            let arrived = verify::evaluate(&ledger, &report, verify::lane_of(Signal::Logs, &report))?;
             if arrived.lost == 0 || idle_samples >= self.options.drain.max(1) {
                 return Ok(arrived);
             }

@@ -2,6 +2,13 @@
 
 use std::time::Instant;
 
+/// How fast a bucket refills, per second, and how much it holds.
+#[derive(Clone, Copy)]
+pub(super) struct RateLimit {
+    pub(super) rate: f64,
+    pub(super) burst: f64,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
     /// The units that are added per second, up to `burst`.
@@ -17,7 +24,8 @@ impl Bucket {
     }
 
     /// Takes all of `amount` or nothing. An amount above the burst always fails.
-    pub(super) fn take(&mut self, (rate, burst): (f64, f64), amount: f64, now: Instant) -> bool {
+    pub(super) fn take(&mut self, limit: RateLimit, amount: f64, now: Instant) -> bool {
+        let RateLimit { rate, burst } = limit;
         if (self.rate, self.burst) != (rate, burst) {
             *self = Bucket::new(rate, burst, now);
         }
@@ -39,13 +47,15 @@ mod tests {
 
     #[test]
     fn gives_its_burst_then_its_rate_and_never_more_than_the_burst() {
-        let (start, limits) = (Instant::now(), (10.0, 20.0));
+        let start = Instant::now();
+        let limits = RateLimit { rate: 10.0, burst: 20.0 };
         let mut bucket = Bucket::new(10.0, 20.0, start);
         assert!(
             !bucket.take(limits, 21.0, start) && bucket.take(limits, 20.0, start) && !bucket.take(limits, 1.0, start)
         );
         assert!(bucket.take(limits, 10.0, start + Duration::from_secs(1)));
         assert!(!bucket.take(limits, 21.0, start + Duration::from_secs(900)));
-        assert!(bucket.take((10.0, 30.0), 30.0, start + Duration::from_secs(900)), "new limits must refill the bucket");
+        let larger = RateLimit { burst: 30.0, ..limits };
+        assert!(bucket.take(larger, 30.0, start + Duration::from_secs(900)), "new limits must refill the bucket");
     }
 }

@@ -4,7 +4,7 @@
 //! `GET /missing?lane=&sender=&upto=`, `GET /recent[?limit=]` and `GET /healthy`. It has no authentication, so it
 //! listens on loopback only.
 
-use super::Shared;
+use super::SinkContext;
 use super::fault::Fault;
 use super::listeners::{SinkResponse, plain, typed};
 use super::record::RecordKind;
@@ -18,7 +18,7 @@ use serde_json::json;
 /// The maximum number of runs of missing numbers in a response.
 const RUNS_LISTED: usize = 1_000;
 
-pub(super) fn handle_request(method: &Method, uri: &Uri, body: &[u8], shared: &Shared) -> SinkResponse {
+pub(super) fn handle_request(method: &Method, uri: &Uri, body: &[u8], shared: &SinkContext) -> SinkResponse {
     let query = |name: &str| query_parameter(uri, name);
     match (method.as_str(), uri.path()) {
         ("POST", "/fault") => match serde_json::from_slice::<Fault>(if body.is_empty() { b"{}" } else { body }) {
@@ -59,7 +59,7 @@ pub(super) fn handle_request(method: &Method, uri: &Uri, body: &[u8], shared: &S
     }
 }
 
-fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &Shared) -> SinkResponse {
+fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &SinkContext) -> SinkResponse {
     let lane = query("lane").map_or(Some(RecordKind::Loki), |l| RecordKind::from_name(&l));
     let number = |name: &str| query(name).and_then(|v| v.parse::<u64>().ok());
     let (Some(lane), Some(sender), Some(upto)) = (lane, number("sender"), number("upto")) else {

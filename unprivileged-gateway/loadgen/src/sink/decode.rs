@@ -224,7 +224,8 @@ pub(super) fn streams(bytes: &[u8]) -> Result<Vec<Stream<'_>>, Malformed> {
 pub(super) fn store_streams(
     record: &mut SinkState,
     faults: &Faults,
-    (listener, lane): (&'static str, RecordKind),
+    listener: &'static str,
+    lane: RecordKind,
     streams: &[Stream<'_>],
     stored: &[Vec<bool>],
 ) {

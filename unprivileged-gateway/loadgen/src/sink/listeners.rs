@@ -6,7 +6,7 @@
 use super::decode::{self, Decoded};
 use super::fault::{Fault, FaultDecision, InvalidResponse, loki_text};
 use super::record::RecordKind;
-use super::{Shared, control, profile, pyroscope, series, server};
+use super::{SinkContext, control, profile, pyroscope, series, server};
 use crate::server::accept_loop;
 use crate::wire::{self, Malformed};
 use bytes::Bytes;
@@ -64,11 +64,11 @@ impl std::fmt::Display for ConnectionClosed {
 
 impl std::error::Error for ConnectionClosed {}
 
-pub(super) async fn serve(listener: TcpListener, kind: ListenerKind, shared: Arc<Shared>) {
+pub(super) async fn serve(listener: TcpListener, kind: ListenerKind, shared: Arc<SinkContext>) {
     accept_loop(listener, |socket| connection(socket, kind, shared.clone())).await;
 }
 
-async fn connection(socket: TcpStream, kind: ListenerKind, shared: Arc<Shared>) {
+async fn connection(socket: TcpStream, kind: ListenerKind, shared: Arc<SinkContext>) {
     let io = TokioIo::new(socket);
     let service = service_fn(move |request| handle_request(request, kind, shared.clone()));
     // Errors of a client's connection are ignored; its requests are recorded already.
@@ -85,7 +85,7 @@ async fn connection(socket: TcpStream, kind: ListenerKind, shared: Arc<Shared>) 
 async fn handle_request(
     request: Request<Incoming>,
     kind: ListenerKind,
-    shared: Arc<Shared>,
+    shared: Arc<SinkContext>,
 ) -> Result<SinkResponse, ConnectionClosed> {
     let (parts, body) = request.into_parts();
     let Ok(body) = Limited::new(body, BODY_MAX).collect().await else { return Err(ConnectionClosed) };
@@ -132,7 +132,7 @@ async fn handle_request(
 }
 
 /// Handles Pyroscope's push service (unary Connect) and the `/ingest` endpoint of SDKs.
-async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<SinkResponse, ConnectionClosed> {
+async fn profiles(parts: &Parts, body: &Bytes, shared: &SinkContext) -> Result<SinkResponse, ConnectionClosed> {
     let kind = ListenerKind::Pyroscope;
     let ingested = parts.uri.path() == "/ingest";
     if parts.method != Method::POST || !ingested && parts.uri.path() != "/push.v1.PusherService/Push" {
@@ -178,7 +178,7 @@ async fn metrics(
     path: &str,
     headers: &HeaderMap,
     body: &Bytes,
-    shared: &Shared,
+    shared: &SinkContext,
 ) -> Result<SinkResponse, ConnectionClosed> {
     let kind = ListenerKind::RemoteWrite;
     if method != Method::POST || !matches!(path, "/api/v1/write" | "/api/v1/push") {
@@ -297,7 +297,7 @@ fn decode_request(
 }
 
 pub(super) fn keep(
-    shared: &Shared,
+    shared: &SinkContext,
     kind: ListenerKind,
     request: &Decoded,
     wire_bytes: u64,
@@ -311,7 +311,7 @@ pub(super) fn keep(
 }
 
 fn fail(
-    shared: &Shared,
+    shared: &SinkContext,
     kind: ListenerKind,
     request: &Decoded,
     wire_bytes: u64,

@@ -15,6 +15,7 @@ mod control;
 mod go_format;
 mod listeners;
 mod loki;
+mod moment;
 mod otlp;
 mod pyroscope;
 mod server;
@@ -50,7 +51,7 @@ pub struct Options {
 
 /// The state that the listeners of one sink share.
 #[derive(Default)]
-pub(crate) struct Shared {
+pub(crate) struct SinkContext {
     record: Mutex<SinkState>,
     series: Mutex<series::Series>,
     faults: Faults,
@@ -59,7 +60,7 @@ pub(crate) struct Shared {
     pyroscope: Mutex<pyroscope::Pyroscope>,
 }
 
-impl Shared {
+impl SinkContext {
     fn settings(&self) -> Settings {
         self.settings.lock().clone()
     }
@@ -71,7 +72,7 @@ impl Shared {
 
 /// A running sink. Dropping it closes its listeners and connections.
 pub struct Sink {
-    shared: Arc<Shared>,
+    shared: Arc<SinkContext>,
     tasks: JoinSet<()>,
     pub loki: Option<SocketAddr>,
     pub otlp_grpc: Option<SocketAddr>,
@@ -86,7 +87,7 @@ impl Sink {
     pub async fn start(options: Options) -> io::Result<Sink> {
         let record = Mutex::new(SinkState::new(options.keep));
         let series = Mutex::new(series::Series::new(options.order));
-        let shared = Arc::new(Shared { record, series, ..Shared::default() });
+        let shared = Arc::new(SinkContext { record, series, ..SinkContext::default() });
         shared.faults.set(options.fault);
         shared.set(options.settings);
         let mut sink = Sink {

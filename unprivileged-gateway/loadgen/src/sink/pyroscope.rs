@@ -4,15 +4,15 @@
 //! response names the first error that has a code. Only the fields of [`DecodedProfile`] are checked, and formats other
 //! than pprof are stored unchecked.
 
-use super::bucket::Bucket;
+use super::bucket::{Bucket, RateLimit};
 use super::decode::{self, decompress};
 use super::go_format::{binary_size, decimal_size, quote, time};
+use super::moment::Moment;
 use super::profile::{self, Profile};
 use super::settings::Pyroscope as Limits;
 use crate::wire::{Fields, Malformed, Value, messages};
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::time::Instant;
 
 const MILLISECOND_NS: i64 = 1_000_000;
 const SECOND_NS: i64 = 1_000_000_000;
@@ -68,7 +68,7 @@ pub(super) type Outcome = (Vec<(String, Profile)>, Option<PushError>);
 
 impl Pyroscope {
     /// Handles a request to the push service.
-    pub(super) fn push(&mut self, limits: &Limits, pushed: &[Pushed], now: (i64, Instant)) -> Outcome {
+    pub(super) fn push(&mut self, limits: &Limits, pushed: &[Pushed], now: Moment) -> Outcome {
         let (mut stored, mut errors) = (Vec::new(), Vec::new());
         let mut opened = Vec::new();
         for one in pushed {
@@ -95,7 +95,7 @@ impl Pyroscope {
     }
 
     /// Handles a request to the endpoint of SDKs, where every error has the status 422 and the code `unknown`.
-    pub(super) fn ingest(&mut self, limits: &Limits, pushed: &Pushed, now: (i64, Instant)) -> Result<(), String> {
+    pub(super) fn ingest(&mut self, limits: &Limits, pushed: &Pushed, now: Moment) -> Result<(), String> {
         let max = limits.max_profile_size_bytes;
         let read = open(&pushed.raw, max).map_err(|why| {
             let why = why.unwrap_or_else(|| format!("decompressed size exceeds maximum allowed size of {max} bytes"));
@@ -113,14 +113,15 @@ impl Pyroscope {
         limits: &Limits,
         one: &Pushed,
         read: &DecodedProfile,
-        (now_ns, now): (i64, Instant),
+        moment: Moment,
     ) -> Result<Profile, PushError> {
+        let Moment { unix_ns: now_ns, instant: now } = moment;
         let mut labels = one.labels.clone();
         labels.entry("service_name".into()).or_insert_with(|| "unknown_service".into());
         let size = read.size + labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
         let (rate, burst) = (limits.ingestion_rate_mb * 1_048_576.0, limits.ingestion_burst_size_mb * 1_048_576.0);
         let tenant = self.tenant.get_or_insert_with(|| Bucket::new(rate, burst, now));
-        if !tenant.take((rate, burst), size as f64, now) {
+        if !tenant.take(RateLimit { rate, burst }, size as f64, now) {
             let (rate, size) = (binary_size(rate as u64), binary_size(size as u64));
             return Err(PushError::coded(
                 "resource_exhausted",

@@ -3,10 +3,11 @@
 //! The checks are in [`super::loki`], [`super::otlp`] and [`super::pyroscope`]. This module stores and counts their
 //! results, and formats each server's response: text for Loki, `google.rpc.Status` for OTLP and JSON for Pyroscope.
 
-use super::Shared;
+use super::SinkContext;
 use super::decode::{self, Decoded};
 use super::listeners::{ListenerKind, SinkResponse, grpc, keep, plain, typed};
 use super::loki::{self, Verdict};
+use super::moment::Moment;
 use super::otlp::{self, Refusal};
 use super::profile::Ingested;
 use super::pyroscope::{self, Pushed};
@@ -23,8 +24,9 @@ const INVALID_ARGUMENT: u16 = 3;
 const RESOURCE_EXHAUSTED: u16 = 8;
 const INTERNAL: u16 = 13;
 
-fn now() -> (i64, Instant) {
-    (SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_nanos() as i64), Instant::now())
+fn now() -> Moment {
+    let unix_ns = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.as_nanos() as i64);
+    Moment { unix_ns, instant: Instant::now() }
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
@@ -43,7 +45,7 @@ fn not_sniffed(mut response: SinkResponse) -> SinkResponse {
     response
 }
 
-fn refused(shared: &Shared, kind: ListenerKind, status: u16) -> StatusCode {
+fn refused(shared: &SinkContext, kind: ListenerKind, status: u16) -> StatusCode {
     *shared.record.lock().listener(kind.name()).refused.entry(status).or_default() += 1;
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
@@ -59,11 +61,11 @@ fn status(code: u16, text: &str) -> Vec<u8> {
 }
 
 /// Handles a push to Loki, or log records sent to its OTLP endpoint.
-pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> SinkResponse {
+pub(super) fn loki(shared: &SinkContext, request: &Decoded, wire_bytes: u64) -> SinkResponse {
     let (kind, lane, now) = (ListenerKind::Loki, request.lane, now());
     let streams = match lane {
         RecordKind::Loki => decode::streams(&request.bytes).map_err(|malformed| malformed.to_string()),
-        _ => otlp_streams(request, now.0),
+        _ => otlp_streams(request, now.unix_ns),
     };
     let limits = shared.settings().loki;
     let checked = streams.and_then(|streams| {
@@ -83,7 +85,7 @@ pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> SinkR
         let listener = record.listener(kind.name());
         listener.wire_bytes += wire_bytes;
         listener.decoded_bytes += request.bytes.len() as u64;
-        decode::store_streams(&mut record, &shared.faults, (kind.name(), lane), &streams, &verdict.stored);
+        decode::store_streams(&mut record, &shared.faults, kind.name(), lane, &streams, &verdict.stored);
     }
     drop(record);
     match (verdict.status, lane) {
@@ -107,7 +109,7 @@ fn otlp_streams(request: &Decoded, now_ns: i64) -> Result<Vec<loki::Stream<'stat
 
 /// Handles spans sent to Tempo, or log records sent to any receiver that is based on the collector.
 pub(super) fn otlp(
-    shared: &Shared,
+    shared: &SinkContext,
     kind: ListenerKind,
     headers: &HeaderMap,
     request: &Decoded,
@@ -151,7 +153,7 @@ pub(super) fn otlp(
 }
 
 /// Responds to a request that cannot be decoded.
-pub(super) fn malformed(shared: &Shared, kind: ListenerKind, headers: &HeaderMap, text: &str) -> SinkResponse {
+pub(super) fn malformed(shared: &SinkContext, kind: ListenerKind, headers: &HeaderMap, text: &str) -> SinkResponse {
     match kind {
         ListenerKind::OtlpGrpc => {
             refuse_otlp(shared, kind, headers, INTERNAL, &format!("grpc: error unmarshalling request: {text}"))
@@ -161,7 +163,7 @@ pub(super) fn malformed(shared: &Shared, kind: ListenerKind, headers: &HeaderMap
     }
 }
 
-fn refuse_otlp(shared: &Shared, kind: ListenerKind, headers: &HeaderMap, code: u16, text: &str) -> SinkResponse {
+fn refuse_otlp(shared: &SinkContext, kind: ListenerKind, headers: &HeaderMap, code: u16, text: &str) -> SinkResponse {
     let http = refused(
         shared,
         kind,
@@ -196,7 +198,7 @@ pub(super) fn accepted(kind: ListenerKind, headers: &HeaderMap) -> SinkResponse 
 }
 
 /// Handles Pyroscope's push service. The valid profiles are stored even if the response is an error.
-pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> SinkResponse {
+pub(super) fn profiles(shared: &SinkContext, pushed: &[Pushed], wire_bytes: u64) -> SinkResponse {
     let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
     let (stored, error) = match settings.accept_all {
         true => (pyroscope::unchecked(pushed), None),
@@ -215,7 +217,7 @@ pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> S
 }
 
 /// Handles Pyroscope's endpoint for SDKs. `pushed` is the pprof profile in the body, if there is one.
-pub(super) fn ingest(shared: &Shared, pushed: Option<&Pushed>, ingested: Ingested) -> SinkResponse {
+pub(super) fn ingest(shared: &SinkContext, pushed: Option<&Pushed>, ingested: Ingested) -> SinkResponse {
     let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
     if let Some(pushed) = pushed.filter(|_| !settings.accept_all)
         && let Err(text) = shared.pyroscope.lock().ingest(&settings.pyroscope, pushed, now())

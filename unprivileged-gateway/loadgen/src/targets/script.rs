@@ -18,6 +18,7 @@
 //! in order, and then the last one repeatedly. A scraper must not send concurrent requests.
 
 use crate::wire::base64_decode;
+use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use std::io::Write;
@@ -45,22 +46,22 @@ pub struct Script {
 
 impl Script {
     /// Parses a script. Times in bodies are relative to `start_ms`, in Unix milliseconds. An error names its line.
-    pub fn read(name: &str, text: &str, start_ms: i64) -> Result<Script, String> {
+    pub fn read(name: &str, text: &str, start_ms: i64) -> anyhow::Result<Script> {
         let mut steps = Vec::new();
         let mut open: Option<(usize, &str, String)> = None;
         for (number, line) in text.split_inclusive('\n').enumerate() {
             match (line.strip_prefix("=== "), &mut open) {
                 (Some(words), _) => {
                     if let Some((at, words, body)) = open.replace((number + 1, words.trim(), String::new())) {
-                        steps.push(step(words, &body, start_ms).map_err(|e| format!("{name}, line {at}: {e}"))?);
+                        steps.push(step(words, &body, start_ms).map_err(|e| anyhow!("{name}, line {at}: {e}"))?);
                     }
                 }
                 (None, Some((_, _, body))) => body.push_str(line),
                 (None, None) => {}
             }
         }
-        let Some((at, words, body)) = open else { return Err(format!("{name}: no line begins with `=== `")) };
-        steps.push(step(words, &body, start_ms).map_err(|e| format!("{name}, line {at}: {e}"))?);
+        let Some((at, words, body)) = open else { return Err(anyhow!("{name}: no line begins with `=== `")) };
+        steps.push(step(words, &body, start_ms).map_err(|e| anyhow!("{name}, line {at}: {e}"))?);
         Ok(Script { name: name.to_owned(), steps })
     }
 
@@ -74,7 +75,7 @@ impl Script {
     }
 }
 
-fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, String> {
+fn step(words: &str, body: &str, start_ms: i64) -> anyhow::Result<ScriptedResponse> {
     let mut step =
         ScriptedResponse { status: 200, content_type: None, gzip: false, delay: Duration::ZERO, body: Bytes::new() };
     let (words, content_type) = match words.split_once("type=") {
@@ -87,14 +88,14 @@ fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, Stri
         match (word, word.parse(), word.strip_prefix("delay=").and_then(|d| d.strip_suffix("ms"))) {
             (_, Ok(status), _) => step.status = status,
             (_, _, Some(delay)) => {
-                step.delay = Duration::from_millis(delay.parse().map_err(|e| format!("{word}: {e}"))?)
+                step.delay = Duration::from_millis(delay.parse().map_err(|e| anyhow!("{word}: {e}"))?)
             }
             ("text", ..) => step.content_type = Some(TEXT.into()),
             ("openmetrics", ..) => step.content_type = Some(OPENMETRICS.into()),
             ("gzip", ..) => step.gzip = true,
             ("base64", ..) => base64 = true,
             _ => {
-                return Err(format!(
+                return Err(anyhow!(
                     "unknown word `{word}`; write a status, text, openmetrics, type=..., gzip, base64 or delay=...ms"
                 ));
             }
@@ -102,7 +103,7 @@ fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, Stri
     }
     let raw = if base64 {
         let encoded: Vec<u8> = body.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-        base64_decode(&encoded).ok_or("the body is not valid base64")?
+        base64_decode(&encoded).context("the body is not valid base64")?
     } else {
         let seconds = step.content_type.as_ref().is_some_and(|t| t.starts_with("application/openmetrics-text"));
         times(body, start_ms, seconds)?.into_bytes()
@@ -112,13 +113,13 @@ fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, Stri
 }
 
 /// Replaces each `<+NUMBERms>` or `<-NUMBERms>` with a timestamp.
-fn times(body: &str, start_ms: i64, seconds: bool) -> Result<String, String> {
+fn times(body: &str, start_ms: i64, seconds: bool) -> anyhow::Result<String> {
     let mut out = String::with_capacity(body.len());
     let mut rest = body;
     while let Some(at) = rest.find("<+").into_iter().chain(rest.find("<-")).min() {
         let (before, blank) = rest.split_at(at);
-        let (inner, after) = blank.split_once("ms>").ok_or("invalid time; write it like <+1500ms>")?;
-        let offset: i64 = inner[1..].parse().map_err(|e| format!("`{inner}ms>`: {e}"))?;
+        let (inner, after) = blank.split_once("ms>").context("invalid time; write it like <+1500ms>")?;
+        let offset: i64 = inner[1..].parse().map_err(|e| anyhow!("`{inner}ms>`: {e}"))?;
         let at_ms = start_ms + offset;
         out.push_str(before);
         out.push_str(&if seconds { format!("{}.{:03}", at_ms / 1_000, at_ms % 1_000) } else { at_ms.to_string() });
@@ -161,7 +162,7 @@ mod tests {
             ("=== text\na 1 <+soon>\n", "s, line 1: invalid time"),
             ("=== base64\n!\n", "s, line 1: the body is not valid base64"),
         ] {
-            let reported = Script::read("s", text, 0).unwrap_err();
+            let reported = Script::read("s", text, 0).unwrap_err().to_string();
             assert!(reported.starts_with(error_text), "{reported}");
         }
     }

@@ -123,8 +123,8 @@ fn level(priority: &str) -> Option<(i32, &'static str)> {
 /// Builds one request with a resource for each unit and set of labels, in order of first appearance. Also returns the
 /// pairs of an attribute and the label that it becomes. Dropped entries are omitted.
 pub(super) fn request(entries: &[Entry]) -> (ExportLogsServiceRequest, Pairs) {
-    type Group<'a> = ((&'a str, &'a Arc<Pairs>), Vec<LogRecord>);
-    let mut groups: Vec<Group<'_>> = Vec::new();
+    type UnitRecords<'a> = ((&'a str, &'a Arc<Pairs>), Vec<LogRecord>);
+    let mut groups: Vec<UnitRecords<'_>> = Vec::new();
     for entry in entries {
         let Ok(key) = entry.labels.as_ref().map(|labels| (entry.unit.as_str(), labels)) else { continue };
         let at = groups.iter().position(|(k, _)| *k == key).unwrap_or_else(|| {

@@ -2,7 +2,7 @@
 //!
 //! Each has a task until its peer closes it, it reaches its maximum age, or the listener stops.
 
-use super::Shared;
+use super::ListenerContext;
 use super::counters::Counters;
 use super::limits::{Admitted, Limits};
 use super::numbers::{ConnectionNumber, Numbered};
@@ -64,7 +64,7 @@ pub(crate) struct Connection {
     pub(crate) admitted: Admitted,
     /// This is `None` if the connection has no maximum age.
     pub(crate) old_at: Option<Instant>,
-    pub(crate) shared: Shared,
+    pub(crate) shared: ListenerContext,
     numbered: Option<Numbered>,
     stop: watch::Receiver<Option<Duration>>,
 }
@@ -104,7 +104,7 @@ pub(super) async fn serve(
     port: Port,
     limits: Arc<Limits>,
     service: Arc<impl Service>,
-    shared: Shared,
+    shared: ListenerContext,
     mut stop: watch::Receiver<Option<Duration>>,
 ) {
     let (source, counters): (_, &dyn Counters) = (port.source, &*shared.counters);

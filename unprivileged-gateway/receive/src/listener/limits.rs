@@ -22,12 +22,12 @@ pub(super) struct Limits {
     section: String,
     max: usize,
     slots: Arc<Semaphore>,
-    state: Mutex<State>,
+    state: Mutex<ConnectionCounts>,
     warning: Once,
 }
 
 #[derive(Default)]
-struct State {
+struct ConnectionCounts {
     /// The number of connections that are not brief.
     kept: usize,
     by_peer: HashMap<IpAddr, usize>,
@@ -46,7 +46,7 @@ pub(crate) struct Admitted {
 
 impl Limits {
     pub(super) fn new(section: String, max: usize, budget_bytes: u64) -> Arc<Limits> {
-        let state = Mutex::new(State { free_window: budget_bytes / 4, ..State::default() });
+        let state = Mutex::new(ConnectionCounts { free_window: budget_bytes / 4, ..ConnectionCounts::default() });
         Arc::new(Limits { section, max, slots: Arc::new(Semaphore::new(max + BRIEF_MAX)), state, warning: Once::new() })
     }
 

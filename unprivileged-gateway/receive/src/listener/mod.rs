@@ -46,7 +46,7 @@ use tokio::task::JoinSet;
 
 /// The state that all listeners of a process share. It is kept across reloads.
 #[derive(Clone)]
-pub struct Shared {
+pub struct ListenerContext {
     pub(crate) budget: Budget,
     pub(crate) counters: Arc<dyn Counters>,
     pub keep_alive: KeepAlive,
@@ -55,9 +55,15 @@ pub struct Shared {
     pub(crate) sockets: Sockets,
 }
 
-impl Shared {
-    pub fn new(budget: Budget, counters: Arc<dyn Counters>) -> Shared {
-        Shared { budget, counters, keep_alive: KeepAlive::default(), numbers: None, sockets: Sockets::default() }
+impl ListenerContext {
+    pub fn new(budget: Budget, counters: Arc<dyn Counters>) -> ListenerContext {
+        ListenerContext {
+            budget,
+            counters,
+            keep_alive: KeepAlive::default(),
+            numbers: None,
+            sockets: Sockets::default(),
+        }
     }
 }
 
@@ -116,11 +122,11 @@ impl Bound {
 /// Opens the listeners of a section for HTTP; see [`bind_tcp`].
 pub(crate) fn bind<S: Service>(
     receiver: &config::Receiver<'_>,
-    shared: &Shared,
+    shared: &ListenerContext,
     service: S,
 ) -> Result<Bound, BindError> {
     let max_age = Some(receiver.max_connection_age);
-    bind_tcp(&receiver.access, &receiver.addresses, (receiver.max_connections, max_age), shared, service)
+    bind_tcp(&receiver.access, &receiver.addresses, receiver.max_connections, max_age, shared, service)
 }
 
 /// Opens the TCP listeners of one section, which share its limits. It must run inside a tokio runtime. Connections
@@ -131,8 +137,9 @@ pub(crate) fn bind<S: Service>(
 pub(crate) fn bind_tcp<S: Service>(
     access: &Access<'_>,
     configured: &[(&str, SocketAddr)],
-    (max_connections, max_age): (u32, Option<Duration>),
-    shared: &Shared,
+    max_connections: u32,
+    max_age: Option<Duration>,
+    shared: &ListenerContext,
     service: S,
 ) -> Result<Bound, BindError> {
     let (section, files) = (access.section.to_string(), access.tls);

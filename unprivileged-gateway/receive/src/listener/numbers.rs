@@ -20,10 +20,10 @@ pub(crate) struct ConnectionNumber(pub(crate) u64);
 
 /// Clones share the state.
 #[derive(Clone, Default)]
-pub struct ConnectionNumbers(Arc<Mutex<State>>);
+pub struct ConnectionNumbers(Arc<Mutex<NumberTable>>);
 
 #[derive(Default)]
-struct State {
+struct NumberTable {
     by_ends: HashMap<Ends, u64>,
     closed: VecDeque<(Ends, u64)>,
 }
@@ -54,7 +54,7 @@ impl ConnectionNumbers {
 
 impl Drop for Numbered {
     fn drop(&mut self) {
-        let State { by_ends, closed } = &mut *self.all.0.lock();
+        let NumberTable { by_ends, closed } = &mut *self.all.0.lock();
         closed.push_back((self.ends, self.number.0));
         if closed.len() > CLOSED_MAX
             && let Some((ends, number)) = closed.pop_front()

@@ -23,7 +23,7 @@ use crate::listener::call::Call;
 use crate::listener::decompress::{ContentCoding, inflate};
 use crate::listener::errors::RequestError;
 use crate::listener::http::{Handler, Http};
-use crate::listener::{self, Bound, Shared};
+use crate::listener::{self, Bound, ListenerContext};
 use bytes::Bytes;
 use config::{LokiReceiver, TimeSource};
 use decode::Format;
@@ -31,14 +31,16 @@ use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use labels::LabelCache;
+use metrics::relabel::RuleError;
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
+use net::bind::BindError;
 use protocol::{Endpoint, Outcome};
 use std::net::IpAddr;
 use std::sync::Arc;
 use store::Store;
 use store::intake::Intake;
-use store::process::received::ReceivedLogs;
+use store::received::ReceivedLogs;
 use telemetry::now_ns;
 use telemetry::source::Source;
 use writer::{Decoded, Writer};
@@ -47,23 +49,32 @@ const SOURCE: Source = Source::Loki;
 /// The memory for the streams of a usual push, beyond the size of its body.
 const STREAMS_BYTES: usize = 64 << 10;
 
+/// Why the listener cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("{}", .0.why)]
+    Relabel(RuleError),
+    #[error(transparent)]
+    Bind(#[from] BindError),
+}
+
 /// Opens the listener, or returns why that is impossible.
-pub fn bind(config: &LokiReceiver, store: Store, shared: &Shared) -> Result<Bound, String> {
+pub fn bind(config: &LokiReceiver, store: Store, shared: &ListenerContext) -> Result<Bound, OpenError> {
     let receiver = Receiver {
         store,
         shared: shared.clone(),
         authorizer: Authorizer::new(&config.receiver()),
-        labels: LabelCache::new(config.label_keys().compile("").map_err(|error| error.why.to_string())?),
+        labels: LabelCache::new(config.label_keys().compile("").map_err(OpenError::Relabel)?),
         drop_rule: format!("{}.relabel", LokiReceiver::SECTION).into(),
         time: config.time,
         max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
     };
-    listener::bind(&config.receiver(), shared, Http(Arc::new(receiver))).map_err(|error| error.to_string())
+    listener::bind(&config.receiver(), shared, Http(Arc::new(receiver))).map_err(OpenError::Bind)
 }
 
 struct Receiver {
     store: Store,
-    shared: Shared,
+    shared: ListenerContext,
     authorizer: Authorizer,
     labels: LabelCache,
     /// The name under which the entries that `relabel` drops are counted.

@@ -81,8 +81,15 @@ pub(super) struct Stream {
     pub(super) entries: u32,
 }
 
+/// The place of an entry in a request. Both numbers count from 1, and an entry number of 0 stands for the whole stream.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    stream: usize,
+    entry: usize,
+}
+
 /// The entries with one label set.
-struct Group {
+struct StreamEntries {
     labels: Arc<StreamLabels>,
     parts: Vec<Range<usize>>,
     entries: u32,
@@ -97,12 +104,12 @@ pub(super) struct Writer<'a> {
     capacity: usize,
     overhead: usize,
     is_full: bool,
-    groups: Vec<Group>,
+    groups: Vec<StreamEntries>,
     by_text: HashMap<&'a [u8], usize>,
     /// The group of the current stream, or the reason why its entries are skipped.
     current: Result<usize, (Flaw, String)>,
     /// The numbers of the current stream and of its current entry, counted from 1.
-    position: (usize, usize),
+    position: Position,
     /// The fields of the current entry. Its metadata keeps its allocation from one entry to the next.
     record: Record<'static>,
     metadata_pairs: usize,
@@ -125,7 +132,7 @@ impl<'a> Writer<'a> {
             groups: Vec::new(),
             by_text: HashMap::new(),
             current: Err((Flaw::Malformed, String::new())),
-            position: (0, 0),
+            position: Position::default(),
             record: Record::default(),
             metadata_pairs: 0,
             written: 0,
@@ -137,7 +144,7 @@ impl<'a> Writer<'a> {
 
     /// Begins a stream whose labels the sender has written as `text`. `parse` reads that text.
     pub(super) fn begin_stream(&mut self, text: &'a [u8], parse: impl FnOnce() -> Result<LabelsBuilder, String>) {
-        self.position = (self.position.0 + 1, 0);
+        self.position = Position { stream: self.position.stream + 1, entry: 0 };
         if self.is_full {
             return;
         }
@@ -148,7 +155,7 @@ impl<'a> Writer<'a> {
                 self.overhead += FRAME_OVERHEAD_BYTES + 2 * labels.bytes;
                 self.is_full = self.out.len() + self.overhead > self.capacity;
                 self.by_text.insert(text, self.groups.len());
-                self.groups.push(Group { labels, parts: Vec::new(), entries: 0 });
+                self.groups.push(StreamEntries { labels, parts: Vec::new(), entries: 0 });
                 Ok(self.groups.len() - 1)
             }
             Err(Err(LabelError::Invalid(why))) => Err((Flaw::InvalidLabels, format!("invalid labels: {why}"))),
@@ -160,12 +167,12 @@ impl<'a> Writer<'a> {
 
     /// Skips a stream whose entries cannot be found. It counts as one entry.
     pub(super) fn skip_stream(&mut self, why: &str) {
-        self.position = (self.position.0 + 1, 0);
+        self.position = Position { stream: self.position.stream + 1, entry: 0 };
         count_skipped(&mut self.skipped, self.position, Flaw::Malformed, why);
     }
 
     pub(super) fn skip_entry(&mut self, why: &str) {
-        self.position.1 += 1;
+        self.position.entry += 1;
         count_skipped(&mut self.skipped, self.position, Flaw::Malformed, why);
         self.reset_entry();
     }
@@ -197,10 +204,10 @@ impl<'a> Writer<'a> {
     /// Adds an entry to the current stream.
     #[inline]
     pub(super) fn entry(&mut self, time: SenderTime<'_>, line: &[u8]) {
-        self.position.1 += 1;
+        self.position.entry += 1;
         match &self.current {
             _ if self.is_full => {}
-            Err((flaw, why)) => count_skipped(&mut self.skipped, (self.position.0, 0), *flaw, why),
+            Err((flaw, why)) => count_skipped(&mut self.skipped, Position { entry: 0, ..self.position }, *flaw, why),
             Ok(group) if self.groups[*group].labels.pairs.is_none() => self.dropped += 1,
             Ok(_) if self.metadata_pairs > METADATA_PAIRS_MAX => {
                 let why = format!("the structured metadata has more than {METADATA_PAIRS_MAX} pairs");
@@ -261,7 +268,7 @@ impl<'a> Writer<'a> {
             return None;
         };
         let out = Bytes::from(out);
-        let stream = |Group { labels, parts, entries }| {
+        let stream = |StreamEntries { labels, parts, entries }| {
             let parts = parts.into_iter().map(|part| out.slice(part)).collect();
             Some(Stream { labels: labels.pairs.clone().filter(|_| entries > 0)?, parts, entries })
         };
@@ -270,9 +277,9 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// An entry number of 0 stands for the whole stream.
 #[cold]
-fn count_skipped(skipped: &mut BTreeMap<Flaw, Skipped>, (stream, entry): (usize, usize), flaw: Flaw, why: &str) {
+fn count_skipped(skipped: &mut BTreeMap<Flaw, Skipped>, position: Position, flaw: Flaw, why: &str) {
+    let Position { stream, entry } = position;
     let first = || match entry {
         0 => format!("stream {stream}: {why}"),
         _ => format!("stream {stream}, entry {entry}: {why}"),

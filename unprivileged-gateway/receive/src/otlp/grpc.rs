@@ -7,7 +7,7 @@
 //! compressed.
 
 use super::original::{Message, decompress};
-use super::request::{Accepted, ReceiverContext};
+use super::request::{Accepted, Caller, ReceiverContext};
 use super::via;
 use crate::listener::body::{Reader, STEP};
 use crate::listener::call::Call;
@@ -125,7 +125,7 @@ where
     let message = message(&mut reader, coding, shared.max_request).await;
     call.wire_bytes = reader.taken;
     let message = message?;
-    shared.offer(Source::OtlpGrpc, signal, (sender, connection, tenant), message, None, reader.memory).await
+    shared.offer(Source::OtlpGrpc, signal, Caller { sender, connection, tenant }, message, None, reader.memory).await
 }
 
 /// Reads and decompresses the single message of a request.

@@ -1,7 +1,7 @@
 //! Receives OTLP over HTTP. Responses use the encoding of the request, and the same statuses as other OTLP receivers.
 
 use super::original::decompress;
-use super::request::{Accepted, ReceiverContext};
+use super::request::{Accepted, Caller, ReceiverContext};
 use super::{cors, ingest, json, via};
 use crate::listener::body::{RequestMemory, read_whole};
 use crate::listener::call::Call;
@@ -78,7 +78,7 @@ where
     let response = match check_head(shared, &request, signal, &call) {
         Err(response) => *response,
         Ok((signal, tenant, encoding)) => {
-            match export(shared, (peer, tenant), request, signal, encoding, &mut call).await {
+            match export(shared, peer, tenant, request, signal, encoding, &mut call).await {
                 Ok(taken) => accepted(signal, encoding, taken),
                 Err(error) => {
                     call.refused(&error);
@@ -163,7 +163,8 @@ fn encoding_of(headers: &HeaderMap) -> Option<Encoding> {
 
 async fn export<I, B>(
     shared: &ReceiverContext<I>,
-    (peer, tenant): (IpAddr, String),
+    peer: IpAddr,
+    tenant: String,
     request: Request<B>,
     signal: Signal,
     encoding: Encoding,
@@ -190,7 +191,7 @@ where
         let converted = json::convert(signal, &body.bytes, max)?;
         (body, repair) = (Bytes::from(converted.0).into(), converted.1);
     }
-    shared.offer(Source::OtlpHttp, signal, (sender, connection, tenant), body, repair, memory).await
+    shared.offer(Source::OtlpHttp, signal, Caller { sender, connection, tenant }, body, repair, memory).await
 }
 
 fn coding_of(headers: &HeaderMap) -> Result<Option<ContentCoding>, RequestError> {

@@ -40,7 +40,7 @@ where
     let mut call = Call::start(&*shared.counters, Source::OtlpHttp, Some(Signal::Profiles));
     let response = match admit(shared, &request, shared.intake.serves_ingest().then_some(Signal::Profiles), &call) {
         Err(response) => *response,
-        Ok((_, tenant)) => match store_profile(shared, (peer, tenant), request, &mut call).await {
+        Ok((_, tenant)) => match store_profile(shared, peer, tenant, request, &mut call).await {
             Ok(()) => response(StatusCode::OK, "text/plain", Bytes::new()),
             Err(error) => {
                 call.refused(&error);
@@ -54,7 +54,8 @@ where
 
 async fn store_profile<I, B>(
     shared: &ReceiverContext<I>,
-    (peer, tenant): (IpAddr, String),
+    peer: IpAddr,
+    tenant: String,
     request: Request<B>,
     call: &mut Call<'_>,
 ) -> Result<(), RequestError>

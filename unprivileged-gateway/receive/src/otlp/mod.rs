@@ -20,7 +20,7 @@ pub(crate) mod tests;
 
 use crate::listener::auth::Authorizer;
 use crate::listener::http::{Handler, Http};
-use crate::listener::{self, Bound, Shared};
+use crate::listener::{self, Bound, ListenerContext};
 use ::http::{Request, Response, Version};
 use bytes::Bytes;
 use http_body_util::{Either, Full};
@@ -43,7 +43,7 @@ pub fn bind(
     hosts: &[String],
     pods: PodIndex,
     store: Store,
-    shared: &Shared,
+    shared: &ListenerContext,
 ) -> Result<Bound, BindError> {
     bind_to(config, hosts, pods, store, shared)
 }
@@ -53,7 +53,7 @@ fn bind_to(
     hosts: &[String],
     pods: PodIndex,
     intake: impl Intake,
-    shared: &Shared,
+    shared: &ListenerContext,
 ) -> Result<Bound, BindError> {
     let context = ReceiverContext {
         intake,

@@ -65,6 +65,14 @@ pub(super) struct ReceiverContext<I> {
     pub(super) origins: Vec<String>,
 }
 
+/// Who has sent a request.
+pub(super) struct Caller {
+    pub(super) sender: Sender,
+    /// The value of [`IntakeMetadata::connection`].
+    pub(super) connection: Option<u64>,
+    pub(super) tenant: String,
+}
+
 impl<I: Intake> ReceiverContext<I> {
     /// Resolves once the request is synced. Its bytes stay charged to the budget until then. `repair` holds the repairs
     /// of the conversion from JSON.
@@ -72,7 +80,7 @@ impl<I: Intake> ReceiverContext<I> {
         &self,
         source: Source,
         signal: Signal,
-        (sender, connection, tenant): (Sender, Option<u64>, String),
+        Caller { sender, connection, tenant }: Caller,
         Message { bytes, original }: Message,
         repair: Option<Repair>,
         mut memory: RequestMemory,
@@ -81,7 +89,7 @@ impl<I: Intake> ReceiverContext<I> {
             Signal::Logs => (FrameKind::OtlpLogs, RequestKind::Logs),
             Signal::Traces => (FrameKind::OtlpTraces, RequestKind::Traces),
             Signal::Metrics => (FrameKind::OtlpMetrics, RequestKind::Metrics),
-            Signal::Profiles => return self.offer_profiles(source, (sender, &tenant), &bytes, memory).await,
+            Signal::Profiles => return self.offer_profiles(source, sender, &tenant, &bytes, memory).await,
         };
         let Validated { items, bytes, repair } =
             validate(request, bytes, repair, self.max_request, &mut memory).await?;
@@ -137,7 +145,8 @@ impl<I: Intake> ReceiverContext<I> {
     async fn offer_profiles(
         &self,
         source: Source,
-        (sender, tenant): (Sender, &str),
+        sender: Sender,
+        tenant: &str,
         request: &[u8],
         mut memory: RequestMemory,
     ) -> Result<Accepted, RequestError> {

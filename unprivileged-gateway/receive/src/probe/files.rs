@@ -94,7 +94,7 @@ impl LogFile {
         let len = bytes.len() as u64;
         let (text, is_misread) = self.decoder.map_or((bytes.clone(), false), |decoder| decoder.decode(offset, &bytes));
         let lines = memchr::memchr_iter(b'\n', &text).count().max(usize::from(!text.is_empty()));
-        (self.frame(context, names, (offset, len), u32::try_from(lines).unwrap_or(u32::MAX), text), is_misread)
+        (self.frame(context, names, offset, len, u32::try_from(lines).unwrap_or(u32::MAX), text), is_misread)
     }
 
     /// Builds the frame that covers `len` bytes of the file from `offset` on.
@@ -102,7 +102,8 @@ impl LogFile {
         &self,
         context: &ChunkContext,
         names: &FileMetadata,
-        (offset, len): (u64, u64),
+        offset: u64,
+        len: u64,
         items: u32,
         body: Bytes,
     ) -> IncomingFrame {

@@ -309,7 +309,7 @@ impl FileRange {
     /// Builds the frame for the first `len` bytes.
     fn frame(&self, len: u64, context: &ChunkContext, names: &FileMetadata, content: Content) -> BuiltFrame {
         let Content { kind, body, records, tally } = content;
-        let frame = IncomingFrame { kind, ..self.file.frame(context, names, (self.offset, len), records, body) };
+        let frame = IncomingFrame { kind, ..self.file.frame(context, names, self.offset, len, records, body) };
         BuiltFrame { frame, file: self.file.clone(), offset: self.offset, len, tally }
     }
 }

@@ -23,11 +23,11 @@ struct Inner {
     socket: String,
     telemetry: Telemetry,
     connections: ConnectionNumbers,
-    state: Mutex<State>,
+    state: Mutex<ConnectionStatus>,
 }
 
 #[derive(Default)]
-struct State {
+struct ConnectionStatus {
     connected: bool,
     /// The time of the last change of `connected`, in Unix milliseconds.
     since_ms: u64,
@@ -40,7 +40,7 @@ struct State {
 
 impl ProbeState {
     pub fn new(socket: &Path, telemetry: Telemetry) -> ProbeState {
-        let state = State { since_ms: unix_ms(), ..State::default() };
+        let state = ConnectionStatus { since_ms: unix_ms(), ..ConnectionStatus::default() };
         let (socket, connections) = (socket.display().to_string(), ConnectionNumbers::default());
         ProbeState(Arc::new(Inner { socket, telemetry, connections, state: Mutex::new(state) }))
     }

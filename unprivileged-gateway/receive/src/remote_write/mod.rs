@@ -20,7 +20,7 @@ use crate::listener::body::{RequestMemory, read_whole};
 use crate::listener::call::Call;
 use crate::listener::errors::RequestError;
 use crate::listener::http::{Handler, Http};
-use crate::listener::{self, Bound, Shared};
+use crate::listener::{self, Bound, ListenerContext};
 use bytes::Bytes;
 use config::RemoteWriteReceiver;
 use http::{Request, Response};
@@ -50,18 +50,18 @@ const GROWTH_MAX: usize = 2;
 
 /// The state that the listener keeps between requests. It is kept across reloads, and clones share it.
 #[derive(Clone)]
-pub struct State {
+pub struct RemoteWriteState {
     repeats: Repeats,
     catalog: Arc<Mutex<Catalog>>,
     newcomers: Arc<Mutex<Newcomers>>,
     is_member_leaving: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
-impl State {
+impl RemoteWriteState {
     /// `is_member_leaving` returns whether another member of the cluster may be about to hand its backlog over.
-    pub fn new(is_member_leaving: impl Fn() -> bool + Send + Sync + 'static) -> State {
+    pub fn new(is_member_leaving: impl Fn() -> bool + Send + Sync + 'static) -> RemoteWriteState {
         let (repeats, catalog, newcomers) = Default::default();
-        State { repeats, catalog, newcomers, is_member_leaving: Arc::new(is_member_leaving) }
+        RemoteWriteState { repeats, catalog, newcomers, is_member_leaving: Arc::new(is_member_leaving) }
     }
 
     /// Loads the digests of the requests that were stored last before the restart. It blocks on disk I/O.
@@ -73,15 +73,20 @@ impl State {
 }
 
 /// Opens the listener. It is not generic, so that HTTP is compiled with this crate and its optimisation level.
-pub fn bind(config: &RemoteWriteReceiver, state: State, store: Store, shared: &Shared) -> Result<Bound, BindError> {
+pub fn bind(
+    config: &RemoteWriteReceiver,
+    state: RemoteWriteState,
+    store: Store,
+    shared: &ListenerContext,
+) -> Result<Bound, BindError> {
     bind_to(config, state, store, shared)
 }
 
 fn bind_to(
     config: &RemoteWriteReceiver,
-    state: State,
+    state: RemoteWriteState,
     intake: impl Intake,
-    shared: &Shared,
+    shared: &ListenerContext,
 ) -> Result<Bound, BindError> {
     let receiver = Receiver {
         intake,
@@ -95,8 +100,8 @@ fn bind_to(
 
 struct Receiver<I> {
     intake: I,
-    state: State,
-    shared: Shared,
+    state: RemoteWriteState,
+    shared: ListenerContext,
     authorizer: Authorizer,
     /// The maximum size of a request in bytes, before and after decompression.
     max_request: usize,

@@ -28,8 +28,8 @@ impl TestReceiver {
     fn with(config: RemoteWriteReceiver, intake: FakeIntake) -> TestReceiver {
         let (tally, budget) = (Arc::new(Tally::default()), Budget::new(4 << 20));
         let config = RemoteWriteReceiver { listen: ([127, 0, 0, 1], 0).into(), max_request: 1 << 20, ..config };
-        let shared = Shared::new(budget.clone(), tally.clone());
-        let bound = bind_to(&config, State::new(|| false), intake.clone(), &shared).unwrap();
+        let shared = ListenerContext::new(budget.clone(), tally.clone());
+        let bound = bind_to(&config, RemoteWriteState::new(|| false), intake.clone(), &shared).unwrap();
         let at = bound.addresses[0].address;
         tokio::spawn(bound.serve(Box::pin(async {
             std::future::pending::<()>().await;

@@ -3,7 +3,7 @@
 //! A batch that the WAL refuses is retried, and nothing is read meanwhile. Records count as accepted after their sync.
 
 use super::SOURCE;
-use super::batch::{Batch, Group};
+use super::batch::{Batch, StreamRecords};
 use super::collector::{Collector, Room};
 use model::envelope::IntakeMetadata;
 use model::signal::Signal;
@@ -11,7 +11,7 @@ use process::Pairs;
 use std::sync::Arc;
 use std::time::Duration;
 use store::intake::{Intake, Refusal, RefusalClass};
-use store::process::received::ReceivedLogs;
+use store::received::ReceivedLogs;
 use store::{PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Store};
 use telemetry::{Telemetry, now_ns};
 use tokio::task::JoinSet;
@@ -93,7 +93,7 @@ impl Appender {
         self.telemetry.accepted(SOURCE, Signal::Logs, batch.tally.dropped_total().into(), 0);
         store::process::count(&batch.tally, Signal::Logs, &self.telemetry);
         let (received_at, mut appended, mut lost) = (now_ns(), Vec::with_capacity(batch.groups.len()), None);
-        for Group { labels, sender, body, records, message_bytes } in batch.groups {
+        for StreamRecords { labels, sender, body, records, message_bytes } in batch.groups {
             let (peer, source) = (sender.to_canonical().to_string(), self.source.clone());
             let intake_meta = IntakeMetadata { received_at, peer, source, ..IntakeMetadata::default() };
             let mut logs = ReceivedLogs::new(&self.store, SOURCE, intake_meta);

@@ -1,5 +1,6 @@
 //! Turns messages into stored records, grouped by stream and sender so that each group can become one frame.
 
+use super::SettingsError;
 use super::message::Message;
 use super::streams::{Header, Placed, Streams};
 use config::{SyslogReceiver, TimeSource};
@@ -36,7 +37,7 @@ impl Sender {
 }
 
 /// The records of one stream and sender.
-pub(super) struct Group {
+pub(super) struct StreamRecords {
     pub(super) labels: Arc<Pairs>,
     pub(super) sender: IpAddr,
     pub(super) body: Vec<u8>,
@@ -47,7 +48,7 @@ pub(super) struct Group {
 
 #[derive(Default)]
 pub(super) struct Batch {
-    pub(super) groups: Vec<Group>,
+    pub(super) groups: Vec<StreamRecords>,
     /// The messages that `relabel` has dropped, and those that did not get all that the settings ask for.
     pub(super) tally: Tally,
     /// The estimated memory of the groups.
@@ -75,12 +76,12 @@ pub(super) struct Encoder {
 
 impl Encoder {
     /// Fails if the settings are invalid, which the check of the configuration has reported already.
-    pub(super) fn new(section: &str, config: &SyslogReceiver) -> Result<Encoder, String> {
-        let zone = config.zone().ok_or("unknown time zone")?;
+    pub(super) fn new(section: &str, config: &SyslogReceiver) -> Result<Encoder, SettingsError> {
+        let zone = config.zone().ok_or(SettingsError::UnknownZone)?;
         Ok(Encoder {
             rule: section.into(),
             drop_rule: format!("{section}.relabel").into(),
-            streams: Streams::new(config)?,
+            streams: Streams::new(config).map_err(SettingsError::Relabel)?,
             clock: Clock { source: config.time, zone, last: None },
             batch: Batch::default(),
             batch_number: 0,
@@ -145,7 +146,7 @@ impl Encoder {
             |(number, at): &(u64, usize)| *number == self.batch_number && batch.groups[*at].sender == sender.address;
         let (_, at) = stream.group.filter(is_open).unwrap_or_else(|| {
             let (labels, sender) = (stream.labels.clone(), sender.address);
-            batch.groups.push(Group { labels, sender, body: Vec::new(), records: 0, message_bytes: 0 });
+            batch.groups.push(StreamRecords { labels, sender, body: Vec::new(), records: 0, message_bytes: 0 });
             batch.bytes += GROUP_OVERHEAD_BYTES;
             (self.batch_number, batch.groups.len() - 1)
         });

@@ -21,14 +21,14 @@ pub(super) enum Room {
 }
 
 pub(super) struct Collector {
-    state: Mutex<State>,
+    state: Mutex<PendingMessages>,
     room: watch::Sender<Room>,
     /// This is notified when an empty batch gets a message.
     pub(super) begun: Notify,
     pub(super) full: Notify,
 }
 
-struct State {
+struct PendingMessages {
     encoder: Encoder,
     wal_room: Room,
 }
@@ -36,7 +36,8 @@ struct State {
 impl Collector {
     /// There is no room until [`Collector::set_wal_room`] is called.
     pub(super) fn new(encoder: Encoder) -> Collector {
-        let (state, room) = (Mutex::new(State { encoder, wal_room: Room::None }), watch::Sender::new(Room::None));
+        let (state, room) =
+            (Mutex::new(PendingMessages { encoder, wal_room: Room::None }), watch::Sender::new(Room::None));
         Collector { state, room, begun: Notify::new(), full: Notify::new() }
     }
 
@@ -75,7 +76,7 @@ impl Collector {
         self.publish_room(&state);
     }
 
-    fn publish_room(&self, state: &State) {
+    fn publish_room(&self, state: &PendingMessages) {
         let in_batch = match state.encoder.batch().bytes {
             ..FULL_BYTES => Room::Ample,
             FULL_BYTES..RESERVE_BYTES => Room::Reserve,

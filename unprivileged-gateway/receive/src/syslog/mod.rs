@@ -20,13 +20,15 @@ mod udp;
 #[cfg(test)]
 mod tests;
 
-use crate::listener::{self, Bound, LocalAddress, Shared, Stop};
+use crate::listener::{self, Bound, ListenerContext, LocalAddress, Stop};
 use append::Appender;
 use batch::Encoder;
 use collector::Collector;
 use config::{Listener, SyslogReceiver};
 use futures_util::FutureExt;
 use futures_util::future::{OptionFuture, join};
+use metrics::relabel::RuleError;
+use net::bind::BindError;
 use std::sync::Arc;
 use store::Store;
 use telemetry::Telemetry;
@@ -35,29 +37,46 @@ use tokio_util::sync::CancellationToken;
 
 const SOURCE: Source = Source::Syslog;
 
+/// Why a listener cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("{section}: {error}")]
+    Settings { section: String, error: SettingsError },
+    #[error(transparent)]
+    Bind(#[from] BindError),
+}
+
+/// What is invalid in the settings of a listener.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    #[error("unknown time zone")]
+    UnknownZone,
+    #[error("{}", .0.why)]
+    Relabel(RuleError),
+}
+
 /// Opens the addresses of the listener `name`, or returns why that is impossible.
 pub fn bind(
     name: &str,
     config: &SyslogReceiver,
     store: Store,
     telemetry: Telemetry,
-    shared: &Shared,
-) -> Result<Bound, String> {
+    shared: &ListenerContext,
+) -> Result<Bound, OpenError> {
     let access = config.access(name);
-    let encoder = Encoder::new(&access.section, config).map_err(|why| format!("{}: {why}", access.section))?;
+    let encoder = Encoder::new(&access.section, config)
+        .map_err(|error| OpenError::Settings { section: access.section.to_string(), error })?;
     let collector = Arc::new(Collector::new(encoder));
     let max_message = usize::try_from(config.max_message).unwrap_or(usize::MAX);
     let (mut udp, mut tcp) = (None, None);
     for Listener { key, address, is_udp, .. } in config.listeners(name) {
         if is_udp {
-            let bound = udp::bind((&key, address), &access, max_message, collector.clone(), telemetry.clone(), shared);
-            udp = Some(bound.map_err(|error| error.to_string())?);
+            let bound = udp::bind(&key, address, &access, max_message, collector.clone(), telemetry.clone(), shared);
+            udp = Some(bound?);
         } else {
             let service = tcp::SyslogService::new(collector.clone(), max_message);
             let pause = service.pause();
-            let bound =
-                listener::bind_tcp(&access, &[(&key, address)], (config.max_connections, None), shared, service);
-            let bound = bound.map_err(|error| error.to_string())?;
+            let bound = listener::bind_tcp(&access, &[(&key, address)], config.max_connections, None, shared, service)?;
             tcp = Some(Bound::on_thread(bound.addresses.clone(), "syslog-tcp", pause, |stop| bound.serve(stop)));
         }
     }

@@ -7,6 +7,7 @@
 use config::{RelabelAction, SyslogReceiver};
 use logs::record::Fields;
 use logs::time::timeline::Timeline;
+use metrics::relabel::RuleError;
 use process::Pairs;
 use process::source_labels::SourceLabels;
 use std::collections::HashMap;
@@ -73,9 +74,8 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    pub(super) fn new(config: &SyslogReceiver) -> Result<Streams, String> {
-        let mut settings =
-            config.with_label_keys(|keys| keys.compile(PREFIX)).map_err(|error| error.why.to_string())?;
+    pub(super) fn new(config: &SyslogReceiver) -> Result<Streams, RuleError> {
+        let mut settings = config.with_label_keys(|keys| keys.compile(PREFIX))?;
         settings.fixed.retain(|(_, value)| !value.is_empty());
         let in_rules = config.relabel.iter().flat_map(|rule| rule.source_labels.iter().chain([&rule.target_label]));
         let in_rules = in_rules.filter_map(|label| label.strip_prefix(PREFIX));

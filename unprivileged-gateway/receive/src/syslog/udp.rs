@@ -8,7 +8,7 @@ use super::batch::Sender;
 use super::collector::{Collector, Room};
 use super::framing::without_length;
 use crate::listener::sockets::DatagramSocket;
-use crate::listener::{Bound, LocalAddress, Shared, Stop};
+use crate::listener::{Bound, ListenerContext, LocalAddress, Stop};
 use config::{Access, Auth};
 use model::quantity::print_size;
 use model::signal::Signal;
@@ -42,12 +42,13 @@ const OVERFLOW: &str = "syslog_udp_overflow";
 
 /// Opens the socket, or takes it over from the listener that this one replaces.
 pub(super) fn bind(
-    (key, address): (&str, SocketAddr),
+    key: &str,
+    address: SocketAddr,
     access: &Access<'_>,
     max_message: usize,
     collector: Arc<Collector>,
     telemetry: Telemetry,
-    shared: &Shared,
+    shared: &ListenerContext,
 ) -> Result<Bound, BindError> {
     if *access.auth != Auth::Open && !address.ip().to_canonical().is_loopback() {
         return Err(BindError::Unprotected { section: access.section.to_string(), key: key.to_owned(), address });

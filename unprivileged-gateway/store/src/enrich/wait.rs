@@ -54,14 +54,15 @@ impl Attributor {
             return Some((result, finder.counts));
         }
         // The wait is boxed to keep the future of an ordinary request small.
-        Some(Box::pin(self.wait(sender, bytes, (result, finder), &work)).await)
+        Some(Box::pin(self.wait(sender, bytes, result, finder, &work)).await)
     }
 
     async fn wait<'a, T>(
         &'a self,
         sender: Sender,
         bytes: usize,
-        (mut result, mut finder): (T, PodFinder<'a>),
+        mut result: T,
+        mut finder: PodFinder<'a>,
         work: &impl Fn(&mut PodFinder<'_>) -> T,
     ) -> (T, RequestAttribution) {
         let (pods, since) = (&self.pods, Instant::now());

@@ -6,9 +6,11 @@
 
 mod announce;
 mod log_schedule;
+mod step;
+
+pub use step::{Counts, CursorStep};
 
 use crate::SignalLog;
-use crate::reader::cursor_tracker::CursorStep;
 use announce::Announced;
 use model::signal::Signal;
 use parking_lot::Mutex;

@@ -4,6 +4,7 @@
 //! pod's team, so its size and the memory of its expressions are limited. An invalid one is logged and ignored.
 
 use super::Stages;
+use super::{ParserError, StagesError};
 use crate::reader::file_lines;
 use config::{Config, DestinationKind, Parse};
 use logs::chunk::FileLabels;
@@ -57,10 +58,11 @@ pub struct FileContext<'a> {
 }
 
 impl FileParsers {
-    pub(super) fn new(config: &Config, pipeline: &StagePipeline, pods: &PodIndex) -> Result<FileParsers, String> {
+    pub(super) fn new(config: &Config, pipeline: &StagePipeline, pods: &PodIndex) -> Result<FileParsers, StagesError> {
         let (mut configured, mut budget) = (BTreeMap::new(), Budget::default());
         for (path, parse) in config.logs.iter().flat_map(|logs| logs.parsers()) {
-            let parser = compile(&path, parse, pipeline, &mut budget).map_err(|why| format!("`{path}`: {why}"))?;
+            let parser = compile(&path, parse, pipeline, &mut budget)
+                .map_err(|error| StagesError::Parser { path: path.clone(), error })?;
             configured.insert(path, parser);
         }
         // Stages can match every label, whichever of them a stream carries.
@@ -97,7 +99,10 @@ impl FileParsers {
         }
         let compiled = annotated.entry(key).or_insert_with(|| {
             let mut budget = Budget::of(ANNOTATION_REGEX_BYTES);
-            Parse::read(text).and_then(|parse| compile(ANNOTATION, &parse, pipeline, &mut budget)).map_err(|why| {
+            let parser = Parse::read(text).and_then(|parse| {
+                compile(ANNOTATION, &parse, pipeline, &mut budget).map_err(|error| error.to_string())
+            });
+            parser.map_err(|why| {
                 let (namespace, pod) = (&path.namespace, &path.pod);
                 tracing::warn!(namespace, pod, why, "ignoring the invalid annotation {ANNOTATION}; correct it");
             })
@@ -118,17 +123,14 @@ impl FileParsers {
     }
 }
 
-fn compile(name: &str, parse: &Parse, pipeline: &StagePipeline, budget: &mut Budget) -> Result<Chosen, String> {
+fn compile(name: &str, parse: &Parse, pipeline: &StagePipeline, budget: &mut Budget) -> Result<Chosen, ParserError> {
     let Some(settings) = parse.of_source() else { return Ok(None) };
     if settings.source.is_some() {
-        return Err("`source` can only be used in a stage".to_owned());
+        return Err(ParserError::SourceOutsideStage);
     }
     match Parser::new(name, &settings, pipeline.matched_fields(), budget) {
         Ok(parser) => Ok(Some(Arc::new(parser))),
-        Err(errors) => {
-            let texts: Vec<String> = errors.iter().map(|error| format!("`{}` {}", error.path, error.why)).collect();
-            Err(texts.join("; "))
-        }
+        Err(errors) => Err(ParserError::Settings(errors)),
     }
 }
 

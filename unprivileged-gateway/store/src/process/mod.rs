@@ -6,9 +6,11 @@
 //! Invariants: dropped and redacted text never reaches the disk; drops are counted only after the rest is appended; a
 //! frame with an origin that is dropped entirely is stored empty, so that it is not requested again.
 
+mod error;
 pub mod files;
-pub mod received;
 pub mod sample;
+
+pub use error::{ParserError, StagesError};
 
 use crate::intake::{IncomingFrame, Refusal, RefusalClass, RefusalReason};
 use bytes::Bytes;
@@ -38,7 +40,7 @@ const KEY_BYTES_MAX: u64 = 4096;
 /// The compiled `process` section, and the parsers of the sources of logs. The default has no rules.
 #[derive(Default)]
 pub struct Stages {
-    pipeline: StagePipeline,
+    pub(crate) pipeline: StagePipeline,
     /// The same stages after the parser of each journal that has one, by the stored name of the source.
     journals: BTreeMap<String, StagePipeline>,
     files: FileParsers,
@@ -56,21 +58,22 @@ pub struct ProcessedFrame {
 }
 
 impl Stages {
-    /// Fails with a message if a key file cannot be read.
-    pub fn new(config: &Config, pods: &PodIndex) -> Result<Arc<Stages>, String> {
+    /// Fails if a key file cannot be read.
+    pub fn new(config: &Config, pods: &PodIndex) -> Result<Arc<Stages>, StagesError> {
         let mut stages = Vec::new();
         for stage in &config.process {
             let hasher = hasher(stage.key_file().as_deref())
-                .map_err(|e| format!("cannot use the key_file of stage `{}` of `process`: {e}", stage.name))?;
+                .map_err(|error| StagesError::KeyFile { stage: stage.name.clone(), error })?;
             stages.extend(stage.compiled(hasher));
         }
         let logs = config.logs.clone().unwrap_or_default();
         // Validation of the configuration has already reported these errors, with line numbers and fixes.
         let compile = |stages: &[Stage]| match StagePipeline::new(stages) {
             Ok(pipeline) => Ok(pipeline.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX))),
-            Err(bad) => Err(bad.first().map_or_else(String::new, |bad| {
-                format!("stage `{}`: `{}` {}", stages[bad.at].name, bad.path, bad.why)
-            })),
+            Err(errors) => {
+                let first = errors.into_iter().next().expect("a pipeline is refused only with an error");
+                Err(StagesError::Stage { stage: stages[first.at].name.clone(), key: first.path, why: first.why })
+            }
         };
         let pipeline = compile(&stages)?;
         let of_traces = stages.iter().filter(|stage| stage.signal == StageSignal::Traces);

@@ -3,6 +3,7 @@
 //! The sample passes through the same code as the bytes of the probe. Nothing is stored or counted.
 
 use super::Stages;
+use super::StagesError;
 use crate::intake::IncomingFrame;
 use crate::reader::file_lines;
 use api::{SampleRecord, SampleResponse};
@@ -85,22 +86,41 @@ pub struct Sample<'a> {
     pub parse: Option<&'a str>,
 }
 
-/// Returns the records of a sample, or a message if its source or its settings are invalid.
+/// Why the records of a sample cannot be shown.
+#[derive(Debug, thiserror::Error)]
+pub enum SampleError {
+    /// `file_sets` holds the names of the configured sets of files.
+    #[error("unknown source `{name}`; use {}`pods`, or a container as NAMESPACE/POD/CONTAINER", choices(file_sets))]
+    UnknownSource { name: String, file_sets: Vec<String> },
+    /// The text of [`Sample::parse`] cannot be read.
+    #[error("{why}")]
+    Settings { why: String },
+    #[error(transparent)]
+    Stages(#[from] StagesError),
+}
+
+fn choices(names: &[String]) -> String {
+    names.iter().map(|name| format!("`{name}`, ")).collect()
+}
+
+/// Returns the records of a sample, or an error if its source or its settings are invalid.
 ///
 /// Hashes are computed without their key, because the caller could otherwise test guesses of redacted values.
-pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleResponse, String> {
+pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleResponse, SampleError> {
     let mut config = config.clone();
     let logs = config.logs.get_or_insert_default();
     let name = sample.source.unwrap_or(ANY_FILES);
     let file =
         file_of(name).filter(|file| file.root == PODS || sample.source.is_none() || logs.files.contains_key(name));
     let Some(file) = file else {
-        let names: String = logs.files.keys().map(|name| format!("`{name}`, ")).collect();
-        return Err(format!("unknown source `{name}`; use {names}`pods`, or a container as NAMESPACE/POD/CONTAINER"));
+        return Err(SampleError::UnknownSource {
+            name: name.to_owned(),
+            file_sets: logs.files.keys().cloned().collect(),
+        });
     };
     if let Some(text) = sample.parse {
         *logs = std::mem::take(logs).without_parsers();
-        logs.parse = Some(Parse::read(text)?);
+        logs.parse = Some(Parse::read(text).map_err(|why| SampleError::Settings { why })?);
     }
     config.process.iter_mut().for_each(config::Stage::forget_key_file);
     let stages = Stages::new(&config, &Default::default())?;

@@ -124,5 +124,6 @@ fn the_hash_depends_on_the_key_and_a_missing_key_is_an_error() {
     let Err(why) = Stages::new(&config(dir.path(), &stage), &PodIndex::default()) else {
         panic!("a missing key file should be an error")
     };
+    let why = why.to_string();
     assert!(why.contains("stage `x`"), "{why}");
 }

@@ -3,28 +3,24 @@
 //! Invariant: an item is synced here before the cursor passes it, and it leaves only by a replay or a purge. The
 //! quarantine is guaranteed 1/50 of `storage.max`. When it is full it refuses new items as [`RefusalReason::Full`].
 //!
-//! A frame's payload is: envelope (kind 7) | header length (u32 LE) | [`Header`] (MessagePack map) | rejected bytes.
+//! [`frames::quarantine`] has the format of its frames.
 
-mod markers;
 mod purge;
 mod resolve;
-mod summary;
 #[cfg(test)]
 mod tests;
 
-pub use markers::Markers;
+pub use frames::quarantine::{Header, Markers, Summary, open, quarantine_start};
 pub use purge::{PURGED, preview_purge};
 pub use resolve::{Resolver, Selection, StoredItem, unresolved};
-pub use summary::Summary;
 
 use crate::Committer;
 use crate::intake::{Refusal, RefusalClass, RefusalReason};
 use bytes::Bytes;
 use config::Config;
-use model::envelope::{self, FrameKind, IntakeMetadata};
+use frames::quarantine::{EncodeError, head, markers, retaining_destination};
 use model::signal::Signal;
 use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,39 +29,12 @@ use telemetry::{Telemetry, now_ns};
 use wal::inspect::LogView;
 use wal::{Appended, Codec, DestinationId, NewFrame, Outcome, QUARANTINE, Refused, Stream};
 
-/// The cursor that prevents the deletion of quarantined items until an operator resolves them.
-const OPERATOR_READER: (&str, &str) = ("operator", "keep");
 /// The size of the items that are appended before their sync is awaited.
 const GROUP_BYTES: u64 = 4 << 20;
 /// An existing quarantine is counted at startup only up to this size.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
 
 const UNSYNCED: &str = "failed to sync the quarantine WAL";
-
-/// Metadata of a quarantined item.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Header {
-    pub destination: String,
-    pub signal: String,
-    /// The sequence number of the original frame in the signal's WAL.
-    pub seq: u64,
-    pub reason: String,
-    /// The backend's error text.
-    pub text: String,
-    /// The label sets of the item's streams, separated by spaces.
-    pub labels: String,
-    pub items: u64,
-    /// The payload format, such as `frame` (WAL payload), `otlp` (request), `loki` (snappy push body) or `line`.
-    pub format: String,
-    /// The time at which the item was quarantined, in Unix nanoseconds.
-    pub at: u64,
-    /// The `node.name` of the gateway that quarantined the item, which may since have been handed over.
-    #[serde(default)]
-    pub node: String,
-    /// The tenant that was chosen for the item. It is empty if the destination chose none.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub tenant: String,
-}
 
 /// Whether an item is synced. A clone counts as a new item.
 #[derive(Debug, Default)]
@@ -147,18 +116,6 @@ impl QuarantineItem {
     }
 }
 
-/// Decodes the payload of a quarantine frame. Returns `None` if it is invalid or a marker.
-pub fn open(payload: &[u8]) -> Option<(Header, &[u8])> {
-    read(payload).filter(|(header, _)| header.format != markers::FORMAT)
-}
-
-fn read(payload: &[u8]) -> Option<(Header, &[u8])> {
-    let (FrameKind::Quarantined, _, raw) = envelope::decode(payload).ok()? else { return None };
-    let length = u32::from_le_bytes(raw.get(..4)?.try_into().ok()?) as usize;
-    let header = rmp_serde::from_slice(raw.get(4..4usize.checked_add(length)?)?).ok()?;
-    Some((header, raw.get(4 + length..)?))
-}
-
 struct Inner {
     log: wal::Log,
     summary: Mutex<Summary>,
@@ -190,13 +147,7 @@ impl QuarantineLog {
 
     /// Returns the destination that represents the operator in the quarantine WAL.
     pub fn retaining_destination() -> wal::Destination {
-        wal::Destination {
-            kind: OPERATOR_READER.0.into(),
-            name: OPERATOR_READER.1.into(),
-            from: wal::StartAt::Oldest,
-            was: None,
-            on_remove: wal::OnRemove::Keep,
-        }
+        retaining_destination()
     }
 
     pub fn log(&self) -> &wal::Log {
@@ -253,7 +204,7 @@ impl QuarantineLog {
     fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {
         let header = Header { node: self.0.node.clone(), ..item.header.clone() };
         let items = u32::try_from(item.items).unwrap_or(u32::MAX);
-        let head = head(&header)?;
+        let head = head(&header).map_err(encoding_failed)?;
         self.append(frame(&[&head, &item.payload], items, item.header.at))
     }
 
@@ -308,7 +259,8 @@ impl QuarantineLog {
                 continue;
             }
             let new = id(to, name);
-            match markers::rename(old.as_str(), new.as_str()).and_then(|marker| self.append_marker(&marker)) {
+            let marker = markers::rename(old.as_str(), new.as_str(), now_ns()).map_err(encoding_failed);
+            match marker.and_then(|marker| self.append_marker(&marker)) {
                 Ok(()) => tracing::info!(%old, %new, "moved quarantined records to the destination's new name"),
                 Err(error) => {
                     tracing::debug!(%old, %new, %error, "failed to save the rename in the quarantine, will retry")
@@ -392,17 +344,8 @@ fn seq_of(appended: Result<Appended, Refused>) -> Result<u64, Refusal> {
     }
 }
 
-/// Encodes the envelope and header that precede an item's bytes.
-fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
-    let encoded = rmp_serde::to_vec_named(header)
-        .map_err(|e| refusal(RefusalReason::Encoding, format!("failed to encode the quarantine header: {e}")))?;
-    let mut head = envelope::header(
-        FrameKind::Quarantined,
-        &IntakeMetadata { received_at: header.at, ..IntakeMetadata::default() },
-    );
-    head.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
-    head.extend_from_slice(&encoded);
-    Ok(head)
+fn encoding_failed(error: EncodeError) -> Refusal {
+    refusal(RefusalReason::Encoding, format!("failed to encode the quarantine header: {error}"))
 }
 
 fn frame<'a>(parts: &'a [&'a [u8]], items: u32, appended_at: u64) -> NewFrame<'a> {

@@ -10,10 +10,10 @@
 //! copies may exceed the quarantine's share by a few segments until the copying ends. Everything here blocks on the
 //! disk, and only one [`Resolver`] may exist at a time.
 
-use super::{Header, Markers, QuarantineLog, frame, head, markers, open, refusal};
+use super::{Header, Markers, QuarantineLog, encoding_failed, frame, head, markers, open, refusal};
 use crate::intake::{Refusal, RefusalReason};
-use crate::log_json::{frames, quarantine_start};
 use bytes::Bytes;
+use frames::quarantine::{frames, quarantine_start};
 use std::time::{Duration, Instant};
 use telemetry::now_ns;
 use wal::inspect::LogView;
@@ -122,7 +122,7 @@ impl<'a> Resolver<'a> {
 impl QuarantineLog {
     /// Marks items as resolved by the hashes of their frames, also in a full quarantine. It returns after the sync.
     pub fn mark_resolved(&self, frames: &[u128]) -> Result<(), Refusal> {
-        self.append_marker(&markers::resolution(frames)?)
+        self.append_marker(&markers::resolution(frames, now_ns()).map_err(encoding_failed)?)
     }
 
     /// Moves the operator's cursor to `seq`, before which `items_before` records were ever appended.
@@ -163,7 +163,7 @@ impl QuarantineLog {
     fn append_copy(&self, StoredItem { frame: stored, content }: &StoredItem) -> Result<u64, Refusal> {
         // The copy follows the rename markers, so it needs the current name.
         let (head, bytes) = match content {
-            Some((header, bytes)) => (head(header)?, bytes),
+            Some((header, bytes)) => (head(header).map_err(encoding_failed)?, bytes),
             None => (Vec::new(), &stored.payload),
         };
         self.append_beyond_cap(frame(&[&head, bytes], stored.items, stored.appended_at))

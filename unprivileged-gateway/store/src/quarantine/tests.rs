@@ -1,8 +1,12 @@
 //! Tests of storing, listing and purging large numbers of items in the quarantine.
 
 use super::*;
-use crate::{Store, log_json};
+use crate::Store;
 use config::{FakeEnvironment, Request, load};
+use frames::quarantine::frames;
+use opentelemetry_proto::tonic::logs::v1::{LogsData, ResourceLogs, ScopeLogs};
+use prost::Message;
+use render::log_json;
 
 struct Fixture {
     _dir: tempfile::TempDir,
@@ -34,7 +38,8 @@ impl Fixture {
 
     /// Returns the listed ids, newest first, and the total number of items.
     fn list(&self, limit: usize, before: Option<u64>) -> (Vec<u64>, u64) {
-        let list = self.store.quarantine_list(limit, before).expect("failed to read the quarantine");
+        let mut summary = self.store.quarantine().summary();
+        let list = log_json::quarantine_list(&self.view(), &mut summary, limit, before);
         (list.items.iter().map(|item| item.id).collect(), list.total)
     }
 }
@@ -97,7 +102,7 @@ async fn totals_and_pages_exclude_resolved_and_released_items() {
     quarantine.keep_all(&items).await.expect("failed to append to the quarantine");
     assert_eq!(fixture.list(2, None), (vec![3_000, 2_999], 3_000));
     assert_eq!(fixture.list(2, Some(11)), (vec![10, 9], 3_000));
-    let hashes: Vec<u128> = log_json::frames(&fixture.view(), 2_990).take(10).map(|frame| frame.hash).collect();
+    let hashes: Vec<u128> = frames(&fixture.view(), 2_990).take(10).map(|frame| frame.hash).collect();
     quarantine.mark_resolved(&hashes).expect("failed to append to the quarantine");
     assert_eq!(fixture.list(2, None), (vec![3_000, 2_989], 2_990));
     quarantine.release_up_to(1_501, 1_500);
@@ -178,4 +183,22 @@ async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
     assert_eq!(quarantine.store(&large).await.map_err(|refusal| refusal.reason), Err(RefusalReason::Full));
     quarantine.purge(&fixture.view(), &Selection::default()).expect("failed to write to the WAL");
     quarantine.store(&large).await.expect("an empty quarantine should accept the item");
+}
+
+#[tokio::test]
+async fn a_small_item_with_very_many_records_is_shown_as_base64() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = config::Storage { path: dir.path().join("storage"), ..Default::default() };
+    let store = Store::open(&config::Config { storage, ..Default::default() }, Telemetry::new()).unwrap();
+    for (records, encoding) in [(5_000, "otlp"), (100_000, "base64")] {
+        let scope_logs = vec![ScopeLogs { log_records: vec![Default::default(); records], ..Default::default() }];
+        let request = LogsData { resource_logs: vec![ResourceLogs { scope_logs, ..Default::default() }] };
+        let item = QuarantineItem::new(&DestinationId::new("otlp", "a"), Signal::Logs, 1, "refused", "no", "otlp");
+        store.quarantine().store(&item.with_payload(request.encode_to_vec().into(), 1)).await.unwrap();
+        let view = LogView::live(store.quarantine().log()).unwrap();
+        let shown =
+            log_json::quarantine_show(&view, &mut Summary::default(), frames(&view, 0).last().unwrap().seq).unwrap();
+        assert_eq!(shown.payload["encoding"], encoding);
+    }
+    store.close();
 }

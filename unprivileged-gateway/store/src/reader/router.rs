@@ -7,7 +7,7 @@
 use super::file_lines::{self, Chunk};
 use crate::enrich::profiles::labels_of_query;
 use crate::frame_codec::{self, DecodedFrame};
-use crate::release;
+use crate::recipient;
 use bytes::Bytes;
 use config::{Config, DestinationRef};
 use logs::chunk::FileLabels;
@@ -18,6 +18,7 @@ use model::envelope::{self, FrameKind, IntakeMetadata, QUERY};
 use model::file_roots;
 use model::signal::Signal;
 use process::StageSignal;
+use process::route::RouteError;
 use process::route::{FrameFields, Route, Routed, Target};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,18 @@ use wal::{Codec, DestinationId, Frame};
 
 /// The frames of each target, in order. Those of [`Target::Unwanted`] are only good for their number of records.
 pub type Split = BTreeMap<Target, Vec<Frame>>;
+
+/// The invalid keys among a destination's conditions and tenants. The message is phrased as a clause.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", listed(errors))]
+pub struct InvalidRoute {
+    pub errors: Vec<RouteError>,
+}
+
+fn listed(errors: &[RouteError]) -> String {
+    let texts: Vec<String> = errors.iter().map(|error| format!("`{}` {}", error.path, error.why)).collect();
+    texts.join("; ")
+}
 
 pub struct Router {
     id: DestinationId,
@@ -37,19 +50,15 @@ pub struct Router {
 }
 
 impl Router {
-    /// Returns `None` if the destination gets all records under one tenant. The error is phrased as a clause.
+    /// Returns `None` if the destination gets all records under one tenant.
     pub fn new(
         config: &Config,
         id: &DestinationId,
         to: DestinationRef<'_>,
         signal: Signal,
-    ) -> Result<Option<Router>, String> {
+    ) -> Result<Option<Router>, InvalidRoute> {
         let Some(settings) = to.route() else { return Ok(None) };
-        let compile = |settings| {
-            Route::new(settings, signal).map_err(|errors| {
-                errors.iter().map(|error| format!("`{}` {}", error.path, error.why)).collect::<Vec<_>>().join("; ")
-            })
-        };
+        let compile = |settings| Route::new(settings, signal).map_err(|errors| InvalidRoute { errors });
         let release_settings = to.release_route();
         let (route, release_route) = (compile(&settings)?, release_settings.as_ref().map(compile).transpose()?);
         let (default_tenant, files) = (settings.default_tenant, labels_for_conditions(config));
@@ -72,7 +81,7 @@ impl Router {
             let routed = match self.signal {
                 Signal::Logs if frame.is_done(&self.id) => None,
                 // A released frame closes no line of another frame, which would be routed as released too.
-                Signal::Logs if release::mark(frame.codec, &frame.payload).is_some() => Chunk::open(frame)
+                Signal::Logs if recipient::mark(frame.codec, &frame.payload).is_some() => Chunk::open(frame)
                     .and_then(|chunk| self.logs(frame, &chunk, &mut assembler.new_empty(), &mut split)),
                 Signal::Logs => Chunk::open(frame).and_then(|chunk| self.logs(frame, &chunk, assembler, &mut split)),
                 _ => frame_codec::open(frame).ok().and_then(|decoded| self.request(frame, &decoded, &mut split)),

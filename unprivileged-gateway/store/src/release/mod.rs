@@ -8,13 +8,10 @@
 //! thread of its own, and continues if its client goes away.
 
 mod notes;
-mod recipient;
 mod search;
 
+pub use crate::recipient::{Recipient, forwarded, is_copy};
 pub use process::release::{Selection, trace_id};
-pub use recipient::{Recipient, forwarded, is_copy};
-
-pub(crate) use recipient::{addressee, mark};
 
 use crate::Store;
 use api::{NodeAnswer, ReleaseResponse};
@@ -106,7 +103,7 @@ impl Store {
         let (store, runtime) = (self.clone(), tokio::runtime::Handle::current());
         let spawned = std::thread::Builder::new().name("release".into()).spawn(move || {
             let _turn = store.0.releases.turn.lock();
-            let error = search::run((&store, &runtime), &config, &request, &reporter.0).err();
+            let error = search::run(&store, &runtime, &config, &request, &reporter.0).err();
             let ReleaseResponse { logs, spans, is_cut, .. } = *reporter.0.borrow();
             let Selection { trace_id, namespace, pod, service, .. } = &request.selection;
             let trace_id = trace_id.map(|id| format!("{:032x}", u128::from_be_bytes(id)));

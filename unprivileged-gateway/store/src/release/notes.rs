@@ -68,8 +68,16 @@ impl History {
     }
 }
 
+/// The file of the notes cannot be written.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write {}: {error}", path.display())]
+pub(crate) struct SaveError {
+    path: PathBuf,
+    error: std::io::Error,
+}
+
 #[derive(Default)]
-struct State {
+struct NotesFile {
     wals: BTreeMap<String, WalNotes>,
     /// Whether the file was unreadable, and the WALs have not been marked as unlisted yet.
     is_damaged: bool,
@@ -79,27 +87,27 @@ struct State {
 
 pub(crate) struct Notes {
     path: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<NotesFile>,
 }
 
 impl Notes {
     pub(super) fn open(storage: &Path) -> Notes {
         let path = storage.join(FILE);
         let state = match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-            Ok(wals) => State { wals, ..State::default() },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => State::default(),
+            Ok(wals) => NotesFile { wals, ..NotesFile::default() },
+            Err(error) if error.kind() == io::ErrorKind::NotFound => NotesFile::default(),
             Err(error) => {
                 tracing::warn!(
                     path = %path.display(), %error,
                     "failed to read the notes of releases; records that were held back until now cannot be released"
                 );
-                State { is_damaged: true, ..State::default() }
+                NotesFile { is_damaged: true, ..NotesFile::default() }
             }
         };
         Notes { path, state: Mutex::new(state) }
     }
 
-    fn save(&self, state: &mut State) -> io::Result<()> {
+    fn save(&self, state: &mut NotesFile) -> io::Result<()> {
         if !state.is_unsaved {
             return Ok(());
         }
@@ -114,7 +122,7 @@ impl Notes {
     }
 
     /// Saves a change that is still valid in memory if it cannot be saved.
-    fn save_or_warn(&self, state: &mut State) {
+    fn save_or_warn(&self, state: &mut NotesFile) {
         if let Err(error) = self.save(state) {
             tracing::warn!(path = %self.path.display(), %error, "failed to save the notes of releases");
         }
@@ -155,13 +163,13 @@ impl Notes {
     }
 
     /// Calls `append`, which appends one copy, once the file covers the copy's position.
-    pub(crate) fn cover<T>(&self, log: &Log, append: impl FnOnce() -> T) -> Result<T, String> {
+    pub(crate) fn cover<T>(&self, log: &Log, append: impl FnOnce() -> T) -> Result<T, SaveError> {
         let state = &mut *self.state.lock();
         let notes = state.wals.entry(log.name().to_owned()).or_default();
         if notes.unlisted_from.is_none() {
             (notes.unlisted_from, state.is_unsaved) = (Some(log.stats().next_seq), true);
         }
-        self.save(state).map_err(|error| format!("cannot write {}: {error}", self.path.display()))?;
+        self.save(state).map_err(|error| SaveError { path: self.path.clone(), error })?;
         let appended = append();
         state.wals.entry(log.name().to_owned()).or_default().last_copy = log.stats().next_seq - 1;
         Ok(appended)

@@ -6,11 +6,12 @@
 //!
 //! Limitation: frames received more than [`EARLY_NS`] before the selected time are not searched.
 
-use super::{ReleaseRequest, addressee, mark};
+use super::ReleaseRequest;
 use crate::append::PUSH_REFUSED_FROM;
 use crate::reader::cursor_tracker::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
 use crate::reader::router::{labels_for_conditions, labels_of, metadata_of_lines};
+use crate::recipient::{addressee, mark};
 use crate::{Receipt, SignalLog, Store, frame_codec};
 use api::{DestinationRelease, ReleaseResponse};
 use config::{Config, DestinationKind, DestinationRef};
@@ -82,7 +83,8 @@ fn unreadable(error: impl std::fmt::Display) -> String {
 
 /// Runs one release, and keeps `progress` current. The error is phrased for the operator.
 pub(super) fn run(
-    (store, runtime): (&Store, &Handle),
+    store: &Store,
+    runtime: &Handle,
     config: &Config,
     request: &ReleaseRequest,
     progress: &watch::Sender<ReleaseResponse>,
@@ -98,7 +100,8 @@ pub(super) fn run(
     for signal in [Signal::Traces, Signal::Logs] {
         let mut allowance = RECORDS_MAX;
         for shard in store.shards(signal) {
-            let targets = destinations.iter().enumerate().filter_map(|(row, to)| Target::new(store, shard, row, to));
+            let targets =
+                destinations.iter().enumerate().filter_map(|(row, (id, to))| Target::new(store, shard, row, id, to));
             let targets: Vec<Target> = targets.collect();
             if targets.is_empty() {
                 continue;
@@ -137,8 +140,14 @@ struct Target {
 
 impl Target {
     /// Returns `None` if a release overrides no condition for this signal.
-    fn new(store: &Store, shard: &SignalLog, row: usize, to: &(DestinationId, DestinationRef<'_>)) -> Option<Target> {
-        let ((id, to), signal) = (to, shard.signal);
+    fn new(
+        store: &Store,
+        shard: &SignalLog,
+        row: usize,
+        id: &DestinationId,
+        to: &DestinationRef<'_>,
+    ) -> Option<Target> {
+        let signal = shard.signal;
         let has_ignored_field = to.common().release_ignores.iter().any(|field| route::has_field(signal, field));
         let binding = to.release_route().filter(|_| has_ignored_field && to.signals().contains(&signal))?;
         let history = store.0.releases.notes.history(&shard.log, id.as_str());
@@ -385,7 +394,8 @@ impl CopyWriter<'_> {
         let (raw_len, hops, appended_at) = (bytes as u32, original.hops, now_ns());
         let frame = NewFrame { parts, items, raw_len, hops, appended_at, ..NewFrame::default() };
         // The original may be within the limit for one frame only because it is compressed.
-        let appended = store.0.releases.notes.cover(log, || log.append_beyond_cap(frame))?;
+        let appended =
+            store.0.releases.notes.cover(log, || log.append_beyond_cap(frame)).map_err(|error| error.to_string())?;
         let Appended::New { seq } = appended.map_err(|refused| refused.to_string())? else {
             unreachable!("a frame without an origin is always new")
         };

@@ -211,7 +211,7 @@ async fn a_successor_knows_the_copies_that_were_handed_over_even_after_a_restart
     leaving.write(&lines(&[&format!("DEBUG {TRACE}"), "DEBUG waiting"])).await;
     assert_eq!(leaving.release(TRACE).await.logs, 1);
     let (node, epoch, delivered) = (NodeId([1; 16]), Epoch::default(), [leaving.id.delivered()]);
-    successor.store.begin_relay(Signal::Logs, (node, epoch), 1, 1).unwrap();
+    successor.store.begin_relay(Signal::Logs, node, epoch, 1, 1).unwrap();
     for Frame { seq, items, codec, raw_len, payload, .. } in leaving.frames() {
         let done = if seq == 1 { &delivered[..] } else { &[] };
         let frame = Relayed { node, epoch, seq, items, codec, raw_len, hops: 0, done, payload: &payload };

@@ -108,7 +108,10 @@ fn assert_alone(pieces: &[Value], texts: &[&str]) -> u64 {
 /// Waits for a condition while [`STEADY`] keeps sending. Each of its records must arrive exactly once.
 fn meanwhile<T>(
     what: &str,
-    (setup, sink, signal, lane): (&Setup, &Sink, &str, RecordKind),
+    setup: &Setup,
+    sink: &Sink,
+    signal: &str,
+    lane: RecordKind,
     record: impl Fn(u64) -> Vec<u8>,
     mut found: impl FnMut() -> Option<T>,
 ) -> T {
@@ -126,7 +129,7 @@ fn meanwhile<T>(
 
 /// Calls [`meanwhile`] with log lines that go to Loki.
 fn meanwhile_lines<T>(what: &str, setup: &Setup, sink: &Sink, found: impl FnMut() -> Option<T>) -> T {
-    meanwhile(what, (setup, sink, "logs", RecordKind::Loki), |seq| line(STEADY, seq, 0, &[]), found)
+    meanwhile(what, setup, sink, "logs", RecordKind::Loki, |seq| line(STEADY, seq, 0, &[]), found)
 }
 
 /// Waits until a destination is idle and has no backlog, and checks that its ledger adds up.

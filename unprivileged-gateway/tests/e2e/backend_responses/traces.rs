@@ -45,11 +45,19 @@ fn rejected(response: &Response) -> u64 {
     partial.find_map(|field| if let (1, Value::Int(count)) = field { Some(count) } else { None }).unwrap_or(0)
 }
 
+/// The signal under test, and the kind of record as which the sink counts it.
+struct Tested {
+    signal: &'static str,
+    lane: RecordKind,
+}
+
 /// Sends each invalid record among three valid ones, and checks that it affects no other record. The listener may
 /// refuse it, alone or with its request, or it may be repaired or quarantined with the server's message.
 fn one_among_good_ones(
-    (setup, gateway, sink): (&Setup, &Gateway, &Sink),
-    (signal, lane): (&str, RecordKind),
+    setup: &Setup,
+    gateway: &Gateway,
+    sink: &Sink,
+    Tested { signal, lane }: Tested,
     good: impl Fn(u32, u64) -> Vec<u8>,
     bad: &[Vec<u8>],
     texts: &[&str],
@@ -64,14 +72,14 @@ fn one_among_good_ones(
             reported_rejected += rejected(&response);
         }
     }
-    let place = (setup, sink, signal, lane);
     let steady = |seq| good(STEADY, seq);
-    let held = meanwhile("every record is delivered, rejected or quarantined", place, steady, || {
-        let held = quarantine(setup);
-        let kept: u64 = held.iter().filter_map(|piece| piece["records"].as_u64()).sum();
-        let placed = arrived(sink, lane, GOOD).0 + arrived(sink, lane, BAD).0 + reported_rejected + kept;
-        (placed >= 4 * taken).then_some(held)
-    });
+    let held =
+        meanwhile("every record is delivered, rejected or quarantined", setup, sink, signal, lane, steady, || {
+            let held = quarantine(setup);
+            let kept: u64 = held.iter().filter_map(|piece| piece["records"].as_u64()).sum();
+            let placed = arrived(sink, lane, GOOD).0 + arrived(sink, lane, BAD).0 + reported_rejected + kept;
+            (placed >= 4 * taken).then_some(held)
+        });
     assert_alone(&held, texts);
     assert_eq!((arrived(sink, lane, GOOD), arrived(sink, lane, BAD).1), ((3 * taken, 0), 0), "{held:#?}");
     idle(gateway, "otlp", "backend");
@@ -95,7 +103,15 @@ async fn spans_with_wrong_ids_affect_no_others() {
         let more = format!("protocol: {protocol}, signals: [ traces ], compression: none");
         let setup = Setup::default().otlp("backend", at, &more);
         let gateway = setup.start();
-        one_among_good_ones((&setup, &gateway, &sink), ("traces", RecordKind::OtlpTraces), good, &bad, &TEXTS);
+        one_among_good_ones(
+            &setup,
+            &gateway,
+            &sink,
+            Tested { signal: "traces", lane: RecordKind::OtlpTraces },
+            good,
+            &bad,
+            &TEXTS,
+        );
     }
 }
 
@@ -115,5 +131,13 @@ async fn log_records_that_lokis_otlp_endpoint_refuses_affect_no_others() {
     ];
     let good = |sender, seq| line(sender, seq, 0, &[]);
     let texts = [&TEXTS[..], &["normalization for label name"]].concat();
-    one_among_good_ones((&setup, &gateway, &sink), ("logs", RecordKind::OtlpLogs), good, &bad, &texts);
+    one_among_good_ones(
+        &setup,
+        &gateway,
+        &sink,
+        Tested { signal: "logs", lane: RecordKind::OtlpLogs },
+        good,
+        &bad,
+        &texts,
+    );
 }

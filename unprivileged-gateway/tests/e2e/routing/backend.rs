@@ -19,14 +19,14 @@ pub(super) struct Marker {
 }
 
 #[derive(Default)]
-struct State {
+struct BackendState {
     markers: Vec<Marker>,
     statuses: HashMap<String, u16>,
 }
 
 pub(super) struct Backend {
     pub address: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BackendState>>,
 }
 
 impl Backend {
@@ -65,7 +65,7 @@ impl Backend {
     }
 }
 
-fn serve(stream: TcpStream, state: &Mutex<State>) -> io::Result<()> {
+fn serve(stream: TcpStream, state: &Mutex<BackendState>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
         let head: Vec<String> =

@@ -44,7 +44,7 @@ fn logs(records: &[(&str, &str)]) -> Value {
 }
 
 /// Returns a request with one delta of a counter, for the second that ended `age_s` seconds before `now_ms`.
-fn delta(marker: &str, value: u32, (now_ms, age_s): (u64, u64)) -> Value {
+fn delta(marker: &str, value: u32, now_ms: u64, age_s: u64) -> Value {
     let time = |age_s: u64| ((now_ms - age_s * 1_000) * 1_000_000).to_string();
     let (start, end, attributes) = (time(age_s + 1), time(age_s), attributes(&[("marker", marker)]));
     let point = json!({ "startTimeUnixNano": start, "timeUnixNano": end, "asInt": value, "attributes": attributes });
@@ -98,7 +98,7 @@ async fn the_tenant_of_a_sender_reaches_the_backend_of_each_signal_through_a_cor
             post(&edge, "/v1/traces", tenant, &json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] }));
             post(&edge, "/v1/logs", tenant, &logs(&[("shop", "INFO <<line>>"), ("shop", "DEBUG <<no>>")]));
             post(&edge, "/v1/logs", tenant, &logs(&[("private", "INFO <<no>>")]));
-            post(&edge, "/v1/metrics", tenant, &delta("<<point>>", 1, (now_ms(), 1)));
+            post(&edge, "/v1/metrics", tenant, &delta("<<point>>", 1, now_ms(), 1));
             post(&edge, "/ingest?name=app%7Bnamespace%3Dshop%7D", tenant, &json!("<<profile>>"));
         }
         assert_eq!(request(&edge, "/v1/logs", ("x-scope-orgid", "a|b"), &logs(&[("", "<<no>>")])).status, 400);
@@ -267,7 +267,7 @@ async fn each_tenant_has_its_own_sum_of_deltas_across_restarts() {
             // One tenant sends only in the first and the last run, so its sum is in no segment that remains.
             let senders = if matches!(age_s, 1 | 4) { &[("a", 5), ("b", 700)][..] } else { &[("a", 5)] };
             for (tenant, value) in senders {
-                post(&setup, "/v1/metrics", tenant, &delta("<<point>>", *value, (now_ms, age_s)));
+                post(&setup, "/v1/metrics", tenant, &delta("<<point>>", *value, now_ms, age_s));
             }
             eventually("the points are accepted", TIMEOUT, || gateway.destination("remote_write", "a").accepted > 0);
             finished(&gateway, "remote_write", "a", senders.len() as u64);

@@ -109,7 +109,7 @@ impl Catalog {
                     _ if segment.sealed_at.is_some() && maker.has_worked && Instant::now() > deadline => {
                         return Ok(None);
                     }
-                    known => match maker.table((log, &segment), known, before.as_deref(), turn)? {
+                    known => match maker.table(log, &segment, known, before.as_deref(), turn)? {
                         Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                         made => made.ok().map(|entry| self.insert(name, entry, maker.stamp)),
                     },
@@ -167,8 +167,8 @@ impl Catalog {
                         before = Some(entry);
                         continue;
                     }
-                    _ if is_small => maker.table((log, segment), None, before.as_deref(), turn)?,
-                    _ => maker.filters((log, segment), before.as_deref(), turn)?,
+                    _ if is_small => maker.table(log, segment, None, before.as_deref(), turn)?,
+                    _ => maker.filters(log, segment, before.as_deref(), turn)?,
                 };
                 before = made.ok().map(|entry| self.insert(name, entry, maker.stamp));
             }
@@ -212,15 +212,15 @@ impl Maker<'_> {
     }
 
     /// Returns the path of a segment's file, and the stamp that ties the file to the segment.
-    fn file(&self, (log, segment): (&Log, &SegmentInfo)) -> (PathBuf, u64) {
+    fn file(&self, log: &Log, segment: &SegmentInfo) -> (PathBuf, u64) {
         let identity = format!("{:?}", (segment.nonce, &segment.offsets, &segment.seqs));
         let stamp = xxhash_rust::xxh3::xxh3_64_with_seed(identity.as_bytes(), self.stamp);
         (self.storage.directory.join(file_name(log, segment)), stamp)
     }
 
-    fn read(&mut self, at: (&Log, &SegmentInfo)) -> Option<Entry> {
+    fn read(&mut self, log: &Log, segment: &SegmentInfo) -> Option<Entry> {
         self.has_worked = true;
-        let (path, stamp) = self.file(at);
+        let (path, stamp) = self.file(log, segment);
         let (table, filters) = file::read(&path, stamp)?;
         Some(Entry { table, filters: Some((filters, self.stamp)), is_unwritable: false })
     }
@@ -228,27 +228,28 @@ impl Maker<'_> {
     /// Returns an entry that has at least a complete table.
     fn table(
         &mut self,
-        at: (&Log, &SegmentInfo),
+        log: &Log,
+        segment: &SegmentInfo,
         known: Option<Arc<Entry>>,
         before: Option<&Entry>,
         turn: &mut Turn<'_>,
     ) -> Made {
-        if let Some(entry) = self.read(at) {
+        if let Some(entry) = self.read(log, segment) {
             return Ok(Ok(entry));
         }
         let begun =
-            known.map_or_else(|| Table::begin(at.1, before.map(|entry| &entry.table)), |known| known.table.clone());
-        let table = table::extend(begun, at, self.walker(at.0), None, turn)?;
+            known.map_or_else(|| Table::begin(segment, before.map(|entry| &entry.table)), |known| known.table.clone());
+        let table = table::extend(begun, log, segment, self.walker(log), None, turn)?;
         Ok(table.map(|table| Entry { table, filters: None, is_unwritable: false }))
     }
 
-    fn filters(&mut self, at: (&Log, &SegmentInfo), before: Option<&Entry>, turn: &mut Turn<'_>) -> Made {
-        if let Some(entry) = self.read(at) {
+    fn filters(&mut self, log: &Log, segment: &SegmentInfo, before: Option<&Entry>, turn: &mut Turn<'_>) -> Made {
+        if let Some(entry) = self.read(log, segment) {
             return Ok(Ok(entry));
         }
-        let (begun, (path, stamp)) = (Table::begin(at.1, before.map(|entry| &entry.table)), self.file(at));
-        let mut writer = FilterWriter::new(table::block_bytes(at.1));
-        Ok(table::extend(begun, at, self.walker(at.0), Some(&mut writer), turn)?.map(|table| {
+        let (begun, (path, stamp)) = (Table::begin(segment, before.map(|entry| &entry.table)), self.file(log, segment));
+        let mut writer = FilterWriter::new(table::block_bytes(segment));
+        Ok(table::extend(begun, log, segment, self.walker(log), Some(&mut writer), turn)?.map(|table| {
             // If the directory is still missing, writing the file fails and reports it.
             let _ = std::fs::DirBuilder::new().mode(0o700).create(&self.storage.directory);
             let filters = file::write(&path, stamp, &table, &writer).inspect_err(|error| {

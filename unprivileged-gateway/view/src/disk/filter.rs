@@ -21,7 +21,7 @@ const KEY_BITS: usize = 4;
 
 /// A value that the filter of keys holds.
 #[derive(Clone, Copy)]
-pub(super) enum Key<'a> {
+pub(super) enum FilterKey<'a> {
     /// A service and a level. `None` stands for any.
     Records(Option<&'a str>, Option<&'a str>),
     Namespace(&'a str),
@@ -29,15 +29,15 @@ pub(super) enum Key<'a> {
     Trace(&'a [u8; 16]),
 }
 
-impl Key<'_> {
+impl FilterKey<'_> {
     #[inline]
     pub(super) fn hash(self) -> u64 {
         let text = |text: Option<&str>, seed: u64| text.map_or(seed, |text| xxh3_64_with_seed(text.as_bytes(), seed));
         match self {
-            Key::Records(service, level) => text(level, !text(service, 1)),
-            Key::Namespace(name) => text(Some(name), 2),
-            Key::Pod(name) => text(Some(name), 3),
-            Key::Trace(id) => xxh3_64_with_seed(id, 0),
+            FilterKey::Records(service, level) => text(level, !text(service, 1)),
+            FilterKey::Namespace(name) => text(Some(name), 2),
+            FilterKey::Pod(name) => text(Some(name), 3),
+            FilterKey::Trace(id) => xxh3_64_with_seed(id, 0),
         }
     }
 }
@@ -94,7 +94,7 @@ impl FilterWriter {
     }
 
     #[inline]
-    pub(super) fn add_key(&mut self, key: Key<'_>) {
+    pub(super) fn add_key(&mut self, key: FilterKey<'_>) {
         self.layout.key_rows(key.hash()).into_iter().for_each(|row| self.current[row] = 1);
     }
 
@@ -126,8 +126,8 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    pub(super) fn require_one_of<'a>(&mut self, keys: impl IntoIterator<Item = Key<'a>>) {
-        self.keys.push(keys.into_iter().map(Key::hash).collect());
+    pub(super) fn require_one_of<'a>(&mut self, keys: impl IntoIterator<Item = FilterKey<'a>>) {
+        self.keys.push(keys.into_iter().map(FilterKey::hash).collect());
     }
 
     pub(super) fn require_term(&mut self, term: &str) {

@@ -35,12 +35,12 @@ impl Order {
 
 /// The ranks of a record's time, receive time, position in its request, and hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Key(pub(super) [u64; 4]);
+pub(super) struct SortKey(pub(super) [u64; 4]);
 
-impl Key {
+impl SortKey {
     /// Returns the key that precedes all records of a time.
-    pub(super) fn first_of(time: u64) -> Key {
-        Key([time, 0, 0, 0])
+    pub(super) fn first_of(time: u64) -> SortKey {
+        SortKey([time, 0, 0, 0])
     }
 
     pub(super) fn time(self) -> u64 {
@@ -56,7 +56,7 @@ impl Key {
 /// Where a search continues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
-    pub(super) from: Key,
+    pub(super) from: SortKey,
     /// The number of nodes that had matches for the previous page. They share the next one.
     holders: u64,
 }
@@ -74,7 +74,7 @@ impl std::str::FromStr for Cursor {
     fn from_str(text: &str) -> Result<Cursor, ()> {
         match text.splitn(5, '.').map(|number| u64::from_str_radix(number, 16)).collect::<Vec<_>>()[..] {
             [Ok(time), Ok(received), Ok(index), Ok(hash), Ok(holders)] => {
-                Ok(Cursor { from: Key([time, received, index, hash]), holders })
+                Ok(Cursor { from: SortKey([time, received, index, hash]), holders })
             }
             _ => Err(()),
         }
@@ -89,16 +89,23 @@ pub struct Paging {
     pub limit: usize,
 }
 
+/// The most that a page or a part may hold.
+#[derive(Clone, Copy)]
+pub(super) struct SizeLimit {
+    records: usize,
+    bytes: usize,
+}
+
 impl Paging {
-    fn page_size(&self) -> (usize, usize) {
-        (self.limit.clamp(1, PAGE_RECORDS_MAX), PAGE_BYTES_MAX)
+    fn page_size(&self) -> SizeLimit {
+        SizeLimit { records: self.limit.clamp(1, PAGE_RECORDS_MAX), bytes: PAGE_BYTES_MAX }
     }
 
     /// Returns the records and bytes that one node collects. If each collected a page, most would be sent in vain.
-    pub(super) fn node_size(&self) -> (usize, usize) {
+    pub(super) fn node_size(&self) -> SizeLimit {
         let share = |whole: usize, min| (2 * whole as u64 / self.cursor.holders.max(2)).max(min as u64) as usize;
-        let (records, bytes) = self.page_size();
-        (share(records, SHARE_MIN.0).min(records), share(bytes, SHARE_MIN.1))
+        let SizeLimit { records, bytes } = self.page_size();
+        SizeLimit { records: share(records, SHARE_MIN.0).min(records), bytes: share(bytes, SHARE_MIN.1) }
     }
 }
 
@@ -107,9 +114,9 @@ impl Paging {
 #[serde(default)]
 pub struct Part {
     #[serde(with = "as_list")]
-    records: BTreeMap<Key, Box<RawValue>>,
+    records: BTreeMap<SortKey, Box<RawValue>>,
     /// The first key that has not been searched, or `None` if the search is complete.
-    next: Option<Key>,
+    next: Option<SortKey>,
     /// The numbers of unreadable records, each with the rank of a time near them.
     pub(super) unreadable: Vec<(u64, u64)>,
     /// The number of nodes that have found records.
@@ -123,9 +130,9 @@ pub struct Part {
 
 /// JSON has no maps with lists as keys.
 mod as_list {
-    use super::{BTreeMap, Deserialize, Key, RawValue};
+    use super::{BTreeMap, Deserialize, RawValue, SortKey};
 
-    type Records = BTreeMap<Key, Box<RawValue>>;
+    type Records = BTreeMap<SortKey, Box<RawValue>>;
 
     pub(super) fn serialize<S: serde::Serializer>(records: &Records, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(records)
@@ -147,26 +154,26 @@ impl Part {
     }
 
     /// Whether a record with this key would be in the part.
-    pub(super) fn admits(&self, key: Key) -> bool {
+    pub(super) fn admits(&self, key: SortKey) -> bool {
         self.next.is_none_or(|next| key < next)
     }
 
     /// Adds a record, and removes the last ones if the part is then larger than `size`.
-    pub(super) fn add(&mut self, key: Key, record: Box<RawValue>, (records, bytes): (usize, usize)) {
+    pub(super) fn add(&mut self, key: SortKey, record: Box<RawValue>, size: SizeLimit) {
         if !self.admits(key) {
             return;
         }
         self.holders = self.holders.max(1);
         self.bytes += record.get().len();
         self.bytes -= self.records.insert(key, record).map_or(0, |copy| copy.get().len());
-        while self.records.len() > records || self.bytes > bytes && self.records.len() > 1 {
+        while self.records.len() > size.records || self.bytes > size.bytes && self.records.len() > 1 {
             let Some((last, record)) = self.records.pop_last() else { break };
             (self.next, self.bytes) = (Some(last), self.bytes - record.get().len());
         }
     }
 
     /// Ends the part before a key.
-    pub(super) fn end_before(&mut self, next: Key) {
+    pub(super) fn end_before(&mut self, next: SortKey) {
         if self.admits(next) {
             self.next = Some(next);
             self.bytes -= self.records.split_off(&next).values().map(|record| record.get().len()).sum::<usize>();
@@ -178,7 +185,7 @@ impl Part {
         if let Some((next, (first, _))) = self.next.zip(self.records.first_key_value())
             && first.time() < next.time()
         {
-            self.end_before(Key::first_of(next.time()));
+            self.end_before(SortKey::first_of(next.time()));
         }
     }
 
@@ -204,7 +211,7 @@ impl Part {
 
     /// Returns the result, with each record as JSON.
     pub fn into_page(self, order: Order) -> SearchPage<Box<RawValue>> {
-        let unreadable = self.unreadable.iter().filter(|(time, _)| self.admits(Key::first_of(*time)));
+        let unreadable = self.unreadable.iter().filter(|(time, _)| self.admits(SortKey::first_of(*time)));
         let unreadable = unreadable.fold(0, |sum: u64, (_, records)| sum.saturating_add(*records));
         SearchPage {
             records: self.records.into_values().collect(),

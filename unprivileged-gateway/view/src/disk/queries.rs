@@ -4,9 +4,9 @@
 //! whole filter of the local view. Invariant: the first test excludes only what the second would exclude too.
 
 use super::filter::{self, Wanted};
-use super::part::{Key, Paging};
+use super::part::{Paging, SortKey};
 use super::table::Block;
-use super::walk::{self, Content, FAILED, Head, Sender, Shared};
+use super::walk::{self, Content, FAILED, Head, Sender, SenderDetails};
 use crate::logs::{self, CompiledFilter};
 use crate::profiles::transfer::ShownWindow;
 use crate::records::{self, Encoded};
@@ -89,7 +89,7 @@ enum Held {
 }
 
 impl Candidate {
-    /// Also returns the values of the record's [`Key`].
+    /// Also returns the values of the record's [`SortKey`].
     pub(super) fn new(
         frame: &DecodedFrame,
         sender: &Arc<Sender>,
@@ -106,14 +106,14 @@ impl Candidate {
         };
         let (received_at, hash) = (frame.intake_meta.received_at, xxh3_64_with_seed(bytes, sender.identity));
         // A program may write the same line twice at one time. Equal spans or profiles are always copies.
-        let arrival = if matches!(sender.shared, Shared::Lines(_)) { [received_at, index] } else { [0, 0] };
+        let arrival = if matches!(sender.shared, SenderDetails::Lines(_)) { [received_at, index] } else { [0, 0] };
         (Candidate { sender: sender.clone(), received_at, content }, [head.at, arrival[0], arrival[1], hash])
     }
 
     /// Returns the memory that the candidate needs in addition to its frame.
     pub(super) fn bytes(&self) -> usize {
         let line = |line: &Line<'_>| size_of_val(line) + line.text.len() + line.metadata.as_bytes().len();
-        size_of::<(Key, Candidate)>() + if let Held::Line(held) = &self.content { line(held) } else { 0 }
+        size_of::<(SortKey, Candidate)>() + if let Held::Line(held) = &self.content { line(held) } else { 0 }
     }
 }
 
@@ -179,15 +179,18 @@ impl<'a> Coarse<'a> {
         const PAIRS_MAX: usize = 256;
         let mut wanted = Wanted::default();
         if let Some(ids) = &self.trace_ids {
-            wanted.require_one_of(ids.iter().map(filter::Key::Trace));
+            wanted.require_one_of(ids.iter().map(filter::FilterKey::Trace));
         }
         let (services, levels) =
             (or_any(self.services.iter().map(String::as_str)), or_any(self.levels.iter().copied()));
         if (services[0].is_some() || levels[0].is_some()) && services.len() * levels.len() <= PAIRS_MAX {
-            let with_levels = |service| levels.iter().map(move |level| filter::Key::Records(service, *level));
+            let with_levels = |service| levels.iter().map(move |level| filter::FilterKey::Records(service, *level));
             wanted.require_one_of(services.into_iter().flat_map(with_levels));
         }
-        let places = [(self.namespace, filter::Key::Namespace(self.namespace)), (self.pod, filter::Key::Pod(self.pod))];
+        let places = [
+            (self.namespace, filter::FilterKey::Namespace(self.namespace)),
+            (self.pod, filter::FilterKey::Pod(self.pod)),
+        ];
         places.into_iter().filter(|(name, _)| !name.is_empty()).for_each(|(_, key)| wanted.require_one_of([key]));
         search.stored_terms().filter(|term| term.is_ascii()).for_each(|term| wanted.require_term(term));
         wanted
@@ -233,7 +236,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the part of an interval of a block in which a match may begin.
-    pub(super) fn clip(&self, block: &Block, (from, to): (u64, u64)) -> Option<(u64, u64)> {
+    pub(super) fn clip(&self, block: &Block, from: u64, to: u64) -> Option<(u64, u64)> {
         let (from, to) = (from.max(self.times.start().saturating_sub(block.longest_ns)), to.min(*self.times.end()));
         (from <= to && (block.is_damaged || block.longest_ns >= self.coarse.duration_ns_min)).then_some((from, to))
     }
@@ -284,9 +287,9 @@ impl<'a> Matcher<'a> {
     }
 
     /// Decodes a candidate, and returns it as JSON if it matches.
-    pub(super) fn shown(&self, key: Key, candidate: &Candidate) -> Option<Box<RawValue>> {
+    pub(super) fn shown(&self, key: SortKey, candidate: &Candidate) -> Option<Box<RawValue>> {
         match (&self.request.records, &candidate.sender.shared, &candidate.content) {
-            (Records::Lines { with_context, .. }, Shared::Lines(group), content) => {
+            (Records::Lines { with_context, .. }, SenderDetails::Lines(group), content) => {
                 let line = match content {
                     Held::Otlp(bytes, shape) => log_line::line(&decode(bytes, *shape)?, candidate.received_at),
                     Held::Line(line) => log_line::file_line(line),
@@ -297,7 +300,7 @@ impl<'a> Matcher<'a> {
                 let shown = (*with_context || !is_context).then(|| logs::shown_line(group, &line, id()))?;
                 to_raw_value(&LogLine { is_context, ..shown }).ok()
             }
-            (Records::Spans { query, detail, .. }, Shared::Spans(origin, scope), Held::Otlp(bytes, shape)) => {
+            (Records::Spans { query, detail, .. }, SenderDetails::Spans(origin, scope), Held::Otlp(bytes, shape)) => {
                 let span = span::held_span(&decode(bytes, *shape)?, scope, origin)?;
                 let is_wanted = self.coarse.trace_ids.is_some() || query.lists(&span, &self.search);
                 is_wanted.then(|| to_raw_value(&self.shown_span(&span, *detail)).ok())?

@@ -9,7 +9,7 @@
 
 use super::catalog::{Catalog, Indexed, Storage};
 use super::filter::Blocks;
-use super::part::{Key, Part};
+use super::part::{Part, SortKey};
 use super::queries::{Candidate, Matcher, Request};
 use super::table::Block;
 use super::walk::{Head, Sender, Visitor, Walker};
@@ -72,9 +72,9 @@ pub(super) fn page(
     for (at, visit) in visits.iter().enumerate() {
         let time = if scan.part.is_empty() { EMPTY_PAGE_TIME } else { PAGE_TIME };
         if visit.from > cursor.time() && begun.elapsed() > time {
-            scan.part.end_before(Key::first_of(visit.from));
+            scan.part.end_before(SortKey::first_of(visit.from));
         }
-        if !scan.part.admits(Key::first_of(visit.from)) {
+        if !scan.part.admits(SortKey::first_of(visit.from)) {
             break;
         }
         let segment = &segments[visit.place.0];
@@ -116,7 +116,7 @@ struct Scan<'a> {
     matcher: Matcher<'a>,
     part: Part,
     /// The records that have passed the coarse filters, and their size.
-    candidates: Vec<(Key, Candidate)>,
+    candidates: Vec<(SortKey, Candidate)>,
     bytes: usize,
 }
 
@@ -126,11 +126,12 @@ impl Scan<'_> {
         let (paging, mut visits) = (&self.request.paging, Vec::new());
         for (at, entry) in segments.iter().enumerate().filter_map(|(at, segment)| Some((at, segment.entry.as_ref()?))) {
             for (number, block) in entry.table.blocks.iter().enumerate() {
-                let ranks =
-                    block.times.iter().filter_map(|times| self.matcher.clip(block, *times)).map(|(from, to)| {
+                let ranks = block.times.iter().filter_map(|&(from, to)| self.matcher.clip(block, from, to)).map(
+                    |(from, to)| {
                         let (from, to) = (paging.order.rank(from), paging.order.rank(to));
                         (from.min(to), from.max(to))
-                    });
+                    },
+                );
                 let cursor = paging.cursor.from.time();
                 let from = ranks.clone().filter(|(_, to)| *to >= cursor).map(|(from, _)| from.max(cursor)).min();
                 let first = ranks.map(|(from, _)| from).min();
@@ -164,7 +165,7 @@ impl Scan<'_> {
     }
 
     fn report(&mut self, time: u64, unreadable: u64) {
-        if unreadable > 0 && Key::first_of(time) >= self.request.paging.cursor.from {
+        if unreadable > 0 && SortKey::first_of(time) >= self.request.paging.cursor.from {
             self.part.unreadable.push((time, unreadable));
         }
     }
@@ -203,11 +204,12 @@ impl Visitor for Scan<'_> {
     fn record(&mut self, frame: &DecodedFrame, sender: &Arc<Sender>, index: u64, head: Head<'_>) {
         let (order, cursor) = (self.request.paging.order, self.request.paging.cursor.from);
         let time = order.rank(head.at);
-        if time < cursor.time() || !self.part.admits(Key::first_of(time)) || !self.matcher.may_match(sender, &head) {
+        if time < cursor.time() || !self.part.admits(SortKey::first_of(time)) || !self.matcher.may_match(sender, &head)
+        {
             return;
         }
         let (candidate, key) = Candidate::new(frame, sender, index, &head);
-        let key = Key(key.map(|value| order.rank(value)));
+        let key = SortKey(key.map(|value| order.rank(value)));
         if key >= cursor && self.part.admits(key) {
             let bytes = candidate.bytes();
             self.candidates.push((key, candidate));

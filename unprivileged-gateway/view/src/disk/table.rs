@@ -3,7 +3,7 @@
 //! A sealed segment has at most 64 blocks, usually of 1 MiB, which also get filters. The table of a segment that still
 //! grows has no filters, and is extended when a search needs it.
 
-use super::filter::{BLOCKS_MAX, FilterWriter, Key};
+use super::filter::{BLOCKS_MAX, FilterKey, FilterWriter};
 use super::walk::{self, Content, Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use logs::ansi;
@@ -101,7 +101,8 @@ pub(super) fn block_bytes(segment: &SegmentInfo) -> u64 {
 /// Reads the rest of a segment into its table. `filters` is filled too, for which the table must be new.
 pub(super) fn extend(
     mut table: Table,
-    (log, segment): (&Log, &SegmentInfo),
+    log: &Log,
+    segment: &SegmentInfo,
     walker: &mut Walker,
     filters: Option<&mut FilterWriter>,
     turn: &mut Turn<'_>,
@@ -169,10 +170,10 @@ impl Visitor for Builder<'_> {
 
     fn sender(&mut self, sender: &Sender) -> bool {
         let Some(filters) = &mut self.filters else { return true };
-        filters.add_key(Key::Namespace(&sender.namespace));
-        filters.add_key(Key::Pod(&sender.pod));
+        filters.add_key(FilterKey::Namespace(&sender.namespace));
+        filters.add_key(FilterKey::Pod(&sender.pod));
         if self.service.as_ref() != Some(&sender.service) {
-            filters.add_key(Key::Records(Some(&sender.service), None));
+            filters.add_key(FilterKey::Records(Some(&sender.service), None));
             // A span matches the name of its service, which may come from enrichment instead of the request.
             filters.add_words(sender.service.as_bytes());
             self.service = Some(sender.service.clone());
@@ -187,13 +188,13 @@ impl Visitor for Builder<'_> {
         self.block.longest_ns = self.block.longest_ns.max(head.end - head.at);
         let Some(filters) = &mut self.filters else { return };
         if head.trace_id != [0; 16] {
-            filters.add_key(Key::Trace(&head.trace_id));
+            filters.add_key(FilterKey::Trace(&head.trace_id));
         }
         let level = head.level();
         if !self.levels.contains(&level) {
             self.levels.push(level);
-            filters.add_key(Key::Records(Some(&sender.service), Some(level)));
-            filters.add_key(Key::Records(None, Some(level)));
+            filters.add_key(FilterKey::Records(Some(&sender.service), Some(level)));
+            filters.add_key(FilterKey::Records(None, Some(level)));
         }
         let text = match head.content {
             Content::Otlp(_, body) if memchr::memchr(0x1b, body).is_some() => walk::string_of(body),

@@ -4,11 +4,12 @@
 //! or level. A line of a file belongs to the frame that completes it. The copies that a release has
 //! appended are skipped.
 
-use crate::log_line::{self, Group, LINE_BYTES_MAX};
+use crate::log_line::{self, LineGroup};
 use crate::profiles::Window;
 use crate::reader::is_time_profile;
 use crate::records::{DecodeError, Encoded};
-use crate::span::{self, Origin};
+use crate::span::{self, SpanResource};
+use crate::value::LINE_BYTES_MAX;
 use bytes::Bytes;
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
@@ -42,13 +43,13 @@ pub(super) struct Sender {
     pub(super) pod: String,
     /// A hash that is the same on every node that holds the sender's records.
     pub(super) identity: u64,
-    pub(super) shared: Shared,
+    pub(super) shared: SenderDetails,
 }
 
-pub(super) enum Shared {
-    Lines(Arc<Group>),
+pub(super) enum SenderDetails {
+    Lines(Arc<LineGroup>),
     /// The resource and the name of the scope.
-    Spans(Arc<Origin>, Arc<str>),
+    Spans(Arc<SpanResource>, Arc<str>),
     Nothing,
 }
 
@@ -104,7 +105,8 @@ struct Senders {
 impl Senders {
     fn get(
         &mut self,
-        (hash, bytes): (u64, usize),
+        hash: u64,
+        bytes: usize,
         decode: impl FnOnce() -> Result<Sender, DecodeError>,
     ) -> Result<Arc<Sender>, DecodeError> {
         if let Some(sender) = self.by_hash.get(&hash) {
@@ -204,12 +206,12 @@ impl Walker {
         let mut scopes = 0;
         for (number, resource) in Encoded::resources(kind, &frame.raw).enumerate() {
             let resource = resource?;
-            let resource_hash = hash_resource(kind, &frame.intake_meta, number, resource)?;
+            let (resource_hash, resource_bytes) = hash_resource(kind, &frame.intake_meta, number, resource)?;
             for scope in resource.scopes() {
                 let scope = scope?;
-                let (hash, bytes) = hash_header(resource_hash, scope)?;
-                let decode = || otlp_sender(kind, &frame.intake_meta, (number, resource), scope, hash);
-                let sender = self.senders.get((hash, bytes), decode)?;
+                let (hash, bytes) = hash_header(resource_hash, resource_bytes, scope)?;
+                let decode = || otlp_sender(kind, &frame.intake_meta, number, resource, scope, hash);
+                let sender = self.senders.get(hash, bytes, decode)?;
                 scopes += 1;
                 if !visitor.sender(&sender) {
                     continue;
@@ -234,8 +236,8 @@ fn hash_of(value: impl Hash) -> u64 {
 }
 
 /// Adds the description of a resource or scope to a hash and to a count of bytes.
-fn hash_header(before: (u64, usize), message: Encoded<'_>) -> Result<(u64, usize), WireError> {
-    message.encoded_header().try_fold(before, |(hash, bytes), part| {
+fn hash_header(hash: u64, bytes: usize, message: Encoded<'_>) -> Result<(u64, usize), WireError> {
+    message.encoded_header().try_fold((hash, bytes), |(hash, bytes), part| {
         part.map(|part| (xxhash_rust::xxh3::xxh3_64_with_seed(part, hash), bytes + part.len()))
     })
 }
@@ -253,24 +255,25 @@ fn hash_resource(
         RequestKind::Logs => (&meta.promoted, &meta.labels).hash(&mut hasher),
         _ => (&meta.peer, meta.connection).hash(&mut hasher),
     }
-    hash_header((hasher.finish(), 0), resource)
+    hash_header(hasher.finish(), 0, resource)
 }
 
 fn otlp_sender(
     kind: RequestKind,
     meta: &IntakeMetadata,
-    (number, resource): (usize, Encoded<'_>),
+    number: usize,
+    resource: Encoded<'_>,
     scope: Encoded<'_>,
     hash: u64,
 ) -> Result<Sender, DecodeError> {
     if kind == RequestKind::Logs {
-        return Ok(line_sender(log_line::otlp_group(meta, (number, &resource.header()?), &scope.header()?), hash));
+        return Ok(line_sender(log_line::otlp_group(meta, number, &resource.header()?, &scope.header()?), hash));
     }
-    let origin = span::origin(meta, (number, &resource.header()?));
+    let origin = span::origin(meta, number, &resource.header()?);
     let attributes: serde_json::Value = serde_json::from_str(origin.resource.get()).unwrap_or_default();
     let [namespace, pod] =
         ["k8s.namespace.name", "k8s.pod.name"].map(|name| attributes[name].as_str().unwrap_or_default().to_owned());
-    let (service, shared) = (origin.service.clone(), Shared::Spans(Arc::new(origin), span::scope_name(scope)?));
+    let (service, shared) = (origin.service.clone(), SenderDetails::Spans(Arc::new(origin), span::scope_name(scope)?));
     // A span has IDs of its own, so its sender adds nothing to its identity.
     Ok(Sender { service, namespace, pod, identity: 0, shared })
 }
@@ -281,15 +284,21 @@ fn file_sender(senders: &mut Senders, line: &Line<'_>, labels: &FileLabels) -> A
     let identity = hash_of((&source.root, &source.path, source.id, stream));
     let hash = hash_of((identity, &source.enrichment, &source.written, source.pod.as_ref().map(|pod| &pod.pod)));
     let decode = || line_sender(log_line::file_group(line, labels), identity);
-    senders.get((hash, source.path.len()), || Ok(decode())).unwrap_or_else(|_| Arc::new(decode()))
+    senders.get(hash, source.path.len(), || Ok(decode())).unwrap_or_else(|_| Arc::new(decode()))
 }
 
-fn line_sender(group: Group, identity: u64) -> Sender {
+fn line_sender(group: LineGroup, identity: u64) -> Sender {
     let [namespace, pod] = [["namespace", "k8s_namespace_name"], ["pod", "k8s_pod_name"]].map(|names| {
         let value = names.iter().find_map(|name| group.labels.get(*name).or_else(|| group.metadata.get(*name)));
         value.cloned().unwrap_or_default()
     });
-    Sender { service: group.service.as_str().into(), namespace, pod, identity, shared: Shared::Lines(Arc::new(group)) }
+    Sender {
+        service: group.service.as_str().into(),
+        namespace,
+        pod,
+        identity,
+        shared: SenderDetails::Lines(Arc::new(group)),
+    }
 }
 
 #[inline]
@@ -335,8 +344,13 @@ fn walk_profile(frame: &DecodedFrame, visitor: &mut impl Visitor) -> bool {
     let Ok(window) = Window::read(&frame.intake_meta, &frame.raw) else { return false };
     let ((namespace, pod), (at, end)) = (window.pod(), window.times());
     let identity = hash_of(&frame.intake_meta.enrichment);
-    let sender =
-        Sender { service: "".into(), namespace: namespace.into(), pod: pod.into(), identity, shared: Shared::Nothing };
+    let sender = Sender {
+        service: "".into(),
+        namespace: namespace.into(),
+        pod: pod.into(),
+        identity,
+        shared: SenderDetails::Nothing,
+    };
     if visitor.sender(&sender) {
         let head = Head { at, end, trace_id: [0; 16], level: "", content: Content::Profile(&window) };
         visitor.record(frame, &Arc::new(sender), 0, head);

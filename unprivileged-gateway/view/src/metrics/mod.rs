@@ -124,7 +124,7 @@ impl Metrics {
                             continue;
                         }
                         let timestamp = *timestamps.entry(at_ms).or_insert_with(|| self.begin(at_ms, received_at));
-                        self.add(name, &series, (timestamp, value), self.series < SERIES_MAX && self.bytes < full_at);
+                        self.add(name, &series, timestamp, value, self.series < SERIES_MAX && self.bytes < full_at);
                         added += 1;
                     }
                 }
@@ -156,13 +156,7 @@ impl Metrics {
         self.first.wrapping_add(self.timestamps.len() as u32 - 1)
     }
 
-    fn add(
-        &mut self,
-        name: &str,
-        series: &metrics::series::Series<'_>,
-        (timestamp, value): (u32, f64),
-        has_space: bool,
-    ) {
+    fn add(&mut self, name: &str, series: &metrics::series::Series<'_>, timestamp: u32, value: f64, has_space: bool) {
         let labels = series.labels.iter().filter(|(label, _)| *label != NAME);
         let labels: Labels = labels.map(|(label, value)| ((*label).into(), (*value).into())).collect();
         if !self.names.contains_key(name) {
@@ -321,7 +315,7 @@ impl Metrics {
         let (name, rate) = (name.to_owned(), query.rate);
         if let Some(sum) = &query.sum {
             let sum::Sums { series, step_ms, cut } =
-                sum::sums(&matching.collect::<Vec<_>>(), |stored| self.samples_of(stored), (query, sum));
+                sum::sums(&matching.collect::<Vec<_>>(), |stored| self.samples_of(stored), query, sum);
             return RangeResponse { covers, name, kind, rate, step_ms, cut, series };
         }
         let mut window = Window::new(query);

@@ -47,7 +47,8 @@ struct Grid {
 pub(super) fn sums<S: Copy>(
     series: &[(&Labels, S)],
     samples_of: impl Fn(S) -> Samples,
-    (query, sum): (&RangeQuery, &Sum),
+    query: &RangeQuery,
+    sum: &Sum,
 ) -> Sums {
     let grid = Grid::new(series.iter().map(|(_, series)| samples_of(*series)), query);
     let mut groups: BTreeMap<Vec<&str>, Vec<(&Labels, S)>> = BTreeMap::new();

@@ -14,7 +14,7 @@ const TEXT_BYTES_MAX: usize = 16 << 20;
 const ROOT: &str = "";
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Key {
+struct NodeKey {
     parent: u32,
     step: Step,
 }
@@ -30,7 +30,7 @@ pub(super) struct Step {
 
 #[derive(Clone, Copy)]
 struct Node {
-    key: Key,
+    key: NodeKey,
     own: u64,
     total: u64,
 }
@@ -64,7 +64,7 @@ pub(super) struct Tree {
     texts: Texts,
     /// The root comes first, and parents precede their children.
     nodes: Vec<Node>,
-    node_indices: HashMap<Key, u32>,
+    node_indices: HashMap<NodeKey, u32>,
     /// The number of stacks that were truncated at the node limit.
     truncated: usize,
 }
@@ -82,7 +82,7 @@ impl Default for Tree {
     fn default() -> Tree {
         let mut texts = Texts::default();
         let empty = texts.number(ROOT);
-        let key = Key { parent: 0, step: Step { name: empty, file: empty, line: 0, kind: LocationKind::User } };
+        let key = NodeKey { parent: 0, step: Step { name: empty, file: empty, line: 0, kind: LocationKind::User } };
         Tree { texts, nodes: vec![Node { key, own: 0, total: 0 }], node_indices: HashMap::new(), truncated: 0 }
     }
 }
@@ -105,7 +105,7 @@ impl Tree {
         let mut at = 0;
         self.add_samples(at, sample.count);
         for &step in sample.frames.iter().rev().filter_map(|f| steps.get(*f as usize)) {
-            let key = Key { parent: at, step };
+            let key = NodeKey { parent: at, step };
             let next = match self.node_indices.get(&key) {
                 Some(&next) => next,
                 None if self.nodes.len() >= BUILD_NODES_MAX => {

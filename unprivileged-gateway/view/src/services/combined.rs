@@ -55,7 +55,7 @@ mod as_json {
 impl View {
     /// Copies the counts of all services. If `name` is not empty, it also examines the records of that service or its
     /// `route`, for curves that end at `curves_to_ms`. Call it where blocking is allowed.
-    pub fn service_counts(&self, (name, route): (&str, &str), now_ms: u64, curves_to_ms: u64) -> ServiceCounts {
+    pub fn service_counts(&self, name: &str, route: &str, now_ms: u64, curves_to_ms: u64) -> ServiceCounts {
         let mut counts = {
             let buffers = &mut *self.buffers();
             buffers.services.expire(now_ms);
@@ -63,7 +63,7 @@ impl View {
             ServiceCounts { jobs, ..ServiceCounts::of(&buffers.services) }
         };
         let snapshot = counts.services.snapshot(now_ms);
-        if let Some(mut page) = snapshot.page((name, route), |_| false) {
+        if let Some(mut page) = snapshot.page(name, route, |_| false) {
             page.curves_from_ms = super::curves_from_ms(curves_to_ms);
             counts.details = self.examine(&page);
         }
@@ -87,6 +87,11 @@ impl View {
     }
 }
 
+/// Another node's counts cannot be decoded. The message is phrased to follow the node's name.
+#[derive(Debug, thiserror::Error)]
+#[error("its counts of services are invalid: {0}")]
+pub struct InvalidCounts(rmp_serde::decode::Error);
+
 impl ServiceCounts {
     pub(super) fn of(services: &Services) -> ServiceCounts {
         let mut by_name = services.by_name.clone();
@@ -102,8 +107,8 @@ impl ServiceCounts {
         rmp_serde::to_vec(self).expect("MessagePack can represent every value of these types")
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<ServiceCounts, String> {
-        rmp_serde::from_slice(bytes).map_err(|e| format!("its counts of services are invalid: {e}"))
+    pub fn decode(bytes: &[u8]) -> Result<ServiceCounts, InvalidCounts> {
+        rmp_serde::from_slice(bytes).map_err(InvalidCounts)
     }
 
     /// Adds another node's counts, except those of the signals that it has forwarded to a node of this sum.
@@ -167,7 +172,7 @@ impl ServiceCounts {
 
     /// Describes the service or the route for which the counts were made.
     pub fn page(mut self, name: &str, route: &str, now_ms: u64) -> Result<ServiceResponse, UnknownService> {
-        let page = self.query(now_ms, |services, has_metrics| services.page((name, route), has_metrics));
+        let page = self.query(now_ms, |services, has_metrics| services.page(name, route, has_metrics));
         let mut page = page.ok_or_else(|| self.services.unknown(name))?;
         self.add_cores(&mut page.summary);
         self.details.add_to(&mut page);

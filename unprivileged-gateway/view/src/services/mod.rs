@@ -14,6 +14,7 @@ mod service;
 mod track;
 
 use crate::UnknownService;
+use crate::instance::NAME_BYTES_MAX;
 use api::{Cause, Instance, NodeKind, NodeName, ServiceResponse, ServiceSummary, ServicesResponse, Symptom};
 use metrics::spans::{Call, Connection, Facts};
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,6 @@ use std::collections::BTreeMap;
 use track::Track;
 
 const SERVICES_MAX: usize = 500;
-const NAME_BYTES_MAX: usize = 256;
 const INSTANCES_MAX: usize = 64;
 const ROUTES_MAX: usize = 100;
 /// The maximum number of callees of one service, and of queues from which it consumes.
@@ -42,17 +42,6 @@ const MINUTE_MS: u64 = 60_000;
 const SILENT_MS_MAX: u64 = 60 * MINUTE_MS;
 /// Fewer records are not enough to detect a change of latency or rate.
 const RECORDS_MIN: u64 = 10;
-
-/// `local_pid` is the `process.pid` of a loopback sender outside containers. Other pids are meaningless here.
-pub(super) fn instance_of(namespace: Option<&str>, pod: Option<&str>, local_pid: Option<u32>) -> Option<Instance> {
-    let pod = namespace.zip(pod).filter(|(namespace, pod)| namespace.len().max(pod.len()) <= NAME_BYTES_MAX);
-    pod.map(|(namespace, pod)| Instance::Pod { namespace: namespace.into(), pod: pod.into() })
-        .or(local_pid.map(|pid| Instance::Process { pid }))
-}
-
-pub(super) fn is_loopback(peer: &str) -> bool {
-    peer.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
-}
 
 /// One request or call.
 #[derive(Clone, Copy)]
@@ -296,11 +285,7 @@ impl Snapshot<'_> {
     }
 
     /// Returns the figures of a service, to which [`details`] adds the rest. `route` may be empty.
-    pub(super) fn page(
-        &self,
-        (name, route): (&str, &str),
-        has_metrics: impl Fn(&str) -> bool,
-    ) -> Option<ServiceResponse> {
+    pub(super) fn page(&self, name: &str, route: &str, has_metrics: impl Fn(&str) -> bool) -> Option<ServiceResponse> {
         let service = self.services.iter().find(|service| service.name == name)?;
         let mut routes: Vec<_> = service.routes.iter().filter_map(|(name, _)| service.route(name)).collect();
         routes.sort_by(|a, b| map::by_urgency(&a.figures, &b.figures));

@@ -52,7 +52,7 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
     store_trace(&before, 120, vec![request(2, "before")]).await;
     store_trace(&before, 20, vec![request(3, "before"), call]).await;
     let is_in_window = |shard: &store::SignalLog| {
-        reader::first_since(&shard.log, now_ns() - 300 * SECOND) < shard.log.stats().synced_seq
+        crate::seek::first_since(&shard.log, now_ns() - 300 * SECOND) < shard.log.stats().synced_seq
     };
     assert!(before.shards(Signal::Traces).iter().all(is_in_window), "each shard should have a recent trace");
     before.close();

@@ -53,7 +53,13 @@ impl System {
     }
 }
 
-fn named(name: &str, kind: i32, (id, parent): (u8, u8), ms: u64, pairs: &[(&str, &str)]) -> Span {
+/// The numbers from which the ids of a span and of its parent are made.
+struct SpanIds {
+    id: u8,
+    parent: u8,
+}
+
+fn named(name: &str, kind: i32, SpanIds { id, parent }: SpanIds, ms: u64, pairs: &[(&str, &str)]) -> Span {
     Span { name: name.into(), kind, attributes: attributes(pairs), ..span(0, id, parent, 0, ms) }
 }
 
@@ -78,8 +84,14 @@ fn orders(seconds: u64) -> System {
         let (status, zone) = (if has_failed { "500" } else { "200" }, ["x", "y"][random.usize(..2)]);
         let pairs =
             [("http.route", route), ("tenant", tenant), ("port", &port), ("zone", zone), ("http.status_code", status)];
-        let mut request = named(route, 2, (1, 0), ms + 10, &pairs);
-        let mut query = named("SQL", CLIENT, (2, 1), ms, &[("db.system", "postgresql"), ("db.statement", &sql)]);
+        let mut request = named(route, 2, SpanIds { id: 1, parent: 0 }, ms + 10, &pairs);
+        let mut query = named(
+            "SQL",
+            CLIENT,
+            SpanIds { id: 2, parent: 1 },
+            ms,
+            &[("db.system", "postgresql"), ("db.statement", &sql)],
+        );
         if has_failed {
             let pairs = [("exception.type", "KeyError"), ("exception.message", "'vat'\nmore")];
             query.events = vec![Event { name: "exception".into(), attributes: attributes(&pairs), ..Event::default() }];
@@ -159,14 +171,30 @@ fn the_map_has_databases_and_queues_and_names_a_callee_that_is_down() {
     let address = [("server.address", "10.0.0.7"), ("server.port", "8081")];
     let queue = [("messaging.system", "kafka"), ("messaging.destination.name", "mail")];
     for second in 0..420 {
-        let (root, call) = (named("POST /", 2, (1, 0), 30, &[]), named("POST", CLIENT, (2, 1), 9, &address));
+        let (root, call) = (
+            named("POST /", 2, SpanIds { id: 1, parent: 0 }, 30, &[]),
+            named("POST", CLIENT, SpanIds { id: 2, parent: 1 }, 9, &address),
+        );
         let mut spans = vec![
-            ("orders", named("SELECT", CLIENT, (4, 1), 2, &[("db.system", "postgresql"), ("db.name", "shop")])),
-            ("orders", named("send", PRODUCER, (5, 1), 1, &queue)),
-            ("mailer", named("process", CONSUMER, (6, 5), 80, &queue)),
+            (
+                "orders",
+                named(
+                    "SELECT",
+                    CLIENT,
+                    SpanIds { id: 4, parent: 1 },
+                    2,
+                    &[("db.system", "postgresql"), ("db.name", "shop")],
+                ),
+            ),
+            ("orders", named("send", PRODUCER, SpanIds { id: 5, parent: 1 }, 1, &queue)),
+            ("mailer", named("process", CONSUMER, SpanIds { id: 6, parent: 5 }, 80, &queue)),
         ];
         spans.extend(match second {
-            0..240 => vec![("orders", root), ("orders", call), ("billing", named("charge", 2, (3, 2), 8, &[]))],
+            0..240 => vec![
+                ("orders", root),
+                ("orders", call),
+                ("billing", named("charge", 2, SpanIds { id: 3, parent: 2 }, 8, &[])),
+            ],
             _ => vec![("orders", failed(root)), ("orders", failed(call))],
         });
         system.add(spans);

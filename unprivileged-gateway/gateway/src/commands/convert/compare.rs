@@ -20,7 +20,7 @@ const VALUE_CHARS_MAX: usize = 80;
 
 /// The number of targets that share a difference, and the URLs of some of them.
 #[derive(Debug, Default)]
-struct Group {
+struct AffectedTargets {
     count: usize,
     urls: BTreeSet<String>,
     /// The old and new label value of the first target.
@@ -37,14 +37,14 @@ pub(super) struct Comparison {
     /// Targets that both configurations discover through monitors.
     monitored: usize,
     /// Lost targets, by old job and suggested fix.
-    lost: BTreeMap<(String, &'static str), Group>,
+    lost: BTreeMap<(String, &'static str), AffectedTargets>,
     /// New targets, by job.
-    new: BTreeMap<Arc<str>, Group>,
+    new: BTreeMap<Arc<str>, AffectedTargets>,
     /// Targets with changed labels, by a description of the change.
-    labels: BTreeMap<String, Group>,
+    labels: BTreeMap<String, AffectedTargets>,
 }
 
-impl Group {
+impl AffectedTargets {
     fn add(&mut self, url: &str) {
         self.count += 1;
         if self.urls.len() < LISTED_URLS_MAX {
@@ -170,7 +170,7 @@ impl Comparison {
 
     /// Returns one line for each job that loses targets.
     pub(super) fn losses(&self) -> Vec<String> {
-        let line = |((pool, fix), group): (&(String, &str), &Group)| {
+        let line = |((pool, fix), group): (&(String, &str), &AffectedTargets)| {
             format!(
                 "job {pool}: {} would no longer be scraped, such as {} ({fix})",
                 counted(group.count as u64, "target"),
@@ -182,7 +182,7 @@ impl Comparison {
 
     /// Returns the totals in one line.
     pub(super) fn sum(&self) -> String {
-        let count = |groups: &mut dyn Iterator<Item = &Group>| groups.map(|group| group.count).sum::<usize>();
+        let count = |groups: &mut dyn Iterator<Item = &AffectedTargets>| groups.map(|group| group.count).sum::<usize>();
         format!(
             "unchanged: {}, changed labels: {}, through monitors: {}, lost: {}, new: {}",
             self.same,
@@ -210,17 +210,17 @@ impl Comparison {
                 let _ = write!(out, "\n### {title}\n\n{}", lines.concat());
             }
         };
-        let lost = |((pool, fix), group): (&(String, &str), &Group)| {
+        let lost = |((pool, fix), group): (&(String, &str), &AffectedTargets)| {
             format!("- `{}` ({}): {}\n  *Do:* {fix}\n", clean(pool), group.count, group.named(LISTED_URLS_MAX))
         };
         section("Lost targets", self.lost.iter().map(lost).collect());
-        let labels = |(description, group): (&String, &Group)| {
+        let labels = |(description, group): (&String, &AffectedTargets)| {
             let values =
                 group.values.as_ref().map(|(before, after)| format!(", such as `{after}` instead of `{before}`"));
             format!("- {} ({}){}: {}\n", clean(description), group.count, values.unwrap_or_default(), group.named(3))
         };
         section("Changed labels", self.labels.iter().map(labels).collect());
-        let new = |(id, group): (&Arc<str>, &Group)| {
+        let new = |(id, group): (&Arc<str>, &AffectedTargets)| {
             format!("- `{}` ({}): {}\n", clean(id), group.count, group.named(LISTED_URLS_MAX))
         };
         section("New targets", self.new.iter().map(new).collect());

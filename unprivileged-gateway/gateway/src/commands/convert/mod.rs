@@ -9,25 +9,13 @@
 mod compare;
 mod target_lists;
 
-use crate::cli::Exit;
+use crate::cli::{ConvertRequest, Exit};
 use compare::{Comparison, compare};
 use config::{Scrape, read_section, text_file};
-use convert::{INPUT_BYTES_MAX, Input, SourceFormat};
+use convert::{INPUT_BYTES_MAX, Input};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use target_lists::SavedTargets;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConvertRequest {
-    pub from: SourceFormat,
-    /// Files, or directories whose `*.alloy` files are read in name order.
-    pub files: Vec<PathBuf>,
-    /// The configuration goes to standard output if this is `None`.
-    pub output: Option<PathBuf>,
-    pub report: Option<PathBuf>,
-    /// Target lists that were saved from Prometheus or Alloy.
-    pub targets: Vec<PathBuf>,
-}
 
 /// The maximum size of a target list. Ten thousand targets with all their labels need about a quarter of it.
 const TARGETS_BYTES_MAX: u64 = 256 << 20;

@@ -11,13 +11,13 @@ const LINE_OVERHEAD_BYTES: usize = 2048;
 
 pub(super) struct Context<T> {
     lines: usize,
-    origins: HashMap<Vec<String>, Origin<T>>,
+    origins: HashMap<Vec<String>, SourceContext<T>>,
     held_bytes: usize,
     /// The origin of the last line that was selected, unless a line of that origin has been omitted since.
     continued: Option<Vec<String>>,
 }
 
-struct Origin<T> {
+struct SourceContext<T> {
     /// The latest lines that were not selected, each with its size.
     before: VecDeque<(T, usize)>,
     /// The number of lines that still follow the last match.
@@ -43,7 +43,7 @@ impl<T> Context<T> {
         }
         let key: Vec<String> =
             api::origin(&line.service, &line.labels, &line.metadata).into_iter().map(str::to_owned).collect();
-        let origin = self.origins.entry(key.clone()).or_insert(Origin { before: VecDeque::new(), after: 0 });
+        let origin = self.origins.entry(key.clone()).or_insert(SourceContext { before: VecDeque::new(), after: 0 });
         if line.is_context && origin.after == 0 {
             let bytes = LINE_OVERHEAD_BYTES + line.line.len();
             origin.before.push_back((value, bytes));

@@ -47,7 +47,7 @@ pub(super) fn show(
     );
     let condensed = u8::from(format == ProfileFormat::Text && !query.all_frames);
     let form = format!("lines={lines}&format={encoding}&condensed={condensed}");
-    let mut bytes = match fetch(client, (&selection, &form), encoding == "json", err) {
+    let mut bytes = match fetch(client, &selection, &form, encoding == "json", err) {
         Err(Failure::Client(ClientError::Refused { message, .. }))
             if message == view::ExportError::Empty.to_string() =>
         {
@@ -79,12 +79,7 @@ struct Found {
 }
 
 /// Returns the profile in the requested form, and warns of what it lacks.
-fn fetch(
-    client: &Client,
-    (selection, form): (&str, &str),
-    is_json: bool,
-    err: &mut dyn Write,
-) -> Result<Bytes, Failure> {
+fn fetch(client: &Client, selection: &str, form: &str, is_json: bool, err: &mut dyn Write) -> Result<Bytes, Failure> {
     let get = |route: &str, wait: Duration| {
         let path = format!("/api/v1/{route}?{selection}&{form}&wait_ms={}", wait.as_millis());
         client.fetch(http::Method::GET, &path, String::new(), TIMEOUT)

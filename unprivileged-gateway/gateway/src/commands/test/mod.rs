@@ -6,7 +6,8 @@
 mod runner;
 mod test_file;
 
-use crate::cli::{self, Exit, Format};
+use crate::cli::{Exit, Format};
+use crate::commands::configuration;
 use config::{Config, Environment, Findings, Request, StrictYaml};
 use runner::{Outcome, RuleResult, TestRunner, trace_rules};
 use serde_json::{Value, json};
@@ -47,7 +48,7 @@ pub fn run(
     }
     let loaded = match config::load(request, environment) {
         Ok(loaded) => loaded,
-        Err(findings) if format == Format::Text => return cli::refuse(&findings, err),
+        Err(findings) if format == Format::Text => return configuration::refuse(&findings, err),
         Err(findings) => return refuse(&[findings], format, out, err),
     };
     let (mut documents, mut refused) = (Vec::new(), Vec::new());

@@ -85,7 +85,8 @@ impl<'a> TestRunner<'a> {
             stage
         };
         let process = config.process.iter().map(with_fixed_sampling).collect();
-        let stages = Stages::new(&Config { process, ..config.clone() }, &PodIndex::default())?;
+        let stages = Stages::new(&Config { process, ..config.clone() }, &PodIndex::default())
+            .map_err(|error| error.to_string())?;
         Ok(TestRunner { config, stages })
     }
 

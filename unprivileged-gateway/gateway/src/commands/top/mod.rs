@@ -6,7 +6,7 @@
 mod history;
 mod screen;
 
-use crate::cli::Exit;
+use crate::cli::{Exit, RefreshOptions};
 use crate::commands::client::{Client, ClientError};
 use crate::commands::text::{Alignment, age, counted, printable, size, table};
 use api::{DestinationStatus, SignalDetails, StatusResponse};
@@ -25,13 +25,6 @@ const TEXT_CHARS: usize = 120;
 const SUMMARY_CHARS: usize = 480;
 /// The maximum length of a refusal's text, which is wrapped below the table.
 const REFUSAL_CHARS: usize = 640;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RefreshOptions {
-    pub interval: Duration,
-    /// The number of refreshes, or `None` to run until the user quits.
-    pub count: Option<u64>,
-}
 
 type StatusResult = Result<(StatusResponse, History), ClientError>;
 

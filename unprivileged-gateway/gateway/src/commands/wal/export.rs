@@ -9,14 +9,13 @@ use crate::cli::Exit;
 use crate::commands::text::counted;
 use api::{ExportResponse, ExportedFrame, UnreadableRange};
 use model::visible::Escaping;
+use render::{frame_json, log_json};
 use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use store::frame_json;
-use store::log_json;
 use store::operations::signal_of;
-use store::quarantine::Markers;
+use store::quarantine::{Markers, quarantine_start};
 use wal::QUARANTINE;
 use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
 
@@ -117,7 +116,7 @@ fn walk(
         return Ok(0);
     }
     let view = inspection.log(log).map_err(Failure::storage)?;
-    let from = if log == QUARANTINE { log_json::quarantine_start(&view) } else { 0 };
+    let from = if log == QUARANTINE { quarantine_start(&view) } else { 0 };
     let mut unreadable = 0;
     for found in view.walk(from) {
         match found {

@@ -20,12 +20,12 @@ use api::{
 };
 use config::Loaded;
 use model::visible::Escaping;
+use render::log_json;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
 use std::time::Duration;
-use store::log_json;
 use store::operations::is_configured;
 use store::quarantine::{Selection, Summary};
 use telemetry::now_ns;
@@ -115,7 +115,7 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
             return Ok(Exit::Success);
         }
         WalCommand::Replay { destination, since, until, signal } => {
-            replay(&source, destination, (*since, *until), signal.as_deref(), out)?
+            replay(&source, destination, *since, *until, signal.as_deref(), out)?
         }
         WalCommand::Quarantine(QuarantineCommand::List { format }) => {
             print(&source.quarantine(ROWS_MAX)?, *format, output::quarantine, out)?;
@@ -150,7 +150,8 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
 fn replay(
     source: &Source,
     destination: &str,
-    (since, until): (Option<Duration>, Option<Duration>),
+    since: Option<Duration>,
+    until: Option<Duration>,
     signal: Option<&str>,
     out: &mut dyn Write,
 ) -> CommandResult<Exit> {

@@ -8,8 +8,9 @@
 mod labels;
 pub(super) mod otlp;
 
-use super::bucket::Bucket;
+use super::bucket::{Bucket, RateLimit};
 use super::go_format::{rfc3339, time, whole_size};
+use super::moment::Moment;
 use super::settings::Loki as Limits;
 use crate::wire::Malformed;
 use labels::{Labels, normalize};
@@ -82,8 +83,9 @@ impl Loki {
         &mut self,
         limits: &Limits,
         streams: &[Stream<'_>],
-        (now_ns, now): (i64, Instant),
+        moment: Moment,
     ) -> Result<Verdict, Malformed> {
+        let Moment { unix_ns: now_ns, instant: now } = moment;
         let mut verdict =
             Verdict { stored: streams.iter().map(|s| vec![false; s.entries.len()]).collect(), ..Verdict::default() };
         let (mut errors, mut blocked) = (GroupedErrors::default(), None);
@@ -148,7 +150,7 @@ impl Loki {
         let (rate, burst) =
             (limits.ingestion_rate_mb * 1_048_576.0, (limits.ingestion_burst_size_mb * 1_048_576.0).floor());
         let tenant = self.tenant.get_or_insert_with(|| Bucket::new(rate, burst, now));
-        if !tenant.take((rate, burst), total as f64, now) {
+        if !tenant.take(RateLimit { rate, burst }, total as f64, now) {
             verdict.discard("rate_limited", lines);
             let text = format!(
                 "ingestion rate limit exceeded for user fake (limit: {} bytes/sec) while attempting to ingest \
@@ -251,7 +253,8 @@ impl StreamState {
         now: Instant,
         stored: &mut [bool],
     ) -> (Vec<EntryError>, u64) {
-        let rates = (limits.per_stream_rate_limit as f64, limits.per_stream_rate_limit_burst as f64);
+        let rates =
+            RateLimit { rate: limits.per_stream_rate_limit as f64, burst: limits.per_stream_rate_limit_burst as f64 };
         let limited = |position: usize, size: usize| {
             let text = format!(
                 "Per stream rate limit exceeded (limit: {}/sec) while attempting to ingest for stream '{}' totaling \

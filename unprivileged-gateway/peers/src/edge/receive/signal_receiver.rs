@@ -190,7 +190,7 @@ fn malformed(why: &Malformed) -> End {
 impl SignalReceiver {
     fn begin(&mut self) -> Result<(), End> {
         let Begin { epoch, first, next, .. } = self.begin;
-        let begun = self.context.store.begin_relay(self.signal, (self.node, epoch), first, next);
+        let begun = self.context.store.begin_relay(self.signal, self.node, epoch, first, next);
         begun.map_err(|refusal| self.refusal(&refusal, 0, 0))
     }
 
@@ -316,7 +316,7 @@ impl SignalReceiver {
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {
         self.in_order(gap.from, gap.to)?;
-        let declared = self.context.store.declare_gap(self.signal, &self.stream, (gap.from, gap.to), gap.cause.name());
+        let declared = self.context.store.declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
         declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         if gap.records > 0 {
             let (node, signal, cause) = (self.node, self.signal, gap.cause.name());

@@ -88,7 +88,8 @@ pub fn start(
         for shard in 0..store.shard_count() {
             let logs = to.signals.iter().filter_map(|signal| store.shards(*signal).get(shard));
             let sender = |log: &SignalLog| {
-                let router = Router::new(config, &id, DestinationRef::Edge(to), log.signal).map_err(failed)?;
+                let router = Router::new(config, &id, DestinationRef::Edge(to), log.signal)
+                    .map_err(|error| failed(error.to_string()))?;
                 let settings = SenderSettings {
                     on_quarantine_full: to.common.on_quarantine_full,
                     recipient: Recipient::new(config, &id),

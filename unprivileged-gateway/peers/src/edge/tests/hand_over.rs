@@ -59,7 +59,9 @@ impl Gateway {
 
     /// Returns the node and text of each quarantined item, newest first.
     fn quarantined(&self) -> Vec<(String, String)> {
-        let list = self.store.quarantine_list(10, None).expect("the quarantine is readable");
+        let mut summary = self.store.quarantine().summary();
+        let view = self.store.quarantine_view().expect("the quarantine is readable");
+        let list = render::log_json::quarantine_list(&view, &mut summary, 10, None);
         list.items.into_iter().map(|item| (item.node, item.text)).collect()
     }
 

@@ -181,7 +181,7 @@ pub(crate) fn open_with(config: config::Otlp, hosts: &[&str], budget: u64, intak
     let budget = Budget::new(budget);
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let pods = PodIndex::default();
-    let shared = Shared::new(budget.clone(), tally.clone());
+    let shared = ListenerContext::new(budget.clone(), tally.clone());
     let bound = bind_to(&config, &hosts, pods.clone(), intake.clone(), &shared).unwrap();
     let [grpc, http] = [Source::OtlpGrpc, Source::OtlpHttp]
         .map(|source| LocalAddress::find(&bound.addresses, source).unwrap().address);

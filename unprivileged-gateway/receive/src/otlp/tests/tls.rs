@@ -155,7 +155,7 @@ async fn a_missing_handshake_times_out() -> Outcome {
 
 #[tokio::test]
 async fn unsafe_configurations_do_not_bind() {
-    let shared = Shared::new(Budget::new(1 << 20), Arc::new(Tally::default()));
+    let shared = ListenerContext::new(Budget::new(1 << 20), Arc::new(Tally::default()));
     let bind = |config: config::Otlp| bind_to(&config, &[], PodIndex::default(), FakeIntake::new(), &shared).err();
     let everywhere = Some(SocketAddr::from(([0, 0, 0, 0], 0)));
     let open = bind(config::Otlp { grpc: everywhere, ..config() });

@@ -4,9 +4,9 @@
 //! difference is omitted, such as the URL or the method of a route that is already reported.
 
 use super::Sampled;
-use crate::services::NAME_BYTES_MAX;
+use crate::instance::NAME_BYTES_MAX;
 use crate::services::baseline::BEGINS_ABOVE;
-use crate::span::{Origin, REQUEST_FIELD, plain, term};
+use crate::span::{REQUEST_FIELD, SpanResource, plain, term};
 use api::{Comparison, Difference, Route};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
@@ -46,7 +46,7 @@ fn attributes(json: &str) -> Vec<(String, String)> {
 
 fn values(requests: &[&Sampled]) -> Values {
     let mut values = Values::new();
-    let mut resource: Option<(&Arc<Origin>, Vec<_>)> = None;
+    let mut resource: Option<(&Arc<SpanResource>, Vec<_>)> = None;
     for (index, Sampled { span, .. }) in (0..).zip(requests) {
         if resource.as_ref().is_none_or(|(origin, _)| !Arc::ptr_eq(origin, &span.origin)) {
             resource = Some((&span.origin, attributes(span.origin.resource.get())));
@@ -64,13 +64,20 @@ fn values(requests: &[&Sampled]) -> Values {
     values
 }
 
-/// Returns how much more frequent a value is among the chosen requests, or `None` if that may be chance. Each argument
-/// is the number of requests with the value and the number of all.
-fn gap((with, chosen): (usize, usize), (others_with, others): (usize, usize)) -> Option<f64> {
+/// How many requests have a value, out of how many.
+#[derive(Clone, Copy)]
+struct Frequency {
+    with: usize,
+    all: usize,
+}
+
+/// Returns how much more frequent a value is among the chosen requests, or `None` if that may be chance.
+fn gap(chosen: Frequency, others: Frequency) -> Option<f64> {
     let share = |part: usize, whole: usize| part as f64 / whole as f64;
-    let (gap, pooled) = (share(with, chosen) - share(others_with, others), share(with + others_with, chosen + others));
-    let standard_error = (pooled * (1.0 - pooled) * (share(1, chosen) + share(1, others))).sqrt();
-    (with >= REQUESTS_MIN && gap >= GAP_MIN && gap >= ERRORS_MIN * standard_error).then_some(gap)
+    let gap = share(chosen.with, chosen.all) - share(others.with, others.all);
+    let pooled = share(chosen.with + others.with, chosen.all + others.all);
+    let standard_error = (pooled * (1.0 - pooled) * (share(1, chosen.all) + share(1, others.all))).sqrt();
+    (chosen.with >= REQUESTS_MIN && gap >= GAP_MIN && gap >= ERRORS_MIN * standard_error).then_some(gap)
 }
 
 fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&str]) -> Comparison {
@@ -85,7 +92,8 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
         .filter(|((key, _), _)| !skipped.iter().any(|prefix| key.starts_with(prefix)))
         .filter_map(|(pair, indexes)| {
             let (with, others_with) = split(indexes);
-            Some((gap((with, chosen), (others_with, others))?, pair, indexes))
+            let gap = gap(Frequency { with, all: chosen }, Frequency { with: others_with, all: others })?;
+            Some((gap, pair, indexes))
         })
         .collect();
     candidates.sort_by(|a, b| {
@@ -97,8 +105,12 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
         let adds_to = |earlier: &Vec<u32>| {
             let (both, only): (Vec<u32>, Vec<u32>) = indexes.iter().partition(|at| earlier.binary_search(at).is_ok());
             let (both, only, earlier) = (split(&both), split(&only), split(earlier));
-            gap((both.0, earlier.0), (both.1, earlier.1)).is_some()
-                || gap((only.0, chosen - earlier.0), (only.1, others - earlier.1)).is_some()
+            gap(Frequency { with: both.0, all: earlier.0 }, Frequency { with: both.1, all: earlier.1 }).is_some()
+                || gap(
+                    Frequency { with: only.0, all: chosen - earlier.0 },
+                    Frequency { with: only.1, all: others - earlier.1 },
+                )
+                .is_some()
         };
         if shown.len() < SHOWN_MAX && shown.iter().all(|(_, earlier)| adds_to(earlier)) {
             shown.push((pair, indexes));

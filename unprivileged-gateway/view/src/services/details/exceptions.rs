@@ -5,13 +5,13 @@
 //! and log records are counted separately, and each trace counts once.
 
 use super::{Sampled, Scope};
+use crate::instance::NAME_BYTES_MAX;
 use crate::log_line::Line;
-use crate::services::{MINUTES, NAME_BYTES_MAX, is_error_level};
-use crate::span::{EXCEPTION_FIELD, HeldSpan, phrase, term};
+use crate::services::{MINUTES, is_error_level};
+use crate::span::{EXCEPTION_FIELD, exception_of, phrase, term};
 use crate::value::head;
 use api::ExceptionGroup;
 use regex::Regex;
-use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
@@ -26,19 +26,6 @@ static NAMED: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the expression is valid")
 });
 
-fn of_span(span: &HeldSpan) -> Option<(String, String)> {
-    let events: Vec<Value> =
-        span.events.get().contains(EXCEPTION_FIELD).then(|| serde_json::from_str(span.events.get()))?.ok()?;
-    events.iter().rev().find_map(|event| {
-        let text = |name: &str| event["attributes"][name].as_str().map(str::to_owned);
-        Some((text(EXCEPTION_FIELD)?, text("exception.message").unwrap_or_default()))
-    })
-}
-
-pub(crate) fn type_of(span: &HeldSpan) -> Option<String> {
-    of_span(span).map(|(name, _)| name)
-}
-
 /// Returns the type and the message, and whether they come from attributes.
 fn of_line(line: &Line) -> Option<(&str, &str, bool)> {
     let value = |name: &str| line.metadata.iter().find(|(key, _)| key == name).map(|(_, value)| &**value);
@@ -52,7 +39,7 @@ fn of_line(line: &Line) -> Option<(&str, &str, bool)> {
 }
 
 #[derive(Default)]
-struct Group {
+struct ExceptionTally {
     row: ExceptionGroup,
     traces: HashSet<[u8; 16]>,
     /// The traces and the log records of each minute.
@@ -61,9 +48,14 @@ struct Group {
 }
 
 /// Returns the group of an exception, or `None` if it does not fit.
-fn entry<'a>(groups: &'a mut HashMap<String, Group>, name: &str, message: &str, at_ms: u64) -> Option<&'a mut Group> {
+fn entry<'a>(
+    groups: &'a mut HashMap<String, ExceptionTally>,
+    name: &str,
+    message: &str,
+    at_ms: u64,
+) -> Option<&'a mut ExceptionTally> {
     if !groups.contains_key(name) && groups.len() < TYPES_MAX && (1..=NAME_BYTES_MAX).contains(&name.len()) {
-        groups.insert(name.to_owned(), Group::default());
+        groups.insert(name.to_owned(), ExceptionTally::default());
     }
     let group = groups.get_mut(name)?;
     if at_ms > group.row.last_ms {
@@ -81,7 +73,7 @@ pub(super) fn group<'a>(
 ) -> Vec<ExceptionGroup> {
     let mut groups = HashMap::new();
     for sampled in spans {
-        let Some((name, message)) = of_span(&sampled.span) else { continue };
+        let Some((name, message)) = exception_of(&sampled.span) else { continue };
         let Some(group) = entry(&mut groups, &name, &message, sampled.at_ms) else { continue };
         group.row.example.get_or_insert_with(|| sampled.reference());
         if let (true, Some(column)) = (group.traces.insert(sampled.span.trace_id), scope.column(sampled.at_ms)) {
@@ -95,7 +87,7 @@ pub(super) fn group<'a>(
         group.is_named_in_text |= !is_attribute;
         scope.column(at_ms).into_iter().for_each(|column| group.trend[column].1 += 1);
     }
-    let row = |(name, group): (String, Group)| ExceptionGroup {
+    let row = |(name, group): (String, ExceptionTally)| ExceptionGroup {
         traces: group.traces.len() as u64,
         traces_search: format!("{} {}", scope.service, term(EXCEPTION_FIELD, &name)),
         lines_search: if group.is_named_in_text { phrase(&name) } else { term(EXCEPTION_FIELD, &name) },

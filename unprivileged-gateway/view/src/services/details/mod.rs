@@ -16,9 +16,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-pub(crate) use exceptions::type_of as exception_type;
-pub(crate) use statements::id_of as statement_id;
-
 const SPANS_MAX: usize = 20_000;
 const BYTES_MAX: usize = 16 << 20;
 /// A span that lies deeper below its request belongs to no route. This also ends a cycle of parents.

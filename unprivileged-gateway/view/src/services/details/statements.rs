@@ -3,65 +3,15 @@
 use super::{Sampled, Scope};
 use crate::services::MINUTES;
 use crate::services::counts::Counts;
-use crate::span::{HeldSpan, STATEMENT_FIELD};
-use crate::value::head;
+use crate::span::STATEMENT_FIELD;
+use crate::span::statement::{id, normalise, statement};
 use api::Statement;
-use regex::{Captures, Regex};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::collections::HashMap;
-use std::sync::LazyLock;
-use xxhash_rust::xxh3::xxh3_64;
 
 const SHOWN_MAX: usize = 20;
 /// More statements are kept than are shown, because one that is fast on this node may be among the slowest of all.
 const MEASURED_MAX: usize = 200;
-/// Statements that are equal up to this length are one group.
-const TEXT_BYTES_MAX: usize = 2000;
-
-/// Matches a UUID, a quoted text, a placeholder of PostgreSQL, or a whole word. Words are matched so that the digits
-/// within a name are not taken for a number.
-static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
-    let uuid = "[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}";
-    let others = r"'(?:[^']|'')*(?:'|$)|\$[0-9]+|%s|[0-9]+\.[0-9]+|[0-9A-Za-z_]+";
-    Regex::new(&format!("{uuid}|{others}")).expect("the expression is valid")
-});
-/// Matches a list of several values, or of several such lists.
-static LIST: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\?(?:(?:, ?|\), ?\()\?)+").expect("the expression is valid"));
-
-fn is_value(token: &str) -> bool {
-    const ID_DIGITS_MIN: usize = 8;
-    let is_id = token.len() >= ID_DIGITS_MIN
-        && token.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
-        && token.bytes().any(|byte| byte.is_ascii_digit());
-    is_id || !token.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-}
-
-fn normalise(statement: &str) -> String {
-    let words = statement.split_whitespace().collect::<Vec<_>>().join(" ");
-    let text =
-        TOKEN.replace_all(&words, |found: &Captures<'_>| if is_value(&found[0]) { "?" } else { &found[0] }.to_owned());
-    head(&LIST.replace_all(&text, "?"), TEXT_BYTES_MAX).to_owned()
-}
-
-/// Returns the statement of a call to a database, or the span's name if the statement was not recorded.
-fn statement(span: &HeldSpan) -> Option<String> {
-    let json = Some(span.attributes.get()).filter(|json| json.contains("\"db."))?;
-    let attributes: Map<String, Value> = serde_json::from_str(json).ok()?;
-    let text = |names: [&str; 2]| names.iter().find_map(|name| attributes.get(*name)?.as_str());
-    let unrecorded = || text(["db.system.name", "db.system"]).map(|_| &*span.name);
-    text(["db.query.text", "db.statement"]).or_else(unrecorded).map(str::to_owned)
-}
-
-fn id(normalised: &str) -> String {
-    format!("{:016x}", xxh3_64(normalised.as_bytes()))
-}
-
-/// Returns the value by which a search finds the statements of one group.
-pub(crate) fn id_of(span: &HeldSpan) -> Option<String> {
-    statement(span).map(|text| id(&normalise(&text)))
-}
 
 /// A statement with the durations of all its calls, and of those in each minute of the curve.
 #[derive(Serialize, Deserialize)]
@@ -143,24 +93,4 @@ pub(super) fn merge(rows: &mut Vec<Measured>, others: Vec<Measured>) {
 
 pub(super) fn slowest(rows: Vec<Measured>) -> Vec<Statement> {
     rows.into_iter().take(SHOWN_MAX).map(|measured| measured.row).collect()
-}
-
-#[test]
-fn values_become_question_marks_and_names_stay() {
-    for (statement, expected) in [
-        (
-            "SELECT \"t1\".\"id\"\n  FROM t1 WHERE a = 'it''s' AND b > 1.5",
-            "SELECT \"t1\".\"id\" FROM t1 WHERE a = ? AND b > ?",
-        ),
-        (
-            "DELETE FROM t WHERE id IN (1, 2,3) OR id IN ($1, $2) OR c = %s",
-            "DELETE FROM t WHERE id IN (?) OR id IN (?) OR c = ?",
-        ),
-        ("INSERT INTO t (a, b) VALUES (1, 'x'), (2, 'y')", "INSERT INTO t (a, b) VALUES (?)"),
-        ("GET cart:47:a3f2c1d0-aaaa-4bbb-8ccc-0123456789ab", "GET cart:?:?"),
-        ("HGET session:deadbeef01 added", "HGET session:? added"),
-        ("SELECT größe FROM t WHERE a = 'never closed", "SELECT größe FROM t WHERE a = ?"),
-    ] {
-        assert_eq!(normalise(statement), expected);
-    }
 }

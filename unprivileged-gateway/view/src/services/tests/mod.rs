@@ -179,7 +179,7 @@ fn a_curve_has_the_true_rate_in_minutes_that_are_incomplete() {
     let mut services = Services::default();
     for second in 20..221 {
         services.add_request("web", "GET /", seen(second, 10, false));
-        let page = services.snapshot((second + 1) * 1000).page(("web", ""), |_| false).unwrap();
+        let page = services.snapshot((second + 1) * 1000).page("web", "", |_| false).unwrap();
         let rates: Vec<f64> = page.requests.curves.requests_per_s.into_iter().flatten().collect();
         assert!(second < 25 || !rates.is_empty() && rates.iter().all(|rate| *rate == 1.0), "{second}: {rates:?}");
     }
@@ -195,7 +195,7 @@ fn routes_and_calls_are_limited_and_the_routes_still_add_up() {
         services.add_call(&name, Direction::Outgoing, callee, call);
     }
     let snapshot = services.snapshot(10_000);
-    let page = snapshot.page(("s00", ""), |_| false).unwrap();
+    let page = snapshot.page("s00", "", |_| false).unwrap();
     assert_eq!((page.routes.len(), &*page.routes[0].name, page.calls.len()), (101, OTHER_ROUTE, CALLEES_MAX));
     assert_eq!(page.routes.iter().map(|route| route.figures.requests_per_s).sum::<f64>().round(), 30.0);
     assert!(snapshot.map(|_| false).is_cut);

@@ -3,6 +3,7 @@
 mod stages;
 
 use super::*;
+use convert::SourceFormat;
 
 fn converted(files: &[(&str, &str)], input: &str) -> (Exit, String, String, String) {
     let dir = tempfile::tempdir().expect("a directory");

@@ -4,13 +4,12 @@
 //! is listed newest first. A running gateway caches its totals ([`Summary`]); for a stopped one the whole quarantine is
 //! read.
 
-use crate::QuarantineLog;
 use crate::frame_json::{self, DecodedItem, Payload};
-use crate::quarantine::{self, Summary};
 use api::{
     ExportResponse, QuarantineItem, QuarantineItemResponse, QuarantineResponse, Segment, UnreadableRange,
     VerifiedSegment, VerifiedWal, WalBacklog, WalDestination, WalStats,
 };
+use frames::quarantine::{self, Summary, frames, quarantine_start};
 use serde_json::Value;
 use std::io::{self, Write};
 use wal::inspect::{DestinationView, Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable};
@@ -135,11 +134,6 @@ pub fn unreadable(log: &str, u: &Unreadable) -> UnreadableRange {
     UnreadableRange { file, from: u.from, to: u.to, was_synced: u.was_synced, why: u.why.clone() }
 }
 
-/// Returns the first sequence number of the quarantine. All items below it are resolved.
-pub fn quarantine_start(view: &LogView) -> u64 {
-    view.cursor(&QuarantineLog::retaining_destination().id()).map_or(0, |cursor| cursor.seq)
-}
-
 /// Lists up to `limit` quarantined items older than `before`, newest first. It updates `summary`.
 pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, before: Option<u64>) -> QuarantineResponse {
     summary.update(view);
@@ -159,14 +153,6 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     rows.truncate(limit);
     let total = summary.total();
     QuarantineResponse { total: total.pieces, bytes: total.bytes, records: total.records, items: rows }
-}
-
-/// Returns the frames from sequence number `from` on, both items and markers.
-pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
-    view.walk(from).filter_map(|found| match found {
-        Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(*frame),
-        _ => None,
-    })
 }
 
 fn row(frame: &Frame, summary: &Summary) -> Option<QuarantineItem> {
@@ -261,32 +247,4 @@ pub fn export_page(view: &LogView, from: u64, mut space: usize) -> ExportRespons
         }
     }
     page
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Store;
-    use crate::quarantine::QuarantineItem;
-    use model::signal::Signal;
-    use opentelemetry_proto::tonic::logs::v1::{LogsData, ResourceLogs, ScopeLogs};
-    use prost::Message;
-
-    #[tokio::test]
-    async fn a_small_item_with_very_many_records_is_shown_as_base64() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = config::Storage { path: dir.path().join("storage"), ..Default::default() };
-        let store =
-            Store::open(&config::Config { storage, ..Default::default() }, telemetry::Telemetry::new()).unwrap();
-        for (records, encoding) in [(5_000, "otlp"), (100_000, "base64")] {
-            let scope_logs = vec![ScopeLogs { log_records: vec![Default::default(); records], ..Default::default() }];
-            let request = LogsData { resource_logs: vec![ResourceLogs { scope_logs, ..Default::default() }] };
-            let item = QuarantineItem::new(&DestinationId::new("otlp", "a"), Signal::Logs, 1, "refused", "no", "otlp");
-            store.quarantine().store(&item.with_payload(request.encode_to_vec().into(), 1)).await.unwrap();
-            let view = LogView::live(store.quarantine().log()).unwrap();
-            let shown = quarantine_show(&view, &mut Summary::default(), frames(&view, 0).last().unwrap().seq).unwrap();
-            assert_eq!(shown.payload["encoding"], encoding);
-        }
-        store.close();
-    }
 }

@@ -1,6 +1,6 @@
 //! The commands that only read the configuration: `gateway check` and `gateway config`.
 
-use super::{Exit, Format};
+use crate::cli::{Exit, Format};
 use crate::commands::preflight::{CheckKind, PreflightResult, preflight};
 use config::{Environment, Findings, Loaded, Request, SystemEnvironment};
 use std::io::{self, Write};

@@ -5,8 +5,8 @@
 //!
 //! Limitation: if the WAL fills up between two frames of a request, the sender repeats the earlier ones too.
 
-use super::{Stages, count, quota_refusal};
 use crate::intake::{IncomingFrame, Refusal};
+use crate::process::{Stages, count, quota_refusal};
 use crate::{AppendResult, Receipt, Store};
 use bytes::Bytes;
 use logs::record::{Record, stored};

@@ -7,9 +7,9 @@ mod loki;
 mod otlp;
 mod records;
 
-use crate::{frame_codec, quarantine};
 use api::{Epoch, ExportedFrame};
 use bytes::Bytes;
+use frames::{frame_codec, quarantine};
 use metrics::series::Part;
 use model::attributes;
 use model::envelope::{self, FrameKind};

@@ -28,7 +28,7 @@ pub fn open(frame: &Frame) -> Result<DecodedFrame, Malformed> {
 }
 
 /// Decodes a decompressed payload.
-pub(crate) fn decode(payload: &Bytes) -> Result<DecodedFrame, Malformed> {
+pub fn decode(payload: &Bytes) -> Result<DecodedFrame, Malformed> {
     let (kind, intake_meta, raw) = envelope::decode(payload)?;
     let raw = payload.slice_ref(raw);
     Ok(DecodedFrame { kind, intake_meta, raw })
@@ -57,7 +57,7 @@ pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malf
 }
 
 /// Returns the LZ4 block to store, or `None` if compression is not worthwhile.
-pub(super) fn compress(kind: FrameKind, is_requested: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
+pub fn compress(kind: FrameKind, is_requested: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let raw_len: usize = parts.iter().map(|part| part.len()).sum();
     let is_worthwhile = kind == FrameKind::Series || (is_requested && kind != FrameKind::Pprof);
     if !is_worthwhile || raw_len < COMPRESS_BYTES_MIN {

@@ -4,8 +4,7 @@
 //! recounts everything after a new marker. The summary uses one [`Count`] per MiB or 1,024 items, and 16 bytes per item
 //! resolved since the quarantine was last empty.
 
-use super::{Markers, open};
-use crate::log_json::{frames, quarantine_start};
+use super::{Markers, frames, open, quarantine_start};
 use std::collections::{BTreeSet, VecDeque};
 use wal::Frame;
 use wal::inspect::LogView;
@@ -69,7 +68,7 @@ impl Summary {
         &self.markers
     }
 
-    pub(super) fn has_destination(&self, name: &str) -> bool {
+    pub fn has_destination(&self, name: &str) -> bool {
         self.destinations.contains(name)
     }
 

@@ -6,25 +6,25 @@
 //!
 //! Invariant: a marker follows the items that it changes, so releasing the oldest frames never revives an item.
 
-use super::{Header, head, read};
-use crate::intake::Refusal;
+use super::{EncodeError, Header, head, read};
 use std::collections::{BTreeMap, BTreeSet};
-use telemetry::now_ns;
 
 /// The `format` in the header of every marker.
 pub(super) const FORMAT: &str = "dealt_with";
 /// The `reason` of a rename marker. Its `destination` is the new name, and its `text` the old one.
 const RENAMED: &str = "renamed";
 
-pub(super) fn resolution(hashes: &[u128]) -> Result<Vec<u8>, Refusal> {
-    let mut payload = head(&Header { format: FORMAT.into(), at: now_ns(), ..Header::default() })?;
+/// Encodes a resolution marker. `at` is the current time in Unix nanoseconds.
+pub fn resolution(hashes: &[u128], at: u64) -> Result<Vec<u8>, EncodeError> {
+    let mut payload = head(&Header { format: FORMAT.into(), at, ..Header::default() })?;
     payload.extend(hashes.iter().flat_map(|hash| hash.to_le_bytes()));
     Ok(payload)
 }
 
-pub(super) fn rename(old: &str, new: &str) -> Result<Vec<u8>, Refusal> {
+/// Encodes a rename marker. `at` is the current time in Unix nanoseconds.
+pub fn rename(old: &str, new: &str, at: u64) -> Result<Vec<u8>, EncodeError> {
     let (format, reason, text, destination) = (FORMAT.into(), RENAMED.into(), old.into(), new.into());
-    head(&Header { format, reason, text, destination, at: now_ns(), ..Header::default() })
+    head(&Header { format, reason, text, destination, at, ..Header::default() })
 }
 
 /// The markers that have been read. Each resolved item takes 16 bytes.

@@ -3,11 +3,12 @@
 //! Each span is converted once, on arrival, into the JSON that the web UI gets, so the view stores text instead of
 //! trees. A search for `key=value` parses it again.
 
+pub(super) mod statement;
+
+use crate::instance::{instance_of, is_loopback};
 use crate::log_line::ALLOCATION_BYTES;
 use crate::records::{DecodeError, Encoded};
 use crate::search::Searchable;
-use crate::services::details::{exception_type, statement_id};
-use crate::services::{instance_of, is_loopback};
 use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object};
 use api::{Instance, SpanEvent};
 use model::envelope::IntakeMetadata;
@@ -32,9 +33,19 @@ pub(super) const STATEMENT_FIELD: &str = "span.statement";
 /// The attribute of an event or log record that holds the type of an exception. It is also a search field of spans.
 pub(super) const EXCEPTION_FIELD: &str = "exception.type";
 
+/// Returns the type and the message of the span's last `exception` event.
+pub(super) fn exception_of(span: &HeldSpan) -> Option<(String, String)> {
+    let events: Vec<Value> =
+        span.events.get().contains(EXCEPTION_FIELD).then(|| serde_json::from_str(span.events.get()))?.ok()?;
+    events.iter().rev().find_map(|event| {
+        let text = |name: &str| event["attributes"][name].as_str().map(str::to_owned);
+        Some((text(EXCEPTION_FIELD)?, text("exception.message").unwrap_or_default()))
+    })
+}
+
 /// The data that the spans of one resource share.
 #[derive(Debug)]
-pub(super) struct Origin {
+pub(super) struct SpanResource {
     pub(super) service: Arc<str>,
     pub(super) instance: Option<Instance>,
     pub(super) connection: Option<u64>,
@@ -56,7 +67,7 @@ pub(super) struct HeldSpan {
     pub(super) scope: Arc<str>,
     pub(super) attributes: Box<RawValue>,
     pub(super) events: Box<RawValue>,
-    pub(super) origin: Arc<Origin>,
+    pub(super) origin: Arc<SpanResource>,
 }
 
 impl Searchable for HeldSpan {
@@ -77,8 +88,8 @@ impl Searchable for HeldSpan {
             "span_id" => Some(self.span_id.to_string()),
             "kind" => Some(self.kind.to_owned()),
             REQUEST_FIELD => self.is_request().then(|| self.name.to_string()),
-            STATEMENT_FIELD => statement_id(self),
-            EXCEPTION_FIELD => exception_type(self).or_else(|| self.attribute(key)),
+            STATEMENT_FIELD => statement::id_of(self),
+            EXCEPTION_FIELD => exception_of(self).map(|(name, _)| name).or_else(|| self.attribute(key)),
             _ => self.attribute(key),
         }
     }
@@ -128,8 +139,8 @@ impl HeldSpan {
     }
 }
 
-pub(super) fn origin_bytes(origin: &Origin) -> usize {
-    size_of::<Origin>() + 3 * ALLOCATION_BYTES + origin.service.len() + origin.resource.get().len()
+pub(super) fn origin_bytes(origin: &SpanResource) -> usize {
+    size_of::<SpanResource>() + 3 * ALLOCATION_BYTES + origin.service.len() + origin.resource.get().len()
 }
 
 /// Returns the approximate size of a span in a response, which repeats its resource.
@@ -154,7 +165,7 @@ pub(super) fn decode(
     for (i, resource_spans) in Encoded::resources(RequestKind::Traces, bytes).enumerate() {
         let resource_spans = resource_spans?;
         let resource: Resource = resource_spans.header()?;
-        let origin = Arc::new(origin(intake_meta, (i, &resource)));
+        let origin = Arc::new(origin(intake_meta, i, &resource));
         for scope_spans in resource_spans.scopes() {
             let scope_spans = scope_spans?;
             let scope = scope_name(scope_spans)?;
@@ -180,7 +191,7 @@ pub(super) fn scope_name(scope: Encoded<'_>) -> Result<Arc<str>, DecodeError> {
 }
 
 /// `number` is the position of the resource in its request.
-pub(super) fn origin(meta: &IntakeMetadata, (number, resource): (usize, &Resource)) -> Origin {
+pub(super) fn origin(meta: &IntakeMetadata, number: usize, resource: &Resource) -> SpanResource {
     let (sent, known) = (object(&resource.attributes, 0), meta.enrichment_of(number));
     // Enrichment never overwrites the sender's attributes.
     let mut all: serde_json::Map<String, Value> =
@@ -191,10 +202,10 @@ pub(super) fn origin(meta: &IntakeMetadata, (number, resource): (usize, &Resourc
     let pid = all.get("process.pid").filter(|_| is_loopback(&meta.peer) && !all.contains_key("container.id"));
     let instance =
         instance_of(text("k8s.namespace.name"), text("k8s.pod.name"), pid.and_then(|pid| plain(pid).parse().ok()));
-    Origin { service, instance, connection: meta.connection, resource: raw(all).into() }
+    SpanResource { service, instance, connection: meta.connection, resource: raw(all).into() }
 }
 
-pub(super) fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<Origin>) -> Option<HeldSpan> {
+pub(super) fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<SpanResource>) -> Option<HeldSpan> {
     let trace_id: [u8; 16] = span.trace_id.as_slice().try_into().ok().filter(|id| *id != [0; 16])?;
     let id = |bytes: &[u8]| {
         if bytes.iter().all(|byte| *byte == 0) { "".into() } else { hex(&bytes[..bytes.len().min(8)]).into() }

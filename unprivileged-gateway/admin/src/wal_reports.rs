@@ -1,0 +1,67 @@
+//! Describes the WALs of the running store for `/api/v1/wal/*`.
+//!
+//! Everything here only reads, and blocks on the disk. Verification competes with delivery for the disk.
+
+use api::{
+    ExportResponse, QuarantineItemResponse, QuarantineResponse, StorageInfo, VerifyResponse, WalStats, WalStatsResponse,
+};
+use render::log_json;
+use store::Store;
+use store::operations::ReadError;
+use store::quarantine::quarantine_start;
+use telemetry::now_ns;
+use wal::inspect::LogView;
+use wal::{DestinationId, Log, QUARANTINE};
+
+/// Describes the size, segments and destinations of every WAL.
+pub(super) fn stats(store: &Store) -> Result<WalStatsResponse, ReadError> {
+    let mut logs = Vec::new();
+    for (view, open) in store.views()? {
+        let stats = open.map(Log::stats);
+        let configured = |id: &DestinationId| {
+            let known = stats.iter().flat_map(|s| &s.destinations).find(|d| d.id == *id);
+            Some(known.is_some_and(|d| d.configured))
+        };
+        logs.push(WalStats {
+            served: Some(stats.is_some()),
+            fill: stats.as_ref().map(|stats| stats.pressure.fraction),
+            damage: stats.as_ref().map(|stats| stats.damage.iter().map(|(kind, n)| (kind.to_string(), *n)).collect()),
+            ..log_json::stats(&view, now_ns(), &configured)
+        });
+    }
+    Ok(WalStatsResponse { storage: storage_info(store), max_bytes: store.space().max(), logs })
+}
+
+/// Verifies every record of every WAL.
+pub(super) fn verify(store: &Store) -> Result<VerifyResponse, ReadError> {
+    let logs: Vec<_> = store.views()?.iter().map(|(view, _)| log_json::verify(view)).collect();
+    Ok(VerifyResponse { ok: logs.iter().all(|log| log.ok), storage: storage_info(store), logs })
+}
+
+/// Lists up to `limit` quarantined items older than `before`, newest first.
+pub(super) fn quarantine_list(
+    store: &Store,
+    limit: usize,
+    before: Option<u64>,
+) -> Result<QuarantineResponse, ReadError> {
+    let mut summary = store.quarantine().summary();
+    Ok(log_json::quarantine_list(&store.quarantine_view()?, &mut summary, limit, before))
+}
+
+/// Describes one quarantined item with its payload.
+pub(super) fn quarantine_show(store: &Store, id: u64) -> Result<Option<QuarantineItemResponse>, ReadError> {
+    let mut summary = store.quarantine().summary();
+    Ok(log_json::quarantine_show(&store.quarantine_view()?, &mut summary, id))
+}
+
+/// Returns one page of a WAL's frames from `from` on, or `None` if there is no such WAL.
+pub(super) fn export(store: &Store, log: &str, from: u64) -> Result<Option<ExportResponse>, ReadError> {
+    let view = store.views()?.into_iter().map(|(view, _)| view).find(|view| view.name == log);
+    let start = |view: &LogView| if log == QUARANTINE { quarantine_start(view).max(from) } else { from };
+    Ok(view.map(|view| log_json::export_page(&view, start(&view), log_json::PAGE_BYTES)))
+}
+
+fn storage_info(store: &Store) -> StorageInfo {
+    let (path, node) = (store.directory().path().display().to_string(), store.directory().node().to_string());
+    StorageInfo { path, pid: Some(std::process::id()), node: Some(node), problems: None }
+}
