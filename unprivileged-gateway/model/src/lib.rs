@@ -3,8 +3,9 @@
 //!
 //! Codecs walk their input and write the next form directly (ADR 8); tests compare them with generated decoders.
 //!
-//! [`envelope`] defines the payload of a frame. [`wire`] reads and writes protobuf, [`edit`] changes it, and [`otlp`]
-//! validates requests. [`labels`] holds label sets, and [`pattern`] matches the regular expressions of users.
+//! [`envelope`] defines the payload of a frame. [`wire`] reads and writes protobuf, [`proto`] names its fields,
+//! [`edit`] changes it, and [`otlp`] validates requests. [`labels`] holds label sets, and [`pattern`] matches the
+//! regular expressions of users.
 
 pub mod aliases;
 pub mod any_value;
@@ -24,6 +25,7 @@ pub mod otlp;
 pub mod passthrough_hasher;
 pub mod pattern;
 pub mod pod_metadata;
+pub mod proto;
 pub mod quantity;
 pub mod signal;
 pub mod snappy;
