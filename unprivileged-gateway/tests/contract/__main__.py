@@ -9,7 +9,8 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from interface import FIELD, HERE, accepted_examples, current_entries, is_hidden
+from interface import HERE, accepted_examples, current_entries, is_hidden
+from served import FIELD
 from storage import check_archive
 from testkit.checks import Test, expect, run_tests
 
@@ -29,7 +30,8 @@ def recorded(*releases: Path) -> set[str]:
 
 
 def check_interface(bin_dir: Path, directory: Path) -> None:
-    current, missing = current_entries(bin_dir, directory, recorded(*RELEASES)), []
+    current = current_entries(bin_dir, directory, recorded(*RELEASES))
+    missing: list[str] = []
     for release in RELEASES:
         absent = recorded(release) - current - set(accepted_examples(bin_dir / "gateway", release))
         missing += [f"{release.name}: {entry}" for entry in sorted(absent) if not is_hidden(bin_dir, entry)]
@@ -61,7 +63,8 @@ def main() -> int:
         tests: dict[str, Test] = {"interface": partial(check_interface, options.bin_dir, Path(scratch))}
         for manifests in sorted(HERE.glob("*/storage/manifest.json")):
             for name, manifest in json.loads(manifests.read_text()).items():
-                title, archive = f"{manifests.parents[1].name}-{name}", manifests.with_name(f"{name}.tar.zst")
+                title = f"{manifests.parents[1].name}-{name}"
+                archive = manifests.with_name(f"{name}.tar.zst")
                 if "probe" in manifest and os.geteuid():
                     print(f"SKIP compatibility, {title}: the probe needs root")
                 else:

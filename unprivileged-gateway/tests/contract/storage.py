@@ -1,24 +1,39 @@
-"""Starts the current programs on a directory that an earlier release has stored, and checks the deliveries.
-
-- Each record of a backlog arrives exactly once.
-- A record that was already delivered arrives again only if the earlier gateway was killed, and at most once.
-- Quarantined records are listed, and arrive when they are replayed.
-"""
+"""Starts the current programs on a directory that an earlier release has stored. manifest.py checks the results."""
 
 import json
 import re
 import signal
-from collections.abc import Collection
 from contextlib import ExitStack
 from pathlib import Path
 
 from backends import Backends
+from manifest import check_received, check_stored
 from testkit.checks import expect, expect_equal, wait_equal
 from testkit.net import Json, free_address
 from testkit.process import Process, certificate, output
 from testkit.programs import Gateway
 
 PROBE_USER = 62474
+# Unreadable positions cause only a warning, which names the probe's state directory.
+LOGGED_ERROR = r".*(?:ERROR|panicked|cannot be read|WARN.*probe-state).*"
+
+
+def unpack(archive: Path, manifest: Json, directory: Path) -> None:
+    directory.mkdir()
+    output("tar", "--zstd", "-xf", archive, "-C", directory)
+    if "road" in manifest:
+        certificate(directory, "ca")
+        certificate(directory, "core", "ca")
+        certificate(directory, "edge", "ca")
+
+
+def fill_in(manifest: Json, directory: Path, backends: Backends) -> Json:
+    """Replaces the placeholders, and the addresses of the recording, whose ports may be in use now."""
+    text = json.dumps(manifest)
+    values = {address: free_address() for address in re.findall(r"127\.0\.0\.1:[1-9]\d*", text)}
+    values |= {"{folder}": str(directory), "{backends}": backends.address, "{receive}": free_address()}
+    pattern = "|".join(map(re.escape, values))
+    return json.loads(re.sub(pattern, lambda match: values[match[0]], text))
 
 
 def start_probe(program: Path, directory: Path, arguments: list[str]) -> Process:
@@ -31,57 +46,44 @@ def start_probe(program: Path, directory: Path, arguments: list[str]) -> Process
     return Process(program, directory / "probe-logs", *arguments).start("setpriv", *user, *capabilities)
 
 
-def wait_delivered(backends: Backends, name: str, ids: Collection[str]) -> None:
-    wait_equal(f"no record to be missing at {name}", lambda: sorted(ids - backends.received(name).keys()), [])
+def append_lines(path: Path) -> list[str]:
+    """Adds lines to a file that the earlier probe has read, and returns their IDs."""
+    ids = [f"id-lines-{number}" for number in range(90000, 90020)]
+    with path.open("a") as file:
+        file.writelines(f"{id}\n" for id in ids)
+    return ids
+
+
+def drain_and_stop(gateway: Gateway) -> None:
+    def backlogs() -> list[Json]:
+        return [row for row in gateway.status()["destinations"] if row["waiting"]["records"]]
+
+    wait_equal("the backlogs to drain", backlogs, [])
+    expect_equal("the gateway's exit code", gateway.stop(signal.SIGTERM), 0)
+
+
+def check_log(process: Process) -> None:
+    errors = re.findall(LOGGED_ERROR, process.log.read_text(errors="replace"))
+    expect(not errors, f"{process.name} has logged errors: {errors[:3]}")
 
 
 def check_archive(archive: Path, manifest: Json, bin_dir: Path, directory: Path) -> None:
-    directory.mkdir()
-    output("tar", "--zstd", "-xf", archive, "-C", directory)
-    if "road" in manifest:
-        certificate(directory, "ca")
-        certificate(directory, "core", "ca")
-        certificate(directory, "edge", "ca")
+    unpack(archive, manifest, directory)
+    probes: list[Process] = []
+    gateways: list[Gateway] = []
     with ExitStack() as stack:
         backends = stack.enter_context(Backends())
-        values = {"{folder}": str(directory), "{backends}": backends.address, "{receive}": free_address()}
-        text = json.dumps(manifest)
-        for placeholder, value in (values | {manifest.get("road", "{road}"): free_address()}).items():
-            text = text.replace(placeholder, value)
-        manifest = json.loads(text)
-        backlogs, delivered, processes = manifest["waiting"], manifest["delivered"], []
+        manifest = fill_in(manifest, directory, backends)
         if "probe" in manifest:
-            processes.append(stack.enter_context(start_probe(bin_dir / "probe", directory, manifest["probe"])))
-            # The unpacked files have new inodes, so the probe may read their old lines again.
-            backlogs, delivered = {"loki": [f"id-lines-{number}" for number in range(90000, 90020)]}, {}
-            with (directory / "files/0.log").open("a") as file:
-                file.writelines(f"{line}\n" for line in backlogs["loki"])
-        gateways = []
+            probes.append(stack.enter_context(start_probe(bin_dir / "probe", directory, manifest["probe"])))
+            manifest["waiting"]["loki"] += append_lines(directory / "files/0.log")
         for name, config in manifest["configurations"].items():
             gateway = Gateway(bin_dir / "gateway", directory / f"{name}-logs", **{"receive": None, **config})
             gateways.append(stack.enter_context(gateway).start().wait_ready())
-        for name, ids in backlogs.items():
-            wait_delivered(backends, name, ids)
-        for name, ids in manifest.get("quarantined", {}).items():
-            listed = gateway.get("/api/v1/wal/quarantine").json()["records"]
-            expect_equal("the number of quarantined records", listed, len(ids))
-            gateway.post(f"/api/v1/wal/quarantine/replay?destination=loki/{name}")
-            wait_delivered(backends, name, ids)
-        # No duplicate can arrive after the gateways have drained and exited. An edge is listed after its core.
+        check_stored(gateways[-1], backends, manifest)
+        # An edge is listed after its core, and has to drain first.
         for gateway in reversed(gateways):
-            wait_equal(
-                "the backlogs to drain",
-                lambda: [row for row in gateway.status()["destinations"] if row["waiting"]["records"]],
-                [],
-            )
-            expect_equal("the gateway's exit code", gateway.stop(signal.SIGTERM), 0)
-    for name, ids in backlogs.items():
-        # A scraped series may arrive a second time, as a staleness marker.
-        allowed = {id: 2 if id.startswith("id-scrapes") else 1 for id in ids}
-        allowed |= dict.fromkeys(delivered.get(name, []), manifest["ended_by"] == "SIGKILL")
-        repeated = [id for id, count in backends.received(name).items() if count > allowed.get(id, count)]
-        expect(not repeated, f"{name} received {len(repeated)} records too often, such as {repeated[:3]}")
-    for process in processes + list(gateways):
-        # Unreadable positions cause only a warning, which names the probe's state directory.
-        errors = re.findall(r".*(?:ERROR|panicked|WARN.*probe-state).*", process.log.read_text(errors="replace"))
-        expect(not errors, f"{process.name} has logged errors: {errors[:3]}")
+            drain_and_stop(gateway)
+    check_received(backends, manifest)
+    for process in [*probes, *gateways]:
+        check_log(process)
