@@ -23,8 +23,10 @@ const TEXTS_MAX: usize = 10_000;
 
 /// The configuration that is used without a file. It has no destinations, so no data leaves the machine.
 const BUILT_IN: &str = "receive: { otlp: {} }\nscrape: { self: {}, host: {} }\nlocal_view: {}\n";
-/// This part is added if the probe's socket exists or is set in the environment.
-const BUILT_IN_PROBE: &str = "probe: {}\nlogs: { pods: {}, parse: auto }\nprofiles: { cpu: {} }\n";
+/// This part is added if the probe's socket exists or is set in the environment. `make run` lets the probe read the
+/// machine's own log files as `system`.
+const BUILT_IN_PROBE: &str =
+    "probe: {}\nlogs: { pods: {}, files: { system: {} }, parse: auto }\nprofiles: { cpu: {} }\n";
 /// This part is added if journalctl is installed.
 const BUILT_IN_JOURNAL: &str = "logs: { journal: {}, parse: auto }\n";
 /// The variable that names the probe's socket.
