@@ -26,6 +26,7 @@ pub mod load;
 mod local_sources;
 mod loki_receiver;
 mod mask;
+pub mod no_break_space;
 mod node_logs;
 mod oauth2;
 mod parse;

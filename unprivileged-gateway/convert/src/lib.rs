@@ -41,12 +41,10 @@ mod yaml_input;
 mod yaml_output;
 
 use conversion::Conversion;
-pub use scrape_job::{SCRAPE_INTERVAL_MAX, SCRAPE_INTERVAL_MIN};
 use source::{Files, SyntaxError};
 pub use source::{Input, ReadFiles, Unreadable};
 use std::path::Path;
 use wrapped::Program;
-pub use yaml_input::{NO_BREAK_SPACE, no_break_space};
 
 /// The program that the files are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

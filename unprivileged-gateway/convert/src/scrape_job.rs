@@ -4,11 +4,7 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::value::looks_secret;
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, relabel, unit};
-use std::time::Duration;
-
-/// The shortest and the longest interval that the gateway's configuration accepts.
-pub const SCRAPE_INTERVAL_MIN: Duration = Duration::from_millis(100);
-pub const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
+use config::check::{SCRAPE_INTERVAL_MAX, SCRAPE_INTERVAL_MIN};
 
 /// Settings that are not converted and have no effect on the data.
 pub(crate) const IRRELEVANT: [(&str, &str); 9] = [

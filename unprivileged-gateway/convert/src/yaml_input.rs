@@ -5,6 +5,7 @@
 
 use crate::source::{Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Text, Value};
+use config::no_break_space;
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use std::collections::BTreeSet;
 
@@ -14,23 +15,6 @@ const DEPTH_MAX: usize = 32;
 
 /// Converts a scalar to a value, given whether it is unquoted.
 pub(crate) type Scalar = fn(&str, bool) -> Value;
-
-/// The message and help text for [`no_break_space`].
-pub const NO_BREAK_SPACE: (&str, &str) = (
-    "found a no-break space (U+00A0), which often comes from text copied from a web page",
-    "replace it with a normal space",
-);
-
-/// Finds the first no-break space where YAML needs a normal space: in an indentation, or after a key's colon.
-pub fn no_break_space(text: &str) -> Option<usize> {
-    let mut end = 0;
-    text.split_inclusive('\n').find_map(|line| {
-        end += line.len();
-        let content = line.trim_start_matches([' ', '-']);
-        let value = content.trim_start_matches(|c: char| c.is_alphanumeric() || "_-.".contains(c)).strip_prefix(':');
-        [content].into_iter().chain(value).find(|rest| rest.starts_with('\u{a0}')).map(|rest| end - rest.len())
-    })
-}
 
 /// Parses the booleans of YAML 1.1, which Go programs accept.
 pub(crate) fn flag(text: &str) -> Option<bool> {
@@ -58,8 +42,8 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Syn
 
 /// Reads all documents that are not empty.
 pub(crate) fn documents(text: &str, file: usize, scalar: Scalar) -> Result<Vec<Node>, SyntaxError> {
-    if let Some(byte) = no_break_space(text) {
-        return Err(SyntaxError::new(Position { file, byte }, NO_BREAK_SPACE.0, NO_BREAK_SPACE.1));
+    if let Some(byte) = no_break_space::find(text) {
+        return Err(SyntaxError::new(Position { file, byte }, no_break_space::MESSAGE, no_break_space::HELP));
     }
     let mut options = Options::default();
     options.set_emit_comments(false);

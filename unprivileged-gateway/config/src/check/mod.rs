@@ -25,6 +25,8 @@ mod span_metrics;
 mod syslog;
 mod translation;
 
+pub use scrape::{INTERVAL_MAX as SCRAPE_INTERVAL_MAX, INTERVAL_MIN as SCRAPE_INTERVAL_MIN};
+
 use crate::finding::Finding;
 use crate::source::Sources;
 use crate::validate::join;

@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The range of every interval below `scrape`.
-pub(super) const INTERVAL_MIN: Duration = convert::SCRAPE_INTERVAL_MIN;
-pub(super) const INTERVAL_MAX: Duration = convert::SCRAPE_INTERVAL_MAX;
+pub const INTERVAL_MIN: Duration = Duration::from_millis(100);
+pub const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The range of `refresh` in HTTP discovery.
 const REFRESH_MIN: Duration = Duration::from_secs(1);
 const REFRESH_MAX: Duration = Duration::from_secs(24 * 3600);

@@ -5,6 +5,7 @@
 use super::{Entry, Node, Scalar, Value};
 use crate::finding::Finding;
 use crate::mask::safe_key;
+use crate::no_break_space;
 use crate::size_limit::{NODE_BYTES, SizeLimit};
 use crate::source::Place;
 use granit_parser::{Event, Options, Parser, ScalarStyle, Span};
@@ -23,12 +24,11 @@ const KEY_CHARS_MAX: usize = 1024;
 
 /// Parses a whole text; an empty one is an empty map.
 pub(crate) fn parse(text: &str, source: usize, size: &mut SizeLimit, findings: &mut Vec<Finding>) -> Option<Node> {
-    if let Some(at) = convert::no_break_space(text) {
+    if let Some(at) = no_break_space::find(text) {
         let (line, column) =
             (text[..at].split('\n').count(), text[..at].chars().rev().take_while(|c| *c != '\n').count());
         let place = Place { source, line, column, end_line: line, end_column: column + 1 };
-        let (message, help) = convert::NO_BREAK_SPACE;
-        findings.push(Finding::error("", Some(place), message).help(help));
+        findings.push(Finding::error("", Some(place), no_break_space::MESSAGE).help(no_break_space::HELP));
         return None;
     }
     let node = parse_value(text, source, size, findings)?;
