@@ -6,12 +6,10 @@
 use crate::api_error::{text, typed};
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
-use rust_embed::RustEmbed;
+use xxhash_rust::xxh3::xxh3_128;
 
-#[derive(RustEmbed)]
-#[folder = "../ui/dist"]
-#[allow_missing = true]
-struct Dist;
+/// The name and the content of each file. The build script writes the list.
+static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 const FALLBACK: &str = include_str!("fallback.html");
 const INDEX: &str = "index.html";
@@ -22,11 +20,8 @@ pub(super) fn file(uri: &Uri, headers: &HeaderMap) -> Response {
         "" => INDEX,
         name => name,
     };
-    match Dist::get(name) {
-        Some(file) => {
-            let tag: String = file.metadata.sha256_hash()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
-            respond(name, &file.data, &format!("\"{tag}\""), headers)
-        }
+    match FILES.iter().find(|(found, _)| *found == name) {
+        Some((_, content)) => respond(name, content, &format!("\"{:032x}\"", xxh3_128(content)), headers),
         None if name == INDEX => respond(INDEX, FALLBACK.as_bytes(), "\"fallback\"", headers),
         None => text(StatusCode::NOT_FOUND, "not found; routes of the web UI start with #, as in /#/logs"),
     }

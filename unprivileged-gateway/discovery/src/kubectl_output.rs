@@ -32,7 +32,7 @@ impl KindVisitor for Add<'_> {
 
     fn visit<K: Cached>(self) -> Result<(), InvalidObject> {
         let wire = serde_json::from_value(self.1).map_err(|e| InvalidObject { kind: K::KIND, why: e.to_string() })?;
-        K::cache(self.0).insert(Arc::new(K::convert(wire).1));
+        K::cache(self.0).insert(Arc::new(K::convert(wire)));
         Ok(())
     }
 }

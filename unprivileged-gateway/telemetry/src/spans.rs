@@ -5,13 +5,11 @@
 //! view, so they cause no further commits or pushes.
 
 use crate::destination_info::{DestinationInfo, ExportProtocol, Request};
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use otlp_types::common::any_value::Value;
+use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource};
+use otlp_types::trace::span::SpanKind;
+use otlp_types::trace::status::StatusCode;
+use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::VecDeque;
@@ -170,7 +168,7 @@ impl Spans {
         let scope_spans = vec![ScopeSpans { scope: Some(scope), spans, ..ScopeSpans::default() }];
         let resource = Some(Resource { attributes, ..Resource::default() });
         let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
-        Some((ExportTraceServiceRequest { resource_spans }.encode_to_vec(), count))
+        Some((TracesData { resource_spans }.encode_to_vec(), count))
     }
 }
 
@@ -273,7 +271,7 @@ mod tests {
 
     fn taken(spans: &Spans) -> Vec<Span> {
         let Some((raw, count)) = spans.take("n1") else { return Vec::new() };
-        let request = ExportTraceServiceRequest::decode(&raw[..]).unwrap();
+        let request = TracesData::decode(&raw[..]).unwrap();
         assert_eq!(model::otlp::check(model::otlp::RequestKind::Traces, &raw).unwrap().items, count);
         request.resource_spans.into_iter().flat_map(|r| r.scope_spans).flat_map(|s| s.spans).collect()
     }

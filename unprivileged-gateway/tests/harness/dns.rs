@@ -3,9 +3,9 @@
 //! Processes run in a mount namespace whose `/etc/resolv.conf` points to this server, so they use their normal
 //! resolver. Port 53 and the namespace need root or user namespaces; without them, [`Dns::open`] returns an error.
 
-use hickory_resolver::proto::op::{Message, ResponseCode};
-use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::rdata::SRV;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

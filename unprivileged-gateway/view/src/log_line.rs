@@ -11,9 +11,8 @@ use logs::loki::{LabelTable, is_on_lines, severity_level};
 use logs::{ansi, record};
 use model::envelope::IntakeMetadata;
 use model::otlp::RequestKind;
-use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
-use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use opentelemetry_proto::tonic::resource::v1::Resource;
+use otlp_types::common::{InstrumentationScope, Resource};
+use otlp_types::logs::LogRecord;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 //! Values deeper than [`DEPTH_MAX`] or longer than [`VALUE_BYTES_MAX`] are truncated with a marker.
 
 use model::base64;
-use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use otlp_types::common::any_value::Value as Any;
+use otlp_types::common::{AnyValue, KeyValue};
 use serde_json::{Map, Value};
 use std::fmt::Write as _;
 
@@ -113,7 +113,7 @@ pub(super) fn metadata_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use opentelemetry_proto::tonic::common::v1::ArrayValue;
+    use otlp_types::common::ArrayValue;
 
     fn any(value: Any) -> AnyValue {
         AnyValue { value: Some(value) }

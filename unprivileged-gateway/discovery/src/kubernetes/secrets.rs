@@ -6,9 +6,10 @@
 use super::status::ListWatchError;
 use config::Secret;
 use futures_util::StreamExt;
-use k8s_openapi::api::core::v1;
-use kube::{Api, Client};
+use kube::Client;
+use kube::api::GetParams;
 use parking_lot::Mutex;
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -169,23 +170,30 @@ pub(super) async fn read(
     futures_util::stream::iter(places).map(one).buffer_unordered(CONCURRENT_READS).collect().await
 }
 
+/// The only field of a Secret or a ConfigMap that is needed.
+#[derive(Deserialize)]
+struct ObjectData {
+    data: Option<BTreeMap<String, String>>,
+}
+
+/// A value of a Secret that is not text is omitted.
 async fn read_one(client: Client, object: &ObjectRef) -> Read {
-    let (namespace, name) = (&object.namespace, &object.name);
-    match object.kind {
-        ObjectKind::Secret => {
-            let secret = Api::<v1::Secret>::namespaced(client, namespace).get(name).await;
-            let data = secret.map_err(|e| ListWatchError::of_call(&e))?.data.unwrap_or_default();
-            let text = |(key, bytes): (String, k8s_openapi::ByteString)| {
-                Some((key, Secret::new(String::from_utf8(bytes.0).ok()?)))
-            };
-            Ok(data.into_iter().filter_map(text).collect())
-        }
-        ObjectKind::ConfigMap => {
-            let map = Api::<v1::ConfigMap>::namespaced(client, namespace).get(name).await;
-            let data = map.map_err(|e| ListWatchError::of_call(&e))?.data.unwrap_or_default();
-            Ok(data.into_iter().map(|(key, text)| (key, Secret::new(text))).collect())
-        }
-    }
+    let plural = match object.kind {
+        ObjectKind::Secret => "secrets",
+        ObjectKind::ConfigMap => "configmaps",
+    };
+    let path = format!("/api/v1/namespaces/{}/{plural}", object.namespace);
+    let request = kube::core::Request::new(path).get(&object.name, &GetParams::default());
+    let request = request.map_err(|e| ListWatchError::of_call(&kube::Error::BuildRequest(e)))?;
+    let found: ObjectData = client.request(request).await.map_err(|e| ListWatchError::of_call(&e))?;
+    let text = |(key, value): (String, String)| {
+        let value = match object.kind {
+            ObjectKind::Secret => String::from_utf8(model::base64::decode(&value)?).ok()?,
+            ObjectKind::ConfigMap => value,
+        };
+        Some((key, Secret::new(value)))
+    };
+    Ok(found.data.into_iter().flatten().filter_map(text).collect())
 }
 
 #[cfg(test)]

@@ -5,16 +5,17 @@
 //! that is installed later is found. The size of a page in bytes is not limited. Each watch lasts
 //! [`RetryDelays::watch_seconds`], so that a dead connection is noticed soon after that.
 
-use super::status::{ListWatchError, Status, WatchStatus};
-use crate::wire::{Kind, WatchedObject};
+use super::status::{ListWatchError, Status};
+use crate::wire::{self, Kind, RawObject};
 use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use kube::core::ApiResource;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client, Resource};
 use pods::object::ObjectKey;
 use retry::Backoff;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +75,8 @@ pub(super) fn id<K: Kind>(namespace: Option<&str>, fields: &str) -> String {
     if !fields.is_empty() {
         parameters = parameters.fields(fields);
     }
-    let request = kube::core::Request::new(WatchedObject::<K>::url_path(&(), namespace)).watch(&parameters, "0");
+    let request =
+        kube::core::Request::new(RawObject::url_path(&wire::resource::<K>(), namespace)).watch(&parameters, "0");
     request.map(|request| super::client::watch_id(request.uri())).unwrap_or_default()
 }
 
@@ -164,113 +166,134 @@ impl Watch {
         F: Future<Output = ()> + Send,
     {
         let status = self.status.watches(K::KIND, K::PLURAL, id::<K>(namespace.as_deref(), &self.fields));
-        let api = match &namespace {
-            Some(namespace) => Api::namespaced_with(self.client.clone(), namespace, &()),
-            None => Api::all(self.client.clone()),
-        };
+        let mut watcher = Watcher::new(&self, &wire::resource::<K>(), namespace.as_deref());
         let mut known = ObjectMap(BTreeMap::new());
-        let mut backoff = Backoff::default();
+        let mut list = BTreeMap::new();
         loop {
-            let failure = self.until_relist::<K, F>(&api, &status, &mut known, &mut backoff, &mut notify).await;
-            if failure == ListWatchError::Absent && !known.0.is_empty() {
-                // The definition was removed, and every object with it.
-                let changes = known.replace(BTreeMap::new());
-                notify(WatchEvent::Listed { all: Vec::new(), changes }).await;
-            }
-        }
-    }
-
-    /// Runs `kube`'s watcher until a new list is needed, and returns the reason.
-    async fn until_relist<K, F>(
-        &self,
-        api: &Api<WatchedObject<K>>,
-        status: &WatchStatus,
-        known: &mut ObjectMap<K::Object>,
-        backoff: &mut Backoff,
-        notify: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
-    ) -> ListWatchError
-    where
-        K: Kind,
-        F: Future<Output = ()> + Send,
-    {
-        let mut config = watcher::Config::default().page_size(PAGE_SIZE).timeout(self.delays.watch_seconds);
-        if !self.fields.is_empty() {
-            config = config.fields(&self.fields);
-        }
-        let mut events = pin!(watcher::watcher(api.clone(), config));
-        let mut list = None;
-        loop {
-            // A running watch has its own timeout; a list has none.
-            let event = match list {
-                Some(_) => match tokio::time::timeout(self.delays.page, events.next()).await {
-                    Ok(event) => event,
-                    Err(_) => {
-                        let failure =
-                            ListWatchError::Unreachable(format!("no response within {} s", self.delays.page.as_secs()));
-                        return self.report_and_back_off::<K, F>(status, failure, backoff, notify).await;
+            let outcome = match watcher.next().await {
+                Ok(Event::Init) => {
+                    list.clear();
+                    continue;
+                }
+                Ok(Event::InitApply(raw)) => match watcher.parse::<K>(&raw) {
+                    Ok(object) => {
+                        list.insert(raw.key(), object);
+                        continue;
                     }
+                    Err(failure) => Err(failure),
                 },
-                None => events.next().await,
+                Ok(Event::InitDone) => {
+                    let changes = known.replace(std::mem::take(&mut list));
+                    Ok(Some(WatchEvent::Listed { all: known.0.values().cloned().collect(), changes }))
+                }
+                Ok(Event::Apply(raw)) => {
+                    watcher.parse::<K>(&raw).map(|object| known.put(raw.key(), object).map(WatchEvent::Changed))
+                }
+                Ok(Event::Delete(raw)) => Ok(known.remove(raw.key()).map(WatchEvent::Changed)),
+                Err(failure) => Err(failure),
             };
-            let watch_event = match event {
-                Some(Ok(Event::Init)) => {
-                    list = Some(BTreeMap::new());
-                    continue;
-                }
-                Some(Ok(Event::InitApply(item))) => {
-                    if let Some(list) = &mut list {
-                        list.insert(item.key(), item.object);
+            match outcome {
+                Ok(event) => {
+                    watcher.backoff.reset();
+                    status.works(known.0.len());
+                    if let Some(event) = event {
+                        status.count(&event);
+                        notify(event).await;
                     }
-                    continue;
                 }
-                Some(Ok(Event::InitDone)) => {
-                    let changes = known.replace(list.take().unwrap_or_default());
-                    Some(WatchEvent::Listed { all: known.0.values().cloned().collect(), changes })
-                }
-                Some(Ok(Event::Apply(item))) => known.put(item.key(), item.object).map(WatchEvent::Changed),
-                Some(Ok(Event::Delete(item))) => known.remove(item.key()).map(WatchEvent::Changed),
-                Some(Err(error)) => {
-                    list = None;
-                    let failure =
-                        self.report_and_back_off::<K, F>(status, ListWatchError::of(&error), backoff, notify).await;
-                    if failure.needs_new_list() {
-                        return failure;
+                Err(failure) => {
+                    list.clear();
+                    status.fails(&failure);
+                    if failure != ListWatchError::Outdated {
+                        notify(WatchEvent::Interrupted(failure.clone())).await;
                     }
-                    continue;
+                    tokio::time::sleep(watcher.pause_after(&failure)).await;
+                    if failure == ListWatchError::Absent && !known.0.is_empty() {
+                        // The definition was removed, and every object with it.
+                        let changes = known.replace(BTreeMap::new());
+                        notify(WatchEvent::Listed { all: Vec::new(), changes }).await;
+                    }
                 }
-                None => return ListWatchError::Failed("the watch stream was closed".to_owned()),
-            };
-            backoff.reset();
-            status.works(known.0.len());
-            if let Some(watch_event) = watch_event {
-                status.count(&watch_event);
-                notify(watch_event).await;
             }
         }
     }
+}
 
-    async fn report_and_back_off<K, F>(
-        &self,
-        status: &WatchStatus,
-        failure: ListWatchError,
-        backoff: &mut Backoff,
-        notify: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
-    ) -> ListWatchError
-    where
-        K: Kind,
-        F: Future<Output = ()> + Send,
-    {
-        status.fails(&failure);
-        if failure != ListWatchError::Outdated {
-            notify(WatchEvent::Interrupted(failure.clone())).await;
+/// Runs `kube`'s watcher for one kind, and starts it again whenever a new list is needed.
+struct Watcher {
+    api: Api<RawObject>,
+    config: watcher::Config,
+    delays: RetryDelays,
+    backoff: Backoff,
+    events: BoxStream<'static, watcher::Result<Event<RawObject>>>,
+    /// Whether a list has begun and has neither ended nor failed.
+    is_listing: bool,
+}
+
+impl Watcher {
+    fn new(watch: &Watch, resource: &ApiResource, namespace: Option<&str>) -> Watcher {
+        let api = match namespace {
+            Some(namespace) => Api::namespaced_with(watch.client.clone(), namespace, resource),
+            None => Api::all_with(watch.client.clone(), resource),
+        };
+        let mut config = watcher::Config::default().page_size(PAGE_SIZE).timeout(watch.delays.watch_seconds);
+        if !watch.fields.is_empty() {
+            config = config.fields(&watch.fields);
         }
+        let events = watcher::watcher(api.clone(), config.clone()).boxed();
+        Watcher { api, config, delays: watch.delays, backoff: Backoff::default(), events, is_listing: false }
+    }
+
+    /// Closes the current request. The next event begins a new list.
+    fn restart(&mut self) {
+        self.events = watcher::watcher(self.api.clone(), self.config.clone()).boxed();
+        self.is_listing = false;
+    }
+
+    async fn next(&mut self) -> Result<Event<RawObject>, ListWatchError> {
+        // A running watch has its own timeout; a list has none.
+        let received = if self.is_listing {
+            tokio::time::timeout(self.delays.page, self.events.next()).await
+        } else {
+            Ok(self.events.next().await)
+        };
+        let failure = match received {
+            Ok(Some(Ok(event))) => {
+                self.is_listing = matches!(event, Event::Init | Event::InitApply(_));
+                return Ok(event);
+            }
+            Ok(Some(Err(error))) => {
+                self.is_listing = false;
+                let failure = ListWatchError::of(&error);
+                if !failure.needs_new_list() {
+                    return Err(failure);
+                }
+                failure
+            }
+            Ok(None) => ListWatchError::Failed("the watch stream was closed".to_owned()),
+            Err(_) => ListWatchError::Unreachable(format!("no response within {} s", self.delays.page.as_secs())),
+        };
+        self.restart();
+        Err(failure)
+    }
+
+    /// Parses an object. A list with an invalid object fails as a whole, so that the object does not seem deleted.
+    fn parse<K: Kind>(&mut self, raw: &RawObject) -> Result<K::Object, ListWatchError> {
+        raw.parse::<K>().map_err(|error| {
+            if self.is_listing {
+                self.restart();
+            }
+            ListWatchError::of_call(&kube::Error::SerdeError(error))
+        })
+    }
+
+    fn pause_after(&mut self, failure: &ListWatchError) -> Duration {
         let RetryDelays { error, error_max, absent, absent_max, .. } = self.delays;
         let pause = match failure {
-            ListWatchError::Absent => backoff.pause_within(absent, absent_max),
-            _ => backoff.pause_within(error, error_max),
+            ListWatchError::Absent => self.backoff.pause_within(absent, absent_max),
+            _ => self.backoff.pause_within(error, error_max),
         };
         // Jitter keeps many nodes from retrying at the same moment.
-        tokio::time::sleep(pause / 2 + pause.mul_f64(fastrand::f64() / 2.0)).await;
-        failure
+        pause / 2 + pause.mul_f64(fastrand::f64() / 2.0)
     }
 }

@@ -70,7 +70,7 @@ impl Kind for EndpointSlices {
     type Wire = SliceWire;
     type Object = EndpointSet;
 
-    fn convert(wire: SliceWire) -> (ObjectMetadata, EndpointSet) {
+    fn convert(wire: SliceWire) -> EndpointSet {
         let mut metadata = wire.metadata;
         let meta = metadata.meta();
         let endpoint = |wire: EndpointWire| Endpoint {
@@ -89,7 +89,7 @@ impl Kind for EndpointSlices {
             endpoints: wire.endpoints.into_iter().map(endpoint).collect(),
         };
         let service = meta.labels.get(SERVICE_NAME).map(|name| name.as_str().into()).unwrap_or_default();
-        (metadata, EndpointSet { meta, service, address_type: wire.address_type, subsets: vec![subset] })
+        EndpointSet { meta, service, address_type: wire.address_type, subsets: vec![subset] }
     }
 }
 
@@ -131,7 +131,7 @@ impl Kind for Endpoints {
     type Wire = EndpointsWire;
     type Object = EndpointSet;
 
-    fn convert(wire: EndpointsWire) -> (ObjectMetadata, EndpointSet) {
+    fn convert(wire: EndpointsWire) -> EndpointSet {
         let mut metadata = wire.metadata;
         let meta = metadata.meta();
         let endpoint = |ready: bool| {
@@ -152,6 +152,6 @@ impl Kind for Endpoints {
             }
         };
         let (service, subsets) = (meta.key.name.clone(), wire.subsets.into_iter().map(subset).collect());
-        (metadata, EndpointSet { meta, service, address_type: String::new(), subsets })
+        EndpointSet { meta, service, address_type: String::new(), subsets }
     }
 }

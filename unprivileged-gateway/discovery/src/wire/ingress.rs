@@ -58,18 +58,17 @@ impl Kind for Ingresses {
     type Wire = IngressWire;
     type Object = Ingress;
 
-    fn convert(wire: IngressWire) -> (ObjectMetadata, Ingress) {
+    fn convert(wire: IngressWire) -> Ingress {
         let IngressWire { mut metadata, spec } = wire;
         let routes = spec.rules.into_iter().flat_map(|Rule { host, http }| {
             let paths = http.map_or_else(|| vec![Path::default()], |http| http.paths).into_iter();
             paths.map(move |Path { path }| (host.clone(), if path.is_empty() { "/".to_owned() } else { path }))
         });
-        let ingress = Ingress {
+        Ingress {
             meta: metadata.meta(),
             class: spec.ingress_class_name,
             tls_hosts: spec.tls.into_iter().flat_map(|tls| tls.hosts).collect(),
             routes: routes.collect(),
-        };
-        (metadata, ingress)
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! Parses the JSON of the Kubernetes API directly into reduced objects.
 //!
 //! Unneeded fields are skipped while parsing and never stored. [`Kind`] defines a kind's API path and format, and
-//! [`WatchedObject`] adapts it for the watches. In a built-in kind, a value of an unexpected type fails the whole
-//! page, but the server validates those types. It may not do so for custom resources, so each `spec` is decoded
+//! the watches receive a [`RawObject`]. In a built-in kind, a value of an unexpected type fails the whole
+//! list, but the server validates those types. It may not do so for custom resources, so each `spec` is decoded
 //! separately.
 
 mod endpoints;
@@ -10,6 +10,7 @@ mod ingress;
 mod monitor;
 mod node;
 mod pod;
+mod raw;
 mod related;
 mod service;
 
@@ -18,15 +19,15 @@ pub(crate) use ingress::Ingresses;
 pub(crate) use monitor::{PodMonitors, Probes, ScrapeConfigs, ServiceMonitors};
 pub(crate) use node::Nodes;
 pub(crate) use pod::Pods;
+pub(crate) use raw::RawObject;
 pub(crate) use related::{Jobs, Namespaces, ReplicaSets};
 pub(crate) use service::Services;
 
 use crate::objects::Port;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::core::{ApiResource, GroupVersionKind};
 use pods::object::{Map, Meta, ObjectKey};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer};
-use std::borrow::Cow;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -45,7 +46,12 @@ pub(crate) trait Kind: Send + Sync + 'static {
     /// The reduced object that is cached.
     type Object: Clone + Debug + PartialEq + Send + Sync + 'static;
 
-    fn convert(wire: Self::Wire) -> (ObjectMetadata, Self::Object);
+    fn convert(wire: Self::Wire) -> Self::Object;
+}
+
+/// Describes a kind to `kube`.
+pub(crate) fn resource<K: Kind>() -> ApiResource {
+    ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(K::GROUP, K::VERSION, K::KIND), K::PLURAL)
 }
 
 /// The `metadata` of any kind.
@@ -56,7 +62,6 @@ pub(crate) struct ObjectMetadata {
     #[serde(deserialize_with = "absent")]
     namespace: Arc<str>,
     uid: String,
-    resource_version: String,
     #[serde(deserialize_with = "absent")]
     labels: Map,
     #[serde(deserialize_with = "absent")]
@@ -66,7 +71,7 @@ pub(crate) struct ObjectMetadata {
 }
 
 impl ObjectMetadata {
-    /// Moves out the fields that are kept. The name and the resource version remain.
+    /// Moves out the fields that are kept. The name and the owners remain.
     pub(crate) fn meta(&mut self) -> Meta {
         self.annotations.remove(LAST_APPLIED);
         Meta {
@@ -81,69 +86,6 @@ impl ObjectMetadata {
 /// Treats `null` as absent.
 fn absent<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
-}
-
-/// One object from the API. `kube`'s watcher needs its name and version.
-pub(crate) struct WatchedObject<K: Kind> {
-    meta: ObjectMeta,
-    pub(crate) object: K::Object,
-}
-
-impl<K: Kind> WatchedObject<K> {
-    pub(crate) fn key(&self) -> ObjectKey {
-        let text = |part: &Option<String>| part.as_deref().unwrap_or_default().into();
-        ObjectKey { namespace: text(&self.meta.namespace), name: text(&self.meta.name) }
-    }
-}
-
-impl<K: Kind> Clone for WatchedObject<K> {
-    fn clone(&self) -> Self {
-        WatchedObject { meta: self.meta.clone(), object: self.object.clone() }
-    }
-}
-
-impl<K: Kind> Debug for WatchedObject<K> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {:?}", K::KIND, self.key())
-    }
-}
-
-impl<'de, K: Kind> Deserialize<'de> for WatchedObject<K> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (metadata, object) = K::convert(K::Wire::deserialize(from)?);
-        let text = |part: &str| Some(part.to_owned()).filter(|part| !part.is_empty());
-        let meta = ObjectMeta {
-            name: text(&metadata.name),
-            namespace: text(&metadata.namespace),
-            resource_version: text(&metadata.resource_version),
-            ..ObjectMeta::default()
-        };
-        Ok(WatchedObject { meta, object })
-    }
-}
-
-impl<K: Kind> kube::Resource for WatchedObject<K> {
-    type DynamicType = ();
-    type Scope = kube::core::DynamicResourceScope;
-
-    fn kind(_: &()) -> Cow<'_, str> {
-        K::KIND.into()
-    }
-    fn group(_: &()) -> Cow<'_, str> {
-        K::GROUP.into()
-    }
-    fn version(_: &()) -> Cow<'_, str> {
-        K::VERSION.into()
-    }
-    fn plural(_: &()) -> Cow<'_, str> {
-        K::PLURAL.into()
-    }
-    fn meta(&self) -> &ObjectMeta {
-        &self.meta
-    }
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        &mut self.meta
-    }
 }
 
 #[derive(Debug, Default, Deserialize)]

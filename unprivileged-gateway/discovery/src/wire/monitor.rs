@@ -27,10 +27,10 @@ impl Kind for ServiceMonitors {
     type Wire = MonitorWire;
     type Object = ServiceMonitor;
 
-    fn convert(wire: MonitorWire) -> (ObjectMetadata, ServiceMonitor) {
+    fn convert(wire: MonitorWire) -> ServiceMonitor {
         let mut metadata = wire.metadata;
         let meta = metadata.meta();
-        (metadata, Monitor::new(meta, wire.spec))
+        Monitor::new(meta, wire.spec)
     }
 }
 
@@ -43,10 +43,10 @@ impl Kind for PodMonitors {
     type Wire = MonitorWire;
     type Object = PodMonitor;
 
-    fn convert(wire: MonitorWire) -> (ObjectMetadata, PodMonitor) {
+    fn convert(wire: MonitorWire) -> PodMonitor {
         let mut metadata = wire.metadata;
         let meta = metadata.meta();
-        (metadata, Monitor::new(meta, wire.spec))
+        Monitor::new(meta, wire.spec)
     }
 }
 
@@ -59,10 +59,10 @@ impl Kind for Probes {
     type Wire = MonitorWire;
     type Object = Probe;
 
-    fn convert(wire: MonitorWire) -> (ObjectMetadata, Probe) {
+    fn convert(wire: MonitorWire) -> Probe {
         let mut metadata = wire.metadata;
         let meta = metadata.meta();
-        (metadata, Custom::new(meta, wire.spec))
+        Custom::new(meta, wire.spec)
     }
 }
 
@@ -76,9 +76,9 @@ impl Kind for ScrapeConfigs {
     type Wire = MonitorWire;
     type Object = ScrapeConfig;
 
-    fn convert(wire: MonitorWire) -> (ObjectMetadata, ScrapeConfig) {
+    fn convert(wire: MonitorWire) -> ScrapeConfig {
         let mut metadata = wire.metadata;
         let meta = metadata.meta();
-        (metadata, Custom::new(meta, wire.spec))
+        Custom::new(meta, wire.spec)
     }
 }

@@ -62,15 +62,14 @@ impl Kind for Nodes {
     type Wire = NodeWire;
     type Object = Node;
 
-    fn convert(wire: NodeWire) -> (ObjectMetadata, Node) {
+    fn convert(wire: NodeWire) -> Node {
         let NodeWire { mut metadata, spec, status } = wire;
-        let node = Node {
+        Node {
             meta: metadata.meta(),
             provider_id: spec.provider_id,
             conditions: status.conditions.into_iter().map(|one| (one.kind, one.status)).collect(),
             addresses: status.addresses.into_iter().map(|one| (one.kind, one.address)).collect(),
             kubelet_port: status.daemon_endpoints.kubelet_endpoint.port.try_into().unwrap_or(0),
-        };
-        (metadata, node)
+        }
     }
 }

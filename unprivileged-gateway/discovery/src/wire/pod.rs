@@ -132,7 +132,7 @@ impl Kind for Pods {
     type Wire = PodWire;
     type Object = Pod;
 
-    fn convert(wire: PodWire) -> (ObjectMetadata, Pod) {
+    fn convert(wire: PodWire) -> Pod {
         let PodWire { mut metadata, spec, mut status } = wire;
         let meta = metadata.meta();
         let owner = metadata.owner_references.iter().find(|owner| owner.controller);
@@ -146,7 +146,7 @@ impl Kind for Pods {
         let mut containers: Vec<Container> = init.collect();
         containers
             .extend(spec.containers.into_iter().map(|wire| container(wire, false, &mut status.container_statuses)));
-        let pod = Pod {
+        Pod {
             node: spec.node_name,
             host_network: spec.host_network,
             hostname: spec.hostname,
@@ -163,7 +163,6 @@ impl Kind for Pods {
             containers,
             mirror: meta.annotations.get(MIRROR).cloned(),
             meta,
-        };
-        (metadata, pod)
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Parses the kinds of which `attach_metadata` needs only the metadata: namespaces, ReplicaSets and Jobs.
 
-use super::{Kind, MetadataOnly, ObjectMetadata};
+use super::{Kind, MetadataOnly};
 use crate::objects::{Namespace, PodOwner};
 use pods::object::Meta;
 
@@ -13,19 +13,19 @@ impl Kind for Namespaces {
     type Wire = MetadataOnly;
     type Object = Namespace;
 
-    fn convert(wire: MetadataOnly) -> (ObjectMetadata, Namespace) {
+    fn convert(wire: MetadataOnly) -> Namespace {
         let mut metadata = wire.metadata;
         let meta = metadata.meta();
-        (metadata, Namespace { meta })
+        Namespace { meta }
     }
 }
 
-fn pod_owner(wire: MetadataOnly) -> (ObjectMetadata, PodOwner) {
+fn pod_owner(wire: MetadataOnly) -> PodOwner {
     let mut metadata = wire.metadata;
     let meta = Meta { key: metadata.meta().key, ..Meta::default() };
     let owner = metadata.owner_references.iter().find(|owner| owner.controller);
     let controller = owner.map(|owner| (owner.kind.clone(), owner.name.clone()));
-    (metadata, PodOwner { meta, controller })
+    PodOwner { meta, controller }
 }
 
 pub(crate) struct ReplicaSets;
@@ -37,7 +37,7 @@ impl Kind for ReplicaSets {
     type Wire = MetadataOnly;
     type Object = PodOwner;
 
-    fn convert(wire: MetadataOnly) -> (ObjectMetadata, PodOwner) {
+    fn convert(wire: MetadataOnly) -> PodOwner {
         pod_owner(wire)
     }
 }
@@ -51,7 +51,7 @@ impl Kind for Jobs {
     type Wire = MetadataOnly;
     type Object = PodOwner;
 
-    fn convert(wire: MetadataOnly) -> (ObjectMetadata, PodOwner) {
+    fn convert(wire: MetadataOnly) -> PodOwner {
         pod_owner(wire)
     }
 }

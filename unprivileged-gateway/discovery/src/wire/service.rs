@@ -63,12 +63,12 @@ impl Kind for Services {
     type Wire = ServiceWire;
     type Object = Service;
 
-    fn convert(wire: ServiceWire) -> (ObjectMetadata, Service) {
+    fn convert(wire: ServiceWire) -> Service {
         let ServiceWire { mut metadata, spec, status } = wire;
         let assigned = status.load_balancer.ingress.into_iter().map(|address| address.ip);
         let assigned: Vec<String> = assigned.filter(|ip| !ip.is_empty()).collect();
         let is_dual_stack = spec.ip_family_policy.ends_with("DualStack") || spec.ip_families.len() > 1;
-        let service = Service {
+        Service {
             meta: metadata.meta(),
             kind: spec.kind,
             cluster_ip: spec.cluster_ip,
@@ -78,7 +78,6 @@ impl Kind for Services {
             selector: spec.selector,
             publishes_unready: spec.publish_not_ready_addresses,
             primary_family: spec.ip_families.into_iter().next().filter(|_| is_dual_stack),
-        };
-        (metadata, service)
+        }
     }
 }

@@ -5,15 +5,12 @@
 
 use anyhow::{Context, bail};
 use net::http::{ClientOptions, HttpClient, destination_settings, one_line};
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use otlp_types::common::any_value::Value;
+use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource};
+use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use otlp_types::trace::span::SpanKind;
+use otlp_types::trace::status::StatusCode;
+use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use prost::Message;
 use std::time::Duration;
 
@@ -126,7 +123,7 @@ impl Shop {
     async fn send(&mut self, client: &HttpClient, base: &str) -> anyhow::Result<()> {
         let scope =
             || Some(InstrumentationScope { name: "shop".into(), version: "1.0.0".into(), ..Default::default() });
-        let traces = ExportTraceServiceRequest {
+        let traces = TracesData {
             resource_spans: (0..3)
                 .map(|i| ResourceSpans {
                     resource: resource(i),
@@ -139,7 +136,7 @@ impl Shop {
                 })
                 .collect(),
         };
-        let logs = ExportLogsServiceRequest {
+        let logs = LogsData {
             resource_logs: (0..3)
                 .map(|i| ResourceLogs {
                     resource: resource(i),

@@ -7,6 +7,9 @@
 
 mod error;
 mod srv;
+mod srv_query;
+#[cfg(test)]
+mod srv_tests;
 mod system;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,7 +1,4 @@
 use super::*;
-use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
-use hickory_resolver::proto::op::{Message, ResponseCode};
-use hickory_resolver::proto::rr::{self, RData, Record, rdata::SRV};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -75,46 +72,4 @@ fn the_c_library_is_asked_for_one_family() {
     assert!(!found.is_empty() && found.iter().all(|address| address.is_ipv4() && address.ip().is_loopback()));
     // An address needs no name server, and has no address of the other family.
     assert!(system::lookup("127.0.0.1", None).is_ok() && system::lookup("127.0.0.1", Some(IpFamily::Ipv6)).is_err());
-}
-
-/// Starts a name server whose SRV records have the port `mark` and point to their own names.
-async fn name_server(mark: u16, names: &'static [&str], code: ResponseCode) -> NameServerConfig {
-    let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let mut server = NameServerConfig::udp(host(1).ip());
-    server.connections[0].port = socket.local_addr().unwrap().port();
-    tokio::spawn(async move {
-        let mut buffer = [0; 1024];
-        while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
-            let mut response = Message::from_vec(&buffer[..length]).unwrap().into_response();
-            let name = response.queries[0].name().clone();
-            if names.contains(&name.to_ascii().as_str()) {
-                response.answers.push(Record::from_rdata(name.clone(), 0, RData::SRV(SRV::new(0, 0, mark, name))));
-            } else {
-                response.metadata.response_code = code;
-            }
-            socket.send_to(&response.to_vec().unwrap(), from).await.unwrap();
-        }
-    });
-    server
-}
-
-#[tokio::test]
-async fn srv_names_follow_the_order_of_servers_and_of_the_search_list() {
-    let names = &["_m._tcp.my_db.prod.", "_m._tcp.my_db.corp.", "_m._tcp.my_db."];
-    let (first, second) = (ResponseCode::NXDomain, ResponseCode::Refused);
-    let (first, refusing) = (name_server(1, names, first).await, name_server(0, &[], second).await);
-    let second = name_server(2, &["_m._tcp.public."], ResponseCode::NXDomain).await;
-    let search = async |name: &str, domains: &[&str], ndots| {
-        let parse = |domain: &&str| rr::Name::from_ascii(domain).unwrap();
-        let servers = vec![refusing.clone(), first.clone(), second.clone()];
-        let config = ResolverConfig::from_parts(Some(parse(&"corp")), domains.iter().map(parse).collect(), servers);
-        let mut options = ResolverOpts::default();
-        options.ndots = ndots;
-        srv::search(name, &config, options).await.ok()
-    };
-    let found = |name: &str| Some(vec![(name.to_owned(), 1)]);
-    assert_eq!(search("_m._tcp.my_db", &["other", "prod"], 5).await, found("_m._tcp.my_db.prod"));
-    assert_eq!(search("_m._tcp.my_db", &[], 5).await, found("_m._tcp.my_db.corp"));
-    assert_eq!(search("_m._tcp.my_db", &["prod"], 2).await, found("_m._tcp.my_db"));
-    assert_eq!(search("_m._tcp.public", &[], 1).await, None, "the first server's NXDOMAIN should be final");
 }

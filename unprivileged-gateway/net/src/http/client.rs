@@ -15,6 +15,7 @@ use crate::dns::{DnsResolver, Freshness};
 use crate::http_text::USER_AGENT;
 use crate::proxy::Proxy;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -136,7 +137,19 @@ impl HttpClient {
         Ok(response)
     }
 
-    async fn send(
+    /// The future is boxed, because each crate that awaits it would otherwise compile its own copy of the client.
+    fn send<'a>(
+        &'a self,
+        method: Method,
+        url: &'a str,
+        headers: HeaderMap,
+        body: Bytes,
+        attempt: &'a mut Attempt,
+    ) -> BoxFuture<'a, Result<Response<Incoming>, NoReply>> {
+        Box::pin(self.connect_and_send(method, url, headers, body, attempt))
+    }
+
+    async fn connect_and_send(
         &self,
         method: Method,
         url: &str,

@@ -6,10 +6,9 @@
 use super::export::{Fields, Wanted};
 use super::labels::{EntryLabels, Labelled};
 use logs::loki::{JOURNAL, JOURNAL_LABELS};
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
-use opentelemetry_proto::tonic::resource::v1::Resource;
+use otlp_types::common::any_value::Value as Any;
+use otlp_types::common::{AnyValue, KeyValue, Resource};
+use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
 use process::Pairs;
 use std::sync::Arc;
 
@@ -122,7 +121,7 @@ fn level(priority: &str) -> Option<(i32, &'static str)> {
 
 /// Builds one request with a resource for each unit and set of labels, in order of first appearance. Also returns the
 /// pairs of an attribute and the label that it becomes. Dropped entries are omitted.
-pub(super) fn request(entries: &[Entry]) -> (ExportLogsServiceRequest, Pairs) {
+pub(super) fn request(entries: &[Entry]) -> (LogsData, Pairs) {
     type UnitRecords<'a> = ((&'a str, &'a Arc<Pairs>), Vec<LogRecord>);
     let mut groups: Vec<UnitRecords<'_>> = Vec::new();
     for entry in entries {
@@ -158,7 +157,7 @@ pub(super) fn request(entries: &[Entry]) -> (ExportLogsServiceRequest, Pairs) {
             ..ResourceLogs::default()
         }
     });
-    (ExportLogsServiceRequest { resource_logs: resource_logs.collect() }, table)
+    (LogsData { resource_logs: resource_logs.collect() }, table)
 }
 
 fn record(entry: &Entry) -> LogRecord {

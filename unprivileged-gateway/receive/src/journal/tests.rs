@@ -2,7 +2,7 @@
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use otlp_types::logs::LogsData;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::DropGuard;
@@ -125,7 +125,7 @@ impl Node {
             }
             for frame in &batch.frames {
                 let (_, _, raw) = model::envelope::decode(&frame.payload).expect("the envelope is valid");
-                let request = ExportLogsServiceRequest::decode(raw).expect("the request is valid");
+                let request = LogsData::decode(raw).expect("the request is valid");
                 let records = request.resource_logs.iter().flat_map(|r| &r.scope_logs).flat_map(|s| &s.log_records);
                 let mut texts: Vec<(u64, String)> =
                     records.map(|r| (r.time_unix_nano, format!("{:?}", r.body))).collect();

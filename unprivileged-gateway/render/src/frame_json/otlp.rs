@@ -7,10 +7,10 @@ use bytes::Bytes;
 use model::otlp::{self, RequestKind, Shape, occurrences, put_field};
 use model::signal::Signal;
 use model::wire::{Fields, Value};
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::{logs::v1 as logs, metrics::v1 as metrics, trace::v1 as trace};
+use otlp_types::logs::LogsData;
+use otlp_types::metrics::MetricsData;
+use otlp_types::trace::TracesData;
+use otlp_types::{logs, metrics, trace};
 use prost::Message;
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
@@ -75,15 +75,15 @@ const fn level<M: Message + Default + Serialize>(children: &'static [Child]) -> 
     Level { json, children }
 }
 
-static LOGS: Level = level::<ExportLogsServiceRequest>(&[Child(1, "resourceLogs", &RESOURCE_LOGS)]);
+static LOGS: Level = level::<LogsData>(&[Child(1, "resourceLogs", &RESOURCE_LOGS)]);
 static RESOURCE_LOGS: Level = level::<logs::ResourceLogs>(&[Child(2, "scopeLogs", &SCOPE_LOGS)]);
 static SCOPE_LOGS: Level = level::<logs::ScopeLogs>(&[Child(2, "logRecords", &level::<logs::LogRecord>(&[]))]);
 
-static TRACES: Level = level::<ExportTraceServiceRequest>(&[Child(1, "resourceSpans", &RESOURCE_SPANS)]);
+static TRACES: Level = level::<TracesData>(&[Child(1, "resourceSpans", &RESOURCE_SPANS)]);
 static RESOURCE_SPANS: Level = level::<trace::ResourceSpans>(&[Child(2, "scopeSpans", &SCOPE_SPANS)]);
 static SCOPE_SPANS: Level = level::<trace::ScopeSpans>(&[Child(2, "spans", &level::<trace::Span>(&[]))]);
 
-static METRICS: Level = level::<ExportMetricsServiceRequest>(&[Child(1, "resourceMetrics", &RESOURCE_METRICS)]);
+static METRICS: Level = level::<MetricsData>(&[Child(1, "resourceMetrics", &RESOURCE_METRICS)]);
 static RESOURCE_METRICS: Level = level::<metrics::ResourceMetrics>(&[Child(2, "scopeMetrics", &SCOPE_METRICS)]);
 static SCOPE_METRICS: Level = level::<metrics::ScopeMetrics>(&[Child(2, "metrics", &METRIC)]);
 static METRIC: Level = level::<metrics::Metric>(&[
@@ -193,8 +193,8 @@ impl Serialize for Part<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use opentelemetry_proto::tonic::metrics::v1::metric::Data;
-    use opentelemetry_proto::tonic::resource::v1::Resource;
+    use otlp_types::common::Resource;
+    use otlp_types::metrics::metric::Data;
 
     /// A number of empty messages that is too large to decode at once.
     const MANY: usize = DECODED_BYTES_MAX / 40;
@@ -212,11 +212,11 @@ mod tests {
             logs::ScopeLogs { log_records: vec![Default::default(); MANY], schema_url: "s".into(), scope: None };
         let scope_logs = vec![scope, Default::default()];
         let resource_logs = vec![logs::ResourceLogs { resource, scope_logs, schema_url: "r".into() }];
-        assert_same(Signal::Logs, ExportLogsServiceRequest { resource_logs });
+        assert_same(Signal::Logs, LogsData { resource_logs });
 
         let scope_spans = vec![trace::ScopeSpans { spans: vec![Default::default(); MANY], ..Default::default() }];
         let resource_spans = vec![trace::ResourceSpans { scope_spans, ..Default::default() }];
-        assert_same(Signal::Traces, ExportTraceServiceRequest { resource_spans });
+        assert_same(Signal::Traces, TracesData { resource_spans });
 
         for data in [
             Data::Gauge(metrics::Gauge { data_points: vec![Default::default(); MANY] }),
@@ -238,7 +238,7 @@ mod tests {
             let metrics = vec![metrics::Metric { name: "m".into(), data: Some(data), ..Default::default() }];
             let scope_metrics = vec![metrics::ScopeMetrics { metrics, ..Default::default() }];
             let resource_metrics = vec![metrics::ResourceMetrics { scope_metrics, ..Default::default() }];
-            assert_same(Signal::Metrics, ExportMetricsServiceRequest { resource_metrics });
+            assert_same(Signal::Metrics, MetricsData { resource_metrics });
         }
     }
 

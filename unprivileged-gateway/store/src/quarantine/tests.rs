@@ -4,7 +4,7 @@ use super::*;
 use crate::Store;
 use config::{FakeEnvironment, Request, load};
 use frames::quarantine::frames;
-use opentelemetry_proto::tonic::logs::v1::{LogsData, ResourceLogs, ScopeLogs};
+use otlp_types::logs::{LogsData, ResourceLogs, ScopeLogs};
 use prost::Message;
 use render::log_json;
 

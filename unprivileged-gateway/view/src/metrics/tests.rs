@@ -197,10 +197,10 @@ fn the_timestamps_of_one_request_are_limited() {
 
 #[test]
 fn metrics_that_come_as_otlp_show_their_sums_and_histograms_their_count() {
-    use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-    use opentelemetry_proto::tonic::metrics::v1 as m;
-    use opentelemetry_proto::tonic::metrics::v1::exponential_histogram_data_point::Buckets;
-    use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+    use otlp_types::metrics as m;
+    use otlp_types::metrics::MetricsData;
+    use otlp_types::metrics::exponential_histogram_data_point::Buckets;
+    use otlp_types::metrics::metric::Data;
     use prost::Message;
     let view = view();
     let metric = |name: &str, data| m::Metric { name: name.to_owned(), data: Some(data), ..Default::default() };
@@ -214,9 +214,8 @@ fn metrics_that_come_as_otlp_show_their_sums_and_histograms_their_count() {
         let wait = m::ExponentialHistogram { data_points: vec![wait], aggregation_temporality: 2 };
         let metrics = vec![metric("hits", Data::Sum(hits)), metric("wait", Data::ExponentialHistogram(wait))];
         let scope_metrics = vec![m::ScopeMetrics { metrics, ..Default::default() }];
-        let request = ExportMetricsServiceRequest {
-            resource_metrics: vec![m::ResourceMetrics { scope_metrics, ..Default::default() }],
-        };
+        let request =
+            MetricsData { resource_metrics: vec![m::ResourceMetrics { scope_metrics, ..Default::default() }] };
         let raw = request.encode_to_vec();
         let samples = view.otlp_metrics(second, &intake_meta(T0_MS + 1000 * second as i64), &raw).unwrap();
         assert_eq!(samples, if second == 1 { 5 } else { 4 }, "the running sum begins with a zero");

@@ -8,12 +8,10 @@ mod service_page;
 
 use super::*;
 use api::LogLine;
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value as Any};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use otlp_types::common::any_value::Value as Any;
+use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource};
+use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use prost::Message as _;
 
 const SECOND: u64 = 1_000_000_000;
@@ -40,7 +38,7 @@ fn request(resource: &[(&str, &str)], records: Vec<LogRecord>) -> Vec<u8> {
     let scope_logs = vec![ScopeLogs { scope: Some(scope), log_records: records, ..ScopeLogs::default() }];
     let resource = Some(Resource { attributes: attributes(resource), ..Resource::default() });
     let resource_logs = vec![ResourceLogs { resource, scope_logs, ..ResourceLogs::default() }];
-    ExportLogsServiceRequest { resource_logs }.encode_to_vec()
+    LogsData { resource_logs }.encode_to_vec()
 }
 
 fn intake_meta(at: u64) -> IntakeMetadata {
@@ -300,7 +298,7 @@ fn spans(spans: Vec<Span>) -> Vec<u8> {
     };
     let (roots, others): (Vec<Span>, Vec<Span>) = spans.into_iter().partition(|s| s.parent_span_id.is_empty());
     let resource_spans = vec![of("front", roots), of("back", others)];
-    ExportTraceServiceRequest { resource_spans }.encode_to_vec()
+    TracesData { resource_spans }.encode_to_vec()
 }
 
 /// Returns three traces: 1 takes 100 ms and its root arrives last, 2 takes 10 ms and fails, and 3 takes 500 ms.
@@ -416,7 +414,7 @@ fn typed(key: &str, value: Any) -> KeyValue {
 
 /// Returns one value of every type.
 fn values() -> Vec<Any> {
-    use opentelemetry_proto::tonic::common::v1::{ArrayValue, KeyValueList};
+    use otlp_types::common::{ArrayValue, KeyValueList};
     let number = |value| AnyValue { value: Some(Any::DoubleValue(value)) };
     let list = || Any::ArrayValue(ArrayValue { values: vec![number(2.0), number(0.5), AnyValue { value: None }] });
     let bytes = Any::BytesValue(vec![1, 2, 255, 0]);
@@ -459,7 +457,7 @@ fn varied() -> Vec<u8> {
         }
     }
     let resource = [("service.name", "pay"), ("service.namespace", "shop"), ("k8s.pod.name", "p"), ("host.name", "h")];
-    let mut request = ExportLogsServiceRequest::decode(&*request(&resource, records)).unwrap();
+    let mut request = LogsData::decode(&*request(&resource, records)).unwrap();
     let scope = request.resource_logs[0].scope_logs[0].scope.as_mut().unwrap();
     (scope.name, scope.version) = ("lib".to_owned(), "1.2".to_owned());
     request.encode_to_vec()

@@ -3,7 +3,7 @@
 use super::*;
 use ::metrics::spans::{Analyzer, Input};
 use api::{NodeKind, ServiceResponse};
-use opentelemetry_proto::tonic::trace::v1::span::Event;
+use otlp_types::trace::span::Event;
 
 const CLIENT: i32 = 3;
 const PRODUCER: i32 = 4;
@@ -36,7 +36,7 @@ impl System {
             }],
             ..ResourceSpans::default()
         };
-        let raw = ExportTraceServiceRequest { resource_spans: spans.into_iter().map(of).collect() }.encode_to_vec();
+        let raw = TracesData { resource_spans: spans.into_iter().map(of).collect() }.encode_to_vec();
         let (now, intake_meta) = (self.now(), intake_meta(self.now()));
         self.view.traces(self.second, &intake_meta, &raw).unwrap();
         self.analyzer.read(&Input::new(&raw, &intake_meta), now);

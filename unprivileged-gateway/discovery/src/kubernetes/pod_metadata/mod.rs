@@ -108,9 +108,8 @@ impl<const NODES: bool> Kind for Reduced<NODES> {
     type Wire = ReducedWire;
     type Object = Meta;
 
-    fn convert(ReducedWire { mut metadata }: ReducedWire) -> (ObjectMetadata, Meta) {
-        let meta = RULES.with(|rules| reduce(rules, Self::OBJECT, metadata.meta()));
-        (metadata, meta)
+    fn convert(ReducedWire { mut metadata }: ReducedWire) -> Meta {
+        RULES.with(|rules| reduce(rules, Self::OBJECT, metadata.meta()))
     }
 }
 

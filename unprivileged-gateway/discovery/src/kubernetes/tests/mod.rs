@@ -298,8 +298,8 @@ fn only_needed_fields_of_a_pod_are_kept() {
     let mut raw = generate::pod(3);
     raw["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"] = json!("{}");
     raw["spec"]["initContainers"] = json!([{ "name": "first", "image": "i", "ports": null }]);
-    let arrived: wire::WatchedObject<wire::Pods> = serde_json::from_str(&raw.to_string()).unwrap();
-    let kept = arrived.object;
+    let arrived: wire::RawObject = serde_json::from_str(&raw.to_string()).unwrap();
+    let kept = arrived.parse::<wire::Pods>().unwrap();
     assert_eq!(kept.meta.key, ObjectKey { namespace: "team-0".into(), name: "app-0-5d9f8b7c6d-00003".into() });
     assert_eq!((kept.ips.as_slice(), &*kept.node), (&["10.0.0.4".parse().unwrap()][..], "node-0"));
     assert_eq!((kept.phase.as_str(), kept.ready), ("Running", Some(true)));

@@ -18,13 +18,10 @@ use metrics::series::{Part, SeriesWriter, parts};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
 use model::signal::Signal;
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{self as trace, ResourceSpans, ScopeSpans};
+use otlp_types::common::any_value::Value;
+use otlp_types::common::{AnyValue, KeyValue, Resource};
+use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use otlp_types::trace::{self as trace, ResourceSpans, ScopeSpans, TracesData};
 use pods::PodIndex;
 use prost::Message;
 use scrape::how;
@@ -129,9 +126,9 @@ impl<'a> TestRunner<'a> {
         let scope = ScopeLogs { log_records: vec![record], ..ScopeLogs::default() };
         let resource = Resource { attributes: attributes(&log.resource), ..Resource::default() };
         let all = ResourceLogs { resource: Some(resource), scope_logs: vec![scope], ..ResourceLogs::default() };
-        let request = ExportLogsServiceRequest { resource_logs: vec![all] };
+        let request = LogsData { resource_logs: vec![all] };
         let frame = self.process(incoming_frame(Signal::Logs, FrameKind::OtlpLogs, request.encode_to_vec()))?;
-        let request: ExportLogsServiceRequest = decoded(&frame)?;
+        let request: LogsData = decoded(&frame)?;
         let mut output = RecordOutput::default();
         for all in request.resource_logs {
             output.add(all.resource.map(|resource| resource.attributes));
@@ -157,9 +154,9 @@ impl<'a> TestRunner<'a> {
         let scope = ScopeSpans { spans: vec![one], ..ScopeSpans::default() };
         let resource = Resource { attributes: attributes(&span.resource), ..Resource::default() };
         let all = ResourceSpans { resource: Some(resource), scope_spans: vec![scope], ..ResourceSpans::default() };
-        let request = ExportTraceServiceRequest { resource_spans: vec![all] };
+        let request = TracesData { resource_spans: vec![all] };
         let frame = self.process(incoming_frame(Signal::Traces, FrameKind::OtlpTraces, request.encode_to_vec()))?;
-        let request: ExportTraceServiceRequest = decoded(&frame)?;
+        let request: TracesData = decoded(&frame)?;
         let mut output = RecordOutput::default();
         for all in request.resource_spans {
             output.add(all.resource.map(|resource| resource.attributes));

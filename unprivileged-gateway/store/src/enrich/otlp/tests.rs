@@ -1,9 +1,7 @@
 use super::*;
 use crate::enrich::{Attributor, Sender};
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
+use otlp_types::common::{AnyValue, KeyValue, Resource, any_value};
+use otlp_types::trace::{ResourceSpans, TracesData};
 use pods::chosen::sample_rule;
 use pods::hop::Via;
 use pods::object::Container;
@@ -41,7 +39,7 @@ fn request(resources: &[&[(&str, &str)]]) -> Vec<u8> {
         resource: Some(Resource { attributes: attributes.iter().map(pair).collect(), ..Resource::default() }),
         ..ResourceSpans::default()
     };
-    ExportTraceServiceRequest { resource_spans: resources.iter().map(of).collect() }.encode_to_vec()
+    TracesData { resource_spans: resources.iter().map(of).collect() }.encode_to_vec()
 }
 
 fn direct(peer: &str) -> Sender {

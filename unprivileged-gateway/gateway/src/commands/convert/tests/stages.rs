@@ -5,11 +5,9 @@ use convert::{Input, SourceFormat};
 use logs::cri::Stream;
 use logs::record::Record;
 use model::envelope::IntakeMetadata;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use otlp_types::common::any_value::Value;
+use otlp_types::common::{AnyValue, KeyValue, Resource};
+use otlp_types::trace::{ResourceSpans, ScopeSpans, Span, TracesData};
 use process::lines::{Draft, FileSource};
 use process::{Hasher, StagePipeline, StageSignal, Tally};
 use prost::Message;
@@ -93,16 +91,15 @@ fn span(
     let span = Span { name: name.to_owned(), attributes: attributes(own), ..Span::default() };
     let resource = Some(Resource { attributes: attributes(service), ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans: vec![span], ..ScopeSpans::default() }];
-    let request = ExportTraceServiceRequest {
-        resource_spans: vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }],
-    };
+    let request =
+        TracesData { resource_spans: vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }] };
     let bytes = request.encode_to_vec();
     let processed = pipeline
         .otlp(StageSignal::Traces, &bytes, &IntakeMetadata::default(), MAX)
         .expect("the result is within the size limit")
         .body
         .unwrap_or(bytes);
-    let processed = ExportTraceServiceRequest::decode(&processed[..]).expect("the result is a valid request");
+    let processed = TracesData::decode(&processed[..]).expect("the result is a valid request");
     let resource_spans = processed.resource_spans.first()?;
     let span = resource_spans.scope_spans.first()?.spans.first()?;
     let all = resource_spans.resource.iter().flat_map(|resource| &resource.attributes).chain(&span.attributes);

@@ -14,9 +14,8 @@ use config::{Auth, FakeEnvironment, Override, Request, load};
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use model::wire;
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, any_value};
-use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use otlp_types::common::{AnyValue, any_value};
+use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
 use peers::cluster::Cluster;
 use prost::Message;
 use serde_json::{Value, json};
@@ -101,7 +100,7 @@ async fn append(store: &Store, body: bytes::Bytes, items: u32) {
     store.accept(frame).await.unwrap();
 }
 
-fn request(i: u64) -> ExportLogsServiceRequest {
+fn request(i: u64) -> LogsData {
     let line = |n: u64| LogRecord {
         time_unix_nano: 1_700_000_000_000_000_000 + n,
         body: Some(AnyValue { value: Some(any_value::Value::StringValue(format!("line {n}"))) }),
@@ -109,9 +108,7 @@ fn request(i: u64) -> ExportLogsServiceRequest {
         ..LogRecord::default()
     };
     let scope = ScopeLogs { log_records: vec![line(2 * i), line(2 * i + 1)], ..ScopeLogs::default() };
-    ExportLogsServiceRequest {
-        resource_logs: vec![ResourceLogs { scope_logs: vec![scope], ..ResourceLogs::default() }],
-    }
+    LogsData { resource_logs: vec![ResourceLogs { scope_logs: vec![scope], ..ResourceLogs::default() }] }
 }
 
 /// Returns an encoded OTLP request with one span.
@@ -241,7 +238,7 @@ async fn an_export_has_the_records_that_were_sent() {
         let text = std::fs::read_to_string(&file).unwrap();
         let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         for (i, line) in lines[..20].iter().enumerate() {
-            let back: ExportLogsServiceRequest = serde_json::from_value(line["payload"]["value"].clone()).unwrap();
+            let back: LogsData = serde_json::from_value(line["payload"]["value"].clone()).unwrap();
             assert_eq!(back, request(i as u64));
             assert_eq!(
                 (&line["seq"], &line["items"], &line["kind"]),
@@ -292,7 +289,7 @@ async fn quarantined_items_are_listed_newest_first_and_can_be_shown() {
         assert_eq!(missing.exit, Exit::Failed);
         assert!(missing.err.contains("99"), "{}", missing.err);
         let lines = fixture.run(NEW, &export_quarantine()).lines();
-        let back: ExportLogsServiceRequest = serde_json::from_value(lines[1]["payload"]["value"].clone()).unwrap();
+        let back: LogsData = serde_json::from_value(lines[1]["payload"]["value"].clone()).unwrap();
         assert_eq!((back, &lines[0]["payload"]["value"]), (request(4), &"a line".into()));
         let text = fixture.run(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text })).out;
         assert!(text.contains("3 items, 4 records") && !text.contains('\u{7}'), "{text}");
