@@ -5,6 +5,7 @@
 //!
 //! Limitation: Pyroscope ignores the id, so a profile that arrives twice counts twice. Delivery is at least once.
 
+use model::proto::pyroscope::{label_pair, push_request, raw_profile_series, raw_sample};
 use model::wire::{len_key, put_bytes, put_varint, varint_len};
 use retry::{ERRORS, Failure, Meaning, Override};
 use std::collections::BTreeMap;
@@ -98,15 +99,15 @@ impl Packer {
         let sample = field(raw.len()) + field(ID_BYTES);
         let series = labels.iter().map(|l| field(label(l))).sum::<usize>() + field(sample);
         request.reserve(field(series));
-        open(request, 1, series);
+        open(request, push_request::SERIES, series);
         for (name, value) in labels {
-            open(request, 1, label((name, value)));
-            put_bytes(request, 1, name.as_bytes());
-            put_bytes(request, 2, value.as_bytes());
+            open(request, raw_profile_series::LABELS, label((name, value)));
+            put_bytes(request, label_pair::NAME, name.as_bytes());
+            put_bytes(request, label_pair::VALUE, value.as_bytes());
         }
-        open(request, 2, sample);
-        put_bytes(request, 1, raw);
-        put_bytes(request, 2, id.as_bytes());
+        open(request, raw_profile_series::SAMPLES, sample);
+        put_bytes(request, raw_sample::RAW_PROFILE, raw);
+        put_bytes(request, raw_sample::ID, id.as_bytes());
     }
 
     /// Returns the record's id as a version 8 UUID made from the hash of node, signal, epoch and sequence number.
@@ -125,7 +126,7 @@ impl Packer {
     }
 }
 
-fn open(out: &mut Vec<u8>, field: u8, len: usize) {
+fn open(out: &mut Vec<u8>, field: u32, len: usize) {
     out.push(len_key(field));
     put_varint(out, len as u64);
 }

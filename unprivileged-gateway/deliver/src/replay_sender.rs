@@ -13,6 +13,7 @@ use logs::chunk::join::LineAssembler;
 use metrics::remote_write;
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::labels::Labels;
+use model::proto::loki::{push_request, stream_adapter};
 use model::signal::Signal;
 use model::wire::{self, WireError};
 use net::http::SetupError;
@@ -327,13 +328,13 @@ fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
     let mut rest = &raw[..];
     while !rest.is_empty() {
         let stream = bytes_of(&mut rest).ok()?;
-        let start = wire::open(&mut plain, 1);
-        wire::put_bytes(&mut plain, 1, labels.as_bytes());
+        let start = wire::open(&mut plain, push_request::STREAMS);
+        wire::put_bytes(&mut plain, stream_adapter::LABELS, labels.as_bytes());
         let mut fields = stream.1;
         while !fields.is_empty() {
             let (number, value) = bytes_of(&mut fields).ok()?;
-            if number == 2 {
-                wire::put_bytes(&mut plain, 2, value);
+            if number == stream_adapter::ENTRIES {
+                wire::put_bytes(&mut plain, stream_adapter::ENTRIES, value);
             }
         }
         wire::close(&mut plain, start);

@@ -8,6 +8,7 @@
 //! that. This module only detects it ([`EncodeError::DuplicateField`]), and the caller takes the slow path, which
 //! merges first.
 
+use crate::proto::otlp::{any_value, array_value, key_value, key_value_list};
 use crate::wire::{Fields, NESTING_MAX, Value, WireError};
 use std::io::Write;
 
@@ -54,16 +55,16 @@ impl<'a> Any<'a> {
         let mut found = None;
         for field in Fields(any) {
             let value = match field? {
-                (1, Value::Bytes(s)) => Any::Text(s),
-                (2, Value::Varint(v)) => Any::Bool(v != 0),
-                (3, Value::Varint(v)) => Any::Int(v as i64),
-                (4, Value::Fixed64(v)) => Any::Double(f64::from_bits(v)),
-                (5, Value::Bytes(b)) => Any::List(b),
-                (6, Value::Bytes(b)) => Any::Map(b),
-                (7, Value::Bytes(b)) => Any::Bytes(b),
+                (any_value::STRING_VALUE, Value::Bytes(s)) => Any::Text(s),
+                (any_value::BOOL_VALUE, Value::Varint(v)) => Any::Bool(v != 0),
+                (any_value::INT_VALUE, Value::Varint(v)) => Any::Int(v as i64),
+                (any_value::DOUBLE_VALUE, Value::Fixed64(v)) => Any::Double(f64::from_bits(v)),
+                (any_value::ARRAY_VALUE, Value::Bytes(b)) => Any::List(b),
+                (any_value::KVLIST_VALUE, Value::Bytes(b)) => Any::Map(b),
+                (any_value::BYTES_VALUE, Value::Bytes(b)) => Any::Bytes(b),
                 // This is an index into a dictionary that only profiles have, so it has no meaning here.
-                (8, Value::Varint(_)) => Any::Empty,
-                (1..=8, _) => return Err(WireError::Type.into()),
+                (any_value::STRING_VALUE_STRINDEX, Value::Varint(_)) => Any::Empty,
+                (any_value::STRING_VALUE..=any_value::STRING_VALUE_STRINDEX, _) => return Err(WireError::Type.into()),
                 _ => continue,
             };
             if found.replace(value).is_some() {
@@ -80,10 +81,10 @@ pub fn key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), EncodeError> {
     let (mut key, mut value): (&[u8], Option<&[u8]>) = (&[], None);
     for field in Fields(kv) {
         match field? {
-            (1, Value::Bytes(b)) => key = b,
-            (2, Value::Bytes(b)) if value.is_none() => value = Some(b),
-            (2, Value::Bytes(_)) => return Err(EncodeError::DuplicateField),
-            (1 | 2, _) => return Err(WireError::Type.into()),
+            (key_value::KEY, Value::Bytes(b)) => key = b,
+            (key_value::VALUE, Value::Bytes(b)) if value.is_none() => value = Some(b),
+            (key_value::VALUE, Value::Bytes(_)) => return Err(EncodeError::DuplicateField),
+            (key_value::KEY | key_value::VALUE, _) => return Err(WireError::Type.into()),
             _ => {}
         }
     }
@@ -155,7 +156,7 @@ impl Json<'_> {
         self.out.push(b'[');
         let mut first = true;
         for field in Fields(list) {
-            if let (1, Value::Bytes(any)) = field? {
+            if let (array_value::VALUES, Value::Bytes(any)) = field? {
                 if self.full() {
                     break;
                 }
@@ -239,7 +240,7 @@ pub type Pairs<'a> = Vec<(&'a [u8], &'a [u8])>;
 pub fn map_pairs(map: &[u8]) -> Result<Pairs<'_>, EncodeError> {
     let mut pairs = Vec::new();
     for field in Fields(map) {
-        if let (1, Value::Bytes(kv)) = field? {
+        if let (key_value_list::VALUES, Value::Bytes(kv)) = field? {
             pairs.push(key_value(kv)?);
         }
     }

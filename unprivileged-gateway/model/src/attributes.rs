@@ -3,6 +3,7 @@
 //! They are encoded as `KeyValue`s at receipt and stored in a [`ResourceAttributes`] next to the request. On delivery
 //! [`splice`] inserts them, without parsing any record. The sender's own attributes are never overwritten.
 
+use crate::proto::otlp::{any_value, key_value, request, resource, resource_group};
 use crate::wire::{Fields, Value, WireError, len_key, put_bytes, put_varint, varint_len};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -13,19 +14,20 @@ pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
 pub fn put(out: &mut Vec<u8>, name: &str, value: &str) {
     let any = field_len(value.len());
-    out.push(len_key(1));
+    out.push(len_key(resource::ATTRIBUTES));
     put_varint(out, (field_len(name.len()) + field_len(any)) as u64);
-    put_bytes(out, 1, name.as_bytes());
-    out.push(len_key(2));
+    put_bytes(out, key_value::KEY, name.as_bytes());
+    out.push(len_key(key_value::VALUE));
     put_varint(out, any as u64);
-    put_bytes(out, 1, value.as_bytes());
+    put_bytes(out, any_value::STRING_VALUE, value.as_bytes());
 }
 
 /// Returns the name and value of each attribute that [`put`] wrote.
 pub fn pairs(attributes: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     Fields(attributes).filter_map(|field| {
-        let Ok((1, Value::Bytes(pair))) = field else { return None };
-        let (name, value) = (bytes_of(pair, 1)?, bytes_of(bytes_of(pair, 2)?, 1)?);
+        let Ok((resource::ATTRIBUTES, Value::Bytes(pair))) = field else { return None };
+        let (name, value) =
+            (bytes_of(pair, key_value::KEY)?, bytes_of(bytes_of(pair, key_value::VALUE)?, any_value::STRING_VALUE)?);
         Some((str::from_utf8(name).ok()?, str::from_utf8(value).ok()?))
     })
 }
@@ -162,7 +164,7 @@ pub fn splice(
     while let Some(field) = fields.next() {
         let end = request.len() - fields.0.len();
         let whole = request.get(at..end).ok_or(WireError::Short)?;
-        let (1, Value::Bytes(content)) = field? else {
+        let (request::RESOURCE_GROUPS, Value::Bytes(content)) = field? else {
             out.extend_from_slice(whole);
             at = end;
             continue;
@@ -180,23 +182,25 @@ pub fn splice(
     Ok(None)
 }
 
-/// Copies one `Resource{Logs,Spans,Metrics}` and appends `extra` to its resource (field 1), which may be missing.
+/// Copies one `Resource{Logs,Spans,Metrics}` and appends `extra` to its resource, which may be missing.
 fn add_attributes(content: &[u8], extra: &[u8], out: &mut Vec<u8>) -> Result<(), WireError> {
     let mut fields = Fields(content);
     let mut before = 0;
     let (resource, after) = loop {
         match fields.next().transpose()? {
             None => break (&[][..], content.len()),
-            Some((1, Value::Bytes(resource))) => break (resource, content.len() - fields.0.len()),
+            Some((resource_group::RESOURCE, Value::Bytes(resource))) => {
+                break (resource, content.len() - fields.0.len());
+            }
             Some(_) => before = content.len() - fields.0.len(),
         }
     };
     let (before, after) = (&content[..before], &content[after..]);
     let merged_len = resource.len() + extra.len();
-    out.push(len_key(1));
+    out.push(len_key(request::RESOURCE_GROUPS));
     put_varint(out, (before.len() + field_len(merged_len) + after.len()) as u64);
     out.extend_from_slice(before);
-    out.push(len_key(1));
+    out.push(len_key(resource_group::RESOURCE));
     put_varint(out, merged_len as u64);
     for part in [resource, extra, after] {
         out.extend_from_slice(part);
@@ -205,10 +209,10 @@ fn add_attributes(content: &[u8], extra: &[u8], out: &mut Vec<u8>) -> Result<(),
 }
 
 /// Appends a string attribute as the field `number`.
-pub fn append(message: &mut Vec<u8>, number: u8, name: &str, value: &str) {
+pub fn append(message: &mut Vec<u8>, number: u32, name: &str, value: &str) {
     let mut pair = Vec::with_capacity(name.len() + value.len() + 16);
     put(&mut pair, name, value);
-    // `put` writes it as field 1.
+    // `put` writes it as an attribute of a `Resource`.
     if let Some(key) = pair.first_mut() {
         *key = len_key(number);
     }

@@ -5,6 +5,10 @@
 
 use crate::attributes::pairs;
 use crate::otlp::{self, RequestKind};
+use crate::proto::otlp::{
+    exponential_histogram_data_point, histogram_data_point, metric, metric_data, number_data_point, request,
+    resource_group, scope_group,
+};
 use crate::wire::{Fields, LEN, Value, WireError, put_varint};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -27,9 +31,15 @@ pub struct RecordId {
 
 const PROGRAM: [&str; 5] = ["service.name", "service.instance.id", "k8s.namespace.name", "k8s.pod.name", "host.name"];
 /// The path from the request to a record, with the possible field numbers at each level.
-const LOGS_OR_SPANS: [&[u32]; 3] = [&[1], &[2], &[2]];
-/// Gauge, sum, histogram, exponential histogram and summary have their points in field 1.
-const POINTS: [&[u32]; 5] = [&[1], &[2], &[2], &[5, 7, 9, 10, 11], &[1]];
+const LOGS_OR_SPANS: [&[u32]; 3] =
+    [&[request::RESOURCE_GROUPS], &[resource_group::SCOPE_GROUPS], &[scope_group::ITEMS]];
+const POINTS: [&[u32]; 5] = [
+    &[request::RESOURCE_GROUPS],
+    &[resource_group::SCOPE_GROUPS],
+    &[scope_group::ITEMS],
+    &[metric::GAUGE, metric::SUM, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY],
+    &[metric_data::DATA_POINTS],
+];
 
 /// Returns the nested messages that have one of these field numbers.
 fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (u32, &'a [u8])> {
@@ -40,13 +50,14 @@ fn messages<'a>(message: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = (
 }
 
 fn program_attributes(resource_records: &[u8]) -> impl Iterator<Item = (&str, &str)> {
-    let attributes = messages(resource_records, &[1]).flat_map(|(_, resource)| pairs(resource));
+    let attributes = messages(resource_records, &[resource_group::RESOURCE]).flat_map(|(_, resource)| pairs(resource));
     attributes.filter(|(name, _)| PROGRAM.contains(name))
 }
 
 /// Describes the program of the first resource for users, such as `service.name=cart k8s.pod.name=cart-0`.
 pub fn first_program(request: &[u8]) -> String {
-    let attributes = messages(request, &[1]).take(1).flat_map(|(_, resource)| program_attributes(resource));
+    let attributes =
+        messages(request, &[request::RESOURCE_GROUPS]).take(1).flat_map(|(_, resource)| program_attributes(resource));
     attributes.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
 }
 
@@ -54,21 +65,24 @@ pub fn first_program(request: &[u8]) -> String {
 pub fn record_ids(kind: RequestKind, request: &[u8]) -> Vec<RecordId> {
     let hash = |seed, (_, bytes): (u32, &[u8])| xxh3_64_with_seed(bytes, seed);
     let mut ids = Vec::new();
-    for (_, resource) in messages(request, &[1]) {
+    for (_, resource) in messages(request, &[request::RESOURCE_GROUPS]) {
         let program = program_attributes(resource).map(|(_, value)| (0, value.as_bytes())).fold(0, hash);
-        for (_, record) in messages(resource, &[2]).flat_map(|(_, scope)| messages(scope, &[2])) {
+        for (_, record) in messages(resource, &[resource_group::SCOPE_GROUPS])
+            .flat_map(|(_, scope)| messages(scope, &[scope_group::ITEMS]))
+        {
             if kind != RequestKind::Metrics {
                 ids.push(RecordId { program, series: program });
                 continue;
             }
-            let metric = messages(record, &[1]).fold(program, hash);
+            let metric = messages(record, &[metric::NAME]).fold(program, hash);
             for (data, points) in messages(record, POINTS[3]) {
                 let attributes: &[u32] = match data {
-                    9 => &[9],
-                    10 => &[1],
-                    _ => &[7],
+                    metric::HISTOGRAM => &[histogram_data_point::ATTRIBUTES],
+                    metric::EXPONENTIAL_HISTOGRAM => &[exponential_histogram_data_point::ATTRIBUTES],
+                    _ => &[number_data_point::ATTRIBUTES],
                 };
-                let series = messages(points, &[1]).map(|(_, point)| messages(point, attributes).fold(metric, hash));
+                let series = messages(points, &[metric_data::DATA_POINTS])
+                    .map(|(_, point)| messages(point, attributes).fold(metric, hash));
                 ids.extend(series.map(|series| RecordId { program, series }));
             }
         }

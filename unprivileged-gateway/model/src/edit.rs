@@ -50,7 +50,7 @@ impl From<Option<Vec<u8>>> for FieldEdit {
 /// Calls the visitor for each length-delimited field, and keeps other fields. Returns `None` if nothing changes.
 pub fn edit<'a>(
     message: &'a [u8],
-    mut visit: impl FnMut(u8, &'a [u8]) -> Result<FieldEdit, EditError>,
+    mut visit: impl FnMut(u32, &'a [u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<Option<Vec<u8>>, EditError> {
     let mut fields = Fields(message);
     let (mut out, mut copied): (Option<Vec<u8>>, usize) = (None, 0);
@@ -59,7 +59,9 @@ pub fn edit<'a>(
         let Some(field) = fields.next() else { break };
         let (number, Value::Bytes(content)) = field? else { continue };
         // No edited field of OTLP or remote write has a number above 15.
-        let Some(number) = u8::try_from(number).ok().filter(|number| *number < 16) else { continue };
+        if number >= 16 {
+            continue;
+        }
         let change = visit(number, content)?;
         if matches!(change, FieldEdit::Keep) {
             continue;
@@ -82,21 +84,21 @@ pub fn edit<'a>(
 /// Calls the visitor only for the fields with this number.
 pub fn edit_each<'a>(
     message: &'a [u8],
-    wanted: u8,
+    wanted: u32,
     mut visit: impl FnMut(&'a [u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<Option<Vec<u8>>, EditError> {
     edit(message, |number, content| if number == wanted { visit(content) } else { Ok(FieldEdit::Keep) })
 }
 
 /// Returns the length-delimited fields with this number.
-pub fn all(message: &[u8], number: u8) -> impl Iterator<Item = &[u8]> {
+pub fn all(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     Fields(message).map_while(Result::ok).filter_map(move |field| match field {
-        (found, Value::Bytes(content)) if found == u32::from(number) => Some(content),
+        (found, Value::Bytes(content)) if found == number => Some(content),
         _ => None,
     })
 }
 
 /// Returns the last length-delimited field with this number, or an empty slice if there is none.
-pub fn last(message: &[u8], number: u8) -> &[u8] {
+pub fn last(message: &[u8], number: u32) -> &[u8] {
     all(message, number).last().unwrap_or_default()
 }

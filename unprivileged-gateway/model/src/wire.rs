@@ -131,15 +131,15 @@ pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], WireError> {
 
 /// Returns the content of a length-delimited field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
-pub fn only_bytes(message: &[u8], field: u8) -> Option<&[u8]> {
+pub fn only_bytes(message: &[u8], field: u32) -> Option<&[u8]> {
     let mut rest = message.strip_prefix(&[len_key(field)])?;
     (varint(&mut rest).ok()? == rest.len() as u64).then_some(rest)
 }
 
 /// Returns the value of a varint field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
-pub fn only_varint(message: &[u8], field: u8) -> Option<u64> {
-    let mut rest = message.strip_prefix(&[field << 3 | VARINT])?;
+pub fn only_varint(message: &[u8], field: u32) -> Option<u64> {
+    let mut rest = message.strip_prefix(&[varint_key(field)])?;
     varint(&mut rest).ok().filter(|_| rest.is_empty())
 }
 
@@ -253,13 +253,31 @@ pub fn put_varint(out: &mut Vec<u8>, mut v: u64) {
 
 /// Returns the one-byte key of a length-delimited field. `field` must be 1 to 15.
 #[inline(always)]
-pub const fn len_key(field: u8) -> u8 {
-    field << 3 | LEN
+pub const fn len_key(field: u32) -> u8 {
+    (field as u8) << 3 | LEN
+}
+
+/// Returns the one-byte key of a varint field. `field` must be 1 to 15.
+#[inline(always)]
+pub const fn varint_key(field: u32) -> u8 {
+    (field as u8) << 3 | VARINT
+}
+
+/// Returns the one-byte key of a 64-bit field. `field` must be 1 to 15.
+#[inline(always)]
+pub const fn fixed64_key(field: u32) -> u8 {
+    (field as u8) << 3 | FIXED64
+}
+
+/// Returns the two-byte key of a field with this wire type. `field` must be 16 to 2047.
+#[inline(always)]
+pub const fn two_byte_key(field: u32, wire: u8) -> [u8; 2] {
+    [(field as u8) << 3 | wire | 0x80, (field >> 4) as u8]
 }
 
 /// Appends a length-delimited field.
 #[inline]
-pub fn put_bytes(out: &mut Vec<u8>, field: u8, b: &[u8]) {
+pub fn put_bytes(out: &mut Vec<u8>, field: u32, b: &[u8]) {
     out.push(len_key(field));
     put_varint(out, b.len() as u64);
     out.extend_from_slice(b);
@@ -274,7 +292,7 @@ const GAP_LIMIT: usize = 1 << (7 * GAP_BYTES);
 /// The padded varint is valid protobuf and costs at most two bytes. It avoids the sizing pass or the copy that an exact
 /// length would need (ADR 0008).
 #[inline]
-pub fn open(out: &mut Vec<u8>, field: u8) -> usize {
+pub fn open(out: &mut Vec<u8>, field: u32) -> usize {
     out.extend_from_slice(&[len_key(field), 0x80, 0x80, 0x00]);
     out.len()
 }
@@ -303,15 +321,15 @@ fn widen(out: &mut Vec<u8>, start: usize, len: usize) {
 
 /// Appends a varint field whose number is below 16.
 #[inline]
-pub fn put_number(out: &mut Vec<u8>, field: u8, value: u64) {
-    out.push(field << 3 | VARINT);
+pub fn put_number(out: &mut Vec<u8>, field: u32, value: u64) {
+    out.push(varint_key(field));
     put_varint(out, value);
 }
 
 /// Appends a double field whose number is below 16.
 #[inline]
-pub fn put_double(out: &mut Vec<u8>, field: u8, value: f64) {
-    out.push(field << 3 | FIXED64);
+pub fn put_double(out: &mut Vec<u8>, field: u32, value: f64) {
+    out.push(fixed64_key(field));
     out.extend(value.to_le_bytes());
 }
 

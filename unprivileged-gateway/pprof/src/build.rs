@@ -2,7 +2,8 @@
 
 use crate::{END, LocationKind, OFF_CPU, PID, PROCESS, TRUNCATED, UNKNOWN};
 use model::Malformed;
-use model::wire::{put_bytes, put_varint, varint_len};
+use model::proto::pprof::{function, label, line, location, mapping, profile, sample, value_type};
+use model::wire::{put_bytes, put_varint, varint_key, varint_len};
 use std::collections::HashMap;
 
 /// A file that is mapped into one or more processes.
@@ -188,16 +189,16 @@ impl<'a> ProfileBuilder<'a> {
             (builder.put_string(if header.off_cpu { OFF_CPU } else { "cpu" }), builder.put_string("nanoseconds"));
         (builder.pid, builder.end) = (builder.put_string(PID), builder.put_string(END));
         let mut value_type = Vec::new();
-        number(&mut value_type, 1, cpu);
-        number(&mut value_type, 2, nanoseconds);
-        put_bytes(&mut builder.head, 1, &value_type);
-        number(&mut builder.head, 9, header.time_ns);
-        number(&mut builder.head, 10, header.duration_ns);
-        put_bytes(&mut builder.head, 11, &value_type);
-        number(&mut builder.head, 12, header.period_ns);
+        number(&mut value_type, value_type::TYPE, cpu);
+        number(&mut value_type, value_type::UNIT, nanoseconds);
+        put_bytes(&mut builder.head, profile::SAMPLE_TYPE, &value_type);
+        number(&mut builder.head, profile::TIME_NANOS, header.time_ns);
+        number(&mut builder.head, profile::DURATION_NANOS, header.duration_ns);
+        put_bytes(&mut builder.head, profile::PERIOD_TYPE, &value_type);
+        number(&mut builder.head, profile::PERIOD, header.period_ns);
         for (pid, comm) in &header.processes {
             let comment = builder.put_string(&format!("{PROCESS}{pid} {comm}"));
-            number(&mut builder.head, 13, comment);
+            number(&mut builder.head, profile::COMMENT, comment);
         }
         builder
     }
@@ -251,15 +252,15 @@ impl<'a> ProfileBuilder<'a> {
         }
         let value = stack.count.saturating_mul(self.period_ns).min(i64::MAX as u64);
         let mut sample = Vec::with_capacity(ids.len() + SAMPLE_BYTES_MAX);
-        put_bytes(&mut sample, 1, &ids);
+        put_bytes(&mut sample, sample::LOCATION_ID, &ids);
         let mut values = Vec::with_capacity(10);
         put_varint(&mut values, value);
-        put_bytes(&mut sample, 2, &values);
+        put_bytes(&mut sample, sample::VALUE, &values);
         label(&mut sample, self.pid, stack.pid);
         if stack.end > 0 {
             label(&mut sample, self.end, stack.end);
         }
-        put_bytes(&mut self.samples, 2, &sample);
+        put_bytes(&mut self.samples, profile::SAMPLE, &sample);
         self.scratch = ids;
         self.stacks += 1;
         self.total_count = self.total_count.saturating_add(stack.count);
@@ -287,16 +288,16 @@ impl<'a> ProfileBuilder<'a> {
         let file = self.string(location.file, i)?;
         let function = self.function(name, file);
         let mut line = Vec::with_capacity(12);
-        number(&mut line, 1, function);
-        number(&mut line, 2, location.line.into());
+        number(&mut line, line::FUNCTION_ID, function);
+        number(&mut line, line::LINE, location.line.into());
         let id = self.next_location;
         self.next_location += 1;
         let mut message = Vec::with_capacity(48);
-        number(&mut message, 1, id);
-        number(&mut message, 2, mapping);
-        number(&mut message, 3, location.address);
-        put_bytes(&mut message, 4, &line);
-        put_bytes(&mut self.locations, 4, &message);
+        number(&mut message, location::ID, id);
+        number(&mut message, location::MAPPING_ID, mapping);
+        number(&mut message, location::ADDRESS, location.address);
+        put_bytes(&mut message, location::LINE, &line);
+        put_bytes(&mut self.locations, profile::LOCATION, &message);
         self.location_ids[i] = id;
         Ok(id)
     }
@@ -306,11 +307,11 @@ impl<'a> ProfileBuilder<'a> {
         let id = *self.function_ids.entry((name, file)).or_insert(next);
         if id == next {
             let mut message = Vec::with_capacity(24);
-            number(&mut message, 1, id);
-            number(&mut message, 2, name);
-            number(&mut message, 3, name);
-            number(&mut message, 4, file);
-            put_bytes(&mut self.functions, 5, &message);
+            number(&mut message, function::ID, id);
+            number(&mut message, function::NAME, name);
+            number(&mut message, function::SYSTEM_NAME, name);
+            number(&mut message, function::FILENAME, file);
+            put_bytes(&mut self.functions, profile::FUNCTION, &message);
         }
         id
     }
@@ -339,15 +340,15 @@ impl<'a> ProfileBuilder<'a> {
         let id = self.next_mapping;
         self.next_mapping += 1;
         let mut message = Vec::with_capacity(48);
-        number(&mut message, 1, id);
-        number(&mut message, 2, mapping.start);
-        number(&mut message, 3, mapping.limit);
-        number(&mut message, 4, mapping.offset);
-        number(&mut message, 5, file);
-        number(&mut message, 6, build_id);
+        number(&mut message, mapping::ID, id);
+        number(&mut message, mapping::MEMORY_START, mapping.start);
+        number(&mut message, mapping::MEMORY_LIMIT, mapping.limit);
+        number(&mut message, mapping::FILE_OFFSET, mapping.offset);
+        number(&mut message, mapping::FILENAME, file);
+        number(&mut message, mapping::BUILD_ID, build_id);
         // Set `has_functions`, so that readers do not try to symbolise from a local file.
-        number(&mut message, 7, 1);
-        put_bytes(&mut self.mappings, 3, &message);
+        number(&mut message, mapping::HAS_FUNCTIONS, 1);
+        put_bytes(&mut self.mappings, profile::MAPPING, &message);
         id
     }
 
@@ -374,7 +375,7 @@ impl<'a> ProfileBuilder<'a> {
     }
 
     fn put_string(&mut self, text: &str) -> u64 {
-        put_bytes(&mut self.strings, 6, text.as_bytes());
+        put_bytes(&mut self.strings, profile::STRING_TABLE, text.as_bytes());
         self.next_string += 1;
         self.next_string - 1
     }
@@ -391,16 +392,16 @@ impl<'a> ProfileBuilder<'a> {
 /// Appends a numeric label to a sample.
 fn label(sample: &mut Vec<u8>, key: u64, value: u32) {
     let mut label = Vec::with_capacity(12);
-    number(&mut label, 1, key);
-    number(&mut label, 3, value.into());
-    put_bytes(sample, 3, &label);
+    number(&mut label, label::KEY, key);
+    number(&mut label, label::NUM, value.into());
+    put_bytes(sample, sample::LABEL, &label);
 }
 
 /// Appends a varint field, unless it has the default value 0.
-fn number(out: &mut Vec<u8>, field: u8, value: u64) {
+fn number(out: &mut Vec<u8>, field: u32, value: u64) {
     if value > 0 {
         out.reserve(1 + varint_len(value));
-        out.push(field << 3);
+        out.push(varint_key(field));
         put_varint(out, value);
     }
 }

@@ -7,7 +7,8 @@
 
 use crate::{Limits, malformed, repeated, wire_error};
 use model::Malformed;
-use model::wire::{Fields, LEN, VARINT, Value, WireError, put_bytes, put_varint, varint_len};
+use model::proto::pprof::{function, label, line, location, mapping, profile, sample, table_entry, value_type};
+use model::wire::{Fields, Value, WireError, len_key, put_bytes, put_varint, varint_key, varint_len};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -26,7 +27,7 @@ struct Table<'a> {
 
 impl<'a> Table<'a> {
     fn add(&mut self, entry: &'a [u8]) -> Result<(), Malformed> {
-        let id = number(entry, 1)?;
+        let id = number(entry, table_entry::ID)?;
         self.indices.insert(id, self.entries.len() as u32);
         self.entries.push(entry);
         Ok(())
@@ -58,14 +59,14 @@ impl<'a> ExternalProfile<'a> {
         let mut profile = ExternalProfile::default();
         for field in Fields(bytes) {
             match field.map_err(wire_error)? {
-                (1, Value::Bytes(b)) => profile.types.push(b),
-                (2, Value::Bytes(b)) => profile.samples.push(b),
-                (3, Value::Bytes(b)) => profile.mappings.add(b)?,
-                (4, Value::Bytes(b)) => profile.locations.add(b)?,
-                (5, Value::Bytes(b)) => profile.functions.add(b)?,
-                (6, Value::Bytes(b)) => profile.strings.push(b),
-                (1..=6, _) => return Err(wire_error(WireError::Type)),
-                (number @ 7..=15, value) => profile.head.push((number, value)),
+                (profile::SAMPLE_TYPE, Value::Bytes(b)) => profile.types.push(b),
+                (profile::SAMPLE, Value::Bytes(b)) => profile.samples.push(b),
+                (profile::MAPPING, Value::Bytes(b)) => profile.mappings.add(b)?,
+                (profile::LOCATION, Value::Bytes(b)) => profile.locations.add(b)?,
+                (profile::FUNCTION, Value::Bytes(b)) => profile.functions.add(b)?,
+                (profile::STRING_TABLE, Value::Bytes(b)) => profile.strings.push(b),
+                (profile::SAMPLE_TYPE..=profile::STRING_TABLE, _) => return Err(wire_error(WireError::Type)),
+                (number @ profile::DROP_FRAMES..=profile::DOC_URL, value) => profile.head.push((number, value)),
                 _ => {}
             }
             let tables = [&profile.mappings, &profile.locations, &profile.functions].map(|table| table.entries.len());
@@ -86,7 +87,7 @@ impl<'a> ExternalProfile<'a> {
 
     /// Returns the names of the sample types, such as `alloc_space`.
     pub fn types(&self) -> Result<Vec<&'a [u8]>, Malformed> {
-        self.types.iter().map(|value_type| self.text(number(value_type, 1)?)).collect()
+        self.types.iter().map(|value_type| self.text(number(value_type, value_type::TYPE)?)).collect()
     }
 
     fn text(&self, at: u64) -> Result<&'a [u8], Malformed> {
@@ -98,7 +99,7 @@ impl<'a> ExternalProfile<'a> {
     pub(crate) fn values(&self, sample: usize, to: &mut Vec<i64>) -> Result<(), Malformed> {
         let mut values = Vec::with_capacity(self.types.len());
         for field in Fields(self.samples.get(sample).copied().unwrap_or_default()) {
-            if let (2, value) = field.map_err(wire_error)? {
+            if let (sample::VALUE, value) = field.map_err(wire_error)? {
                 repeated(value, &mut values)?;
             }
         }
@@ -114,15 +115,15 @@ impl<'a> ExternalProfile<'a> {
     pub(crate) fn location_hashes(&self) -> Result<Vec<u64>, Malformed> {
         let mut function_hashes = Vec::with_capacity(self.functions.entries.len());
         for function in &self.functions.entries {
-            let name = xxh3_64(self.text(number(function, 2)?)?);
-            function_hashes.push(name ^ xxh3_64(self.text(number(function, 4)?)?).rotate_left(1));
+            let name = xxh3_64(self.text(number(function, function::NAME)?)?);
+            function_hashes.push(name ^ xxh3_64(self.text(number(function, function::FILENAME)?)?).rotate_left(1));
         }
         let hash = |location: &&[u8]| {
-            let mut words = vec![number(location, 3)?];
+            let mut words = vec![number(location, location::ADDRESS)?];
             for field in Fields(location) {
-                if let (4, Value::Bytes(line)) = field.map_err(wire_error)? {
-                    words.push(function_hashes[self.functions.index_of(number(line, 1)?)?]);
-                    words.push(number(line, 2)?);
+                if let (location::LINE, Value::Bytes(line)) = field.map_err(wire_error)? {
+                    words.push(function_hashes[self.functions.index_of(number(line, line::FUNCTION_ID)?)?]);
+                    words.push(number(line, line::LINE)?);
                 }
             }
             Ok(hash_of(&words))
@@ -135,11 +136,11 @@ impl<'a> ExternalProfile<'a> {
         let (mut ids, mut words) = (Vec::new(), Vec::new());
         for field in Fields(self.samples.get(sample).copied().unwrap_or_default()) {
             match field.map_err(wire_error)? {
-                (1, value) => repeated(value, &mut ids)?,
-                (3, Value::Bytes(label)) => {
-                    words.push(xxh3_64(self.text(number(label, 1)?)?));
-                    words.push(xxh3_64(self.text(number(label, 2)?)?));
-                    words.push(number(label, 3)?);
+                (sample::LOCATION_ID, value) => repeated(value, &mut ids)?,
+                (sample::LABEL, Value::Bytes(label)) => {
+                    words.push(xxh3_64(self.text(number(label, label::KEY)?)?));
+                    words.push(xxh3_64(self.text(number(label, label::STR)?)?));
+                    words.push(number(label, label::NUM)?);
                 }
                 _ => {}
             }
@@ -233,16 +234,16 @@ impl<'f, 'a> PartWriter<'f, 'a> {
             strings: vec![0; source.strings.len()],
             copied: [0; 4],
         };
-        put_bytes(&mut writer.sections[STRINGS], 6, b"");
+        put_bytes(&mut writer.sections[STRINGS], profile::STRING_TABLE, b"");
         for value_type in &source.types {
-            let renumbered = writer.renumbered(value_type, &[1, 2])?;
-            put_bytes(&mut writer.head, 1, &renumbered);
+            let renumbered = writer.renumbered(value_type, &[value_type::TYPE, value_type::UNIT])?;
+            put_bytes(&mut writer.head, profile::SAMPLE_TYPE, &renumbered);
         }
         for (field, value) in &source.head {
             writer.head_field(*field, *value)?;
         }
         if let Some(program) = source.mappings.entries.first() {
-            writer.mapping(number(program, 1)?)?;
+            writer.mapping(number(program, mapping::ID)?)?;
         }
         Ok(writer)
     }
@@ -250,19 +251,22 @@ impl<'f, 'a> PartWriter<'f, 'a> {
     /// Copies a top-level field, and renumbers the strings that it refers to.
     fn head_field(&mut self, field: u32, value: Value<'a>) -> Result<(), Malformed> {
         match (field, value) {
-            (11, Value::Bytes(value_type)) => {
-                let renumbered = self.renumbered(value_type, &[1, 2])?;
-                put_bytes(&mut self.head, 11, &renumbered);
+            (profile::PERIOD_TYPE, Value::Bytes(value_type)) => {
+                let renumbered = self.renumbered(value_type, &[value_type::TYPE, value_type::UNIT])?;
+                put_bytes(&mut self.head, profile::PERIOD_TYPE, &renumbered);
             }
-            (13, comments) => {
+            (profile::COMMENT, comments) => {
                 let mut texts = Vec::new();
                 repeated(comments, &mut texts)?;
                 for text in texts {
                     let text = self.string(text)?;
-                    put_number(&mut self.head, 13, text);
+                    put_number(&mut self.head, profile::COMMENT, text);
                 }
             }
-            (7 | 8 | 14 | 15, Value::Varint(text)) => {
+            (
+                profile::DROP_FRAMES | profile::KEEP_FRAMES | profile::DEFAULT_SAMPLE_TYPE | profile::DOC_URL,
+                Value::Varint(text),
+            ) => {
                 let text = self.string(text)?;
                 put_number(&mut self.head, field, text);
             }
@@ -272,7 +276,7 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         Ok(())
     }
 
-    /// Copies a message without its ID (field 1), and renumbers the string indices in the fields `texts`.
+    /// Copies a message without its ID, and renumbers the string indices in the fields `texts`.
     fn renumbered(&mut self, message: &[u8], texts: &[u32]) -> Result<Vec<u8>, Malformed> {
         let mut out = Vec::with_capacity(message.len() + GROWTH_BYTES_MAX);
         for field in Fields(message) {
@@ -281,7 +285,7 @@ impl<'f, 'a> PartWriter<'f, 'a> {
                     let text = self.string(text)?;
                     put_number(&mut out, field, text);
                 }
-                (1, _) => {}
+                (table_entry::ID, _) => {}
                 (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
                 _ => return Err(wire_error(WireError::Type)),
             }
@@ -298,7 +302,7 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         if *id == 0 {
             self.copied[3] += 1;
             *id = self.copied[3];
-            put_bytes(&mut self.sections[STRINGS], 6, text);
+            put_bytes(&mut self.sections[STRINGS], profile::STRING_TABLE, text);
         }
         Ok((*id).into())
     }
@@ -311,8 +315,9 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         if self.mappings[index] == 0 {
             self.copied[2] += 1;
             self.mappings[index] = self.copied[2];
-            let renumbered = self.renumbered(self.source.mappings.entries[index], &[5, 6])?;
-            put_entry(&mut self.sections[MAPPINGS], 3, self.mappings[index], &renumbered);
+            let renumbered =
+                self.renumbered(self.source.mappings.entries[index], &[mapping::FILENAME, mapping::BUILD_ID])?;
+            put_entry(&mut self.sections[MAPPINGS], profile::MAPPING, self.mappings[index], &renumbered);
         }
         Ok(self.mappings[index].into())
     }
@@ -325,8 +330,11 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         if self.functions[index] == 0 {
             self.copied[1] += 1;
             self.functions[index] = self.copied[1];
-            let renumbered = self.renumbered(self.source.functions.entries[index], &[2, 3, 4])?;
-            put_entry(&mut self.sections[FUNCTIONS], 5, self.functions[index], &renumbered);
+            let renumbered = self.renumbered(
+                self.source.functions.entries[index],
+                &[function::NAME, function::SYSTEM_NAME, function::FILENAME],
+            )?;
+            put_entry(&mut self.sections[FUNCTIONS], profile::FUNCTION, self.functions[index], &renumbered);
         }
         Ok(self.functions[index].into())
     }
@@ -340,20 +348,20 @@ impl<'f, 'a> PartWriter<'f, 'a> {
             let mut out = Vec::with_capacity(location.len() + GROWTH_BYTES_MAX);
             for field in Fields(location) {
                 match field.map_err(wire_error)? {
-                    (1, _) => {}
-                    (2, Value::Varint(mapping)) => {
+                    (location::ID, _) => {}
+                    (location::MAPPING_ID, Value::Varint(mapping)) => {
                         let mapping = self.mapping(mapping)?;
-                        put_number(&mut out, 2, mapping);
+                        put_number(&mut out, location::MAPPING_ID, mapping);
                     }
-                    (4, Value::Bytes(line)) => {
+                    (location::LINE, Value::Bytes(line)) => {
                         let line = self.line(line)?;
-                        put_bytes(&mut out, 4, &line);
+                        put_bytes(&mut out, location::LINE, &line);
                     }
                     (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
                     _ => return Err(wire_error(WireError::Type)),
                 }
             }
-            put_entry(&mut self.sections[LOCATIONS], 4, self.locations[index], &out);
+            put_entry(&mut self.sections[LOCATIONS], profile::LOCATION, self.locations[index], &out);
         }
         Ok(self.locations[index].into())
     }
@@ -362,9 +370,9 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         let mut out = Vec::with_capacity(line.len() + GROWTH_BYTES_MAX);
         for field in Fields(line) {
             match field.map_err(wire_error)? {
-                (1, Value::Varint(function)) => {
+                (line::FUNCTION_ID, Value::Varint(function)) => {
                     let function = self.function(function)?;
-                    put_number(&mut out, 1, function);
+                    put_number(&mut out, line::FUNCTION_ID, function);
                 }
                 (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
                 _ => return Err(wire_error(WireError::Type)),
@@ -377,10 +385,10 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         let (mut ids, mut labels) = (Vec::new(), Vec::new());
         for field in Fields(sample) {
             match field.map_err(wire_error)? {
-                (1, value) => repeated(value, &mut ids)?,
-                (3, Value::Bytes(label)) => {
-                    let label = self.renumbered(label, &[1, 2, 4])?;
-                    put_bytes(&mut labels, 3, &label);
+                (sample::LOCATION_ID, value) => repeated(value, &mut ids)?,
+                (sample::LABEL, Value::Bytes(label)) => {
+                    let label = self.renumbered(label, &[label::KEY, label::STR, label::NUM_UNIT])?;
+                    put_bytes(&mut labels, sample::LABEL, &label);
                 }
                 _ => {}
             }
@@ -392,10 +400,10 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         }
         values.iter().for_each(|value| put_varint(&mut counts, *value as u64));
         let mut out = Vec::with_capacity(location_ids.len() + counts.len() + labels.len() + 16);
-        put_bytes(&mut out, 1, &location_ids);
-        put_bytes(&mut out, 2, &counts);
+        put_bytes(&mut out, sample::LOCATION_ID, &location_ids);
+        put_bytes(&mut out, sample::VALUE, &counts);
         out.extend_from_slice(&labels);
-        put_bytes(&mut self.sections[SAMPLES], 2, &out);
+        put_bytes(&mut self.sections[SAMPLES], profile::SAMPLE, &out);
         self.samples += 1;
         Ok(())
     }
@@ -410,8 +418,10 @@ impl<'f, 'a> PartWriter<'f, 'a> {
         let mut bytes = sample.len() + 2 * GROWTH_BYTES_MAX;
         for field in Fields(sample) {
             match field.map_err(wire_error)? {
-                (1, value) => repeated(value, &mut ids)?,
-                (3, Value::Bytes(label)) => bytes += GROWTH_BYTES_MAX + self.names(label, &[1, 2, 4])?,
+                (sample::LOCATION_ID, value) => repeated(value, &mut ids)?,
+                (sample::LABEL, Value::Bytes(label)) => {
+                    bytes += GROWTH_BYTES_MAX + self.names(label, &[label::KEY, label::STR, label::NUM_UNIT])?
+                }
                 _ => {}
             }
         }
@@ -425,17 +435,23 @@ impl<'f, 'a> PartWriter<'f, 'a> {
             bytes += location.len() + GROWTH_BYTES_MAX;
             for field in Fields(location) {
                 match field.map_err(wire_error)? {
-                    (2, Value::Varint(id)) if id > 0 => {
+                    (location::MAPPING_ID, Value::Varint(id)) if id > 0 => {
                         let mapping = self.source.mappings.index_of(id)?;
                         if self.mappings[mapping] == 0 {
-                            bytes += self.names(self.source.mappings.entries[mapping], &[5, 6])?;
+                            bytes += self.names(
+                                self.source.mappings.entries[mapping],
+                                &[mapping::FILENAME, mapping::BUILD_ID],
+                            )?;
                         }
                     }
-                    (4, Value::Bytes(line)) => {
-                        let id = number(line, 1)?;
+                    (location::LINE, Value::Bytes(line)) => {
+                        let id = number(line, line::FUNCTION_ID)?;
                         let function = if id > 0 { self.source.functions.index_of(id)? } else { continue };
                         if self.functions[function] == 0 {
-                            bytes += self.names(self.source.functions.entries[function], &[2, 3, 4])?;
+                            bytes += self.names(
+                                self.source.functions.entries[function],
+                                &[function::NAME, function::SYSTEM_NAME, function::FILENAME],
+                            )?;
                         }
                     }
                     _ => {}
@@ -465,17 +481,17 @@ impl<'f, 'a> PartWriter<'f, 'a> {
 }
 
 /// Appends a table entry with its new ID.
-fn put_entry(section: &mut Vec<u8>, field: u8, id: u32, renumbered: &[u8]) {
-    section.push(field << 3 | LEN);
+fn put_entry(section: &mut Vec<u8>, field: u32, id: u32, renumbered: &[u8]) {
+    section.push(len_key(field));
     put_varint(section, (1 + varint_len(id.into()) + renumbered.len()) as u64);
-    put_number(section, 1, id.into());
+    put_number(section, table_entry::ID, id.into());
     section.extend_from_slice(renumbered);
 }
 
 /// Appends a varint field unless it is 0. Fields above 15 are skipped, because pprof does not define any.
 fn put_number(out: &mut Vec<u8>, field: u32, value: u64) {
     if value > 0 && field <= 15 {
-        out.push((field as u8) << 3 | VARINT);
+        out.push(varint_key(field));
         put_varint(out, value);
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::{END, LocationKind, MAPPINGS, PID, PROCESS, TRUNCATED, malformed, repeated_up_to, wire_error};
 use model::Malformed;
+use model::proto::pprof::{function, label, line, location, mapping, profile, sample, value_type};
 use model::wire::{Fields, Value};
 use std::collections::HashMap;
 
@@ -124,23 +125,23 @@ impl<'a> Raw<'a> {
         let mut raw = Raw::default();
         for field in Fields(bytes) {
             match field.map_err(wire_error)? {
-                (1, Value::Bytes(b)) => raw.types.extend(numbers(b, [1])?),
-                (2, Value::Bytes(b)) => raw.samples.push(b),
-                (3, Value::Bytes(b)) => {
-                    let [id, file] = numbers(b, [1, 5])?;
+                (profile::SAMPLE_TYPE, Value::Bytes(b)) => raw.types.extend(numbers(b, [value_type::TYPE])?),
+                (profile::SAMPLE, Value::Bytes(b)) => raw.samples.push(b),
+                (profile::MAPPING, Value::Bytes(b)) => {
+                    let [id, file] = numbers(b, [mapping::ID, mapping::FILENAME])?;
                     raw.mappings.insert(id, file);
                 }
-                (4, Value::Bytes(b)) => raw.locations.push(location(b)?),
-                (5, Value::Bytes(b)) => {
-                    let [id, name, file] = numbers(b, [1, 2, 4])?;
+                (profile::LOCATION, Value::Bytes(b)) => raw.locations.push(location(b)?),
+                (profile::FUNCTION, Value::Bytes(b)) => {
+                    let [id, name, file] = numbers(b, [function::ID, function::NAME, function::FILENAME])?;
                     raw.functions.insert(id, (name, file));
                 }
-                (6, Value::Bytes(b)) => raw.strings.push(b),
-                (9, Value::Varint(v)) => raw.time = v,
-                (10, Value::Varint(v)) => raw.duration = v,
-                (11, Value::Bytes(b)) => [raw.period_type] = numbers(b, [1])?,
-                (12, Value::Varint(v)) => raw.period = v,
-                (13, value) => repeated_up_to(ENTRIES_MAX + 1, value, &mut raw.comments)?,
+                (profile::STRING_TABLE, Value::Bytes(b)) => raw.strings.push(b),
+                (profile::TIME_NANOS, Value::Varint(v)) => raw.time = v,
+                (profile::DURATION_NANOS, Value::Varint(v)) => raw.duration = v,
+                (profile::PERIOD_TYPE, Value::Bytes(b)) => [raw.period_type] = numbers(b, [value_type::TYPE])?,
+                (profile::PERIOD, Value::Varint(v)) => raw.period = v,
+                (profile::COMMENT, value) => repeated_up_to(ENTRIES_MAX + 1, value, &mut raw.comments)?,
                 _ => {}
             }
             let counts = [raw.samples.len(), raw.strings.len(), raw.locations.len(), raw.functions.len()];
@@ -194,10 +195,12 @@ fn location(b: &[u8]) -> Result<RawLocation, Malformed> {
     let mut out = RawLocation::default();
     for field in Fields(b) {
         match field.map_err(wire_error)? {
-            (1, Value::Varint(v)) => out.id = v,
-            (2, Value::Varint(v)) => out.mapping = v,
+            (location::ID, Value::Varint(v)) => out.id = v,
+            (location::MAPPING_ID, Value::Varint(v)) => out.mapping = v,
             // The first of several lines is the innermost one.
-            (4, Value::Bytes(line)) if out.function == 0 => [out.function, out.line] = numbers(line, [1, 2])?,
+            (location::LINE, Value::Bytes(line)) if out.function == 0 => {
+                [out.function, out.line] = numbers(line, [line::FUNCTION_ID, line::LINE])?
+            }
             _ => {}
         }
     }
@@ -217,10 +220,10 @@ fn read_sample(
     let (mut ids, mut values) = (Vec::new(), Vec::new());
     for field in Fields(b) {
         match field.map_err(wire_error)? {
-            (1, value) => repeated_up_to(DEPTH_MAX, value, &mut ids)?,
-            (2, numbers) => repeated_up_to(value + 1, numbers, &mut values)?,
-            (3, Value::Bytes(label)) => {
-                let [key, number] = numbers(label, [1, 3])?;
+            (sample::LOCATION_ID, value) => repeated_up_to(DEPTH_MAX, value, &mut ids)?,
+            (sample::VALUE, numbers) => repeated_up_to(value + 1, numbers, &mut values)?,
+            (sample::LABEL, Value::Bytes(label)) => {
+                let [key, number] = numbers(label, [label::KEY, label::NUM])?;
                 let number = u32::try_from(number).unwrap_or(0);
                 match Some(key) {
                     key if key == pid => out.pid = number,

@@ -5,6 +5,7 @@
 use model::any_value::{Any, EncodeError, key_value, text};
 use model::edit::{EditError, FieldEdit, all, edit};
 use model::otlp::{merged_attribute, merged_value};
+use model::proto::otlp::{any_value, key_value};
 use model::wire::put_bytes;
 use std::borrow::Cow;
 
@@ -35,7 +36,7 @@ fn render(any: Any<'_>) -> Result<Vec<u8>, EditError> {
 /// Encodes a string `AnyValue`. Invalid UTF-8 becomes U+FFFD, since protobuf strings must be valid.
 pub(crate) fn any_text(text: &[u8]) -> Vec<u8> {
     let mut any = Vec::with_capacity(text.len() + 4);
-    put_bytes(&mut any, 1, String::from_utf8_lossy(text).as_bytes());
+    put_bytes(&mut any, any_value::STRING_VALUE, String::from_utf8_lossy(text).as_bytes());
     any
 }
 
@@ -52,7 +53,7 @@ fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError
 }
 
 /// Whether a message has an attribute with one of these names.
-pub(crate) fn has_any(message: &[u8], number: u8, names: &[String]) -> Result<bool, EditError> {
+pub(crate) fn has_any(message: &[u8], number: u32, names: &[String]) -> Result<bool, EditError> {
     for pair in all(message, number).take_while(|_| !names.is_empty()) {
         if with_pair(pair, |found, _| Ok(names.iter().any(|name| name.as_bytes() == found)))? {
             return Ok(true);
@@ -62,7 +63,7 @@ pub(crate) fn has_any(message: &[u8], number: u8, names: &[String]) -> Result<bo
 }
 
 /// Returns the value of an attribute as text, or `None` if it is absent.
-pub(crate) fn get<'a>(message: &'a [u8], number: u8, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
+pub(crate) fn get<'a>(message: &'a [u8], number: u32, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
     for pair in all(message, number) {
         match key_value(pair) {
             Ok((found, value)) if found == name.as_bytes() => return text_of(value).map(Some),
@@ -82,7 +83,7 @@ pub(crate) fn get<'a>(message: &'a [u8], number: u8, name: &str) -> Result<Optio
 }
 
 /// Calls `f` with the name and text of every attribute.
-pub(crate) fn each(message: &[u8], number: u8, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EditError> {
+pub(crate) fn each(message: &[u8], number: u32, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EditError> {
     for pair in all(message, number) {
         with_pair(pair, |name, value| {
             f(name, &text_of(value)?);
@@ -103,7 +104,7 @@ pub(crate) enum AttributeEdit {
 type Visitor<'f> = dyn FnMut(&[u8], &[u8]) -> Result<AttributeEdit, EditError> + 'f;
 
 /// Calls the visitor with the name and value of each attribute. Returns `None` if nothing changes.
-pub(crate) fn change(message: &[u8], number: u8, visit: &mut Visitor<'_>) -> Result<Option<Vec<u8>>, EditError> {
+pub(crate) fn change(message: &[u8], number: u32, visit: &mut Visitor<'_>) -> Result<Option<Vec<u8>>, EditError> {
     edit(message, |found, pair| {
         if found != number {
             return Ok(FieldEdit::Keep);
@@ -111,8 +112,8 @@ pub(crate) fn change(message: &[u8], number: u8, visit: &mut Visitor<'_>) -> Res
         with_pair(pair, |name, value| {
             let pair = |name: &[u8], value: &[u8]| {
                 let mut pair = Vec::with_capacity(name.len() + value.len() + 12);
-                put_bytes(&mut pair, 1, name);
-                put_bytes(&mut pair, 2, value);
+                put_bytes(&mut pair, key_value::KEY, name);
+                put_bytes(&mut pair, key_value::VALUE, value);
                 FieldEdit::Put(pair)
             };
             Ok(match visit(name, value)? {
@@ -128,7 +129,7 @@ pub(crate) fn change(message: &[u8], number: u8, visit: &mut Visitor<'_>) -> Res
 /// Removes every attribute whose name `is_removed` matches.
 pub(crate) fn without(
     message: &[u8],
-    number: u8,
+    number: u32,
     is_removed: impl Fn(&[u8]) -> bool,
 ) -> Result<Option<Vec<u8>>, EditError> {
     change(message, number, &mut |name, _| Ok(if is_removed(name) { AttributeEdit::Drop } else { AttributeEdit::Keep }))

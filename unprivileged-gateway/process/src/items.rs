@@ -6,9 +6,12 @@
 use crate::StageSignal;
 use crate::attributes::{get, text_of};
 use crate::field::Field;
-use crate::lifted::MATCHED_FIELD;
 use logs::loki::severity_level as level;
 use model::edit::{EditError, FieldEdit, all, edit, edit_each, last};
+use model::proto::otlp::{
+    exponential_histogram_data_point, histogram_data_point, instrumentation_scope, log_record, metric, metric_data,
+    number_data_point, resource, resource_group, scope_group, scope_metrics, span,
+};
 use model::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
@@ -27,7 +30,7 @@ pub(crate) struct RecordView<'a> {
     pub(crate) signal: StageSignal,
     pub(crate) content: &'a [u8],
     /// The field number of its attributes.
-    pub(crate) attributes: u8,
+    pub(crate) attributes: u32,
     /// The enclosing metric of a data point. It is empty for other records.
     pub(crate) metric: &'a [u8],
     /// `false` if a later oneof variant of the metric replaces this point, so that no receiver will see it.
@@ -47,8 +50,8 @@ impl<'a> RecordView<'a> {
     pub(crate) fn get(&self, field: &Field) -> Result<Cow<'a, [u8]>, EditError> {
         Ok(match field {
             Field::Line => return body(self.content),
-            Field::Name if self.signal == StageSignal::Metrics => last(self.metric, 1).into(),
-            Field::Name => last(self.content, 5).into(),
+            Field::Name if self.signal == StageSignal::Metrics => last(self.metric, metric::NAME).into(),
+            Field::Name => last(self.content, span::NAME).into(),
             Field::Level => severity(self.content)?.as_bytes().into(),
             Field::Source | Field::SenderTenant => Cow::default(),
             Field::TracePercent => percent(self.hash()).into(),
@@ -59,19 +62,28 @@ impl<'a> RecordView<'a> {
                     }
                 }
                 let is_log = self.signal == StageSignal::Logs;
-                if is_log { get(self.content, MATCHED_FIELD, attribute)?.unwrap_or_default() } else { Cow::default() }
+                if is_log {
+                    get(self.content, log_record::MATCHED_FIELD, attribute)?.unwrap_or_default()
+                } else {
+                    Cow::default()
+                }
             }
         })
     }
 
     pub(crate) fn is_from_journal(&self) -> Result<bool, EditError> {
-        Ok(get(self.shared.resource, 1, logs::loki::JOURNAL)?.is_some())
+        Ok(get(self.shared.resource, resource::ATTRIBUTES, logs::loki::JOURNAL)?.is_some())
     }
 
     /// Looks up an attribute in the record, its scope, its resource and the enrichment, in that order.
     fn attribute(&self, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
         let Shared { resource, enrichment, scope } = self.shared;
-        for (message, number) in [(self.content, self.attributes), (scope, 3), (resource, 1), (enrichment, 1)] {
+        for (message, number) in [
+            (self.content, self.attributes),
+            (scope, instrumentation_scope::ATTRIBUTES),
+            (resource, resource::ATTRIBUTES),
+            (enrichment, resource::ATTRIBUTES),
+        ] {
             if let Some(value) = get(message, number, name)? {
                 return Ok(Some(value));
             }
@@ -83,11 +95,11 @@ impl<'a> RecordView<'a> {
     pub(crate) fn hash(&self) -> u64 {
         match self.signal {
             StageSignal::Logs => xxh3_64(self.content),
-            StageSignal::Traces => xxh3_64(last(self.content, 1)),
+            StageSignal::Traces => xxh3_64(last(self.content, span::TRACE_ID)),
             StageSignal::Metrics => {
                 let mut hash = Xxh3::new();
                 let labels = all(self.content, self.attributes);
-                for part in [self.shared.resource, last(self.metric, 1)].into_iter().chain(labels) {
+                for part in [self.shared.resource, last(self.metric, metric::NAME)].into_iter().chain(labels) {
                     hash.update(&(part.len() as u64).to_le_bytes());
                     hash.update(part);
                 }
@@ -106,12 +118,12 @@ fn percent(hash: u64) -> Vec<u8> {
 
 /// Returns the text of a log record's body. A body that occurs several times is merged.
 fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
-    let mut parts = all(record, 5);
+    let mut parts = all(record, log_record::BODY);
     match (parts.next(), parts.next()) {
         (None, _) => Ok(Cow::Borrowed(&[])),
         (Some(only), None) => text_of(only),
         _ => {
-            let whole: Vec<u8> = all(record, 5).flatten().copied().collect();
+            let whole: Vec<u8> = all(record, log_record::BODY).flatten().copied().collect();
             text_of(&whole).map(|text| Cow::Owned(text.into_owned()))
         }
     }
@@ -122,8 +134,8 @@ fn severity(record: &[u8]) -> Result<&'static str, EditError> {
     let (mut number, mut text): (i32, &[u8]) = (0, &[]);
     for field in Fields(record) {
         match field? {
-            (2, Value::Varint(value)) => number = value as i32,
-            (3, Value::Bytes(value)) => text = value,
+            (log_record::SEVERITY_NUMBER, Value::Varint(value)) => number = value as i32,
+            (log_record::SEVERITY_TEXT, Value::Bytes(value)) => text = value,
             _ => {}
         }
     }
@@ -140,13 +152,13 @@ pub(crate) fn walk(
     visit: Visitor<'_>,
 ) -> Result<EditResult, EditError> {
     let shared = Shared::of(content, enrichment);
-    walk_children(content, 2, &mut |scope| {
-        let shared = Shared { scope: last(scope, 1), ..shared };
-        walk_children(scope, 2, &mut |record| {
+    walk_children(content, resource_group::SCOPE_GROUPS, &mut |scope| {
+        let shared = Shared { scope: last(scope, scope_group::SCOPE), ..shared };
+        walk_children(scope, scope_group::ITEMS, &mut |record| {
             if signal == StageSignal::Metrics {
                 return metric(record, shared, visit);
             }
-            let attributes = if signal == StageSignal::Logs { 6 } else { 9 };
+            let attributes = if signal == StageSignal::Logs { log_record::ATTRIBUTES } else { span::ATTRIBUTES };
             visit(&RecordView { signal, content: record, attributes, metric: &[], is_effective: true, shared })
         })
         .map(change)
@@ -164,7 +176,7 @@ fn change(edited: EditResult) -> FieldEdit {
 /// Calls the visitor for the fields with this number. The message is removed if all of them are dropped.
 fn walk_children(
     message: &[u8],
-    wanted: u8,
+    wanted: u32,
     visit: &mut dyn FnMut(&[u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<EditResult, EditError> {
     let (mut kept, mut dropped) = (false, false);
@@ -185,11 +197,11 @@ fn walk_children(
 }
 
 /// Returns the field number of the points' attributes, if this field of `Metric` holds data points.
-fn point_attributes(number: u8) -> Option<u8> {
+fn point_attributes(number: u32) -> Option<u32> {
     match number {
-        5 | 7 | 11 => Some(7),
-        9 => Some(9),
-        10 => Some(1),
+        metric::GAUGE | metric::SUM | metric::SUMMARY => Some(number_data_point::ATTRIBUTES),
+        metric::HISTOGRAM => Some(histogram_data_point::ATTRIBUTES),
+        metric::EXPONENTIAL_HISTOGRAM => Some(exponential_histogram_data_point::ATTRIBUTES),
         _ => None,
     }
 }
@@ -198,21 +210,24 @@ fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<Field
     // The last variant determines the metric's type. It is merged with occurrences of that variant directly before it.
     let (mut chosen, mut run) = (0, 0);
     let fields = Fields(metric).filter_map(|field| match field {
-        Ok((number @ 1..16, Value::Bytes(data))) => Some((number as u8, data)),
+        Ok((number @ 1..16, Value::Bytes(data))) => Some((number, data)),
         _ => None,
     });
     for (at, (number, data)) in fields.enumerate() {
-        if point_attributes(number).is_some() && number != chosen && all(data, 1).next().is_some() {
+        if point_attributes(number).is_some()
+            && number != chosen
+            && all(data, metric_data::DATA_POINTS).next().is_some()
+        {
             (chosen, run) = (number, at);
         }
     }
     let (mut at, mut kept, mut dropped) = (0, false, false);
-    let mut moved: Vec<(u8, String, Vec<u8>)> = Vec::new();
+    let mut moved: Vec<(u32, String, Vec<u8>)> = Vec::new();
     let new = edit(metric, |number, data| {
         let is_effective = number == chosen && at >= run;
         at += 1;
         let Some(attributes) = point_attributes(number) else { return Ok(FieldEdit::Keep) };
-        let edited = walk_children(data, 1, &mut |point| {
+        let edited = walk_children(data, metric_data::DATA_POINTS, &mut |point| {
             let item =
                 RecordView { signal: StageSignal::Metrics, content: point, attributes, metric, is_effective, shared };
             Ok(match visit(&item)? {
@@ -241,24 +256,24 @@ fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<Field
 fn renamed(
     metric: &[u8],
     remainder: Option<Vec<u8>>,
-    mut moved: Vec<(u8, String, Vec<u8>)>,
+    mut moved: Vec<(u32, String, Vec<u8>)>,
 ) -> Result<FieldEdit, EditError> {
     let mut out = Vec::with_capacity(2 * metric.len());
-    remainder.iter().for_each(|remainder| put_bytes(&mut out, 2, remainder));
+    remainder.iter().for_each(|remainder| put_bytes(&mut out, scope_metrics::METRICS, remainder));
     moved.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     for same in moved.chunk_by(|a, b| (a.0, &a.1) == (b.0, &b.1)) {
         let [(number, name, _), ..] = same else { continue };
         let data = all(metric, *number).last().unwrap_or_default();
-        let mut data = edit_each(data, 1, |_| Ok(FieldEdit::Drop))?.unwrap_or_default();
-        same.iter().for_each(|(.., point)| put_bytes(&mut data, 1, point));
+        let mut data = edit_each(data, metric_data::DATA_POINTS, |_| Ok(FieldEdit::Drop))?.unwrap_or_default();
+        same.iter().for_each(|(.., point)| put_bytes(&mut data, metric_data::DATA_POINTS, point));
         let mut new_metric = Vec::with_capacity(metric.len());
-        put_bytes(&mut new_metric, 1, name.as_bytes());
+        put_bytes(&mut new_metric, metric::NAME, name.as_bytes());
         let rest = edit(metric, |n, _| {
-            Ok(if n == 1 || point_attributes(n).is_some() { FieldEdit::Drop } else { FieldEdit::Keep })
+            Ok(if n == metric::NAME || point_attributes(n).is_some() { FieldEdit::Drop } else { FieldEdit::Keep })
         })?;
         new_metric.extend_from_slice(&rest.unwrap_or_default());
         put_bytes(&mut new_metric, *number, &data);
-        put_bytes(&mut out, 2, &new_metric);
+        put_bytes(&mut out, scope_metrics::METRICS, &new_metric);
     }
     Ok(FieldEdit::Fields(out))
 }

@@ -7,14 +7,10 @@ use crate::label_values::LabelValues;
 use crate::{Pairs, Tally, attributes};
 use logs::parse::Failure;
 use model::edit::{EditError, FieldEdit, all, edit, edit_each, last};
+use model::proto::otlp::{key_value, log_record, resource, resource_logs, scope_logs};
 use model::wire::put_bytes;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-
-/// The private field of a record that names an attribute which is to be a label. OTLP uses the numbers up to 12.
-pub(crate) const LABEL_NAME: u8 = 14;
-/// The private field of a record that holds a parsed field which is not stored, as a `KeyValue`.
-pub(crate) const MATCHED_FIELD: u8 = 15;
 
 /// Returns the `ResourceLogs` that replace `content`, and adds the names of their labels to `promoted`. Returns `None`
 /// if no record has a private field. The copies of the resource and its scopes are subtracted from `space`.
@@ -25,12 +21,16 @@ pub(crate) fn finish(
     promoted: &mut Vec<String>,
     space: &mut usize,
 ) -> Result<Option<Vec<Vec<u8>>>, EditError> {
-    let is_marked = |record: &[u8]| all(record, LABEL_NAME).chain(all(record, MATCHED_FIELD)).next().is_some();
-    if !all(content, 2).flat_map(|scope| all(scope, 2)).any(is_marked) {
+    let is_marked = |record: &[u8]| {
+        all(record, log_record::LABEL_NAME).chain(all(record, log_record::MATCHED_FIELD)).next().is_some()
+    };
+    if !all(content, resource_logs::SCOPE_LOGS).flat_map(|scope| all(scope, scope_logs::LOG_RECORDS)).any(is_marked) {
         return Ok(None);
     }
-    let only_header =
-        |message| edit_each(message, 2, |_| Ok(FieldEdit::Drop)).map(|new| new.unwrap_or_else(|| message.to_vec()));
+    let only_header = |message| {
+        edit_each(message, scope_logs::LOG_RECORDS, |_| Ok(FieldEdit::Drop))
+            .map(|new| new.unwrap_or_else(|| message.to_vec()))
+    };
     let max = *space;
     let mut copy = |bytes: &[u8]| {
         *space = space.checked_sub(bytes.len()).ok_or(EditError::TooLarge(max))?;
@@ -38,32 +38,36 @@ pub(crate) fn finish(
     };
     // This maps each set of labels to its `ScopeLogs` fields.
     let mut resources: BTreeMap<Pairs, Vec<u8>> = BTreeMap::new();
-    for scope in all(content, 2) {
+    for scope in all(content, resource_logs::SCOPE_LOGS) {
         let (header, mut scopes) = (only_header(scope)?, BTreeMap::<Pairs, Vec<u8>>::new());
-        for record in all(scope, 2) {
+        for record in all(scope, scope_logs::LOG_RECORDS) {
             let (labels, record) = without_labels(record, values, tally)?;
             let records = match scopes.entry(labels) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(copy(&header)?),
             };
-            put_bytes(records, 2, &record);
+            put_bytes(records, scope_logs::LOG_RECORDS, &record);
         }
-        scopes.into_iter().for_each(|(labels, scope)| put_bytes(resources.entry(labels).or_default(), 2, &scope));
+        scopes.into_iter().for_each(|(labels, scope)| {
+            put_bytes(resources.entry(labels).or_default(), resource_logs::SCOPE_LOGS, &scope)
+        });
     }
-    let rest = edit(content, |number, _| Ok(if number <= 2 { FieldEdit::Drop } else { FieldEdit::Keep }))?;
-    let resource: Vec<u8> = all(content, 1).flatten().copied().collect();
+    let rest = edit(content, |number, _| {
+        Ok(if number <= resource_logs::SCOPE_LOGS { FieldEdit::Drop } else { FieldEdit::Keep })
+    })?;
+    let resource: Vec<u8> = all(content, resource_logs::RESOURCE).flatten().copied().collect();
     let mut finished = Vec::new();
     for (labels, scopes) in resources {
         let is_label = |name: &[u8]| labels.iter().any(|(label, _)| label.as_bytes() == name);
-        let mut resource = attributes::without(&resource, 1, is_label)?.unwrap_or(copy(&resource)?);
+        let mut resource = attributes::without(&resource, resource::ATTRIBUTES, is_label)?.unwrap_or(copy(&resource)?);
         for (name, value) in labels {
-            attributes::append(&mut resource, 1, &name, &value);
+            attributes::append(&mut resource, resource::ATTRIBUTES, &name, &value);
             if !promoted.contains(&name) {
                 promoted.push(name);
             }
         }
         let mut out = Vec::with_capacity(resource.len() + scopes.len() + 8);
-        put_bytes(&mut out, 1, &resource);
+        put_bytes(&mut out, resource_logs::RESOURCE, &resource);
         out.extend_from_slice(&scopes);
         out.extend(copy(rest.as_deref().unwrap_or_default())?);
         finished.push(out);
@@ -74,8 +78,8 @@ pub(crate) fn finish(
 /// Returns the labels of a record, and the record without them and without its private fields.
 fn without_labels(record: &[u8], values: &LabelValues, tally: &mut Tally) -> Result<(Pairs, Vec<u8>), EditError> {
     let mut labels = Pairs::new();
-    for name in all(record, LABEL_NAME).map(String::from_utf8_lossy) {
-        let Some(value) = attributes::get(record, 6, &name)? else { continue };
+    for name in all(record, log_record::LABEL_NAME).map(String::from_utf8_lossy) {
+        let Some(value) = attributes::get(record, log_record::ATTRIBUTES, &name)? else { continue };
         let value = String::from_utf8_lossy(&value);
         match values.admit(0, name.as_bytes(), value.as_bytes(), tally.now) {
             true => labels.push((name.into_owned(), value.into_owned())),
@@ -84,9 +88,11 @@ fn without_labels(record: &[u8], values: &LabelValues, tally: &mut Tally) -> Res
     }
     labels.sort();
     labels.dedup();
-    let is_label = |pair: &[u8]| labels.iter().any(|(name, _)| name.as_bytes() == last(pair, 1));
+    let is_label = |pair: &[u8]| labels.iter().any(|(name, _)| name.as_bytes() == last(pair, key_value::KEY));
     let finished = edit(record, |number, part| {
-        let is_removed = number == LABEL_NAME || number == MATCHED_FIELD || number == 6 && is_label(part);
+        let is_removed = number == log_record::LABEL_NAME
+            || number == log_record::MATCHED_FIELD
+            || number == log_record::ATTRIBUTES && is_label(part);
         Ok(if is_removed { FieldEdit::Drop } else { FieldEdit::Keep })
     })?;
     Ok((labels, finished.unwrap_or_else(|| record.to_vec())))

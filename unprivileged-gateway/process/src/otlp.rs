@@ -9,6 +9,7 @@ use crate::{CompiledStage, StagePipeline, StageSignal, Tally, lifted};
 use model::attributes::{ResourceAttributes, ResourceAttributesBuilder};
 use model::edit::{EditError, FieldEdit, edit, edit_each, last};
 use model::envelope::IntakeMetadata;
+use model::proto::otlp::{instrumentation_scope, request, resource, resource_group, scope_group};
 use model::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -50,7 +51,7 @@ impl StagePipeline {
         loop {
             let from = request.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
-            let (1, Value::Bytes(content)) = field? else { continue };
+            let (request::RESOURCE_GROUPS, Value::Bytes(content)) = field? else { continue };
             let group = ResourceGroup { content: content.into(), enrichment: enrichment.of(resource).into() };
             resource += 1;
             let Some(groups) = self.group(signal, &group, &mut result, max)? else {
@@ -61,7 +62,7 @@ impl StagePipeline {
             out.extend_from_slice(request.get(copied..from).unwrap_or_default());
             copied = request.len() - fields.0.len();
             for group in groups {
-                put_bytes(out, 1, &group.content);
+                put_bytes(out, request::RESOURCE_GROUPS, &group.content);
                 sets.push(group.enrichment);
             }
             if out.len() > max {
@@ -165,7 +166,7 @@ pub(crate) trait AttributeRewrite {
 #[derive(Clone, Copy)]
 pub(crate) struct List {
     /// The list's field number in the enclosing message.
-    pub(crate) number: u8,
+    pub(crate) number: u32,
     pub(crate) is_resource: bool,
 }
 
@@ -245,7 +246,7 @@ impl<'a> GroupPass<'_, 'a> {
             }
         };
         let ResourceGroup { content, enrichment } = group;
-        replace(rewrite.list(List { number: 1, is_resource: false }, enrichment)?, enrichment);
+        replace(rewrite.list(List { number: resource::ATTRIBUTES, is_resource: false }, enrichment)?, enrichment);
         replace(rewrite_resource(rewrite, content)?, content);
         replace(self.rewrite_scopes(rewrite, content)?, content);
         replace(self.rewrite_records(rewrite, content)?, content);
@@ -254,11 +255,13 @@ impl<'a> GroupPass<'_, 'a> {
 
     fn rewrite_scopes(&self, rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         let field = |number, part: &[u8]| match (number, self.stage.signal) {
-            (1, _) => Ok(rewrite.list(List { number: 3, is_resource: false }, part)?.into()),
-            (2, StageSignal::Metrics) => Ok(rewrite.metric(part)?.into()),
+            (scope_group::SCOPE, _) => {
+                Ok(rewrite.list(List { number: instrumentation_scope::ATTRIBUTES, is_resource: false }, part)?.into())
+            }
+            (scope_group::ITEMS, StageSignal::Metrics) => Ok(rewrite.metric(part)?.into()),
             _ => Ok(FieldEdit::Keep),
         };
-        edit_each(content, 2, |container| Ok(edit(container, field)?.into()))
+        edit_each(content, resource_group::SCOPE_GROUPS, |container| Ok(edit(container, field)?.into()))
     }
 
     fn rewrite_records(&self, rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
@@ -272,8 +275,8 @@ impl<'a> GroupPass<'_, 'a> {
 
 fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
     let mut has_resource = false;
-    let changed = edit_each(content, 1, |resource| {
-        let new = rewrite.list(List { number: 1, is_resource: true }, resource)?;
+    let changed = edit_each(content, resource_group::RESOURCE, |resource| {
+        let new = rewrite.list(List { number: resource::ATTRIBUTES, is_resource: true }, resource)?;
         // Protobuf merges a message that occurs twice, so attributes are only added to the first one.
         if std::mem::replace(&mut has_resource, true) {
             return Ok(new.into());
@@ -282,7 +285,7 @@ fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Op
     })?;
     if !has_resource && let Some(resource) = rewrite.resource(&[])? {
         let mut whole = Vec::with_capacity(content.len() + resource.len() + 4);
-        put_bytes(&mut whole, 1, &resource);
+        put_bytes(&mut whole, resource_group::RESOURCE, &resource);
         whole.extend_from_slice(content);
         return Ok(Some(whole));
     }
@@ -291,6 +294,6 @@ fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Op
 
 impl<'a> Shared<'a> {
     pub(crate) fn of(content: &'a [u8], enrichment: &'a [u8]) -> Shared<'a> {
-        Shared { resource: last(content, 1), enrichment, scope: &[] }
+        Shared { resource: last(content, resource_group::RESOURCE), enrichment, scope: &[] }
     }
 }

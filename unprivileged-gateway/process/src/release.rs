@@ -13,6 +13,7 @@ use logs::record::{self, Line};
 use memchr::memmem::Finder;
 use model::edit::{EditError, FieldEdit, all, last};
 use model::envelope::IntakeMetadata;
+use model::proto::otlp::{log_record, request, span};
 use model::wire::{Fields, Value, put_bytes};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::Xxh3;
@@ -79,7 +80,7 @@ impl Matcher {
         let Selection { trace_id, service, time, .. } = &self.selection;
         let is_span = record.signal == StageSignal::Traces;
         let is_of_trace = match trace_id {
-            Some(id) if is_span => last(record.content, 1) == id,
+            Some(id) if is_span => last(record.content, span::TRACE_ID) == id,
             _ => self.has_trace(record.content),
         };
         if !is_of_trace {
@@ -91,8 +92,13 @@ impl Matcher {
             }
         }
         let time_in = |number| fixed64(record.content, number).filter(|at| *at != 0);
-        let start = if is_span { time_in(7) } else { time_in(1).or_else(|| time_in(11)) }.unwrap_or(received_at);
-        let end = time_in(8).filter(|_| is_span).unwrap_or(start).max(start);
+        let start = if is_span {
+            time_in(span::START_TIME_UNIX_NANO)
+        } else {
+            time_in(log_record::TIME_UNIX_NANO).or_else(|| time_in(log_record::OBSERVED_TIME_UNIX_NANO))
+        }
+        .unwrap_or(received_at);
+        let end = time_in(span::END_TIME_UNIX_NANO).filter(|_| is_span).unwrap_or(start).max(start);
         let is_of_service = service.is_empty() || *record.get(&self.service)? == *service.as_bytes();
         Ok(is_of_service && start <= *time.end() && end >= *time.start())
     }
@@ -117,7 +123,7 @@ impl Matcher {
         keep: &mut dyn FnMut(&Candidate<'_>) -> bool,
     ) -> Result<Part, EditError> {
         let (mut part, mut sets, received_at) = (Part::default(), Vec::new(), intake_meta.received_at);
-        for (at, content) in all(request, 1).enumerate() {
+        for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
             let (enrichment, items_before) = (intake_meta.resources.of(at), part.items);
             let edited = walk(signal, content, enrichment, &mut |record| {
                 let is_kept = self.matches_record(record, received_at)?
@@ -126,7 +132,11 @@ impl Matcher {
                 Ok(if is_kept { FieldEdit::Keep } else { FieldEdit::Drop })
             })?;
             if part.items > items_before {
-                put_bytes(&mut part.body, 1, if let EditResult::New(new) = &edited { new } else { content });
+                put_bytes(
+                    &mut part.body,
+                    request::RESOURCE_GROUPS,
+                    if let EditResult::New(new) = &edited { new } else { content },
+                );
                 sets.push(enrichment.into());
             }
         }

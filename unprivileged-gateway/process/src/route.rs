@@ -16,6 +16,8 @@ use model::attributes::ResourceAttributes;
 use model::edit::{EditError, FieldEdit, all, last};
 use model::envelope::IntakeMetadata;
 use model::pattern::Budget;
+use model::proto::otlp::request;
+use model::proto::remote_write::{label, metric_metadata, time_series, write_request};
 use model::signal::Signal;
 use model::wire::put_bytes;
 use std::borrow::Cow;
@@ -238,7 +240,11 @@ impl Route {
         request: &[u8],
         intake_meta: &IntakeMetadata,
     ) -> Result<Routed, EditError> {
-        let groups = || all(request, 1).enumerate().map(|(at, content)| (content, intake_meta.resources.of(at)));
+        let groups = || {
+            all(request, request::RESOURCE_GROUPS)
+                .enumerate()
+                .map(|(at, content)| (content, intake_meta.resources.of(at)))
+        };
         let runs = groups().map(|(content, enrichment)| self.runs(signal, frame, content, enrichment));
         let runs = runs.collect::<Result<Vec<Vec<Run>>, EditError>>()?;
         let mut targets = runs.iter().flatten().map(|run| &run.target);
@@ -252,7 +258,7 @@ impl Route {
             let wanted = runs.iter().map(|run| &run.target).filter(|target| **target != Target::Unwanted);
             for target in wanted.collect::<BTreeSet<_>>() {
                 let (part, sets) = parts.entry(target).or_default();
-                put_bytes(&mut part.body, 1, &only(signal, content, runs, target)?);
+                put_bytes(&mut part.body, request::RESOURCE_GROUPS, &only(signal, content, runs, target)?);
                 sets.push(enrichment.into());
             }
         }
@@ -297,27 +303,27 @@ impl Route {
     pub fn series(&self, frame: FrameFields<'_>, request: &[u8]) -> Routed {
         let mut parts: BTreeMap<Target, (Part, BTreeSet<&[u8]>)> = BTreeMap::new();
         let target_of = |series| self.target_of(frame, |field| series_field(series, field));
-        let mut targets = all(request, 1).map(target_of);
+        let mut targets = all(request, write_request::TIMESERIES).map(target_of);
         let first = targets.next().unwrap_or_else(|| target_of(&[]));
         if targets.all(|target| target == first) {
             return Routed::Whole(first);
         }
-        for series in all(request, 1) {
+        for series in all(request, write_request::TIMESERIES) {
             let target = target_of(series);
             let is_wanted = target != Target::Unwanted;
             let (part, names) = parts.entry(target).or_default();
             part.items += series::samples(series);
             if is_wanted {
-                put_bytes(&mut part.body, 1, series);
+                put_bytes(&mut part.body, write_request::TIMESERIES, series);
                 names.insert(series_field(series, &Field::Name));
             }
         }
-        for family in all(request, 3) {
+        for family in all(request, write_request::METADATA) {
             // The series of a family have its name, or its name and a suffix.
-            let name = last(family, 2);
+            let name = last(family, metric_metadata::METRIC_FAMILY_NAME);
             for (part, names) in parts.values_mut() {
                 if names.range(name..).next().is_some_and(|own| own.starts_with(name)) {
-                    put_bytes(&mut part.body, 3, family);
+                    put_bytes(&mut part.body, write_request::METADATA, family);
                 }
             }
         }
@@ -348,6 +354,10 @@ fn only<'a>(signal: StageSignal, content: &'a [u8], runs: &[Run], target: &Targe
 }
 
 fn series_field<'a>(series: &'a [u8], field: &Field) -> &'a [u8] {
-    let value = |name: &str| all(series, 1).find(|label| last(label, 1) == name.as_bytes()).map(|label| last(label, 2));
+    let value = |name: &str| {
+        all(series, time_series::LABELS)
+            .find(|label| last(label, label::NAME) == name.as_bytes())
+            .map(|label| last(label, label::VALUE))
+    };
     field.series_names().find_map(value).unwrap_or_default()
 }

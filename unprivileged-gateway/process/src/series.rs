@@ -8,6 +8,7 @@ use metrics::series::{fits_in_record, put_label};
 use model::edit::{EditError, FieldEdit, all, edit};
 use model::envelope::IntakeMetadata;
 use model::labels::LabelsBuilder;
+use model::proto::remote_write::{label, time_series, write_request};
 use model::wire::{Fields, Value};
 use std::borrow::Cow;
 
@@ -30,7 +31,7 @@ impl StagePipeline {
         let mut labels = LabelsBuilder::default();
         let (mut kept, mut written) = (false, 0);
         let body = edit(request, |number, series| {
-            if number != 1 {
+            if number != write_request::TIMESERIES {
                 return Ok(FieldEdit::Keep);
             }
             let change = self.process_series(series, &mut labels, &mut result.tally)?;
@@ -49,12 +50,12 @@ impl StagePipeline {
         tally: &mut Tally,
     ) -> Result<FieldEdit, EditError> {
         labels.clear();
-        for label in all(series, 1) {
+        for label in all(series, time_series::LABELS) {
             let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
             for field in Fields(label) {
                 match field? {
-                    (1, Value::Bytes(bytes)) => name = bytes,
-                    (2, Value::Bytes(bytes)) => value = bytes,
+                    (label::NAME, Value::Bytes(bytes)) => name = bytes,
+                    (label::VALUE, Value::Bytes(bytes)) => value = bytes,
                     _ => {}
                 }
             }
@@ -80,7 +81,9 @@ impl StagePipeline {
         let mut out = Vec::with_capacity(series.len() + 64);
         labels.iter().for_each(|(name, value)| put_label(&mut out, name, value));
         // All fields except the labels are copied unchanged.
-        let rest = edit(series, |number, _| Ok(if number == 1 { FieldEdit::Drop } else { FieldEdit::Keep }))?;
+        let rest = edit(series, |number, _| {
+            Ok(if number == time_series::LABELS { FieldEdit::Drop } else { FieldEdit::Keep })
+        })?;
         out.extend_from_slice(rest.as_deref().unwrap_or(series));
         Ok(FieldEdit::Put(out))
     }
@@ -88,7 +91,8 @@ impl StagePipeline {
 
 /// Returns the number of samples and histograms in a `TimeSeries`.
 pub(crate) fn samples(series: &[u8]) -> u32 {
-    u32::try_from(all(series, 2).count() + all(series, 4).count()).unwrap_or(u32::MAX)
+    u32::try_from(all(series, time_series::SAMPLES).count() + all(series, time_series::HISTOGRAMS).count())
+        .unwrap_or(u32::MAX)
 }
 
 pub(crate) fn get<'a>(labels: &'a LabelsBuilder, field: &Field) -> Cow<'a, [u8]> {

@@ -4,6 +4,8 @@
 use crate::intake::IncomingFrame;
 use logs::file::LogFileInfo;
 use model::envelope::FrameKind;
+use model::proto::otlp::{any_value, key_value, metric, metric_data, request, resource, resource_group, scope_group};
+use model::proto::remote_write::{label, time_series, write_request};
 use model::wire::{Fields, Value};
 use std::collections::HashMap;
 use telemetry::usage::{Amount, Usage};
@@ -23,16 +25,17 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
     let meta = &frame.intake_meta;
     let add = |names: [&str; 3], amount| usage.add(frame.signal, names, amount, meta.received_at / 1_000_000);
     let whole = Amount { bytes: frame.body.iter().map(|part| part.len() as u64).sum(), records: frame.items.into() };
-    let top_level = || frame.body.iter().flat_map(|part| children(part, 1));
+    let top_level = |field| frame.body.iter().flat_map(move |part| children(part, field));
     match (frame.kind, &meta.file) {
         (FrameKind::OtlpLogs | FrameKind::OtlpTraces | FrameKind::OtlpMetrics, _) => {
-            let is_single = top_level().nth(1).is_none();
-            for (at, resource) in top_level().enumerate() {
-                let attributes = children(resource, 1).flat_map(|resource| children(resource, 1));
+            let is_single = top_level(request::RESOURCE_GROUPS).nth(1).is_none();
+            for (at, resource) in top_level(request::RESOURCE_GROUPS).enumerate() {
+                let attributes = children(resource, resource_group::RESOURCE)
+                    .flat_map(|resource| children(resource, resource::ATTRIBUTES));
                 let pairs = attributes.filter_map(|pair| {
-                    let key = children(pair, 1).next()?;
+                    let key = children(pair, key_value::KEY).next()?;
                     let (known, _) = KEYS.into_iter().find(|(known, _)| known.as_bytes() == key)?;
-                    Some((known, text(children(pair, 2).next()?, 1)?))
+                    Some((known, text(children(pair, key_value::VALUE).next()?, any_value::STRING_VALUE)?))
                 });
                 let amount = if is_single {
                     whole
@@ -44,16 +47,17 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
         }
         (FrameKind::Series, _) if meta.is_pushed() => {
             let mut senders: HashMap<[&str; 3], Amount> = HashMap::new();
-            for series in top_level() {
+            for series in top_level(write_request::TIMESERIES) {
                 let amount = senders.entry(names_of_series(series)).or_default();
                 amount.bytes += series.len() as u64;
-                amount.records += (children(series, 2).count() + children(series, 4).count()) as u64;
+                amount.records += (children(series, time_series::SAMPLES).count()
+                    + children(series, time_series::HISTOGRAMS).count()) as u64;
             }
             senders.into_iter().for_each(|(names, amount)| add(names, amount));
         }
         (FrameKind::Series, _) => {
             // All series of a scrape come from one target.
-            add(names_of_series(top_level().next().unwrap_or_default()), whole);
+            add(names_of_series(top_level(write_request::TIMESERIES).next().unwrap_or_default()), whole);
         }
         (_, Some(file)) => {
             let info = LogFileInfo::new(file, &meta.enrichment);
@@ -79,19 +83,22 @@ fn names<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> [&'a str; 3] {
 }
 
 fn names_of_series(series: &[u8]) -> [&str; 3] {
-    names(children(series, 1).filter_map(|label| {
-        let name = children(label, 1).next()?;
+    names(children(series, time_series::LABELS).filter_map(|label| {
+        let name = children(label, label::NAME).next()?;
         let (known, _) = KEYS.into_iter().find(|(known, _)| known.as_bytes() == name)?;
-        Some((known, text(label, 2)?))
+        Some((known, text(label, label::VALUE)?))
     }))
 }
 
 fn records(kind: FrameKind, resource: &[u8]) -> u64 {
-    /// Fields of a metric: gauge, sum, histogram, exponential histogram, summary.
-    const WITH_POINTS: [u32; 5] = [5, 7, 9, 10, 11];
-    let items = children(resource, 2).flat_map(|scope| children(scope, 2));
+    const WITH_POINTS: [u32; 5] =
+        [metric::GAUGE, metric::SUM, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY];
+    let items = children(resource, resource_group::SCOPE_GROUPS).flat_map(|scope| children(scope, scope_group::ITEMS));
     let points = |metric| {
-        WITH_POINTS.into_iter().flat_map(move |field| children(metric, field)).flat_map(|data| children(data, 1))
+        WITH_POINTS
+            .into_iter()
+            .flat_map(move |field| children(metric, field))
+            .flat_map(|data| children(data, metric_data::DATA_POINTS))
     };
     (if kind == FrameKind::OtlpMetrics { items.flat_map(points).count() } else { items.count() }) as u64
 }

@@ -5,6 +5,7 @@
 
 use crate::value::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use model::otlp::{FieldLimit, RequestKind, Shape, occurrences};
+use model::proto::otlp::{request, resource_group, scope_group};
 use model::wire::WireError;
 use otlp_types::common::{AnyValue, InstrumentationScope, KeyValue, Resource, any_value};
 use otlp_types::logs::LogRecord;
@@ -18,11 +19,6 @@ pub(super) const CUT_ATTRIBUTE: &str = "bulkhead.view.cut";
 const RECORD_LIMIT: FieldLimit = FieldLimit { bytes: 1 << 20, text_bytes: LINE_BYTES_MAX };
 /// The limit for the attributes of a resource or scope. It is lower, because each shown record repeats them.
 const SHARED_LIMIT: FieldLimit = FieldLimit { bytes: 128 << 10, text_bytes: VALUE_BYTES_MAX };
-
-/// The field number of a request's resources, and of the description of a resource or scope.
-const HEADER: u32 = 1;
-/// The field number of a resource's scopes, and of a scope's records.
-const ITEMS: u32 = 2;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DecodeError {
@@ -76,17 +72,18 @@ impl<'a> Encoded<'a> {
 
     /// Iterates over the resources of a request.
     pub(super) fn resources(kind: RequestKind, bytes: &'a [u8]) -> impl Iterator<Item = Result<Self, WireError>> {
-        Encoded { bytes, shape: Shape::of(kind) }.children(HEADER)
+        Encoded { bytes, shape: Shape::of(kind) }.children(request::RESOURCE_GROUPS)
     }
 
     /// Iterates over the scopes of a resource.
     pub(super) fn scopes(self) -> impl Iterator<Item = Result<Self, WireError>> {
-        self.children(ITEMS)
+        self.children(resource_group::SCOPE_GROUPS)
     }
 
-    /// Iterates over the parts of the description of a resource or scope. There is usually one.
+    /// Iterates over the parts of the description of a resource or scope, which have the same field
+    /// number. There is usually one.
     pub(super) fn encoded_header(self) -> impl Iterator<Item = Result<&'a [u8], WireError>> + Clone {
-        occurrences(self.bytes, HEADER)
+        occurrences(self.bytes, resource_group::RESOURCE)
     }
 
     /// Decodes the description of a resource or scope.
@@ -97,7 +94,7 @@ impl<'a> Encoded<'a> {
         if count <= 1 && SHARED_LIMIT.admits(last) {
             return Ok(M::decode(last)?);
         }
-        decode_pruned(self.shape.child(HEADER).ok_or(WireError::Type)?, parts.flatten(), SHARED_LIMIT)
+        decode_pruned(self.shape.child(resource_group::RESOURCE).ok_or(WireError::Type)?, parts.flatten(), SHARED_LIMIT)
     }
 
     /// Iterates over the decoded records of a scope.
@@ -106,7 +103,7 @@ impl<'a> Encoded<'a> {
     }
 
     pub(super) fn encoded_records(self) -> impl Iterator<Item = Result<Self, WireError>> {
-        self.children(ITEMS)
+        self.children(scope_group::ITEMS)
     }
 
     /// Decodes a record.

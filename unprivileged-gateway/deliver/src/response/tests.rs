@@ -17,7 +17,7 @@ fn reply(status: u16, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Reply
     Reply { status, headers, body: body.as_ref().to_vec() }
 }
 
-fn field(number: u8, content: &[u8]) -> Vec<u8> {
+fn field(number: u32, content: &[u8]) -> Vec<u8> {
     let mut message = Vec::new();
     put_bytes(&mut message, number, content);
     message

@@ -9,6 +9,7 @@ use crate::cri::Stream;
 use crate::file::LogFileInfo;
 use crate::level;
 use crate::record::Line;
+use model::proto::otlp::{any_value, key_value, log_record, logs_data, resource, resource_logs, scope_logs};
 use model::wire::{put_bytes, put_varint};
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ impl Requests {
         let grown = self.request.len() + self.records.len() + own;
         let full = if self.items > 0 && grown > max { self.finish(labels) } else { None };
         self.group.get_or_insert_with(|| (line.source.clone(), line.stream));
-        put_bytes(&mut self.records, 2, &record);
+        put_bytes(&mut self.records, scope_logs::LOG_RECORDS, &record);
         self.items += 1;
         full
     }
@@ -67,9 +68,9 @@ impl Requests {
             return;
         }
         let mut resource_logs = Vec::with_capacity(self.records.len() + 512);
-        put_bytes(&mut resource_logs, 1, &resource(&source, stream, labels));
-        put_bytes(&mut resource_logs, 2, &self.records);
-        put_bytes(&mut self.request, 1, &resource_logs);
+        put_bytes(&mut resource_logs, resource_logs::RESOURCE, &resource(&source, stream, labels));
+        put_bytes(&mut resource_logs, resource_logs::SCOPE_LOGS, &self.records);
+        put_bytes(&mut self.request, logs_data::RESOURCE_LOGS, &resource_logs);
         self.records.clear();
     }
 }
@@ -78,24 +79,24 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     let text = String::from_utf8_lossy(&line.text);
     let kept = text.get(..text.floor_char_boundary(line_bytes)).unwrap_or_default();
     let mut record = Vec::with_capacity(kept.len() + RECORD_OVERHEAD_BYTES);
-    record.push(1 << 3 | model::wire::FIXED64);
+    record.push(model::wire::fixed64_key(log_record::TIME_UNIX_NANO));
     record.extend_from_slice(&line.at.to_le_bytes());
     if let Some(level) = line.level() {
-        record.push(2 << 3 | model::wire::VARINT);
+        record.push(model::wire::varint_key(log_record::SEVERITY_NUMBER));
         put_varint(&mut record, level::severity_number(level));
-        put_bytes(&mut record, 3, level.to_ascii_uppercase().as_bytes());
+        put_bytes(&mut record, log_record::SEVERITY_TEXT, level.to_ascii_uppercase().as_bytes());
     }
     let mut body = Vec::with_capacity(kept.len() + 8);
-    put_bytes(&mut body, 1, kept.as_bytes());
-    put_bytes(&mut record, 5, &body);
+    put_bytes(&mut body, any_value::STRING_VALUE, kept.as_bytes());
+    put_bytes(&mut record, log_record::BODY, &body);
     if line.cut || kept.len() < text.len() {
-        put_bytes(&mut record, 6, &key_value("log.truncated", "true"));
+        put_bytes(&mut record, log_record::ATTRIBUTES, &key_value("log.truncated", "true"));
     }
     for (name, value) in line.labels.iter().chain(line.metadata.iter()) {
-        put_bytes(&mut record, 6, &key_value(name, value));
+        put_bytes(&mut record, log_record::ATTRIBUTES, &key_value(name, value));
     }
-    line.trace_id.iter().for_each(|id| put_bytes(&mut record, 9, id));
-    line.span_id.iter().for_each(|id| put_bytes(&mut record, 10, id));
+    line.trace_id.iter().for_each(|id| put_bytes(&mut record, log_record::TRACE_ID, id));
+    line.span_id.iter().for_each(|id| put_bytes(&mut record, log_record::SPAN_ID, id));
     record
 }
 
@@ -104,7 +105,7 @@ fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -
     let is_written = |name: &str| source.written.iter().any(|(written, _)| model::aliases::is_same(written, name));
     let mut add = |name: &str, value: &str| {
         if !is_written(name) {
-            put_bytes(&mut out, 1, &key_value(name, value));
+            put_bytes(&mut out, resource::ATTRIBUTES, &key_value(name, value));
         }
     };
     let configured = labels.files.get(&source.root).filter(|_| !source.is_pods());
@@ -144,16 +145,16 @@ fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -
             "image" if source.is_docker() => "container.image.name",
             _ => model::aliases::as_attribute(name),
         };
-        put_bytes(&mut out, 1, &key_value(name, value));
+        put_bytes(&mut out, resource::ATTRIBUTES, &key_value(name, value));
     }
     out
 }
 
 fn key_value(name: &str, value: &str) -> Vec<u8> {
     let (mut any, mut pair) = (Vec::with_capacity(value.len() + 8), Vec::with_capacity(name.len() + value.len() + 16));
-    put_bytes(&mut any, 1, value.as_bytes());
-    put_bytes(&mut pair, 1, name.as_bytes());
-    put_bytes(&mut pair, 2, &any);
+    put_bytes(&mut any, any_value::STRING_VALUE, value.as_bytes());
+    put_bytes(&mut pair, key_value::KEY, name.as_bytes());
+    put_bytes(&mut pair, key_value::VALUE, &any);
     pair
 }
 

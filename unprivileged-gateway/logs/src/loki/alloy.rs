@@ -12,6 +12,7 @@ use super::{LimitViolation, Limits, Options, entry};
 use model::any_value::{Any, EncodeError, Pairs, hex, int, json, json_string, map_pairs, sort_pairs, text};
 use model::metric_names::job;
 use model::otlp;
+use model::proto::otlp::{array_value, instrumentation_scope, log_record};
 use model::wire::{Fields, Value};
 use std::collections::BTreeMap;
 
@@ -97,20 +98,20 @@ fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Par
     let (mut body, mut attributes) = (Any::Empty, Vec::new());
     for field in Fields(record) {
         match field? {
-            (5, Value::Bytes(any)) => body = Any::parse(any)?,
-            (6, Value::Bytes(kv)) => attributes.push(model::any_value::key_value(kv)?),
+            (log_record::BODY, Value::Bytes(any)) => body = Any::parse(any)?,
+            (log_record::ATTRIBUTES, Value::Bytes(kv)) => attributes.push(model::any_value::key_value(kv)?),
             other => fields.take(other)?,
         }
     }
     let (mut scope_name, mut scope_version): (&[u8], &[u8]) = (&[], &[]);
     for field in Fields(scope) {
         match field? {
-            (1, Value::Bytes(b)) => scope_name = b,
-            (2, Value::Bytes(b)) => scope_version = b,
+            (instrumentation_scope::NAME, Value::Bytes(b)) => scope_name = b,
+            (instrumentation_scope::VERSION, Value::Bytes(b)) => scope_version = b,
             _ => {}
         }
     }
-    // A `Resource` keeps its attributes in field 1, as a `KeyValueList` does.
+    // A `Resource` keeps its attributes in the same field as a `KeyValueList`.
     Ok(Parts { record: fields, body, attributes, resource: map_pairs(resource)?, scope_name, scope_version })
 }
 
@@ -168,7 +169,7 @@ fn promote(
     match Any::parse(hint)? {
         Any::List(list) => {
             for field in Fields(list) {
-                if let (1, Value::Bytes(any)) = field? {
+                if let (array_value::VALUES, Value::Bytes(any)) = field? {
                     names.push(Vec::new());
                     text(names.last_mut().unwrap_or(&mut Vec::new()), Any::parse(any)?, limits.line_bytes)?;
                 }

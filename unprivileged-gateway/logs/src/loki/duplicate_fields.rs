@@ -7,11 +7,13 @@
 
 use super::Limits;
 use super::entry::{
-    ENTRY, EncoderCaches, EntrySize, Record, ScopeContext, cut, id_pair, is_set, patch_timestamp, reserve_timestamp,
+    EncoderCaches, EntrySize, Record, ScopeContext, cut, id_pair, is_set, patch_timestamp, reserve_timestamp,
 };
 use super::metadata::{attribute, merge_levels, plain_pair};
 use model::any_value::{Any, EncodeError, text};
 use model::otlp;
+use model::proto::loki::{entry_adapter, stream_adapter};
+use model::proto::otlp::log_record;
 use model::wire::{Fields, Value, close, open};
 
 /// Appends the entry of one record. The result equals that of [`super::entry::entry`] wherever that succeeds.
@@ -27,8 +29,8 @@ pub(super) fn entry(
     let (mut fields, mut body, mut record_pairs) = (Record::default(), None, Vec::new());
     for field in Fields(&record) {
         match field? {
-            (5, Value::Bytes(any)) => body = Some(any),
-            (6, Value::Bytes(kv)) => {
+            (log_record::BODY, Value::Bytes(any)) => body = Some(any),
+            (log_record::ATTRIBUTES, Value::Bytes(kv)) => {
                 attribute(&mut record_pairs, kv, limits.metadata_bytes)?;
             }
             other => fields.take(other)?,
@@ -48,10 +50,10 @@ pub(super) fn entry(
     let (level_bytes, at) = (severity.level_bytes, fields.timestamp(shared.received_at));
     let mut totals = EntrySize { entries: pairs.entries(), size: pairs.size, level_bytes, at, ..EntrySize::default() };
 
-    let start = open(out, ENTRY);
+    let start = open(out, stream_adapter::ENTRIES);
     let stamp = reserve_timestamp(out);
     if let Some(any) = body {
-        let line = open(out, 2);
+        let line = open(out, entry_adapter::LINE);
         text(out, Any::parse(any)?, limits.line_bytes)?;
         totals.cut = cut(out, line, limits.line_bytes);
         totals.line_bytes = out.len() - line;

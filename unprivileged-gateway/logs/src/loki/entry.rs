@@ -3,24 +3,21 @@
 //! Fields are written in input order. Only those that belong elsewhere (times, severity, IDs) are kept as slices. Data
 //! that all records of a scope share is rendered in advance and copied. Only the output is allocated.
 //!
-//! ```text
-//! Entry { timestamp = 1 { seconds = 1, nanos = 2 }, line = 2, structuredMetadata = 3 { name = 1, value = 2 } }
-//! ```
-//!
 //! Limitation: duplicates cannot be resolved in one pass. Such a record fails with [`EncodeError::DuplicateField`], and
 //! the slower [`super::duplicate_fields`] encodes it again.
 
 use super::Limits;
-use super::metadata::{Bits, MetadataLevel, NameCache, PAIR, Pair, lone_string, plain_pair};
+use super::metadata::{Bits, MetadataLevel, NameCache, Pair, lone_string, plain_pair};
 use super::severity::{FieldNames, Severities};
 use model::any_value::{Any, EncodeError, hex, text};
-use model::wire::{Fields, Value, WireError, close, len_key, open, put_bytes, put_varint, varint_len};
+use model::proto::google::timestamp;
+use model::proto::loki::{entry_adapter, label_pair_adapter, stream_adapter};
+use model::proto::otlp::log_record;
+use model::wire::{Fields, Value, WireError, close, len_key, open, put_bytes, put_varint, varint_key, varint_len};
 
 /// The marker that is appended to a truncated line.
 pub const CUT_MARKER: &[u8] = b"...[cut]";
 
-/// The number of the stream field that holds the entries.
-pub(super) const ENTRY: u8 = 2;
 /// The maximum number of names in a record that are compared linearly. Above it, the slow path is faster.
 const NAMES_MAX: usize = 256;
 
@@ -84,15 +81,21 @@ impl<'a> Record<'a> {
     #[inline(always)]
     pub(super) fn take(&mut self, field: (u32, Value<'a>)) -> Result<(), WireError> {
         match field {
-            (1, Value::Fixed64(v)) => self.time = v,
-            (2, Value::Varint(v)) => self.number = v as i32,
-            (3, Value::Bytes(v)) => self.text = v,
-            (8, Value::Fixed32(v)) => self.flags = v,
-            (9, Value::Bytes(v)) => self.trace_id = v,
-            (10, Value::Bytes(v)) => self.span_id = v,
-            (11, Value::Fixed64(v)) => self.observed = v,
-            (12, Value::Bytes(v)) => self.event_name = v,
-            (1..=3 | 5 | 6 | 8..=12, _) => return Err(WireError::Type),
+            (log_record::TIME_UNIX_NANO, Value::Fixed64(v)) => self.time = v,
+            (log_record::SEVERITY_NUMBER, Value::Varint(v)) => self.number = v as i32,
+            (log_record::SEVERITY_TEXT, Value::Bytes(v)) => self.text = v,
+            (log_record::FLAGS, Value::Fixed32(v)) => self.flags = v,
+            (log_record::TRACE_ID, Value::Bytes(v)) => self.trace_id = v,
+            (log_record::SPAN_ID, Value::Bytes(v)) => self.span_id = v,
+            (log_record::OBSERVED_TIME_UNIX_NANO, Value::Fixed64(v)) => self.observed = v,
+            (log_record::EVENT_NAME, Value::Bytes(v)) => self.event_name = v,
+            (
+                log_record::TIME_UNIX_NANO..=log_record::SEVERITY_TEXT
+                | log_record::BODY
+                | log_record::ATTRIBUTES
+                | log_record::FLAGS..=log_record::EVENT_NAME,
+                _,
+            ) => return Err(WireError::Type),
             _ => {}
         }
         Ok(())
@@ -135,18 +138,18 @@ pub(super) fn entry(
     let mut names = MetadataNames { bits: shared.bits, shared, own: &mut caches.seen };
     names.own.clear();
     let mut body = false;
-    let start = open(out, ENTRY);
+    let start = open(out, stream_adapter::ENTRIES);
     let stamp = reserve_timestamp(out);
     for field in Fields(record) {
         match field? {
             // Every known encoder writes the body before the attributes, but metadata before the line is valid too.
-            (5, Value::Bytes(any)) => {
+            (log_record::BODY, Value::Bytes(any)) => {
                 if std::mem::replace(&mut body, true) {
                     return Err(EncodeError::DuplicateField);
                 }
                 (totals.line_bytes, totals.cut) = line(out, any, limits.line_bytes)?;
             }
-            (6, Value::Bytes(kv)) => {
+            (log_record::ATTRIBUTES, Value::Bytes(kv)) => {
                 let Pair { hash, size } = caches.names.attribute(out, kv, limits.metadata_bytes)?;
                 names.add(hash)?;
                 totals.entries += 1;
@@ -225,10 +228,10 @@ fn field_metadata(
 #[inline(always)]
 pub(super) fn id_pair(out: &mut Vec<u8>, name: &str, id: &[u8]) {
     let digits = 2 * id.len();
-    out.push(len_key(PAIR));
+    out.push(len_key(entry_adapter::STRUCTURED_METADATA));
     put_varint(out, (2 + name.len() + 1 + varint_len(digits as u64) + digits) as u64);
-    put_bytes(out, 1, name.as_bytes());
-    out.push(len_key(2));
+    put_bytes(out, label_pair_adapter::NAME, name.as_bytes());
+    out.push(len_key(label_pair_adapter::VALUE));
     put_varint(out, digits as u64);
     hex(out, id);
 }
@@ -239,7 +242,7 @@ fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<(usize, bool), Enco
     if let Some(line) = lone_string(any)
         && line.len() <= max
     {
-        put_bytes(out, 2, line);
+        put_bytes(out, entry_adapter::LINE, line);
         return Ok((line.len(), false));
     }
     long_line(out, any, max)
@@ -248,7 +251,7 @@ fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<(usize, bool), Enco
 #[cold]
 fn long_line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<(usize, bool), EncodeError> {
     let any = Any::parse(any)?;
-    let at = open(out, 2);
+    let at = open(out, entry_adapter::LINE);
     text(out, any, max)?;
     let cut = cut(out, at, max);
     let length = out.len() - at;
@@ -274,9 +277,9 @@ pub(super) fn cut(out: &mut Vec<u8>, start: usize, max: usize) -> bool {
 /// Reserves space for a timestamp as two padded five-byte varints, and returns its offset.
 #[inline(always)]
 pub(super) fn reserve_timestamp(out: &mut Vec<u8>) -> usize {
-    const SECONDS: u8 = 1 << 3;
-    const NANOS: u8 = 2 << 3;
-    out.extend_from_slice(&[len_key(1), 12, SECONDS, 0, 0, 0, 0, 0, NANOS, 0, 0, 0, 0, 0]);
+    const SECONDS: u8 = varint_key(timestamp::SECONDS);
+    const NANOS: u8 = varint_key(timestamp::NANOS);
+    out.extend_from_slice(&[len_key(entry_adapter::TIMESTAMP), 12, SECONDS, 0, 0, 0, 0, 0, NANOS, 0, 0, 0, 0, 0]);
     out.len() - 14
 }
 
@@ -299,7 +302,7 @@ fn put_padded_varint(slot: &mut [u8], v: u64) {
 pub(super) fn line_of(entry: &[u8]) -> Vec<u8> {
     let Some(Ok((_, Value::Bytes(fields)))) = Fields(entry).next() else { return Vec::new() };
     let line = Fields(fields).find_map(|field| match field {
-        Ok((2, Value::Bytes(line))) => Some(line.to_vec()),
+        Ok((entry_adapter::LINE, Value::Bytes(line))) => Some(line.to_vec()),
         _ => None,
     });
     line.unwrap_or_default()
@@ -307,9 +310,9 @@ pub(super) fn line_of(entry: &[u8]) -> Vec<u8> {
 
 /// Appends an entry without structured metadata.
 pub(super) fn line_entry(out: &mut Vec<u8>, line: &[u8], timestamp: u64) {
-    let start = open(out, ENTRY);
+    let start = open(out, stream_adapter::ENTRIES);
     let stamp = reserve_timestamp(out);
-    put_bytes(out, 2, line);
+    put_bytes(out, entry_adapter::LINE, line);
     patch_timestamp(out, stamp, timestamp);
     close(out, start);
 }

@@ -3,8 +3,9 @@
 //! The record's own fields have priority, then the shorter pairs. Long values are truncated, and the order is kept.
 
 use super::Limits;
-use super::entry::{CUT_MARKER, ENTRY};
-use super::metadata::{PAIR, pairs};
+use super::entry::CUT_MARKER;
+use super::metadata::pairs;
+use model::proto::loki::{entry_adapter, label_pair_adapter, stream_adapter};
 use model::wire::{Fields, Value, put_bytes, put_varint};
 use std::cmp::Reverse;
 
@@ -22,16 +23,16 @@ pub(super) fn fit(out: &mut Vec<u8>, start: usize, limits: &Limits) {
         let before = fields.0;
         let Some(Ok((number, _))) = fields.next() else { break };
         let whole = &before[..before.len() - fields.0.len()];
-        if number == u32::from(PAIR) { &mut metadata } else { &mut fitted }.extend_from_slice(whole);
+        if number == entry_adapter::STRUCTURED_METADATA { &mut metadata } else { &mut fitted }.extend_from_slice(whole);
     }
     for (name, value) in fitting(pairs(&metadata).map(|(name, value, _)| (name, value)).collect(), limits) {
         let mut pair = Vec::with_capacity(name.len() + value.len() + 8);
-        put_bytes(&mut pair, 1, name);
-        put_bytes(&mut pair, 2, &value);
-        put_bytes(&mut fitted, PAIR, &pair);
+        put_bytes(&mut pair, label_pair_adapter::NAME, name);
+        put_bytes(&mut pair, label_pair_adapter::VALUE, &value);
+        put_bytes(&mut fitted, entry_adapter::STRUCTURED_METADATA, &pair);
     }
     out.truncate(start);
-    out.push(model::wire::len_key(ENTRY));
+    out.push(model::wire::len_key(stream_adapter::ENTRIES));
     put_varint(out, fitted.len() as u64);
     out.extend_from_slice(&fitted);
 }

@@ -7,6 +7,7 @@
 use super::alloy::Parts;
 use super::entry::is_set;
 use model::any_value::{Any, EncodeError, Pairs, hex, int, json_string, map_pairs, text};
+use model::proto::otlp::array_value;
 use model::wire::{Fields, NESTING_MAX, Value, WireError};
 
 type Keyvals = Vec<(Vec<u8>, Vec<u8>)>;
@@ -81,7 +82,7 @@ fn flatten(keyvals: &mut Keyvals, key: &[u8], any: Any, levels: u32, space: &mut
             }
         }
         Any::List(list) => {
-            let values = Fields(list).filter(|f| matches!(f, Ok((1, _)) | Err(_)));
+            let values = Fields(list).filter(|f| matches!(f, Ok((array_value::VALUES, _)) | Err(_)));
             for (i, field) in values.enumerate() {
                 if let (_, Value::Bytes(any)) = field? {
                     flatten(keyvals, &inner(i.to_string().as_bytes()), Any::parse(any)?, levels, space)?;

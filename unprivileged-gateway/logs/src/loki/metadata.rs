@@ -8,12 +8,11 @@
 use model::any_value::{Any, EncodeError, key_value, text};
 use model::metadata_names::{clean, metadata_name};
 use model::otlp::plain_attribute;
+use model::proto::loki::{entry_adapter, label_pair_adapter};
+use model::proto::otlp::any_value;
 use model::wire::{Fields, Value, close, len_key, only_bytes, only_varint, open, put_bytes, put_varint, varint_len};
 use std::collections::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
-
-/// The number of the entry field that holds the pairs. In a pair, the name is field 1 and the value is field 2.
-pub(super) const PAIR: u8 = 3;
 
 /// The hash and size of a pair that was appended to an entry.
 pub(super) struct Pair {
@@ -31,10 +30,10 @@ pub(super) fn name_hash(clean: &[u8]) -> u64 {
 /// Appends a pair whose name needs no sanitising.
 pub(super) fn plain_pair(out: &mut Vec<u8>, name: &str, value: &[u8]) -> Pair {
     let fields = 1 + varint_len(name.len() as u64) + name.len() + 1 + varint_len(value.len() as u64) + value.len();
-    out.push(len_key(PAIR));
+    out.push(len_key(entry_adapter::STRUCTURED_METADATA));
     put_varint(out, fields as u64);
-    put_bytes(out, 1, name.as_bytes());
-    put_bytes(out, 2, value);
+    put_bytes(out, label_pair_adapter::NAME, name.as_bytes());
+    put_bytes(out, label_pair_adapter::VALUE, value);
     Pair { hash: name_hash(name.as_bytes()), size: name.len() + value.len() }
 }
 
@@ -47,14 +46,14 @@ pub(super) fn attribute(out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair
         && (1..128).contains(&name.len())
     {
         let start = out.len();
-        out.push(len_key(PAIR));
+        out.push(len_key(entry_adapter::STRUCTURED_METADATA));
         put_varint(out, (2 + name.len() + 1 + varint_len(value.len() as u64) + value.len()) as u64);
-        out.extend_from_slice(&[len_key(1), name.len() as u8]);
+        out.extend_from_slice(&[len_key(label_pair_adapter::NAME), name.len() as u8]);
         let at = out.len();
         out.extend_from_slice(name);
         if clean(&mut out[at..]) {
             let hash = name_hash(&out[at..]);
-            put_bytes(out, 2, value);
+            put_bytes(out, label_pair_adapter::VALUE, value);
             return Ok(Pair { hash, size: name.len() + value.len() });
         }
         out.truncate(start);
@@ -88,7 +87,7 @@ impl NameCache {
     pub(super) fn attribute(&mut self, out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair, EncodeError> {
         let Some((name @ [.., last], any)) = plain_attribute(kv) else { return attribute(out, kv, max) };
         let mut digits = itoa::Buffer::new();
-        let value = match (lone_string(any), only_varint(any, 3)) {
+        let value = match (lone_string(any), only_varint(any, any_value::INT_VALUE)) {
             (Some(text), _) => text,
             (_, Some(number)) => digits.format(number as i64).as_bytes(),
             _ => return attribute(out, kv, max),
@@ -98,7 +97,7 @@ impl NameCache {
         if cached.name != name {
             cached.replace(name);
         }
-        out.push(len_key(PAIR));
+        out.push(len_key(entry_adapter::STRUCTURED_METADATA));
         put_varint(out, (cached.rendered.len() + varint_len(value.len() as u64) + value.len()) as u64);
         out.extend_from_slice(&cached.rendered);
         put_varint(out, value.len() as u64);
@@ -113,8 +112,8 @@ impl CachedName {
         let clean = metadata_name(name);
         name.clone_into(&mut self.name);
         self.rendered.clear();
-        put_bytes(&mut self.rendered, 1, &clean);
-        self.rendered.push(len_key(2));
+        put_bytes(&mut self.rendered, label_pair_adapter::NAME, &clean);
+        self.rendered.push(len_key(label_pair_adapter::VALUE));
         (self.hash, self.size) = (name_hash(&clean), clean.len());
     }
 }
@@ -122,9 +121,9 @@ impl CachedName {
 fn any_attribute(out: &mut Vec<u8>, name: &[u8], any: &[u8], max: usize) -> Result<Pair, EncodeError> {
     let name = metadata_name(name);
     let any = Any::parse(any)?;
-    let pair = open(out, PAIR);
-    put_bytes(out, 1, &name);
-    let value = open(out, 2);
+    let pair = open(out, entry_adapter::STRUCTURED_METADATA);
+    put_bytes(out, label_pair_adapter::NAME, &name);
+    let value = open(out, label_pair_adapter::VALUE);
     text(out, any, max)?;
     let size = name.len() + out.len() - value;
     close(out, value);
@@ -135,7 +134,7 @@ fn any_attribute(out: &mut Vec<u8>, name: &[u8], any: &[u8], max: usize) -> Resu
 /// Returns the string of an `AnyValue` that holds nothing else.
 #[inline(always)]
 pub(super) fn lone_string(any: &[u8]) -> Option<&[u8]> {
-    only_bytes(any, 1)
+    only_bytes(any, any_value::STRING_VALUE)
 }
 
 /// Returns the name and value of a rendered pair.
@@ -143,8 +142,8 @@ pub(super) fn read_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
     for field in Fields(pair) {
         match field.ok()? {
-            (1, Value::Bytes(b)) => name = b,
-            (2, Value::Bytes(b)) => value = b,
+            (label_pair_adapter::NAME, Value::Bytes(b)) => name = b,
+            (label_pair_adapter::VALUE, Value::Bytes(b)) => value = b,
             _ => {}
         }
     }
@@ -246,7 +245,7 @@ impl MetadataLevel {
         let overridden: HashSet<&[u8]> = pairs(&inner.rendered).map(|(name, _, _)| name).collect();
         let mut kept = MetadataLevel::default();
         for (name, value, whole) in pairs(&self.rendered).filter(|(name, _, _)| !overridden.contains(name)) {
-            put_bytes(&mut kept.rendered, PAIR, whole);
+            put_bytes(&mut kept.rendered, entry_adapter::STRUCTURED_METADATA, whole);
             kept.count(Pair { hash: name_hash(name), size: name.len() + value.len() });
         }
         kept
@@ -271,7 +270,7 @@ pub(super) fn merge_levels(levels: &[&[u8]]) -> MetadataLevel {
     let mut merged = MetadataLevel::default();
     for (i, (name, value, whole)) in pairs().enumerate() {
         if last.get(name) == Some(&i) {
-            put_bytes(&mut merged.rendered, PAIR, whole);
+            put_bytes(&mut merged.rendered, entry_adapter::STRUCTURED_METADATA, whole);
             merged.count(Pair { hash: name_hash(name), size: name.len() + value.len() });
         }
     }

@@ -26,6 +26,7 @@ mod stream;
 
 use crate::chunk::FileLabels;
 use model::Malformed;
+use model::proto::otlp::{logs_data, resource_logs, scope_logs};
 use model::wire::put_bytes;
 use resource::EncodedResource;
 use std::sync::Arc;
@@ -117,11 +118,15 @@ impl RejectedRecord {
     /// again once the limit is raised.
     pub fn request(&self) -> Vec<u8> {
         let (mut scope_logs, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
-        put_bytes(&mut scope_logs, 1, &self.scope);
-        put_bytes(&mut scope_logs, 2, &self.record);
-        put_bytes(&mut resource_logs, 1, &[&self.encoded.bytes[..], &self.encoded.pod_attributes].concat());
-        put_bytes(&mut resource_logs, 2, &scope_logs);
-        put_bytes(&mut request, 1, &resource_logs);
+        put_bytes(&mut scope_logs, scope_logs::SCOPE, &self.scope);
+        put_bytes(&mut scope_logs, scope_logs::LOG_RECORDS, &self.record);
+        put_bytes(
+            &mut resource_logs,
+            resource_logs::RESOURCE,
+            &[&self.encoded.bytes[..], &self.encoded.pod_attributes].concat(),
+        );
+        put_bytes(&mut resource_logs, resource_logs::SCOPE_LOGS, &scope_logs);
+        put_bytes(&mut request, logs_data::RESOURCE_LOGS, &resource_logs);
         request
     }
 

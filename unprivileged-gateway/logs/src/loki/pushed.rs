@@ -3,6 +3,8 @@
 //! This is only used for failed pushes. Entries keep their order and their exact bytes.
 
 use super::Push;
+use model::proto::google::timestamp;
+use model::proto::loki::{entry_adapter, push_request, stream_adapter};
 use model::wire::{Fields, Value, WireError, put_bytes};
 use std::ops::Range;
 
@@ -79,18 +81,18 @@ impl Pushed {
                 Some((name, value)) => with_label(text, name, value),
                 None => text.to_owned(),
             };
-            put_bytes(&mut content, 1, text.as_bytes());
+            put_bytes(&mut content, stream_adapter::LABELS, text.as_bytes());
             let before = entries;
             for (_, entry) in all.iter().enumerate().filter(|(i, _)| chosen(first + i)) {
                 let whole = &self.raw[entry.content.clone()];
                 match change.without_metadata {
-                    true => put_bytes(&mut content, 2, &without_metadata(whole)),
-                    false => put_bytes(&mut content, 2, whole),
+                    true => put_bytes(&mut content, stream_adapter::ENTRIES, &without_metadata(whole)),
+                    false => put_bytes(&mut content, stream_adapter::ENTRIES, whole),
                 }
                 entries += 1;
             }
             if entries > before {
-                put_bytes(&mut out, 1, &content);
+                put_bytes(&mut out, push_request::STREAMS, &content);
                 labels.push(text);
             }
         }
@@ -106,12 +108,12 @@ fn read(raw: &[u8]) -> Result<Vec<PushedStream>, WireError> {
     };
     let mut streams = Vec::new();
     for field in Fields(raw) {
-        let (1, Value::Bytes(content)) = field? else { continue };
+        let (push_request::STREAMS, Value::Bytes(content)) = field? else { continue };
         let mut stream = PushedStream::default();
         for field in Fields(content) {
             match field? {
-                (1, Value::Bytes(labels)) => stream.labels = range_of(labels),
-                (2, Value::Bytes(entry)) => {
+                (stream_adapter::LABELS, Value::Bytes(labels)) => stream.labels = range_of(labels),
+                (stream_adapter::ENTRIES, Value::Bytes(entry)) => {
                     stream.entries.push(Entry { content: range_of(entry), ..read_entry(entry)? })
                 }
                 _ => {}
@@ -127,17 +129,17 @@ fn read_entry(content: &[u8]) -> Result<Entry, WireError> {
     let mut entry = Entry::default();
     for field in Fields(content) {
         match field? {
-            (1, Value::Bytes(stamp)) => {
+            (entry_adapter::TIMESTAMP, Value::Bytes(stamp)) => {
                 for field in Fields(stamp) {
                     match field? {
-                        (1, Value::Varint(seconds)) => entry.at += seconds.wrapping_mul(SECOND_NS),
-                        (2, Value::Varint(nanos)) => entry.at += nanos,
+                        (timestamp::SECONDS, Value::Varint(seconds)) => entry.at += seconds.wrapping_mul(SECOND_NS),
+                        (timestamp::NANOS, Value::Varint(nanos)) => entry.at += nanos,
                         _ => {}
                     }
                 }
             }
-            (2, Value::Bytes(line)) => entry.line_bytes = line.len(),
-            (3, Value::Bytes(pair)) => {
+            (entry_adapter::LINE, Value::Bytes(line)) => entry.line_bytes = line.len(),
+            (entry_adapter::STRUCTURED_METADATA, Value::Bytes(pair)) => {
                 entry.pairs += 1;
                 for field in Fields(pair) {
                     if let (_, Value::Bytes(text)) = field? {
@@ -154,8 +156,8 @@ fn read_entry(content: &[u8]) -> Result<Entry, WireError> {
 fn without_metadata(content: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(content.len());
     for field in Fields(content).flatten() {
-        if let (number @ (1 | 2), Value::Bytes(value)) = field {
-            put_bytes(&mut out, number as u8, value);
+        if let (number @ (entry_adapter::TIMESTAMP | entry_adapter::LINE), Value::Bytes(value)) = field {
+            put_bytes(&mut out, number, value);
         }
     }
     out

@@ -16,6 +16,7 @@ use model::envelope::IntakeMetadata;
 use model::metric_names::job;
 use model::otlp;
 use model::passthrough_hasher::PassthroughHasher;
+use model::proto::otlp::{any_value, key_value, resource};
 use model::wire::{Fields, Value, WireError, put_bytes};
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
@@ -174,7 +175,7 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
     let mut attributes: Vec<&[u8]> = Vec::new();
     // The enrichment comes first, so the resource's own attributes override it, in labels and in metadata.
     for field in Fields(at_receipt.pod_attributes) {
-        if let (1, Value::Bytes(kv)) = field?
+        if let (resource::ATTRIBUTES, Value::Bytes(kv)) = field?
             && (options.line == LineFormat::AlloyJson
                 || str::from_utf8(key_value(kv)?.0).is_ok_and(|name| is_on_lines(name, at_receipt.promoted)))
         {
@@ -183,8 +184,8 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
     }
     for field in Fields(&resource) {
         match field? {
-            (1, Value::Bytes(kv)) => attributes.push(kv),
-            (1, _) => return Err(WireError::Type.into()),
+            (resource::ATTRIBUTES, Value::Bytes(kv)) => attributes.push(kv),
+            (resource::ATTRIBUTES, _) => return Err(WireError::Type.into()),
             _ => {}
         }
     }
@@ -196,7 +197,7 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
     for kv in enrichment.iter().map(Vec::as_slice).chain(attributes) {
         let (name, any) = key_value(kv)?;
         if options.line == LineFormat::AlloyJson {
-            put_bytes(&mut enriched, 1, kv);
+            put_bytes(&mut enriched, resource::ATTRIBUTES, kv);
         }
         match table.iter().position(|l| l.0.as_bytes() == name) {
             Some(i) => values[i] = Some(label_value(any)?),
@@ -250,8 +251,8 @@ fn label_value(any: &[u8]) -> Result<Vec<u8>, EncodeError> {
 /// Encodes a `KeyValue` with a string value.
 pub(super) fn encode(name: &str, value: &str) -> Vec<u8> {
     let (mut any, mut kv) = (Vec::new(), Vec::new());
-    put_bytes(&mut any, 1, value.as_bytes());
-    put_bytes(&mut kv, 1, name.as_bytes());
-    put_bytes(&mut kv, 2, &any);
+    put_bytes(&mut any, any_value::STRING_VALUE, value.as_bytes());
+    put_bytes(&mut kv, key_value::KEY, name.as_bytes());
+    put_bytes(&mut kv, key_value::VALUE, &any);
     kv
 }

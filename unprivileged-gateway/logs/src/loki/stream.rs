@@ -4,6 +4,7 @@
 //! blocks are concatenated at the end. Buffered entries then take a quarter of their size, and the whole body is never
 //! in memory uncompressed (ADR 0008). A block holds whole entries, so a stream can continue in another push after it.
 
+use model::proto::loki::{push_request, stream_adapter};
 use model::snappy::{BLOCK, Snappy};
 use model::wire::{len_key, put_bytes, put_varint, varint_len};
 use std::ops::Range;
@@ -154,13 +155,12 @@ impl<'a> Part<'a> {
 
     /// Encodes the key, length and labels of this part as a field of `PushRequest`.
     pub(super) fn head(&self) -> Vec<u8> {
-        const STREAM: u8 = 1;
         let labels = self.labels().as_bytes();
         let fields = 1 + varint_len(labels.len() as u64) + labels.len() + self.amount.raw_bytes;
         let mut head = Vec::with_capacity(labels.len() + 24);
-        head.push(len_key(STREAM));
+        head.push(len_key(push_request::STREAMS));
         put_varint(&mut head, fields as u64);
-        put_bytes(&mut head, 1, labels);
+        put_bytes(&mut head, stream_adapter::LABELS, labels);
         head
     }
 

@@ -367,7 +367,7 @@ mod tables {
         let (added, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
         assert_eq!(added.entries, 5_000);
         let lines: Vec<_> = push.streams[0].entries.iter().map(|e| e.line.clone()).collect();
-        let bodies = records.iter().map(|r| crate::reference::text(r.body.as_ref().unwrap()));
+        let bodies = records.iter().map(|r| fixtures::value_text::text(r.body.as_ref().unwrap()));
         assert_eq!(lines, bodies.collect::<Vec<_>>());
     }
 

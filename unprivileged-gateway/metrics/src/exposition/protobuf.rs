@@ -8,6 +8,10 @@
 
 use super::{ParseError, number};
 use crate::series::{Count, Histogram, Reset, Type, deltas, double, doubles, span, unzigzag, varint};
+use model::proto::client_model::{
+    bucket, counter, exemplar, histogram, label_pair, metric, metric_family, quantile, summary,
+};
+use model::proto::google::timestamp;
 use model::wire::{self, Fields, Value, WireError};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -43,11 +47,11 @@ impl FamilyKind {
     /// Returns the number of the `Metric` field that holds the value.
     fn field(self) -> u32 {
         match self {
-            FamilyKind::Gauge => 2,
-            FamilyKind::Counter => 3,
-            FamilyKind::Summary => 4,
-            FamilyKind::Untyped => 5,
-            FamilyKind::Histogram | FamilyKind::GaugeHistogram => 7,
+            FamilyKind::Gauge => metric::GAUGE,
+            FamilyKind::Counter => metric::COUNTER,
+            FamilyKind::Summary => metric::SUMMARY,
+            FamilyKind::Untyped => metric::UNTYPED,
+            FamilyKind::Histogram | FamilyKind::GaugeHistogram => metric::HISTOGRAM,
         }
     }
 }
@@ -92,12 +96,14 @@ impl<'a> Family<'a> {
         let mut metrics = false;
         for field in Fields(raw) {
             match field.map_err(WireError::text)? {
-                (1, Value::Bytes(name)) => family.name = text(name)?,
-                (2, Value::Bytes(help)) => family.help = text(help)?,
-                (3, Value::Varint(kind)) => family.kind = FamilyKind::of_number(kind).ok_or("unknown metric type")?,
-                (4, Value::Bytes(_)) => metrics = true,
-                (5, Value::Bytes(unit)) => family.unit = text(unit)?,
-                (1..=5, _) => return Err(WireError::Type.text()),
+                (metric_family::NAME, Value::Bytes(name)) => family.name = text(name)?,
+                (metric_family::HELP, Value::Bytes(help)) => family.help = text(help)?,
+                (metric_family::TYPE, Value::Varint(kind)) => {
+                    family.kind = FamilyKind::of_number(kind).ok_or("unknown metric type")?
+                }
+                (metric_family::METRIC, Value::Bytes(_)) => metrics = true,
+                (metric_family::UNIT, Value::Bytes(unit)) => family.unit = text(unit)?,
+                (metric_family::NAME..=metric_family::UNIT, _) => return Err(WireError::Type.text()),
                 _ => {}
             }
         }
@@ -111,7 +117,7 @@ impl<'a> Family<'a> {
     /// Returns the encoded metrics, for [`Metric::read`].
     pub fn metrics(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         Fields(self.raw).filter_map(|field| match field {
-            Ok((4, Value::Bytes(metric))) => Some(metric),
+            Ok((metric_family::METRIC, Value::Bytes(metric))) => Some(metric),
             _ => None,
         })
     }
@@ -170,12 +176,14 @@ impl<'a> Metric<'a> {
         let mut value = None;
         for field in Fields(raw) {
             match field.map_err(WireError::text)? {
-                (1, Value::Bytes(label)) => self.hash = xxh3_64_with_seed(label, self.hash),
+                (metric::LABEL, Value::Bytes(label)) => self.hash = xxh3_64_with_seed(label, self.hash),
                 // 0 means unset.
-                (6, Value::Varint(at_ms)) => self.at_ms = Some(at_ms as i64).filter(|at_ms| *at_ms != 0),
+                (metric::TIMESTAMP_MS, Value::Varint(at_ms)) => {
+                    self.at_ms = Some(at_ms as i64).filter(|at_ms| *at_ms != 0)
+                }
                 (number, Value::Bytes(message)) if number == kind.field() => value = Some(message),
-                (1..=7, Value::Bytes(_)) => {}
-                (1..=7, _) => return Err(WireError::Type.text()),
+                (metric::LABEL..=metric::HISTOGRAM, Value::Bytes(_)) => {}
+                (metric::LABEL..=metric::HISTOGRAM, _) => return Err(WireError::Type.text()),
                 _ => {}
             }
         }
@@ -210,9 +218,9 @@ impl<'a> Metric<'a> {
     fn simple(&mut self, raw: &'a [u8]) -> Result<(), WireError> {
         for field in Fields(raw) {
             match field? {
-                (1, value) => self.value = double(value)?,
-                (2, Value::Bytes(raw)) => self.exemplar = Some(Exemplar::read(raw)?),
-                (3, Value::Bytes(raw)) => self.began_ms = Some(timestamp(raw)?),
+                (counter::VALUE, value) => self.value = double(value)?,
+                (counter::EXEMPLAR, Value::Bytes(raw)) => self.exemplar = Some(Exemplar::read(raw)?),
+                (counter::CREATED_TIMESTAMP, Value::Bytes(raw)) => self.began_ms = Some(timestamp(raw)?),
                 _ => {}
             }
         }
@@ -222,21 +230,21 @@ impl<'a> Metric<'a> {
     fn summary(&mut self, raw: &'a [u8]) -> Result<(), WireError> {
         for field in Fields(raw) {
             match field? {
-                (1, value) => self.count = varint(value)? as f64,
-                (2, value) => self.sum = double(value)?,
-                (3, Value::Bytes(raw)) => {
+                (summary::SAMPLE_COUNT, value) => self.count = varint(value)? as f64,
+                (summary::SAMPLE_SUM, value) => self.sum = double(value)?,
+                (summary::QUANTILE, Value::Bytes(raw)) => {
                     let mut step = CumulativePoint::default();
                     for field in Fields(raw) {
                         match field? {
-                            (1, value) => step.bound = double(value)?,
-                            (2, value) => step.value = double(value)?,
+                            (quantile::QUANTILE, value) => step.bound = double(value)?,
+                            (quantile::VALUE, value) => step.value = double(value)?,
                             _ => {}
                         }
                     }
                     self.steps.push(step);
                 }
-                (3, _) => return Err(WireError::Type),
-                (4, Value::Bytes(raw)) => self.began_ms = Some(timestamp(raw)?),
+                (summary::QUANTILE, _) => return Err(WireError::Type),
+                (summary::CREATED_TIMESTAMP, Value::Bytes(raw)) => self.began_ms = Some(timestamp(raw)?),
                 _ => {}
             }
         }
@@ -251,25 +259,25 @@ impl<'a> Metric<'a> {
         let ([mut count, mut zeros], [mut count_float, mut zeros_float]) = ([0; 2], [0.0; 2]);
         let mut read_field = |number, value: Value<'a>| {
             match number {
-                1 => count = varint(value)?,
-                2 => self.sum = double(value)?,
-                3 => self.steps.push(bucket(value)?),
-                4 => count_float = double(value)?,
-                5 => native.schema = unzigzag(varint(value)?) as i32,
-                6 => native.zero_threshold = double(value)?,
-                7 => zeros = varint(value)?,
-                8 => zeros_float = double(value)?,
-                9 => native.negative.spans.push(span(value)?),
-                10 => deltas(value, &mut native.negative.deltas)?,
-                11 => doubles(value, &mut native.negative.counts)?,
-                12 => native.positive.spans.push(span(value)?),
-                13 => deltas(value, &mut native.positive.deltas)?,
-                14 => doubles(value, &mut native.positive.counts)?,
-                15 => {
+                histogram::SAMPLE_COUNT => count = varint(value)?,
+                histogram::SAMPLE_SUM => self.sum = double(value)?,
+                histogram::BUCKET => self.steps.push(bucket(value)?),
+                histogram::SAMPLE_COUNT_FLOAT => count_float = double(value)?,
+                histogram::SCHEMA => native.schema = unzigzag(varint(value)?) as i32,
+                histogram::ZERO_THRESHOLD => native.zero_threshold = double(value)?,
+                histogram::ZERO_COUNT => zeros = varint(value)?,
+                histogram::ZERO_COUNT_FLOAT => zeros_float = double(value)?,
+                histogram::NEGATIVE_SPAN => native.negative.spans.push(span(value)?),
+                histogram::NEGATIVE_DELTA => deltas(value, &mut native.negative.deltas)?,
+                histogram::NEGATIVE_COUNT => doubles(value, &mut native.negative.counts)?,
+                histogram::POSITIVE_SPAN => native.positive.spans.push(span(value)?),
+                histogram::POSITIVE_DELTA => deltas(value, &mut native.positive.deltas)?,
+                histogram::POSITIVE_COUNT => doubles(value, &mut native.positive.counts)?,
+                histogram::CREATED_TIMESTAMP => {
                     let Value::Bytes(raw) = value else { return Err(WireError::Type) };
                     self.began_ms = Some(timestamp(raw)?);
                 }
-                16 => {
+                histogram::EXEMPLARS => {
                     let Value::Bytes(raw) = value else { return Err(WireError::Type) };
                     self.exemplars.push(Exemplar::read(raw)?);
                 }
@@ -302,8 +310,8 @@ impl<'a> Exemplar<'a> {
         let mut exemplar = Exemplar { raw, ..Exemplar::default() };
         for field in Fields(raw) {
             match field? {
-                (2, value) => exemplar.value = double(value)?,
-                (3, Value::Bytes(time)) => exemplar.at_ms = Some(timestamp(time)?),
+                (exemplar::VALUE, value) => exemplar.value = double(value)?,
+                (exemplar::TIMESTAMP, Value::Bytes(time)) => exemplar.at_ms = Some(timestamp(time)?),
                 _ => {}
             }
         }
@@ -321,8 +329,8 @@ fn timestamp(raw: &[u8]) -> Result<i64, WireError> {
     let mut at_ms = 0i64;
     for field in Fields(raw) {
         match field? {
-            (1, value) => at_ms = at_ms.wrapping_add((varint(value)? as i64).wrapping_mul(1000)),
-            (2, value) => at_ms = at_ms.wrapping_add(varint(value)? as i64 / 1_000_000),
+            (timestamp::SECONDS, value) => at_ms = at_ms.wrapping_add((varint(value)? as i64).wrapping_mul(1000)),
+            (timestamp::NANOS, value) => at_ms = at_ms.wrapping_add(varint(value)? as i64 / 1_000_000),
             _ => {}
         }
     }
@@ -335,10 +343,10 @@ fn bucket(value: Value<'_>) -> Result<CumulativePoint<'_>, WireError> {
     let mut float = 0.0;
     for field in Fields(raw) {
         match field? {
-            (1, value) => step.value = varint(value)? as f64,
-            (2, value) => step.bound = double(value)?,
-            (3, Value::Bytes(raw)) => step.exemplar = Some(Exemplar::read(raw)?),
-            (4, value) => float = double(value)?,
+            (bucket::CUMULATIVE_COUNT, value) => step.value = varint(value)? as f64,
+            (bucket::UPPER_BOUND, value) => step.bound = double(value)?,
+            (bucket::EXEMPLAR, Value::Bytes(raw)) => step.exemplar = Some(Exemplar::read(raw)?),
+            (bucket::CUMULATIVE_COUNT_FLOAT, value) => float = double(value)?,
             _ => {}
         }
     }
@@ -348,18 +356,18 @@ fn bucket(value: Value<'_>) -> Result<CumulativePoint<'_>, WireError> {
     Ok(step)
 }
 
-/// Decodes the `LabelPair`s in field 1 of a metric or exemplar.
+/// Decodes the `LabelPair`s of a metric or exemplar, which have the same field number.
 fn labels(raw: &[u8]) -> Result<Vec<Pair<'_>>, &'static str> {
     let text = |raw| std::str::from_utf8(raw).map_err(|_| "a label is not valid UTF-8");
     let mut pairs = Vec::new();
     for field in Fields(raw) {
-        let (1, Value::Bytes(pair)) = field.map_err(WireError::text)? else { continue };
+        let (metric::LABEL, Value::Bytes(pair)) = field.map_err(WireError::text)? else { continue };
         let (mut name, mut value) = ("", "");
         for field in Fields(pair) {
             match field.map_err(WireError::text)? {
-                (1, Value::Bytes(raw)) => name = text(raw)?,
-                (2, Value::Bytes(raw)) => value = text(raw)?,
-                (1 | 2, _) => return Err(WireError::Type.text()),
+                (label_pair::NAME, Value::Bytes(raw)) => name = text(raw)?,
+                (label_pair::VALUE, Value::Bytes(raw)) => value = text(raw)?,
+                (label_pair::NAME | label_pair::VALUE, _) => return Err(WireError::Type.text()),
                 _ => {}
             }
         }

@@ -3,6 +3,7 @@
 use super::{put_label, read_label};
 use crate::series::{Part, parts, put_family};
 use model::names::Names;
+use model::proto::remote_write::{exemplar, time_series};
 use model::wire::{self, Fields, Value, WireError};
 use std::borrow::Cow;
 
@@ -26,9 +27,9 @@ pub(super) fn exemplars(series: &[u8], count: u32, names: Names) -> Result<Cow<'
         return Ok(Cow::Borrowed(series));
     }
     let mut escaped = Vec::with_capacity(series.len());
-    replace_field(&mut escaped, series, 3, |out, exemplar| {
-        let start = wire::open(out, 3);
-        replace_field(out, exemplar, 1, |out, label| {
+    replace_field(&mut escaped, series, time_series::EXEMPLARS, |out, exemplar| {
+        let start = wire::open(out, time_series::EXEMPLARS);
+        replace_field(out, exemplar, exemplar::LABELS, |out, label| {
             read_label(label).map(|(name, value)| put_label(out, &names.label(name), value))
         })?;
         wire::close(out, start);

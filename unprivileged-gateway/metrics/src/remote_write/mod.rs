@@ -22,6 +22,7 @@ use crate::series::put_label;
 use model::Malformed;
 use model::labels::{LabelsBuilder, is_legacy_pair};
 use model::names::Names;
+use model::proto::remote_write::{histogram, label, time_series, write_request};
 use model::snappy::Snappy;
 use model::wire::{self, Fields, Value, WireError};
 use std::collections::{BTreeMap, HashSet};
@@ -149,7 +150,7 @@ impl SplitRecord {
 fn labels_end(series: &[u8]) -> usize {
     let (mut fields, mut end) = (Fields(series), 0);
     while let Some(Ok((number, _))) = fields.next() {
-        if number == 1 {
+        if number == time_series::LABELS {
             end = series.len() - fields.0.len();
         }
     }
@@ -249,14 +250,14 @@ impl Encoder {
         result: &mut SplitRecord,
     ) -> Result<(), WireError> {
         match field {
-            (1, Value::Bytes(series)) => self.series(series, whole, split_options, result),
-            (3, Value::Bytes(_)) => {
+            (write_request::TIMESERIES, Value::Bytes(series)) => self.series(series, whole, split_options, result),
+            (write_request::METADATA, Value::Bytes(_)) => {
                 if self.options.protocol == Protocol::One {
                     self.families.add(&escape::family(whole, self.options.names));
                 }
                 Ok(())
             }
-            (1 | 3, _) => Err(WireError::Type),
+            (write_request::TIMESERIES | write_request::METADATA, _) => Err(WireError::Type),
             _ => Ok(()),
         }
     }
@@ -308,7 +309,7 @@ impl Encoder {
         let Encoder { options, open, symbols, .. } = self;
         let mut labels = Vec::new();
         for field in Fields(series) {
-            if let (1, Value::Bytes(label)) = field? {
+            if let (time_series::LABELS, Value::Bytes(label)) = field? {
                 labels.push(read_label(label)?);
             }
         }
@@ -374,17 +375,17 @@ fn summarize(rules: HistogramRules, series: &[u8]) -> Result<SeriesSummary, Wire
     let mut fields = Fields(series);
     while let Some(field) = fields.next() {
         match field? {
-            (1, Value::Bytes(_)) => summary.labels_end = series.len() - fields.0.len(),
-            (2, Value::Bytes(_)) => summary.tally.samples += 1,
-            (3, Value::Bytes(_)) => summary.tally.exemplars += 1,
-            (4, Value::Bytes(histogram)) => match fits(rules, histogram)? {
+            (time_series::LABELS, Value::Bytes(_)) => summary.labels_end = series.len() - fields.0.len(),
+            (time_series::SAMPLES, Value::Bytes(_)) => summary.tally.samples += 1,
+            (time_series::EXEMPLARS, Value::Bytes(_)) => summary.tally.exemplars += 1,
+            (time_series::HISTOGRAMS, Value::Bytes(histogram)) => match fits(rules, histogram)? {
                 Ok(()) => summary.tally.histograms += 1,
                 Err(rule) => {
                     summary.dropped_histograms =
                         Some((rule, summary.dropped_histograms.map_or(1, |(_, count)| count + 1)))
                 }
             },
-            (1..=4, _) => return Err(WireError::Type),
+            (time_series::LABELS..=time_series::HISTOGRAMS, _) => return Err(WireError::Type),
             _ => {}
         }
     }
@@ -400,7 +401,7 @@ fn fits(rules: HistogramRules, histogram: &[u8]) -> Result<Result<(), &'static s
         return Ok(Ok(()));
     }
     for field in Fields(histogram) {
-        if let (4, Value::Varint(CUSTOM_BUCKETS)) = field? {
+        if let (histogram::SCHEMA, Value::Varint(CUSTOM_BUCKETS)) = field? {
             return Ok(Err(CUSTOM_BUCKETS_DROPPED));
         }
     }
@@ -409,12 +410,14 @@ fn fits(rules: HistogramRules, histogram: &[u8]) -> Result<Result<(), &'static s
 
 /// Writes a `prometheus.TimeSeries` with new labels, and copies its other fields.
 fn write_v1(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], rules: HistogramRules) -> Result<(), WireError> {
-    let at = wire::open(out, 1);
+    let at = wire::open(out, write_request::TIMESERIES);
     labels.iter().for_each(|(name, value)| put_label(out, name, value));
     for field in Fields(series) {
         match field? {
-            (4, Value::Bytes(histogram)) if fits(rules, histogram)?.is_err() => {}
-            (number @ 2..=4, Value::Bytes(bytes)) => wire::put_bytes(out, number as u8, bytes),
+            (time_series::HISTOGRAMS, Value::Bytes(histogram)) if fits(rules, histogram)?.is_err() => {}
+            (number @ time_series::SAMPLES..=time_series::HISTOGRAMS, Value::Bytes(bytes)) => {
+                wire::put_bytes(out, number, bytes)
+            }
             _ => {}
         }
     }
@@ -426,9 +429,9 @@ fn read_label(raw: &[u8]) -> Result<(&str, &str), WireError> {
     let (mut name, mut value) = ("", "");
     for field in Fields(raw) {
         match field? {
-            (1, Value::Bytes(bytes)) => name = text(bytes)?,
-            (2, Value::Bytes(bytes)) => value = text(bytes)?,
-            (1 | 2, _) => return Err(WireError::Type),
+            (label::NAME, Value::Bytes(bytes)) => name = text(bytes)?,
+            (label::VALUE, Value::Bytes(bytes)) => value = text(bytes)?,
+            (label::NAME | label::VALUE, _) => return Err(WireError::Type),
             _ => {}
         }
     }

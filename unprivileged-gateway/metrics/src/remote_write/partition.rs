@@ -1,6 +1,9 @@
 //! Lists the series of a part and partitions them, keeping their order, to find the series that a receiver rejects.
 
 use super::{ItemCounts, Part, Protocol, labels_end, put_label, read_label, text};
+use model::edit::all;
+use model::proto::remote_write::{time_series, write_request};
+use model::proto::remote_write_v2;
 use model::snappy::Snappy;
 use model::wire::{self, Fields, Value, WireError};
 use std::collections::BTreeMap;
@@ -19,8 +22,8 @@ impl Protocol {
     /// Returns the number of the request field that holds the series.
     pub(super) const fn series(self) -> u32 {
         match self {
-            Protocol::One => 1,
-            Protocol::Two => 5,
+            Protocol::One => write_request::TIMESERIES,
+            Protocol::Two => remote_write_v2::request::TIMESERIES,
         }
     }
 }
@@ -41,7 +44,7 @@ impl Part {
             let target = of_target.fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash));
             SeriesId { target, series: xxh3_64(&series[..labels_end(series)]) }
         };
-        first_fields(&self.plain(protocol)).map(id).collect()
+        all(&self.plain(protocol), write_request::TIMESERIES).map(id).collect()
     }
 
     /// Splits the part by the group number that `part_of` yields for each series, and returns one part per group.
@@ -83,21 +86,13 @@ impl Part {
     /// Returns the labels of the first series as text.
     pub fn first_labels(&self, protocol: Protocol) -> String {
         let plain = self.plain(protocol);
-        let labels: Vec<_> = labels_of(first_fields(&plain).next().unwrap_or_default()).collect();
+        let labels: Vec<_> = labels_of(all(&plain, write_request::TIMESERIES).next().unwrap_or_default()).collect();
         model::labels::Labels::new(labels).to_string()
     }
 }
 
-/// Returns the messages in field 1, which are the series of a request or the labels of a series.
-fn first_fields(message: &[u8]) -> impl Iterator<Item = &[u8]> {
-    Fields(message).flatten().filter_map(|field| match field {
-        (1, Value::Bytes(content)) => Some(content),
-        _ => None,
-    })
-}
-
 fn labels_of(series: &[u8]) -> impl Iterator<Item = (&str, &str)> {
-    first_fields(series).filter_map(|label| read_label(label).ok())
+    all(series, time_series::LABELS).filter_map(|label| read_label(label).ok())
 }
 
 fn count(protocol: Protocol, series: Value<'_>) -> ItemCounts {
@@ -105,9 +100,13 @@ fn count(protocol: Protocol, series: Value<'_>) -> ItemCounts {
     let Value::Bytes(series) = series else { return tally };
     for (number, _) in Fields(series).flatten() {
         match (protocol, number) {
-            (_, 2) => tally.samples += 1,
-            (Protocol::One, 3) | (Protocol::Two, 4) => tally.exemplars += 1,
-            (Protocol::One, 4) | (Protocol::Two, 3) => tally.histograms += 1,
+            (_, time_series::SAMPLES) => tally.samples += 1,
+            (Protocol::One, time_series::EXEMPLARS) | (Protocol::Two, remote_write_v2::time_series::EXEMPLARS) => {
+                tally.exemplars += 1
+            }
+            (Protocol::One, time_series::HISTOGRAMS) | (Protocol::Two, remote_write_v2::time_series::HISTOGRAMS) => {
+                tally.histograms += 1
+            }
             _ => {}
         }
     }
@@ -118,20 +117,28 @@ fn count(protocol: Protocol, series: Value<'_>) -> ItemCounts {
 fn plain(request: &[u8]) -> Result<Vec<u8>, WireError> {
     let mut symbols = Vec::new();
     for field in Fields(request) {
-        if let (4, Value::Bytes(symbol)) = field? {
+        if let (remote_write_v2::request::SYMBOLS, Value::Bytes(symbol)) = field? {
             symbols.push(text(symbol)?);
         }
     }
     let mut out = Vec::new();
     for field in Fields(request) {
-        let (5, Value::Bytes(series)) = field? else { continue };
-        let at = wire::open(&mut out, 1);
+        let (remote_write_v2::request::TIMESERIES, Value::Bytes(series)) = field? else { continue };
+        let at = wire::open(&mut out, write_request::TIMESERIES);
         for field in Fields(series) {
             match field? {
-                (1, Value::Bytes(references)) => labels(&mut out, &symbols, references)?,
-                (2, Value::Bytes(sample)) => wire::put_bytes(&mut out, 2, sample),
-                (3, Value::Bytes(histogram)) => wire::put_bytes(&mut out, 4, histogram),
-                (4, Value::Bytes(exemplar)) => exemplar_of(&mut out, &symbols, exemplar)?,
+                (remote_write_v2::time_series::LABELS_REFS, Value::Bytes(references)) => {
+                    labels(&mut out, &symbols, references)?
+                }
+                (remote_write_v2::time_series::SAMPLES, Value::Bytes(sample)) => {
+                    wire::put_bytes(&mut out, time_series::SAMPLES, sample)
+                }
+                (remote_write_v2::time_series::HISTOGRAMS, Value::Bytes(histogram)) => {
+                    wire::put_bytes(&mut out, time_series::HISTOGRAMS, histogram)
+                }
+                (remote_write_v2::time_series::EXEMPLARS, Value::Bytes(exemplar)) => {
+                    exemplar_of(&mut out, &symbols, exemplar)?
+                }
                 _ => {}
             }
         }
@@ -150,13 +157,15 @@ fn labels(out: &mut Vec<u8>, symbols: &[&str], mut references: &[u8]) -> Result<
 }
 
 fn exemplar_of(out: &mut Vec<u8>, symbols: &[&str], exemplar: &[u8]) -> Result<(), WireError> {
-    let at = wire::open(out, 3);
+    let at = wire::open(out, time_series::EXEMPLARS);
     let mut fields = Fields(exemplar);
     loop {
         let before = fields.0;
         match fields.next().transpose()? {
             None => break,
-            Some((1, Value::Bytes(references))) => labels(out, symbols, references)?,
+            Some((remote_write_v2::exemplar::LABELS_REFS, Value::Bytes(references))) => {
+                labels(out, symbols, references)?
+            }
             Some(_) => out.extend_from_slice(&before[..before.len() - fields.0.len()]),
         }
     }

@@ -8,6 +8,7 @@
 
 use super::{Encoder, Protocol, SplitOptions, SplitRecord, summarize};
 use model::Malformed;
+use model::proto::remote_write::write_request;
 use model::wire::{self, Fields, Value, WireError};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -72,7 +73,7 @@ impl Encoder {
             let before = fields.0;
             match fields.next().transpose()? {
                 None => break,
-                Some((1, Value::Bytes(content))) => {
+                Some((write_request::TIMESERIES, Value::Bytes(content))) => {
                     let summary = summarize(self.histogram_rules(), content)?;
                     let (labels, points) = content.split_at(summary.labels_end);
                     let hash = xxh3_64(labels);
@@ -102,7 +103,7 @@ impl Encoder {
         for entry in entries {
             let exemplars = self.exemplars.take(entry.hash).unwrap_or_default();
             whole.clear();
-            whole.push(wire::len_key(1));
+            whole.push(wire::len_key(write_request::TIMESERIES));
             wire::put_varint(&mut whole, (entry.content.len() + exemplars.len()) as u64);
             let content_at = whole.len();
             whole.extend_from_slice(entry.content);

@@ -3,6 +3,8 @@
 //! The table is filled while the series are written, and then prepended. Each series carries its family's metadata.
 
 use super::{HistogramRules, fits, read_label, text};
+use model::proto::remote_write::{exemplar, metric_metadata, time_series, write_request};
+use model::proto::remote_write_v2;
 use model::wire::{self, Fields, Value, WireError};
 use std::collections::HashMap;
 
@@ -36,7 +38,7 @@ impl Symbols {
         self.families.clear();
         self.by_name.clear();
         for field in Fields(record) {
-            if let Ok((3, Value::Bytes(raw))) = field
+            if let Ok((write_request::METADATA, Value::Bytes(raw))) = field
                 && let Ok((name, family)) = read_family(raw)
             {
                 self.by_name.insert(name.to_owned(), self.families.len());
@@ -68,19 +70,19 @@ impl Symbols {
         }
         if self.numbers.is_empty() {
             // Symbol 0 is always the empty string.
-            wire::put_bytes(&mut self.written, 4, b"");
+            wire::put_bytes(&mut self.written, remote_write_v2::request::SYMBOLS, b"");
         }
         if let Some(number) = self.numbers.get(text) {
             return *number;
         }
         let number = u32::try_from(self.numbers.len() + 1).unwrap_or(u32::MAX);
         self.numbers.insert(text.to_owned(), number);
-        wire::put_bytes(&mut self.written, 4, text.as_bytes());
+        wire::put_bytes(&mut self.written, remote_write_v2::request::SYMBOLS, text.as_bytes());
         number
     }
 
     fn references(&mut self, out: &mut Vec<u8>, labels: &[(&str, &str)]) {
-        let at = wire::open(out, 1);
+        let at = wire::open(out, remote_write_v2::time_series::LABELS_REFS);
         for (name, value) in labels {
             for text in [name, value] {
                 wire::put_varint(out, self.number(text).into());
@@ -98,22 +100,30 @@ impl Symbols {
         family: Option<usize>,
         rules: HistogramRules,
     ) -> Result<(), WireError> {
-        let at = wire::open(out, 5);
+        let at = wire::open(out, remote_write_v2::request::TIMESERIES);
         self.references(out, labels);
         for field in Fields(series) {
             match field? {
-                (2, Value::Bytes(sample)) => wire::put_bytes(out, 2, sample),
-                (3, Value::Bytes(exemplar)) => self.exemplar(out, exemplar)?,
-                (4, Value::Bytes(histogram)) if fits(rules, histogram)?.is_ok() => wire::put_bytes(out, 3, histogram),
+                (time_series::SAMPLES, Value::Bytes(sample)) => {
+                    wire::put_bytes(out, remote_write_v2::time_series::SAMPLES, sample)
+                }
+                (time_series::EXEMPLARS, Value::Bytes(exemplar)) => self.exemplar(out, exemplar)?,
+                (time_series::HISTOGRAMS, Value::Bytes(histogram)) if fits(rules, histogram)?.is_ok() => {
+                    wire::put_bytes(out, remote_write_v2::time_series::HISTOGRAMS, histogram)
+                }
                 _ => {}
             }
         }
         if let Some(Family { kind, help, unit }) = family.and_then(|at| self.families.get(at)) {
             let (kind, help, unit) = (*kind, help.clone(), unit.clone());
-            let family = wire::open(out, 5);
-            for (field, value) in [(1, kind), (3, self.number(&help).into()), (4, self.number(&unit).into())] {
+            let family = wire::open(out, remote_write_v2::time_series::METADATA);
+            for (field, value) in [
+                (remote_write_v2::metadata::TYPE, kind),
+                (remote_write_v2::metadata::HELP_REF, self.number(&help).into()),
+                (remote_write_v2::metadata::UNIT_REF, self.number(&unit).into()),
+            ] {
                 if value > 0 {
-                    out.push(field << 3 | wire::VARINT);
+                    out.push(wire::varint_key(field));
                     wire::put_varint(out, value);
                 }
             }
@@ -124,17 +134,17 @@ impl Symbols {
     }
 
     fn exemplar(&mut self, out: &mut Vec<u8>, exemplar: &[u8]) -> Result<(), WireError> {
-        let at = wire::open(out, 4);
+        let at = wire::open(out, remote_write_v2::time_series::EXEMPLARS);
         let mut labels = Vec::new();
         for field in Fields(exemplar) {
             match field? {
-                (1, Value::Bytes(label)) => labels.push(read_label(label)?),
-                (2, Value::Fixed64(bits)) => {
-                    out.push(2 << 3 | wire::FIXED64);
+                (exemplar::LABELS, Value::Bytes(label)) => labels.push(read_label(label)?),
+                (exemplar::VALUE, Value::Fixed64(bits)) => {
+                    out.push(wire::fixed64_key(remote_write_v2::exemplar::VALUE));
                     out.extend_from_slice(&bits.to_le_bytes());
                 }
-                (3, Value::Varint(at_ms)) => {
-                    out.push(3 << 3 | wire::VARINT);
+                (exemplar::TIMESTAMP, Value::Varint(at_ms)) => {
+                    out.push(wire::varint_key(remote_write_v2::exemplar::TIMESTAMP));
                     wire::put_varint(out, at_ms);
                 }
                 _ => {}
@@ -151,10 +161,10 @@ fn read_family(raw: &[u8]) -> Result<(&str, Family), WireError> {
     let mut family = Family { kind: 0, help: String::new(), unit: String::new() };
     for field in Fields(raw) {
         match field? {
-            (1, Value::Varint(kind)) => family.kind = kind,
-            (2, Value::Bytes(bytes)) => name = text(bytes)?,
-            (4, Value::Bytes(bytes)) => text(bytes)?.clone_into(&mut family.help),
-            (5, Value::Bytes(bytes)) => text(bytes)?.clone_into(&mut family.unit),
+            (metric_metadata::TYPE, Value::Varint(kind)) => family.kind = kind,
+            (metric_metadata::METRIC_FAMILY_NAME, Value::Bytes(bytes)) => name = text(bytes)?,
+            (metric_metadata::HELP, Value::Bytes(bytes)) => text(bytes)?.clone_into(&mut family.help),
+            (metric_metadata::UNIT, Value::Bytes(bytes)) => text(bytes)?.clone_into(&mut family.unit),
             _ => {}
         }
     }

@@ -5,6 +5,7 @@
 
 use super::labels::TargetLabels;
 use model::labels::Labels;
+use model::proto::remote_write::write_request;
 use model::wire::{self, Fields, Value};
 use std::borrow::Cow;
 
@@ -12,11 +13,6 @@ use std::borrow::Cow;
 const FRAME_BYTES: usize = 8 << 20;
 /// The size up to which a scrape holds complete series. It exceeds a frame, so only split scrapes have placeholders.
 pub(super) const COMPLETE_BYTES: usize = 2 * FRAME_BYTES;
-/// The field numbers of `prometheus.WriteRequest`.
-pub(super) const SERIES: u8 = 1;
-const FAMILY: u8 = 3;
-/// The field number of a series with placeholders. It never appears in a frame.
-pub(super) const SERIES_WITH_PLACEHOLDERS: u8 = 15;
 
 /// A `prometheus.WriteRequest` with `items` samples.
 #[derive(Debug, PartialEq, Eq)]
@@ -54,7 +50,7 @@ impl<'a> Splitter<'a> {
         }
         let mut fields = Fields(self.family_after.0);
         while let Some(Ok((number, Value::Bytes(content)))) = fields.next() {
-            if number == u32::from(FAMILY) {
+            if number == write_request::METADATA {
                 return content;
             }
             self.family_after = Fields(fields.0);
@@ -72,7 +68,7 @@ impl<'a> Iterator for Splitter<'a> {
         }
         let put_family = |request: &mut Vec<u8>, family: &[u8]| {
             if !family.is_empty() {
-                wire::put_bytes(request, FAMILY, family);
+                wire::put_bytes(request, write_request::METADATA, family);
             }
         };
         let (mut request, mut items) = (Vec::with_capacity(FRAME_BYTES + FRAME_BYTES / 8), 0);
@@ -82,13 +78,13 @@ impl<'a> Iterator for Splitter<'a> {
                 self.fields = Fields(&[]);
                 break;
             };
-            if number == u32::from(FAMILY) {
+            if number == write_request::METADATA {
                 self.family_before = content;
                 put_family(&mut request, content);
                 continue;
             }
-            let start = wire::open(&mut request, SERIES);
-            match number == u32::from(SERIES) {
+            let start = wire::open(&mut request, write_request::TIMESERIES);
+            match number == write_request::TIMESERIES {
                 true => request.extend_from_slice(content),
                 false => self.target.write(&mut request, content),
             }

@@ -322,7 +322,7 @@ fn cached_series_takes_about_thirty_bytes() {
 }
 
 /// Encodes a protobuf family with one metric that has `value` in `field`.
-fn family(name: &str, kind: u8, field: u8, value: &[u8]) -> Vec<u8> {
+fn family(name: &str, kind: u8, field: u32, value: &[u8]) -> Vec<u8> {
     let (mut raw, mut out) = (Vec::new(), Vec::new());
     wire::put_bytes(&mut raw, 1, name.as_bytes());
     raw.extend([3 << 3 | wire::VARINT, kind]);

@@ -4,6 +4,7 @@
 //! buckets, except custom ones (schema -53). The encoding is `prometheus.Histogram` in both protocols.
 
 use model::Malformed;
+use model::proto::remote_write::{bucket_span, histogram};
 use model::wire::{self, Fields, Value, WireError, put_double, put_number, zigzag};
 
 /// The schema of histograms whose bounds are listed in [`Histogram::custom_values`].
@@ -233,33 +234,31 @@ impl Histogram {
     }
 
     /// Appends the histogram as a length-delimited field.
-    pub fn put(&self, out: &mut Vec<u8>, field: u8) {
+    pub fn put(&self, out: &mut Vec<u8>, field: u32) {
         let message = wire::open(out, field);
         match self.count {
-            Count::Whole(count) => put_number(out, 1, count),
-            Count::Float(count) => put_double(out, 2, count),
+            Count::Whole(count) => put_number(out, histogram::COUNT_INT, count),
+            Count::Float(count) => put_double(out, histogram::COUNT_FLOAT, count),
         }
-        put_double(out, 3, self.sum);
-        put_number(out, 4, zigzag(i64::from(self.schema)));
-        put_double(out, 5, self.zero_threshold);
+        put_double(out, histogram::SUM, self.sum);
+        put_number(out, histogram::SCHEMA, zigzag(i64::from(self.schema)));
+        put_double(out, histogram::ZERO_THRESHOLD, self.zero_threshold);
         match self.zero_count {
-            Count::Whole(count) => put_number(out, 6, count),
-            Count::Float(count) => put_double(out, 7, count),
+            Count::Whole(count) => put_number(out, histogram::ZERO_COUNT_INT, count),
+            Count::Float(count) => put_double(out, histogram::ZERO_COUNT_FLOAT, count),
         }
-        put_buckets(out, 8, &self.negative);
-        put_buckets(out, 11, &self.positive);
+        put_buckets(out, histogram::NEGATIVE_SPANS, &self.negative);
+        put_buckets(out, histogram::POSITIVE_SPANS, &self.positive);
         if self.reset != Reset::Unknown {
-            put_number(out, 14, self.reset as u64);
+            put_number(out, histogram::RESET_HINT, self.reset as u64);
         }
-        put_number(out, 15, self.at_ms as u64);
+        put_number(out, histogram::TIMESTAMP, self.at_ms as u64);
         if !self.custom_values.is_empty() {
-            // This is the key of field 16, which takes two bytes.
-            out.extend([0x82, 0x01]);
+            out.extend(const { wire::two_byte_key(histogram::CUSTOM_VALUES, wire::LEN) });
             put_doubles(out, &self.custom_values);
         }
         if let Some(began_ms) = self.began_ms {
-            // This is the key of field 17.
-            out.extend([0x88, 0x01]);
+            out.extend(const { wire::two_byte_key(histogram::START_TIMESTAMP, wire::VARINT) });
             wire::put_varint(out, began_ms as u64);
         }
         wire::close(out, message);
@@ -278,27 +277,27 @@ impl Histogram {
 
     fn read_field(&mut self, number: u32, value: Value<'_>) -> Result<(), WireError> {
         match number {
-            1 => self.count = Count::Whole(varint(value)?),
-            2 => self.count = Count::Float(double(value)?),
-            3 => self.sum = double(value)?,
-            4 => self.schema = unzigzag(varint(value)?) as i32,
-            5 => self.zero_threshold = double(value)?,
-            6 => self.zero_count = Count::Whole(varint(value)?),
-            7 => self.zero_count = Count::Float(double(value)?),
-            8 => self.negative.spans.push(span(value)?),
-            9 => deltas(value, &mut self.negative.deltas)?,
-            10 => doubles(value, &mut self.negative.counts)?,
-            11 => self.positive.spans.push(span(value)?),
-            12 => deltas(value, &mut self.positive.deltas)?,
-            13 => doubles(value, &mut self.positive.counts)?,
-            14 => {
+            histogram::COUNT_INT => self.count = Count::Whole(varint(value)?),
+            histogram::COUNT_FLOAT => self.count = Count::Float(double(value)?),
+            histogram::SUM => self.sum = double(value)?,
+            histogram::SCHEMA => self.schema = unzigzag(varint(value)?) as i32,
+            histogram::ZERO_THRESHOLD => self.zero_threshold = double(value)?,
+            histogram::ZERO_COUNT_INT => self.zero_count = Count::Whole(varint(value)?),
+            histogram::ZERO_COUNT_FLOAT => self.zero_count = Count::Float(double(value)?),
+            histogram::NEGATIVE_SPANS => self.negative.spans.push(span(value)?),
+            histogram::NEGATIVE_DELTAS => deltas(value, &mut self.negative.deltas)?,
+            histogram::NEGATIVE_COUNTS => doubles(value, &mut self.negative.counts)?,
+            histogram::POSITIVE_SPANS => self.positive.spans.push(span(value)?),
+            histogram::POSITIVE_DELTAS => deltas(value, &mut self.positive.deltas)?,
+            histogram::POSITIVE_COUNTS => doubles(value, &mut self.positive.counts)?,
+            histogram::RESET_HINT => {
                 let all = [Reset::Yes, Reset::No, Reset::Gauge];
                 let number = varint(value)?;
                 self.reset = all.into_iter().find(|reset| *reset as u64 == number).unwrap_or_default();
             }
-            15 => self.at_ms = varint(value)? as i64,
-            16 => doubles(value, &mut self.custom_values)?,
-            17 => self.began_ms = Some(varint(value)? as i64),
+            histogram::TIMESTAMP => self.at_ms = varint(value)? as i64,
+            histogram::CUSTOM_VALUES => doubles(value, &mut self.custom_values)?,
+            histogram::START_TIMESTAMP => self.began_ms = Some(varint(value)? as i64),
             _ => {}
         }
         let parts = [self.negative.spans.len(), self.positive.spans.len(), self.buckets(), self.custom_values.len()];
@@ -312,11 +311,11 @@ fn put_doubles(out: &mut Vec<u8>, values: &[f64]) {
 }
 
 /// Appends the spans, deltas and counts as three consecutive fields, starting at `field`.
-fn put_buckets(out: &mut Vec<u8>, field: u8, buckets: &Buckets) {
+fn put_buckets(out: &mut Vec<u8>, field: u32, buckets: &Buckets) {
     for span in &buckets.spans {
         let message = wire::open(out, field);
-        put_number(out, 1, zigzag(i64::from(span.offset)));
-        put_number(out, 2, u64::from(span.length));
+        put_number(out, bucket_span::OFFSET, zigzag(i64::from(span.offset)));
+        put_number(out, bucket_span::LENGTH, u64::from(span.length));
         wire::close(out, message);
     }
     if !buckets.deltas.is_empty() {
@@ -348,8 +347,8 @@ pub(crate) fn span(value: Value<'_>) -> Result<Span, WireError> {
     let mut span = Span::default();
     for field in Fields(raw) {
         match field? {
-            (1, value) => span.offset = unzigzag(varint(value)?) as i32,
-            (2, value) => span.length = varint(value)? as u32,
+            (bucket_span::OFFSET, value) => span.offset = unzigzag(varint(value)?) as i32,
+            (bucket_span::LENGTH, value) => span.length = varint(value)? as u32,
             _ => {}
         }
     }

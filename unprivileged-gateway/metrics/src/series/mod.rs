@@ -13,6 +13,7 @@ pub(crate) use read::{EXEMPLARS_MAX, read_family};
 pub use read::{Exemplar, Family, NativeHistogram, Part, Series, parts};
 
 use model::labels::{LabelsBuilder, NAME};
+use model::proto::remote_write::{exemplar, label, metric_metadata, sample, time_series, write_request};
 use model::wire;
 
 /// The maximum size of a request that [`SeriesWriter`] writes. Further samples are skipped and counted.
@@ -173,24 +174,24 @@ impl SeriesWriter {
 
 /// Appends a `prometheus.MetricMetadata`.
 pub fn put_family(out: &mut Vec<u8>, name: &str, kind: Type, help: &str, unit: &str) {
-    let at = wire::open(out, 3);
-    out.extend([1 << 3 | wire::VARINT, kind as u8]);
-    wire::put_bytes(out, 2, name.as_bytes());
-    wire::put_bytes(out, 4, help.as_bytes());
+    let at = wire::open(out, write_request::METADATA);
+    out.extend([wire::varint_key(metric_metadata::TYPE), kind as u8]);
+    wire::put_bytes(out, metric_metadata::METRIC_FAMILY_NAME, name.as_bytes());
+    wire::put_bytes(out, metric_metadata::HELP, help.as_bytes());
     if !unit.is_empty() {
-        wire::put_bytes(out, 5, unit.as_bytes());
+        wire::put_bytes(out, metric_metadata::UNIT, unit.as_bytes());
     }
     wire::close(out, at);
 }
 
-/// Appends a `prometheus.Label` as field 1, which is its number in both series and exemplars.
+/// Appends a `prometheus.Label` to a series or an exemplar, which have the same field number for it.
 pub fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
     let length =
         2 + wire::varint_len(name.len() as u64) + name.len() + wire::varint_len(value.len() as u64) + value.len();
-    out.push(wire::len_key(1));
+    out.push(wire::len_key(time_series::LABELS));
     wire::put_varint(out, length as u64);
-    wire::put_bytes(out, 1, name.as_bytes());
-    wire::put_bytes(out, 2, value.as_bytes());
+    wire::put_bytes(out, label::NAME, name.as_bytes());
+    wire::put_bytes(out, label::VALUE, value.as_bytes());
 }
 
 /// Appends a `prometheus.Sample` to a series.
@@ -198,19 +199,19 @@ pub fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
 pub fn put_sample(out: &mut Vec<u8>, at_ms: i64, value: f64) {
     // The sample has two keys, an eight-byte value and the timestamp.
     let length = 10 + wire::varint_len(at_ms as u64);
-    out.extend([wire::len_key(2), length as u8, 1 << 3 | wire::FIXED64]);
+    out.extend([wire::len_key(time_series::SAMPLES), length as u8, wire::fixed64_key(sample::VALUE)]);
     out.extend(value.to_le_bytes());
-    out.push(2 << 3 | wire::VARINT);
+    out.push(wire::varint_key(sample::TIMESTAMP));
     wire::put_varint(out, at_ms as u64);
 }
 
 /// Appends a sample with a created timestamp, as in remote write 2.0. Receivers of 1.0 skip that field.
 pub fn put_sample_with_start(out: &mut Vec<u8>, at_ms: i64, value: f64, began_ms: i64) {
-    let at = wire::open(out, 2);
-    out.push(1 << 3 | wire::FIXED64);
+    let at = wire::open(out, time_series::SAMPLES);
+    out.push(wire::fixed64_key(sample::VALUE));
     out.extend(value.to_le_bytes());
-    for (field, time) in [(2, at_ms), (3, began_ms)] {
-        out.push(field << 3 | wire::VARINT);
+    for (field, time) in [(sample::TIMESTAMP, at_ms), (sample::START_TIMESTAMP, began_ms)] {
+        out.push(wire::varint_key(field));
         wire::put_varint(out, time as u64);
     }
     wire::close(out, at);
@@ -218,18 +219,18 @@ pub fn put_sample_with_start(out: &mut Vec<u8>, at_ms: i64, value: f64, began_ms
 
 /// Appends a `prometheus.Exemplar` to a series. `labels` is the output of [`put_label`].
 pub fn put_exemplar(out: &mut Vec<u8>, labels: &[u8], at_ms: i64, value: f64) {
-    let at = wire::open(out, 3);
+    let at = wire::open(out, time_series::EXEMPLARS);
     out.extend_from_slice(labels);
-    out.push(2 << 3 | wire::FIXED64);
+    out.push(wire::fixed64_key(exemplar::VALUE));
     out.extend(value.to_le_bytes());
-    out.push(3 << 3 | wire::VARINT);
+    out.push(wire::varint_key(exemplar::TIMESTAMP));
     wire::put_varint(out, at_ms as u64);
     wire::close(out, at);
 }
 
 /// Appends a `prometheus.TimeSeries`. The labels must be sorted.
 fn put_series(out: &mut Vec<u8>, labels: &[(&str, &str)], samples: &[(i64, f64)]) {
-    let series = wire::open(out, 1);
+    let series = wire::open(out, write_request::TIMESERIES);
     labels.iter().for_each(|(name, value)| put_label(out, name, value));
     samples.iter().for_each(|(at_ms, value)| put_sample(out, *at_ms, *value));
     wire::close(out, series);

@@ -2,6 +2,7 @@
 
 use super::{Histogram, NAME, SERIES_BYTES_MAX, SERIES_LABELS_MAX, SERIES_SAMPLES_MAX, Type, double, unzigzag, varint};
 use model::Malformed;
+use model::proto::remote_write::{exemplar, histogram, label, metric_metadata, sample, time_series, write_request};
 use model::wire::{self, Fields, Value};
 
 /// The maximum number of exemplars of one series in one request.
@@ -80,9 +81,9 @@ pub fn parts(raw: &[u8]) -> impl Iterator<Item = Result<Part<'_>, Malformed>> {
             let at = raw.len() - fields.0.len();
             let malformed = |what| Malformed { part: "remote-write request", what, at };
             let part = match fields.next()? {
-                Ok((1, Value::Bytes(series))) => read_series(series).map(Part::Series),
-                Ok((3, Value::Bytes(family))) => read_family(family).map(Part::Family),
-                Ok((1 | 3, _)) => Err(wire::WireError::Type.text()),
+                Ok((write_request::TIMESERIES, Value::Bytes(series))) => read_series(series).map(Part::Series),
+                Ok((write_request::METADATA, Value::Bytes(family))) => read_family(family).map(Part::Family),
+                Ok((write_request::TIMESERIES | write_request::METADATA, _)) => Err(wire::WireError::Type.text()),
                 Ok(_) => continue,
                 Err(error) => Err(error.text()),
             };
@@ -101,28 +102,30 @@ fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
     let mut series = Series::default();
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {
-            (1, Value::Bytes(label)) if series.labels.len() < SERIES_LABELS_MAX => {
+            (time_series::LABELS, Value::Bytes(label)) if series.labels.len() < SERIES_LABELS_MAX => {
                 let label = read_label(label)?;
                 if series.labels.last().is_some_and(|(before, _)| *before >= label.0) {
                     return Err("labels are not sorted, or one occurs twice");
                 }
                 series.labels.push(label);
             }
-            (1, Value::Bytes(_)) => return Err("a series has more than 16,384 labels"),
-            (2, Value::Bytes(sample)) if series.samples.len() < SERIES_SAMPLES_MAX => {
+            (time_series::LABELS, Value::Bytes(_)) => return Err("a series has more than 16,384 labels"),
+            (time_series::SAMPLES, Value::Bytes(sample)) if series.samples.len() < SERIES_SAMPLES_MAX => {
                 let (at_ms, value, start_ms) = read_sample(sample)?;
                 series.starts.extend(start_ms.map(|start_ms| (series.samples.len(), start_ms)));
                 series.samples.push((at_ms, value));
             }
-            (2, Value::Bytes(_)) => return Err("a series has more than 100,000 samples"),
-            (3, Value::Bytes(exemplar)) if series.exemplars.len() < EXEMPLARS_MAX => {
+            (time_series::SAMPLES, Value::Bytes(_)) => return Err("a series has more than 100,000 samples"),
+            (time_series::EXEMPLARS, Value::Bytes(exemplar)) if series.exemplars.len() < EXEMPLARS_MAX => {
                 series.exemplars.push(read_exemplar(exemplar)?);
             }
-            (4, Value::Bytes(histogram)) if series.histograms.len() < SERIES_SAMPLES_MAX => {
+            (time_series::HISTOGRAMS, Value::Bytes(histogram)) if series.histograms.len() < SERIES_SAMPLES_MAX => {
                 series.histograms.push(read_histogram(histogram)?);
             }
-            (3 | 4, Value::Bytes(_)) => return Err("a series has too many exemplars or histograms"),
-            (1..=4, _) => return Err(wire::WireError::Type.text()),
+            (time_series::EXEMPLARS | time_series::HISTOGRAMS, Value::Bytes(_)) => {
+                return Err("a series has too many exemplars or histograms");
+            }
+            (time_series::LABELS..=time_series::HISTOGRAMS, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -133,9 +136,9 @@ fn read_label(raw: &[u8]) -> Result<(&str, &str), &'static str> {
     let (mut name, mut value) = ("", "");
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {
-            (1, Value::Bytes(bytes)) => name = text(bytes)?,
-            (2, Value::Bytes(bytes)) => value = text(bytes)?,
-            (1 | 2, _) => return Err(wire::WireError::Type.text()),
+            (label::NAME, Value::Bytes(bytes)) => name = text(bytes)?,
+            (label::VALUE, Value::Bytes(bytes)) => value = text(bytes)?,
+            (label::NAME | label::VALUE, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -149,13 +152,13 @@ fn read_exemplar(raw: &[u8]) -> Result<Exemplar<'_>, &'static str> {
     let mut exemplar = Exemplar { labels: Vec::new(), at_ms: 0, value: 0.0 };
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {
-            (1, Value::Bytes(label)) if exemplar.labels.len() < SERIES_LABELS_MAX => {
+            (exemplar::LABELS, Value::Bytes(label)) if exemplar.labels.len() < SERIES_LABELS_MAX => {
                 exemplar.labels.push(read_label(label)?)
             }
-            (1, Value::Bytes(_)) => return Err("an exemplar has more than 16,384 labels"),
-            (2, value) => exemplar.value = double(value).map_err(wire::WireError::text)?,
-            (3, value) => exemplar.at_ms = varint(value).map_err(wire::WireError::text)? as i64,
-            (1, _) => return Err(wire::WireError::Type.text()),
+            (exemplar::LABELS, Value::Bytes(_)) => return Err("an exemplar has more than 16,384 labels"),
+            (exemplar::VALUE, value) => exemplar.value = double(value).map_err(wire::WireError::text)?,
+            (exemplar::TIMESTAMP, value) => exemplar.at_ms = varint(value).map_err(wire::WireError::text)? as i64,
+            (exemplar::LABELS, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -170,11 +173,11 @@ fn read_histogram(raw: &[u8]) -> Result<NativeHistogram<'_>, &'static str> {
         let number_of = || varint(value).map_err(wire::WireError::text);
         let double_of = || double(value).map_err(wire::WireError::text);
         match number {
-            1 => summary.count = number_of()? as f64,
-            2 => summary.count = double_of()?,
-            3 => summary.sum = double_of()?,
-            4 => summary.schema = unzigzag(number_of()?) as i32,
-            15 => summary.at_ms = number_of()? as i64,
+            histogram::COUNT_INT => summary.count = number_of()? as f64,
+            histogram::COUNT_FLOAT => summary.count = double_of()?,
+            histogram::SUM => summary.sum = double_of()?,
+            histogram::SCHEMA => summary.schema = unzigzag(number_of()?) as i32,
+            histogram::TIMESTAMP => summary.at_ms = number_of()? as i64,
             _ => {}
         }
     }
@@ -185,10 +188,10 @@ fn read_sample(raw: &[u8]) -> Result<(i64, f64, Option<i64>), &'static str> {
     let (mut at_ms, mut value, mut start_ms) = (0, 0.0, None);
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {
-            (1, Value::Fixed64(bits)) => value = f64::from_bits(bits),
-            (2, Value::Varint(ms)) => at_ms = ms as i64,
-            (3, Value::Varint(ms)) => start_ms = Some(ms as i64),
-            (1 | 2, _) => return Err(wire::WireError::Type.text()),
+            (sample::VALUE, Value::Fixed64(bits)) => value = f64::from_bits(bits),
+            (sample::TIMESTAMP, Value::Varint(ms)) => at_ms = ms as i64,
+            (sample::START_TIMESTAMP, Value::Varint(ms)) => start_ms = Some(ms as i64),
+            (sample::VALUE | sample::TIMESTAMP, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -199,11 +202,17 @@ pub(crate) fn read_family(raw: &[u8]) -> Result<Family<'_>, &'static str> {
     let mut family = Family { name: "", kind: Type::Unknown, help: "", unit: "" };
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {
-            (1, Value::Varint(kind)) => family.kind = Type::of_number(kind),
-            (2, Value::Bytes(name)) => family.name = text(name)?,
-            (4, Value::Bytes(help)) => family.help = text(help)?,
-            (5, Value::Bytes(unit)) => family.unit = text(unit)?,
-            (1 | 2 | 4 | 5, _) => return Err(wire::WireError::Type.text()),
+            (metric_metadata::TYPE, Value::Varint(kind)) => family.kind = Type::of_number(kind),
+            (metric_metadata::METRIC_FAMILY_NAME, Value::Bytes(name)) => family.name = text(name)?,
+            (metric_metadata::HELP, Value::Bytes(help)) => family.help = text(help)?,
+            (metric_metadata::UNIT, Value::Bytes(unit)) => family.unit = text(unit)?,
+            (
+                metric_metadata::TYPE
+                | metric_metadata::METRIC_FAMILY_NAME
+                | metric_metadata::HELP
+                | metric_metadata::UNIT,
+                _,
+            ) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }

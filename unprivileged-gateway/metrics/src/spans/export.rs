@@ -8,7 +8,11 @@ use super::read::children;
 use super::table::{Metric, STEP_NS, Series, Table};
 use super::{Histogram, INSTANCE};
 use model::attributes::put;
-use model::wire::{FIXED64, close, open, put_bytes, put_double, put_number, put_varint, zigzag};
+use model::proto::otlp::{
+    buckets, data_point, exemplar, exponential_histogram_data_point, histogram_data_point, instrumentation_scope,
+    metric, metric_data, metrics_data, number_data_point, resource, resource_metrics, scope_metrics, sum,
+};
+use model::wire::{close, fixed64_key, open, put_bytes, put_double, put_number, put_varint, zigzag};
 
 const REQUEST_BYTES: usize = 1 << 20;
 /// A resource with more series is repeated, so that requests can end between its parts.
@@ -33,15 +37,30 @@ enum Point {
 
 /// The field numbers of one kind of metric: its data in `Metric`, and three fields of its points.
 struct Layout {
-    data: u8,
-    attributes: u8,
-    exemplars: u8,
-    flags: u8,
+    data: u32,
+    attributes: u32,
+    exemplars: u32,
+    flags: u32,
 }
 
-const SUM: Layout = Layout { data: 7, attributes: 7, exemplars: 5, flags: 8 };
-const EXPLICIT: Layout = Layout { data: 9, attributes: 9, exemplars: 8, flags: 10 };
-const EXPONENTIAL: Layout = Layout { data: 10, attributes: 1, exemplars: 11, flags: 10 };
+const SUM: Layout = Layout {
+    data: metric::SUM,
+    attributes: number_data_point::ATTRIBUTES,
+    exemplars: number_data_point::EXEMPLARS,
+    flags: number_data_point::FLAGS,
+};
+const EXPLICIT: Layout = Layout {
+    data: metric::HISTOGRAM,
+    attributes: histogram_data_point::ATTRIBUTES,
+    exemplars: histogram_data_point::EXEMPLARS,
+    flags: histogram_data_point::FLAGS,
+};
+const EXPONENTIAL: Layout = Layout {
+    data: metric::EXPONENTIAL_HISTOGRAM,
+    attributes: exponential_histogram_data_point::ATTRIBUTES,
+    exemplars: exponential_histogram_data_point::EXEMPLARS,
+    flags: exponential_histogram_data_point::FLAGS,
+};
 
 impl Table {
     /// Writes all series. Those that are idle, and all deltas, are then removed.
@@ -90,11 +109,11 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn resource(&self, group: &[Series], Export { request: out, points, .. }: &mut Export) {
-        let resource = open(out, 1);
-        put_bytes(out, 1, &group[0].labels.resource);
-        let scope_metrics = open(out, 2);
-        let scope = open(out, 1);
-        put_bytes(out, 1, self.table.scope.as_bytes());
+        let resource = open(out, metrics_data::RESOURCE_METRICS);
+        put_bytes(out, resource_metrics::RESOURCE, &group[0].labels.resource);
+        let scope_metrics = open(out, resource_metrics::SCOPE_METRICS);
+        let scope = open(out, scope_metrics::SCOPE);
+        put_bytes(out, instrumentation_scope::NAME, self.table.scope.as_bytes());
         close(out, scope);
         for (bit, metric) in self.table.metrics.iter().enumerate() {
             let series = group.iter().filter(|series| series.key.metrics >> bit & 1 == 1);
@@ -114,10 +133,10 @@ impl Writer<'_> {
             (Some(_), Histogram::Explicit(_)) => &EXPLICIT,
             (Some(_), Histogram::Exponential(_)) => &EXPONENTIAL,
         };
-        let whole = open(out, 2);
-        put_bytes(out, 1, metric.name.as_bytes());
+        let whole = open(out, scope_metrics::METRICS);
+        put_bytes(out, metric::NAME, metric.name.as_bytes());
         if metric.distribution.is_some() {
-            put_bytes(out, 3, self.table.unit.0.as_bytes());
+            put_bytes(out, metric::UNIT, self.table.unit.0.as_bytes());
         }
         let (data, is_cumulative, mut points) = (open(out, layout.data), !self.table.settings.is_delta, 0);
         for series in all {
@@ -128,10 +147,10 @@ impl Writer<'_> {
                 points += 1;
             }
         }
-        put_number(out, 2, if is_cumulative { 2 } else { 1 });
+        put_number(out, metric_data::AGGREGATION_TEMPORALITY, if is_cumulative { 2 } else { 1 });
         if metric.distribution.is_none() {
             // The sum is monotonic.
-            put_number(out, 3, 1);
+            put_number(out, sum::IS_MONOTONIC, 1);
         }
         close(out, data);
         close(out, whole);
@@ -147,27 +166,29 @@ impl Writer<'_> {
             }
             Point::Stale => (self.table.exported_at + STEP_NS, 0, &empty),
         };
-        let whole = open(out, 1);
-        for pair in children(&series.labels.attributes, 1).chain(children(self.instance, 1)) {
+        let whole = open(out, metric_data::DATA_POINTS);
+        for pair in children(&series.labels.attributes, resource::ATTRIBUTES)
+            .chain(children(self.instance, resource::ATTRIBUTES))
+        {
             put_bytes(out, layout.attributes, pair);
         }
-        put_fixed(out, 2, series.started_at);
-        put_fixed(out, 3, at);
+        put_fixed(out, data_point::START_TIME_UNIX_NANO, series.started_at);
+        put_fixed(out, data_point::TIME_UNIX_NANO, at);
         if metric.distribution.is_none() {
-            put_fixed(out, 6, count.min(i64::MAX as u64));
+            put_fixed(out, number_data_point::AS_INT, count.min(i64::MAX as u64));
         } else {
-            put_fixed(out, 4, count);
-            put_double(out, 5, distribution.sum_ns / unit_ns);
+            put_fixed(out, histogram_data_point::COUNT, count);
+            put_double(out, histogram_data_point::SUM, distribution.sum_ns / unit_ns);
             self.buckets(distribution, out);
         }
         if let Some(both @ [first, slowest]) = distribution.exemplars.as_ref() {
             let count = if self.table.settings.has_exemplars { 1 + usize::from(first.id != slowest.id) } else { 0 };
             for exemplar in &both[..count] {
                 let whole = open(out, layout.exemplars);
-                put_fixed(out, 2, at);
-                put_double(out, 3, exemplar.duration_ns as f64 / unit_ns);
-                put_bytes(out, 4, &exemplar.id.span);
-                put_bytes(out, 5, &exemplar.id.trace);
+                put_fixed(out, exemplar::TIME_UNIX_NANO, at);
+                put_double(out, exemplar::AS_DOUBLE, exemplar.duration_ns as f64 / unit_ns);
+                put_bytes(out, exemplar::SPAN_ID, &exemplar.id.span);
+                put_bytes(out, exemplar::TRACE_ID, &exemplar.id.trace);
                 close(out, whole);
             }
         }
@@ -179,26 +200,26 @@ impl Writer<'_> {
 
     fn buckets(&self, distribution: &Distribution, out: &mut Vec<u8>) {
         if let Histogram::Explicit(bounds) = &self.table.settings.histogram {
-            let counts = open(out, 6);
+            let counts = open(out, histogram_data_point::BUCKET_COUNTS);
             let count = |at| distribution.buckets.get(at).copied().unwrap_or(0u64);
             out.extend((0..=bounds.len()).flat_map(|at| count(at).to_le_bytes()));
             close(out, counts);
-            let limits = open(out, 7);
+            let limits = open(out, histogram_data_point::EXPLICIT_BOUNDS);
             out.extend(bounds.iter().flat_map(|bound| (*bound as f64 / self.table.unit.1).to_le_bytes()));
             return close(out, limits);
         }
-        put_number(out, 6, zigzag(distribution.scale().into()));
-        put_fixed(out, 7, distribution.zeros);
-        let positive = open(out, 8);
-        put_number(out, 1, zigzag(distribution.offset.into()));
-        let counts = open(out, 2);
+        put_number(out, exponential_histogram_data_point::SCALE, zigzag(distribution.scale().into()));
+        put_fixed(out, exponential_histogram_data_point::ZERO_COUNT, distribution.zeros);
+        let positive = open(out, exponential_histogram_data_point::POSITIVE);
+        put_number(out, buckets::OFFSET, zigzag(distribution.offset.into()));
+        let counts = open(out, buckets::BUCKET_COUNTS);
         distribution.buckets.iter().for_each(|count| put_varint(out, *count));
         close(out, counts);
         close(out, positive);
     }
 }
 
-fn put_fixed(out: &mut Vec<u8>, field: u8, value: u64) {
-    out.push(field << 3 | FIXED64);
+fn put_fixed(out: &mut Vec<u8>, field: u32, value: u64) {
+    out.push(fixed64_key(field));
     out.extend(value.to_le_bytes());
 }

@@ -33,6 +33,7 @@ use half::{Half, Parties};
 use model::counted::Counted;
 use model::envelope::IntakeMetadata;
 use model::passthrough_hasher::PassthroughHasher;
+use model::proto::otlp::span;
 use pairing::Pairing;
 use read::{Attributes, Names, Resource, Span};
 use span_metrics::SpanMetrics;
@@ -178,7 +179,7 @@ impl Analyzer {
                 let is_half = is_paired && !matches!(span.kind, Kind::Unspecified | Kind::Internal);
                 let has_dimensions = span_metrics.as_ref().is_some_and(|span_metrics| span_metrics.has_dimensions());
                 if has_dimensions || is_half && parties.needs_attributes(span.kind) {
-                    attributes.read(span.attributes, read::SPAN_ATTRIBUTES, names);
+                    attributes.read(span.attributes, span::ATTRIBUTES, names);
                 }
                 if let Some(span_metrics) = &mut span_metrics {
                     let source = span_metrics::Source { span: &span, attributes: &attributes, resource: &resource };

@@ -5,6 +5,7 @@
 
 use model::any_value::{Any, key_value, text};
 use model::envelope::IntakeMetadata;
+use model::proto::otlp::{resource, resource_spans, scope_spans, span, status, traces_data};
 use model::wire::{Fields, Value};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -13,10 +14,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(super) const VALUE_BYTES_MAX: usize = 1024;
 /// This covers the five lists of the settings and the built-in names.
 const SLOTS: usize = 128;
-
-/// The field numbers of the attributes of a span and of an event.
-pub(super) const SPAN_ATTRIBUTES: u32 = 9;
-pub(super) const EVENT_ATTRIBUTES: u32 = 3;
 
 /// The number of a name in [`Names`].
 pub(super) type Slot = u8;
@@ -94,21 +91,21 @@ impl<'a> Span<'a> {
             let rest = fields.0;
             let Some(Ok(field)) = fields.next() else { break };
             match field {
-                (1, Value::Bytes(id)) => span.id.trace = id.try_into().unwrap_or_default(),
-                (2, Value::Bytes(id)) => span.id.span = id.try_into().unwrap_or_default(),
-                (3, Value::Bytes(state)) => span.trace_state = state,
-                (4, Value::Bytes(id)) => span.parent = id.try_into().unwrap_or_default(),
-                (5, Value::Bytes(name)) => span.name = cut(name),
-                (6, Value::Varint(kind)) => span.kind = Kind::of(kind),
-                (7, Value::Fixed64(at)) => start = at,
-                (8, Value::Fixed64(at)) => end = at,
-                (SPAN_ATTRIBUTES, _) if span.attributes.is_empty() => span.attributes = rest,
-                (11, _) if span.events.is_empty() => span.events = rest,
-                (15, Value::Bytes(status)) => {
+                (span::TRACE_ID, Value::Bytes(id)) => span.id.trace = id.try_into().unwrap_or_default(),
+                (span::SPAN_ID, Value::Bytes(id)) => span.id.span = id.try_into().unwrap_or_default(),
+                (span::TRACE_STATE, Value::Bytes(state)) => span.trace_state = state,
+                (span::PARENT_SPAN_ID, Value::Bytes(id)) => span.parent = id.try_into().unwrap_or_default(),
+                (span::NAME, Value::Bytes(name)) => span.name = cut(name),
+                (span::KIND, Value::Varint(kind)) => span.kind = Kind::of(kind),
+                (span::START_TIME_UNIX_NANO, Value::Fixed64(at)) => start = at,
+                (span::END_TIME_UNIX_NANO, Value::Fixed64(at)) => end = at,
+                (span::ATTRIBUTES, _) if span.attributes.is_empty() => span.attributes = rest,
+                (span::EVENTS, _) if span.events.is_empty() => span.events = rest,
+                (span::STATUS, Value::Bytes(status)) => {
                     for field in Fields(status) {
                         match field {
-                            Ok((3, Value::Varint(1))) => span.status = Status::Ok,
-                            Ok((3, Value::Varint(2))) => span.status = Status::Error,
+                            Ok((status::CODE, Value::Varint(1))) => span.status = Status::Ok,
+                            Ok((status::CODE, Value::Varint(2))) => span.status = Status::Error,
                             _ => {}
                         }
                     }
@@ -121,7 +118,7 @@ impl<'a> Span<'a> {
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        children(self.events, 11)
+        children(self.events, span::EVENTS)
     }
 
     /// Returns the number of spans that this one stands for, if the sender has sampled and recorded its threshold in
@@ -153,13 +150,13 @@ pub(super) fn children(message: &[u8], number: u32) -> impl Iterator<Item = &[u8
 
 /// Returns each `ResourceSpans` of a request.
 pub(super) fn resources(request: &[u8]) -> impl Iterator<Item = &[u8]> {
-    children(request, 1)
+    children(request, traces_data::RESOURCE_SPANS)
 }
 
 /// Returns each `Span` of a `ResourceSpans`.
 #[inline]
 pub(super) fn spans(resource: &[u8]) -> impl Iterator<Item = &[u8]> {
-    children(resource, 2).flat_map(|scope| children(scope, 2))
+    children(resource, resource_spans::SCOPE_SPANS).flat_map(|scope| children(scope, scope_spans::SPANS))
 }
 
 /// Truncates a value at a character boundary.
@@ -300,8 +297,9 @@ impl<'a> Resource<'a> {
     pub(super) fn read(&mut self, content: &'a [u8], at: (&'a IntakeMetadata, usize), names: &Names, seed: u64) {
         let (intake_meta, index) = at;
         self.attributes.found = 0;
-        children(content, 1).for_each(|resource| self.attributes.add(resource, 1, names));
-        self.attributes.add(intake_meta.resources.of(index), 1, names);
+        children(content, resource_spans::RESOURCE)
+            .for_each(|resource| self.attributes.add(resource, resource::ATTRIBUTES, names));
+        self.attributes.add(intake_meta.resources.of(index), resource::ATTRIBUTES, names);
         let service = self.attributes.text(SERVICE_NAME);
         if self.service.as_bytes() != service {
             self.service = String::from_utf8_lossy(service).into();

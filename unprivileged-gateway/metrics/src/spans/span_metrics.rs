@@ -9,6 +9,7 @@ use super::table::{Key, Labels, Metric, Table, put_attribute};
 use super::{DEFAULT_DIMENSIONS, SpanMetricsSettings, mix};
 use model::any_value::Any;
 use model::attributes::put;
+use model::proto::otlp::span_event;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const KINDS: [&str; 6] = ["UNSPECIFIED", "INTERNAL", "SERVER", "CLIENT", "PRODUCER", "CONSUMER"];
@@ -100,7 +101,7 @@ impl SpanMetrics {
         if self.dimensions.len() > self.span_dimensions {
             for event in span.events() {
                 let mut attributes = Attributes::default();
-                attributes.read(event, read::EVENT_ATTRIBUTES, names);
+                attributes.read(event, span_event::ATTRIBUTES, names);
                 overflowed += u64::from(self.add(source, Some(&attributes), group, observation, now));
             }
         }

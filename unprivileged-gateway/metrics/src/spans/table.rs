@@ -7,6 +7,7 @@ use super::distribution::{Distribution, Observation};
 use super::{ByHash, SeriesSettings, mix};
 use model::any_value::Any;
 use model::attributes::put;
+use model::proto::otlp::{any_value, key_value, resource};
 use model::wire::{put_bytes, put_double, put_number};
 
 /// The average size of the labels of a series at which a table counts as full.
@@ -35,7 +36,7 @@ pub(super) struct Key {
     pub(super) metrics: u8,
 }
 
-/// The labels of a series. Both lists are `KeyValue`s as field 1.
+/// The labels of a series. Both lists are encoded as the attributes of a `Resource`.
 #[derive(Default)]
 pub(super) struct Labels {
     pub(super) tenant: String,
@@ -53,14 +54,14 @@ impl Labels {
 pub(super) fn put_attribute(out: &mut Vec<u8>, name: &str, value: Any<'_>) {
     let (mut any, mut pair) = (Vec::new(), Vec::new());
     match value {
-        Any::Bool(value) => put_number(&mut any, 2, value.into()),
-        Any::Int(value) => put_number(&mut any, 3, value as u64),
-        Any::Double(value) => put_double(&mut any, 4, value),
+        Any::Bool(value) => put_number(&mut any, any_value::BOOL_VALUE, value.into()),
+        Any::Int(value) => put_number(&mut any, any_value::INT_VALUE, value as u64),
+        Any::Double(value) => put_double(&mut any, any_value::DOUBLE_VALUE, value),
         _ => return put(out, name, &String::from_utf8_lossy(super::read::text_of(value, &mut any))),
     }
-    put_bytes(&mut pair, 1, name.as_bytes());
-    put_bytes(&mut pair, 2, &any);
-    put_bytes(out, 1, &pair);
+    put_bytes(&mut pair, key_value::KEY, name.as_bytes());
+    put_bytes(&mut pair, key_value::VALUE, &any);
+    put_bytes(out, resource::ATTRIBUTES, &pair);
 }
 
 pub(super) struct Series {

@@ -10,6 +10,7 @@ use crate::series::LABEL_BYTES_MAX;
 use model::any_value::{Any, EncodeError, key_value, text};
 use model::metric_names::{job, put_label};
 use model::otlp;
+use model::proto::otlp::resource;
 use model::wire::{Fields, Value};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
@@ -199,7 +200,7 @@ pub(super) fn each_attribute(
     mut take: impl FnMut(&[u8]) -> Result<(), EncodeError>,
 ) -> Result<(), EncodeError> {
     for field in Fields(resource) {
-        let (1, Value::Bytes(attribute)) = field? else { continue };
+        let (resource::ATTRIBUTES, Value::Bytes(attribute)) = field? else { continue };
         match take(attribute) {
             Err(EncodeError::DuplicateField) => take(&otlp::merged_attribute(attribute)?)?,
             taken => taken?,

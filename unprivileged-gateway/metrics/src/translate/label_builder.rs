@@ -8,7 +8,8 @@ use model::any_value::{Any, EncodeError, key_value, text};
 use model::labels::NAME;
 use model::metric_names::put_label;
 use model::otlp;
-use model::wire::{LEN, put_bytes, put_varint, varint_len};
+use model::proto::remote_write::{label, time_series};
+use model::wire::{len_key, put_bytes, put_varint, varint_len};
 
 /// Two labels are reserved for `__name__` and for `le` or `quantile`.
 const OWN_LABELS_MAX: usize = LABELS_MAX - 2;
@@ -202,7 +203,7 @@ impl LabelBuilder {
         self.written.len()
     }
 
-    /// Writes the result of [`LabelBuilder::sort_and_dedup`] as labels (field 1), with the metric's name and `more` in
+    /// Writes the result of [`LabelBuilder::sort_and_dedup`] as labels, with the metric's name and `more` in
     /// sorted order. `more` replaces a label of its name, which must sort after `__name__`.
     pub(super) fn put(&self, out: &mut Vec<u8>, (first, second): Name<'_>, more: Option<(&str, &str)>) {
         let position_of = |name: &str| self.sorted.partition_point(|pair| self.name(*pair) < name.as_bytes());
@@ -241,10 +242,10 @@ pub(super) fn cut(text: &[u8], max: usize) -> &[u8] {
 fn put_pair(out: &mut Vec<u8>, name: &[u8], first: &[u8], second: &[u8]) {
     let value = first.len() + second.len();
     let size = 2 + varint_len(name.len() as u64) + name.len() + varint_len(value as u64) + value;
-    out.push(1 << 3 | LEN);
+    out.push(len_key(time_series::LABELS));
     put_varint(out, size as u64);
-    put_bytes(out, 1, name);
-    out.push(2 << 3 | LEN);
+    put_bytes(out, label::NAME, name);
+    out.push(len_key(label::VALUE));
     put_varint(out, value as u64);
     out.extend_from_slice(first);
     out.extend_from_slice(second);

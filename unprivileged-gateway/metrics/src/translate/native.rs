@@ -5,6 +5,8 @@
 //!
 //! Limitation: a histogram with more than 16,384 populated buckets of one sign is not translated.
 
+use model::proto::otlp::buckets;
+use model::proto::remote_write::{bucket_span, histogram, time_series};
 use model::wire::{self, Fields, Value, WireError, len_key, put_double, put_number, put_varint, zigzag};
 use serde::{Deserialize, Serialize};
 
@@ -105,30 +107,30 @@ impl ExponentialHistogram {
         self.positive.iter().chain(&self.negative).fold(self.zero, |sum, bucket| sum.saturating_add(bucket.1))
     }
 
-    /// Writes the histogram as field 4 of a `prometheus.TimeSeries`.
+    /// Writes the histogram as a field of a `prometheus.TimeSeries`.
     pub(super) fn put(&self, out: &mut Vec<u8>, reset: Reset, at_ms: i64) {
-        let whole = wire::open(out, 4);
-        put_number(out, 1, self.count());
-        put_double(out, 3, self.sum);
-        put_number(out, 4, zigzag(i64::from(self.scale)));
-        put_double(out, 5, self.zero_threshold);
-        put_number(out, 6, self.zero);
-        put_side(out, &self.negative, 8);
-        put_side(out, &self.positive, 11);
+        let whole = wire::open(out, time_series::HISTOGRAMS);
+        put_number(out, histogram::COUNT_INT, self.count());
+        put_double(out, histogram::SUM, self.sum);
+        put_number(out, histogram::SCHEMA, zigzag(i64::from(self.scale)));
+        put_double(out, histogram::ZERO_THRESHOLD, self.zero_threshold);
+        put_number(out, histogram::ZERO_COUNT_INT, self.zero);
+        put_side(out, &self.negative, histogram::NEGATIVE_SPANS);
+        put_side(out, &self.positive, histogram::POSITIVE_SPANS);
         if reset != Reset::Unknown {
-            put_number(out, 14, reset as u64);
+            put_number(out, histogram::RESET_HINT, reset as u64);
         }
-        put_number(out, 15, at_ms as u64);
+        put_number(out, histogram::TIMESTAMP, at_ms as u64);
         wire::close(out, whole);
     }
 
     /// Writes the staleness marker of a native histogram.
     pub(super) fn put_stale(out: &mut Vec<u8>, at_ms: i64) {
-        let whole = wire::open(out, 4);
-        put_number(out, 1, 0);
-        put_double(out, 3, super::STALE);
-        put_number(out, 6, 0);
-        put_number(out, 15, at_ms as u64);
+        let whole = wire::open(out, time_series::HISTOGRAMS);
+        put_number(out, histogram::COUNT_INT, 0);
+        put_double(out, histogram::SUM, super::STALE);
+        put_number(out, histogram::ZERO_COUNT_INT, 0);
+        put_number(out, histogram::TIMESTAMP, at_ms as u64);
         wire::close(out, whole);
     }
 }
@@ -138,7 +140,7 @@ fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], shift: u32) -> Resul
     let fields = || buckets.iter().flat_map(|part| Fields(part));
     let mut offset = 0;
     for field in fields() {
-        if let (1, Value::Varint(zigzagged)) = field? {
+        if let (buckets::OFFSET, Value::Varint(zigzagged)) = field? {
             offset = i64::from(unzigzag(zigzagged));
         }
     }
@@ -155,15 +157,15 @@ fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], shift: u32) -> Resul
     };
     for field in fields() {
         match field? {
-            (2, Value::Varint(count)) if !take(count) => return Ok(false),
-            (2, Value::Bytes(mut packed)) => {
+            (buckets::BUCKET_COUNTS, Value::Varint(count)) if !take(count) => return Ok(false),
+            (buckets::BUCKET_COUNTS, Value::Bytes(mut packed)) => {
                 while !packed.is_empty() {
                     if !take(wire::varint(&mut packed)?) {
                         return Ok(false);
                     }
                 }
             }
-            (2, Value::Fixed32(_) | Value::Fixed64(_)) => return Err(WireError::Type),
+            (buckets::BUCKET_COUNTS, Value::Fixed32(_) | Value::Fixed64(_)) => return Err(WireError::Type),
             _ => {}
         }
     }
@@ -187,7 +189,7 @@ fn merge(out: &mut Vec<(i32, u64)>, own: &[(i32, u64)], more: impl Iterator<Item
 }
 
 /// Writes the spans as field `field`, and the delta-encoded counts as the next field.
-fn put_side(out: &mut Vec<u8>, side: &[(i32, u64)], field: u8) {
+fn put_side(out: &mut Vec<u8>, side: &[(i32, u64)], field: u32) {
     let Some(first) = side.first() else { return };
     let gap = |at: usize| match at {
         0 => i64::from(first.0) + 1,
@@ -198,8 +200,8 @@ fn put_side(out: &mut Vec<u8>, side: &[(i32, u64)], field: u8) {
         let next = (from + 1..side.len()).find(|at| gap(*at) > GAP_MAX).unwrap_or(side.len());
         let length = i64::from(side[next - 1].0) - i64::from(side[from].0) + 1;
         let span = wire::open(out, field);
-        put_number(out, 1, zigzag(gap(from)));
-        put_number(out, 2, length as u64);
+        put_number(out, bucket_span::OFFSET, zigzag(gap(from)));
+        put_number(out, bucket_span::LENGTH, length as u64);
         wire::close(out, span);
         from = next;
     }

@@ -10,6 +10,10 @@ use super::walk::Walk;
 use super::{POINT_BYTES_MAX, STALE};
 use crate::scrape::AHEAD_MAX_MS;
 use model::any_value::EncodeError;
+use model::proto::otlp::{
+    data_point, exponential_histogram_data_point, histogram_data_point, number_data_point, summary_data_point,
+    value_at_quantile,
+};
 use model::wire::{Fields, Value, WireError};
 
 /// The `DataPointFlags` bit that marks the end of a series.
@@ -64,8 +68,8 @@ impl Walk<'_, '_> {
         let mut time = None;
         for field in Fields(point) {
             match field? {
-                (2, Value::Fixed64(ns)) => common.start_ms = milliseconds(ns),
-                (3, Value::Fixed64(ns)) => time = milliseconds(ns),
+                (data_point::START_TIME_UNIX_NANO, Value::Fixed64(ns)) => common.start_ms = milliseconds(ns),
+                (data_point::TIME_UNIX_NANO, Value::Fixed64(ns)) => time = milliseconds(ns),
                 (n, Value::Bytes(attribute)) if n == field_numbers.attributes => {
                     self.writer.point_labels.attribute(attribute)?
                 }
@@ -149,11 +153,15 @@ impl Walk<'_, '_> {
     /// Translates a point of a gauge or sum.
     pub(super) fn number(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let mut value = None;
-        let field_numbers = FieldNumbers { attributes: 7, exemplars: 5, flags: 8 };
+        let field_numbers = FieldNumbers {
+            attributes: number_data_point::ATTRIBUTES,
+            exemplars: number_data_point::EXEMPLARS,
+            flags: number_data_point::FLAGS,
+        };
         let common = self.common(family, point, &field_numbers, |field, found| {
             match (field, found) {
-                (4, Value::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
-                (6, Value::Fixed64(bits)) => value = Some(bits as i64 as f64),
+                (number_data_point::AS_DOUBLE, Value::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
+                (number_data_point::AS_INT, Value::Fixed64(bits)) => value = Some(bits as i64 as f64),
                 _ => {}
             }
             Ok(())
@@ -208,13 +216,21 @@ impl Walk<'_, '_> {
         histogram: &mut ExplicitHistogram,
     ) -> Result<(), EncodeError> {
         let mut fits = true;
-        let field_numbers = FieldNumbers { attributes: 9, exemplars: 8, flags: 10 };
+        let field_numbers = FieldNumbers {
+            attributes: histogram_data_point::ATTRIBUTES,
+            exemplars: histogram_data_point::EXEMPLARS,
+            flags: histogram_data_point::FLAGS,
+        };
         let common = self.common(family, point, &field_numbers, |field, found| {
             match (field, found) {
-                (4, Value::Fixed64(count)) => histogram.count = count,
-                (5, Value::Fixed64(bits)) => histogram.sum = Some(f64::from_bits(bits)),
-                (6, counts) => fits &= numbers(&mut histogram.counts, counts, |bits| bits)?,
-                (7, bounds) => fits &= numbers(&mut histogram.bounds, bounds, f64::from_bits)?,
+                (histogram_data_point::COUNT, Value::Fixed64(count)) => histogram.count = count,
+                (histogram_data_point::SUM, Value::Fixed64(bits)) => histogram.sum = Some(f64::from_bits(bits)),
+                (histogram_data_point::BUCKET_COUNTS, counts) => {
+                    fits &= numbers(&mut histogram.counts, counts, |bits| bits)?
+                }
+                (histogram_data_point::EXPLICIT_BOUNDS, bounds) => {
+                    fits &= numbers(&mut histogram.bounds, bounds, f64::from_bits)?
+                }
                 _ => {}
             }
             Ok(())
@@ -262,16 +278,22 @@ impl Walk<'_, '_> {
     ) -> Result<(), EncodeError> {
         (histogram.zero, histogram.sum, histogram.zero_threshold) = (0, 0.0, 0.0);
         let (mut scale, mut positive, mut negative) = (0, Vec::new(), Vec::new());
-        let field_numbers = FieldNumbers { attributes: 1, exemplars: 11, flags: 10 };
+        let field_numbers = FieldNumbers {
+            attributes: exponential_histogram_data_point::ATTRIBUTES,
+            exemplars: exponential_histogram_data_point::EXEMPLARS,
+            flags: exponential_histogram_data_point::FLAGS,
+        };
         let common = self.common(family, point, &field_numbers, |field, found| {
             match (field, found) {
-                (5, Value::Fixed64(bits)) => histogram.sum = f64::from_bits(bits),
-                (6, Value::Varint(zigzagged)) => scale = unzigzag(zigzagged),
-                (7, Value::Fixed64(count)) => histogram.zero = count,
+                (exponential_histogram_data_point::SUM, Value::Fixed64(bits)) => histogram.sum = f64::from_bits(bits),
+                (exponential_histogram_data_point::SCALE, Value::Varint(zigzagged)) => scale = unzigzag(zigzagged),
+                (exponential_histogram_data_point::ZERO_COUNT, Value::Fixed64(count)) => histogram.zero = count,
                 // Repeated messages are merged.
-                (8, Value::Bytes(buckets)) => positive.push(buckets),
-                (9, Value::Bytes(buckets)) => negative.push(buckets),
-                (14, Value::Fixed64(bits)) => histogram.zero_threshold = f64::from_bits(bits),
+                (exponential_histogram_data_point::POSITIVE, Value::Bytes(buckets)) => positive.push(buckets),
+                (exponential_histogram_data_point::NEGATIVE, Value::Bytes(buckets)) => negative.push(buckets),
+                (exponential_histogram_data_point::ZERO_THRESHOLD, Value::Fixed64(bits)) => {
+                    histogram.zero_threshold = f64::from_bits(bits)
+                }
                 _ => {}
             }
             Ok(())
@@ -319,12 +341,16 @@ impl Walk<'_, '_> {
 
     pub(super) fn summary(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let (mut count, mut sum, mut quantiles) = (0, 0.0, Vec::new());
-        let field_numbers = FieldNumbers { attributes: 7, exemplars: u32::MAX, flags: 8 };
+        let field_numbers = FieldNumbers {
+            attributes: summary_data_point::ATTRIBUTES,
+            exemplars: u32::MAX,
+            flags: summary_data_point::FLAGS,
+        };
         let common = self.common(family, point, &field_numbers, |field, found| {
             match (field, found) {
-                (4, Value::Fixed64(n)) => count = n,
-                (5, Value::Fixed64(bits)) => sum = f64::from_bits(bits),
-                (6, Value::Bytes(quantile)) => {
+                (summary_data_point::COUNT, Value::Fixed64(n)) => count = n,
+                (summary_data_point::SUM, Value::Fixed64(bits)) => sum = f64::from_bits(bits),
+                (summary_data_point::QUANTILE_VALUES, Value::Bytes(quantile)) => {
                     // A summary with more quantiles is rejected below, whatever its labels are.
                     let has_space = quantiles.len() <= POINT_BYTES_MAX / 64;
                     quantiles.extend(has_space.then_some(read_quantile(quantile)?));
@@ -361,8 +387,8 @@ fn read_quantile(quantile: &[u8]) -> Result<(f64, f64), WireError> {
     let (mut level, mut value) = (0.0, 0.0);
     for field in Fields(quantile) {
         match field? {
-            (1, Value::Fixed64(bits)) => level = f64::from_bits(bits),
-            (2, Value::Fixed64(bits)) => value = f64::from_bits(bits),
+            (value_at_quantile::QUANTILE, Value::Fixed64(bits)) => level = f64::from_bits(bits),
+            (value_at_quantile::VALUE, Value::Fixed64(bits)) => value = f64::from_bits(bits),
             _ => {}
         }
     }

@@ -15,6 +15,8 @@ use model::any_value::{EncodeError, key_value};
 use model::envelope::IntakeMetadata;
 use model::labels::NAME;
 use model::metric_names::label;
+use model::proto::otlp::{key_value, metrics_data, resource};
+use model::proto::remote_write::{label, time_series};
 use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -30,10 +32,10 @@ impl Rivals {
     /// Damaged resources are skipped here, and reported when the walk reaches them.
     pub(super) fn find(request: &[u8], intake_meta: &IntakeMetadata, options: &TranslateOptions) -> Rivals {
         let mut rivals = Rivals::default();
-        if messages(request, 1).nth(1).is_none() {
+        if messages(request, metrics_data::RESOURCE_METRICS).nth(1).is_none() {
             return rivals;
         }
-        for (at, metrics) in messages(request, 1).enumerate() {
+        for (at, metrics) in messages(request, metrics_data::RESOURCE_METRICS).enumerate() {
             if has_points(metrics) == Ok(true)
                 && let Ok(resource) = head(metrics)
                 && let Ok(identity) = Identity::read(&resource, intake_meta.enrichment_of(at), options)
@@ -174,12 +176,14 @@ impl Walk<'_, '_> {
     /// Returns an attribute in which the current resource differs from the last one, by its original name if possible.
     fn differing_attribute(&self, resource: &[u8], change: &Change) -> Option<String> {
         let field = |pair, number| messages(pair, number).next().unwrap_or_default();
-        let mut before: BTreeMap<&[u8], &[u8]> =
-            messages(&change.labels, 1).map(|pair| (field(pair, 1), field(pair, 2))).collect();
+        let mut before: BTreeMap<&[u8], &[u8]> = messages(&change.labels, time_series::LABELS)
+            .map(|pair| (field(pair, label::NAME), field(pair, label::VALUE)))
+            .collect();
         before.remove(NAME.as_bytes());
         let changed = self.writer.point_labels.labels().find(|(name, value)| before.remove(name) != Some(value));
         let differing = String::from_utf8_lossy(changed.map(|(name, _)| name).or(before.into_keys().next())?);
-        let mut names = messages(resource, 1).map(|pair| String::from_utf8_lossy(field(pair, 1)));
+        let mut names =
+            messages(resource, resource::ATTRIBUTES).map(|pair| String::from_utf8_lossy(field(pair, key_value::KEY)));
         Some(names.find(|name| label(name) == differing).unwrap_or(differing).into_owned())
     }
 }

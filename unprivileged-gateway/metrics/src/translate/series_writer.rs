@@ -9,7 +9,9 @@ use super::label_builder::{LabelBuilder, LayerEnd, Name};
 use super::point::Common;
 use crate::series::Type;
 use model::any_value::{EncodeError, hex};
-use model::wire::{self, FIXED64, Fields, VARINT, Value, put_bytes, put_varint};
+use model::proto::otlp;
+use model::proto::remote_write::{self, metric_metadata, sample, time_series, write_request};
+use model::wire::{self, Fields, Value, fixed64_key, put_bytes, put_varint, varint_key};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The maximum number of characters in an exemplar's labels that receivers accept.
@@ -36,14 +38,14 @@ pub(super) struct OpenSeries {
 impl TimeSeriesWriter<'_, '_> {
     pub(super) fn begin(&mut self, name: Name<'_>, more: Option<(&str, &str)>) -> OpenSeries {
         let before = self.out.len();
-        let labels = wire::open(self.out, 1);
+        let labels = wire::open(self.out, write_request::TIMESERIES);
         self.point_labels.put(self.out, name, more);
         OpenSeries { before, labels }
     }
 
     /// Begins a series with labels that [`TimeSeriesWriter::labels`] returned for an earlier one.
     pub(super) fn begin_with(&mut self, labels: &[u8]) -> OpenSeries {
-        let series = OpenSeries { before: self.out.len(), labels: wire::open(self.out, 1) };
+        let series = OpenSeries { before: self.out.len(), labels: wire::open(self.out, write_request::TIMESERIES) };
         self.out.extend_from_slice(labels);
         series
     }
@@ -68,10 +70,10 @@ impl TimeSeriesWriter<'_, '_> {
     }
 
     pub(super) fn value(&mut self, value: f64, at_ms: i64) {
-        let sample = wire::open(self.out, 2);
-        self.out.push(1 << 3 | FIXED64);
+        let sample = wire::open(self.out, time_series::SAMPLES);
+        self.out.push(fixed64_key(sample::VALUE));
         self.out.extend(value.to_le_bytes());
-        self.out.push(2 << 3 | VARINT);
+        self.out.push(varint_key(sample::TIMESTAMP));
         put_varint(self.out, at_ms as u64);
         wire::close(self.out, sample);
     }
@@ -85,11 +87,11 @@ impl TimeSeriesWriter<'_, '_> {
 
     /// Writes a `prometheus.MetricMetadata`.
     pub(super) fn metadata(&mut self, name: &str, kind: Type, help: &[u8], unit: &[u8]) {
-        let at = wire::open(self.out, 3);
-        self.out.extend([1 << 3 | VARINT, kind as u8]);
-        put_bytes(self.out, 2, name.as_bytes());
-        put_bytes(self.out, 4, help);
-        put_bytes(self.out, 5, unit);
+        let at = wire::open(self.out, write_request::METADATA);
+        self.out.extend([varint_key(metric_metadata::TYPE), kind as u8]);
+        put_bytes(self.out, metric_metadata::METRIC_FAMILY_NAME, name.as_bytes());
+        put_bytes(self.out, metric_metadata::HELP, help);
+        put_bytes(self.out, metric_metadata::UNIT, unit);
         wire::close(self.out, at);
     }
 
@@ -129,7 +131,7 @@ impl TimeSeriesWriter<'_, '_> {
         }
         let ids = self.exemplar_labels.mark();
         for field in Fields(exemplar.whole) {
-            if let (7, Value::Bytes(attribute)) = field? {
+            if let (otlp::exemplar::FILTERED_ATTRIBUTES, Value::Bytes(attribute)) = field? {
                 self.exemplar_labels.attribute(attribute)?;
             }
         }
@@ -139,11 +141,11 @@ impl TimeSeriesWriter<'_, '_> {
                 return Ok(());
             }
         }
-        let at = wire::open(self.out, 3);
+        let at = wire::open(self.out, time_series::EXEMPLARS);
         self.exemplar_labels.put_bare(self.out);
-        self.out.push(2 << 3 | FIXED64);
+        self.out.push(fixed64_key(remote_write::exemplar::VALUE));
         self.out.extend(exemplar.value.to_le_bytes());
-        self.out.push(3 << 3 | VARINT);
+        self.out.push(varint_key(remote_write::exemplar::TIMESTAMP));
         put_varint(self.out, exemplar.at_ms.unwrap_or(point_ms) as u64);
         wire::close(self.out, at);
         self.counts.exemplars += 1;
@@ -166,11 +168,11 @@ impl<'a> Exemplar<'a> {
         let mut exemplar = Exemplar { whole, trace: &[], span: &[], at_ms: None, value: 0.0 };
         for field in Fields(whole) {
             match field? {
-                (2, Value::Fixed64(time)) => exemplar.at_ms = milliseconds(time),
-                (3, Value::Fixed64(bits)) => exemplar.value = f64::from_bits(bits),
-                (6, Value::Fixed64(bits)) => exemplar.value = bits as i64 as f64,
-                (4, Value::Bytes(span)) => exemplar.span = span,
-                (5, Value::Bytes(trace)) => exemplar.trace = trace,
+                (otlp::exemplar::TIME_UNIX_NANO, Value::Fixed64(time)) => exemplar.at_ms = milliseconds(time),
+                (otlp::exemplar::AS_DOUBLE, Value::Fixed64(bits)) => exemplar.value = f64::from_bits(bits),
+                (otlp::exemplar::AS_INT, Value::Fixed64(bits)) => exemplar.value = bits as i64 as f64,
+                (otlp::exemplar::SPAN_ID, Value::Bytes(span)) => exemplar.span = span,
+                (otlp::exemplar::TRACE_ID, Value::Bytes(trace)) => exemplar.trace = trace,
                 _ => {}
             }
         }

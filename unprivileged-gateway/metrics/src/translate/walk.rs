@@ -17,6 +17,9 @@ use model::Malformed;
 use model::any_value::EncodeError;
 use model::envelope::IntakeMetadata;
 use model::metric_names::{self as names, Shape};
+use model::proto::otlp::{
+    data_point, instrumentation_scope, metric, metric_data, metrics_data, resource_metrics, scope_metrics, sum,
+};
 use model::wire::{Fields, Value, WireError};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -24,13 +27,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 /// The values of `AggregationTemporality`.
 const DELTA: u64 = 1;
 pub(super) const CUMULATIVE: u64 = 2;
-
-/// The numbers of the `Metric` fields that determine its kind.
-pub(super) const GAUGE: u32 = 5;
-pub(super) const SUM: u32 = 7;
-pub(super) const HISTOGRAM: u32 = 9;
-pub(super) const EXPONENTIAL: u32 = 10;
-pub(super) const SUMMARY: u32 = 11;
 
 /// The state that is kept between the rounds of a request.
 #[derive(Debug, Default)]
@@ -95,7 +91,9 @@ pub(super) fn request(
     let (mut resource, mut at) = (0, 0);
     while let Some(field) = fields.next() {
         let walked = field.map_err(EncodeError::from).and_then(|field| match field {
-            (1, Value::Bytes(metrics)) => walk.resource(metrics, (intake_meta, resource)).map(|()| resource += 1),
+            (metrics_data::RESOURCE_METRICS, Value::Bytes(metrics)) => {
+                walk.resource(metrics, (intake_meta, resource)).map(|()| resource += 1)
+            }
             _ => Ok(()),
         });
         if let Err(error) = walked {
@@ -141,11 +139,11 @@ fn merge<'a>(before: &mut Option<Cow<'a, [u8]>>, more: &'a [u8]) {
     }
 }
 
-/// Returns the merged field 1, which is the resource of `ResourceMetrics` or the scope of `ScopeMetrics`.
+/// Returns the merged resource of `ResourceMetrics` or scope of `ScopeMetrics`, which have the same field number.
 pub(super) fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
     let mut head = None;
     for field in Fields(message) {
-        if let (1, Value::Bytes(bytes)) = field? {
+        if let (resource_metrics::RESOURCE, Value::Bytes(bytes)) = field? {
             merge(&mut head, bytes);
         }
     }
@@ -176,7 +174,7 @@ impl Walk<'_, '_> {
         self.begin_resource(metrics, enrichment)?;
         let base = self.writer.point_labels.mark();
         for field in Fields(metrics) {
-            if let (2, Value::Bytes(scope)) = field? {
+            if let (resource_metrics::SCOPE_METRICS, Value::Bytes(scope)) = field? {
                 self.writer.point_labels.back_to(base);
                 self.scope(scope)?;
             }
@@ -190,14 +188,18 @@ impl Walk<'_, '_> {
     fn scope(&mut self, metrics: &[u8]) -> Result<(), EncodeError> {
         for field in Fields(&head(metrics)?) {
             match field? {
-                (1, Value::Bytes(name)) => self.writer.point_labels.set("otel_scope_name", name),
-                (2, Value::Bytes(version)) => self.writer.point_labels.set("otel_scope_version", version),
+                (instrumentation_scope::NAME, Value::Bytes(name)) => {
+                    self.writer.point_labels.set("otel_scope_name", name)
+                }
+                (instrumentation_scope::VERSION, Value::Bytes(version)) => {
+                    self.writer.point_labels.set("otel_scope_version", version)
+                }
                 _ => {}
             }
         }
         let base = self.writer.point_labels.mark();
         for field in Fields(metrics) {
-            if let (2, Value::Bytes(metric)) = field? {
+            if let (scope_metrics::METRICS, Value::Bytes(metric)) = field? {
                 self.metric(&Metric::read(metric)?, base)?;
             }
             if self.full {
@@ -216,10 +218,10 @@ impl Walk<'_, '_> {
             return Ok(());
         }
         let (shape, kind) = match metric.kind {
-            GAUGE => (Shape::Gauge, Type::Gauge),
-            SUM if metric.monotonic => (Shape::Counter, Type::Counter),
-            SUM => (Shape::Other, Type::Gauge),
-            SUMMARY => (Shape::Other, Type::Summary),
+            metric::GAUGE => (Shape::Gauge, Type::Gauge),
+            metric::SUM if metric.monotonic => (Shape::Counter, Type::Counter),
+            metric::SUM => (Shape::Other, Type::Gauge),
+            metric::SUMMARY => (Shape::Other, Type::Summary),
             _ => (Shape::Other, Type::Histogram),
         };
         let text = |bytes| std::str::from_utf8(bytes).map_err(|_| WireError::Text);
@@ -228,7 +230,7 @@ impl Walk<'_, '_> {
         if self.skip == 0 {
             self.writer.metadata(&name, kind, metric.help, names::unit(unit).as_bytes());
         }
-        let summed = matches!(metric.kind, SUM | HISTOGRAM | EXPONENTIAL);
+        let summed = matches!(metric.kind, metric::SUM | metric::HISTOGRAM | metric::EXPONENTIAL_HISTOGRAM);
         let family = Family {
             name: &name,
             kind: metric.kind,
@@ -237,7 +239,7 @@ impl Walk<'_, '_> {
             only_grows: kind != Type::Gauge,
         };
         for field in Fields(&metric.data) {
-            let (1, Value::Bytes(point)) = field? else { continue };
+            let (metric_data::DATA_POINTS, Value::Bytes(point)) = field? else { continue };
             if self.skip > 0 {
                 self.skip -= 1;
                 continue;
@@ -252,9 +254,9 @@ impl Walk<'_, '_> {
                 _ if summed && !matches!(metric.temporality, DELTA | CUMULATIVE) => {
                     self.reject_point("a metric is neither cumulative nor delta");
                 }
-                HISTOGRAM => self.classic(&family, point)?,
-                EXPONENTIAL => self.native(&family, point)?,
-                SUMMARY => self.summary(&family, point)?,
+                metric::HISTOGRAM => self.classic(&family, point)?,
+                metric::EXPONENTIAL_HISTOGRAM => self.native(&family, point)?,
+                metric::SUMMARY => self.summary(&family, point)?,
                 _ => self.number(&family, point)?,
             }
             self.writer.move_if_late(from);
@@ -270,7 +272,7 @@ struct Metric<'a> {
     help: &'a [u8],
     unit: &'a [u8],
     kind: u32,
-    /// The encoded `Gauge`, `Sum` or other data message. All of them have their points in field 1.
+    /// The encoded `Gauge`, `Sum` or other data message.
     data: Cow<'a, [u8]>,
     points: u64,
     temporality: u64,
@@ -282,10 +284,17 @@ impl<'a> Metric<'a> {
         let (mut metric, mut data) = (Metric::default(), None);
         for field in Fields(bytes) {
             match field? {
-                (1, Value::Bytes(name)) => metric.name = name,
-                (2, Value::Bytes(help)) => metric.help = help,
-                (3, Value::Bytes(unit)) => metric.unit = unit,
-                (kind @ (GAUGE | SUM | HISTOGRAM | EXPONENTIAL | SUMMARY), Value::Bytes(points)) => {
+                (metric::NAME, Value::Bytes(name)) => metric.name = name,
+                (metric::DESCRIPTION, Value::Bytes(help)) => metric.help = help,
+                (metric::UNIT, Value::Bytes(unit)) => metric.unit = unit,
+                (
+                    kind @ (metric::GAUGE
+                    | metric::SUM
+                    | metric::HISTOGRAM
+                    | metric::EXPONENTIAL_HISTOGRAM
+                    | metric::SUMMARY),
+                    Value::Bytes(points),
+                ) => {
                     // If several kinds are present, the last one wins.
                     if kind != metric.kind {
                         (metric.kind, data) = (kind, None);
@@ -298,9 +307,9 @@ impl<'a> Metric<'a> {
         metric.data = data.unwrap_or_default();
         for field in Fields(&metric.data) {
             match field? {
-                (1, Value::Bytes(_)) => metric.points += 1,
-                (2, Value::Varint(temporality)) => metric.temporality = temporality,
-                (3, Value::Varint(monotonic)) => metric.monotonic = monotonic != 0,
+                (metric_data::DATA_POINTS, Value::Bytes(_)) => metric.points += 1,
+                (metric_data::AGGREGATION_TEMPORALITY, Value::Varint(temporality)) => metric.temporality = temporality,
+                (sum::IS_MONOTONIC, Value::Varint(monotonic)) => metric.monotonic = monotonic != 0,
                 _ => {}
             }
         }
@@ -311,9 +320,9 @@ impl<'a> Metric<'a> {
 /// Whether a `ResourceMetrics` holds any data point. One without points gets no `target_info`.
 pub(super) fn has_points(metrics: &[u8]) -> Result<bool, WireError> {
     for field in Fields(metrics) {
-        let (2, Value::Bytes(scope)) = field? else { continue };
+        let (resource_metrics::SCOPE_METRICS, Value::Bytes(scope)) = field? else { continue };
         for field in Fields(scope) {
-            let (2, Value::Bytes(metric)) = field? else { continue };
+            let (scope_metrics::METRICS, Value::Bytes(metric)) = field? else { continue };
             if Metric::read(metric)?.points > 0 {
                 return Ok(true);
             }
@@ -325,15 +334,18 @@ pub(super) fn has_points(metrics: &[u8]) -> Result<bool, WireError> {
 /// Returns the times of a `ResourceMetrics`, based on the first point of each metric.
 pub(super) fn point_times(metrics: &[u8], received_ms: i64) -> PointTimes {
     let mut times = PointTimes::default();
-    for metric in messages(metrics, 2).flat_map(|scope| messages(scope, 2)) {
-        let mut data =
-            [SUM, GAUGE, HISTOGRAM, EXPONENTIAL, SUMMARY].into_iter().flat_map(|kind| messages(metric, kind));
-        let Some(point) = data.find_map(|data| messages(data, 1).next()) else { continue };
+    for metric in
+        messages(metrics, resource_metrics::SCOPE_METRICS).flat_map(|scope| messages(scope, scope_metrics::METRICS))
+    {
+        let mut data = [metric::SUM, metric::GAUGE, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY]
+            .into_iter()
+            .flat_map(|kind| messages(metric, kind));
+        let Some(point) = data.find_map(|data| messages(data, metric_data::DATA_POINTS).next()) else { continue };
         let (mut start_ms, mut at_ms) = (None, received_ms);
         for field in Fields(point).map_while(Result::ok) {
             match field {
-                (2, Value::Fixed64(ns)) => start_ms = milliseconds(ns),
-                (3, Value::Fixed64(ns)) => at_ms = milliseconds(ns).unwrap_or(received_ms),
+                (data_point::START_TIME_UNIX_NANO, Value::Fixed64(ns)) => start_ms = milliseconds(ns),
+                (data_point::TIME_UNIX_NANO, Value::Fixed64(ns)) => at_ms = milliseconds(ns).unwrap_or(received_ms),
                 _ => {}
             }
         }

@@ -18,6 +18,13 @@ pub use shape::{FieldLimit, Shape, occurrences, put_field};
 pub use times::{AHEAD_NS_MAX, EARLIEST_NS, ORIGINAL_TIME, has_impossible_times, with_possible_times};
 
 use crate::Malformed;
+use crate::proto::otlp::{
+    any_value, array_value, buckets, entity_ref, exemplar, exponential_histogram, exponential_histogram_data_point,
+    gauge, histogram, histogram_data_point, instrumentation_scope, key_value, key_value_list, log_record, logs_data,
+    metric, metrics_data, number_data_point, resource, resource_logs, resource_metrics, resource_spans, scope_logs,
+    scope_metrics, scope_spans, span, span_event, span_link, status, sum, summary, summary_data_point, traces_data,
+    value_at_quantile,
+};
 use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError, is_text};
 
 /// The declared kind of a request.
@@ -157,15 +164,17 @@ impl Walk {
         while let Some((&key, rest)) = record.split_first() {
             record = rest;
             let b = &mut record;
-            let is_valid = match (key >> 3, key & 7) {
-                (1 | 11, FIXED64) => wire::fixed64(b).map(|time| self.note_time(time)).is_ok(),
-                (2 | 7, VARINT) => wire::varint(b).is_ok(),
-                (3 | 12, LEN) => is_text(wire::bytes(b).ok()?),
-                (5, LEN) => is_plain(wire::bytes(b).ok()?, &ANY_VALUE),
-                (6, LEN) => is_plain(wire::bytes(b).ok()?, &KEY_VALUE),
-                (8, FIXED32) => wire::fixed32(b).is_ok(),
-                (9, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 16),
-                (10, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 8),
+            let is_valid = match (u32::from(key >> 3), key & 7) {
+                (log_record::TIME_UNIX_NANO | log_record::OBSERVED_TIME_UNIX_NANO, FIXED64) => {
+                    wire::fixed64(b).map(|time| self.note_time(time)).is_ok()
+                }
+                (log_record::SEVERITY_NUMBER | log_record::DROPPED_ATTRIBUTES_COUNT, VARINT) => wire::varint(b).is_ok(),
+                (log_record::SEVERITY_TEXT | log_record::EVENT_NAME, LEN) => is_text(wire::bytes(b).ok()?),
+                (log_record::BODY, LEN) => is_plain(wire::bytes(b).ok()?, &ANY_VALUE),
+                (log_record::ATTRIBUTES, LEN) => is_plain(wire::bytes(b).ok()?, &KEY_VALUE),
+                (log_record::FLAGS, FIXED32) => wire::fixed32(b).is_ok(),
+                (log_record::TRACE_ID, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 16),
+                (log_record::SPAN_ID, LEN) => matches!(wire::bytes(b).ok()?.len(), 0 | 8),
                 _ => false,
             };
             is_valid.then_some(())?;
@@ -191,19 +200,19 @@ fn is_plain(message: &[u8], shape: &MessageSchema) -> bool {
 #[inline(always)]
 fn is_plain_value(any: &[u8]) -> bool {
     // `map_or_else` is not inlined here.
-    match wire::only_bytes(any, 1) {
+    match wire::only_bytes(any, any_value::STRING_VALUE) {
         Some(text) => is_text(text),
-        None => wire::only_varint(any, 3).is_some(),
+        None => wire::only_varint(any, any_value::INT_VALUE).is_some(),
     }
 }
 
 /// Returns the key and value of a `KeyValue` that holds only these, in this order, with a key shorter than 128 bytes.
 #[inline(always)]
 pub fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
-    const KEY: u8 = wire::len_key(1);
+    const KEY: u8 = wire::len_key(key_value::KEY);
     let [KEY, length @ ..0x80, rest @ ..] = attribute else { return None };
     let (key, rest) = rest.split_at_checked(usize::from(*length))?;
-    Some((key, wire::only_bytes(rest, 2)?))
+    Some((key, wire::only_bytes(rest, key_value::VALUE)?))
 }
 
 /// The type of a field, in as much detail as validation needs.
@@ -225,8 +234,8 @@ enum FieldType {
     Message(&'static MessageSchema),
 }
 
-/// The highest field number of any OTLP message below (`Span.flags`).
-const NUMBER_MAX: usize = 16;
+/// The highest field number of any OTLP message below.
+const NUMBER_MAX: usize = span::FLAGS as usize;
 
 /// The fields of one message by number. `item` is set for the messages that [`Counts`] counts.
 struct MessageSchema {
@@ -249,11 +258,11 @@ impl MessageSchema {
     }
 }
 
-const fn shape(name: &'static str, fields: &[(usize, FieldType)]) -> MessageSchema {
+const fn shape(name: &'static str, fields: &[(u32, FieldType)]) -> MessageSchema {
     let mut by_number = [FieldType::Unknown; NUMBER_MAX + 1];
     let mut i = 0;
     while i < fields.len() {
-        by_number[fields[i].0] = fields[i].1;
+        by_number[fields[i].0 as usize] = fields[i].1;
         i += 1;
     }
     MessageSchema { name, fields: by_number, item: false, oneof: false, singular: 0, choice: false, ids: 0 }
@@ -294,155 +303,266 @@ static ANY_VALUE: MessageSchema = choice(singular(
         shape(
             "AnyValue",
             &[
-                (1, Text),
-                (2, Varint),
-                (3, Varint),
-                (4, F64),
-                (5, M(&ARRAY_VALUE)),
-                (6, M(&KEY_VALUE_LIST)),
-                (7, Bytes),
-                (8, Varint),
+                (any_value::STRING_VALUE, Text),
+                (any_value::BOOL_VALUE, Varint),
+                (any_value::INT_VALUE, Varint),
+                (any_value::DOUBLE_VALUE, F64),
+                (any_value::ARRAY_VALUE, M(&ARRAY_VALUE)),
+                (any_value::KVLIST_VALUE, M(&KEY_VALUE_LIST)),
+                (any_value::BYTES_VALUE, Bytes),
+                (any_value::STRING_VALUE_STRINDEX, Varint),
             ],
         ),
-        5,
+        any_value::ARRAY_VALUE,
     ),
-    6,
+    any_value::KVLIST_VALUE,
 ));
-static ARRAY_VALUE: MessageSchema = shape("ArrayValue", &[(1, M(&ANY_VALUE))]);
-static KEY_VALUE_LIST: MessageSchema = shape("KeyValueList", &[(1, M(&KEY_VALUE))]);
-static KEY_VALUE: MessageSchema = singular(shape("KeyValue", &[(1, Text), (2, M(&ANY_VALUE)), (3, Varint)]), 2);
-static SCOPE: MessageSchema = shape("InstrumentationScope", &[(1, Text), (2, Text), (3, M(&KEY_VALUE)), (4, Varint)]);
-static ENTITY_REF: MessageSchema = shape("EntityRef", &[(1, Text), (2, Text), (3, Text), (4, Text)]);
-static RESOURCE: MessageSchema = shape("Resource", &[(1, M(&KEY_VALUE)), (2, Varint), (3, M(&ENTITY_REF))]);
+static ARRAY_VALUE: MessageSchema = shape("ArrayValue", &[(array_value::VALUES, M(&ANY_VALUE))]);
+static KEY_VALUE_LIST: MessageSchema = shape("KeyValueList", &[(key_value_list::VALUES, M(&KEY_VALUE))]);
+static KEY_VALUE: MessageSchema = singular(
+    shape("KeyValue", &[(key_value::KEY, Text), (key_value::VALUE, M(&ANY_VALUE)), (key_value::KEY_STRINDEX, Varint)]),
+    key_value::VALUE,
+);
+static SCOPE: MessageSchema = shape(
+    "InstrumentationScope",
+    &[
+        (instrumentation_scope::NAME, Text),
+        (instrumentation_scope::VERSION, Text),
+        (instrumentation_scope::ATTRIBUTES, M(&KEY_VALUE)),
+        (instrumentation_scope::DROPPED_ATTRIBUTES_COUNT, Varint),
+    ],
+);
+static ENTITY_REF: MessageSchema = shape(
+    "EntityRef",
+    &[
+        (entity_ref::SCHEMA_URL, Text),
+        (entity_ref::TYPE, Text),
+        (entity_ref::ID_KEYS, Text),
+        (entity_ref::DESCRIPTION_KEYS, Text),
+    ],
+);
+static RESOURCE: MessageSchema = shape(
+    "Resource",
+    &[
+        (resource::ATTRIBUTES, M(&KEY_VALUE)),
+        (resource::DROPPED_ATTRIBUTES_COUNT, Varint),
+        (resource::ENTITY_REFS, M(&ENTITY_REF)),
+    ],
+);
 
 // opentelemetry.proto.logs.v1
-static LOGS_REQUEST: MessageSchema = shape("ExportLogsServiceRequest", &[(1, M(&RESOURCE_LOGS))]);
-static RESOURCE_LOGS: MessageSchema = shape("ResourceLogs", &[(1, M(&RESOURCE)), (2, M(&SCOPE_LOGS)), (3, Text)]);
-static SCOPE_LOGS: MessageSchema = shape("ScopeLogs", &[(1, M(&SCOPE)), (2, M(&LOG_RECORD)), (3, Text)]);
+static LOGS_REQUEST: MessageSchema =
+    shape("ExportLogsServiceRequest", &[(logs_data::RESOURCE_LOGS, M(&RESOURCE_LOGS))]);
+static RESOURCE_LOGS: MessageSchema = shape(
+    "ResourceLogs",
+    &[
+        (resource_logs::RESOURCE, M(&RESOURCE)),
+        (resource_logs::SCOPE_LOGS, M(&SCOPE_LOGS)),
+        (resource_logs::SCHEMA_URL, Text),
+    ],
+);
+static SCOPE_LOGS: MessageSchema = shape(
+    "ScopeLogs",
+    &[(scope_logs::SCOPE, M(&SCOPE)), (scope_logs::LOG_RECORDS, M(&LOG_RECORD)), (scope_logs::SCHEMA_URL, Text)],
+);
 static LOG_RECORD: MessageSchema = item(singular(
     shape(
         "LogRecord",
         &[
-            (1, Time),
-            (2, Varint),
-            (3, Text),
-            (5, M(&ANY_VALUE)),
-            (6, M(&KEY_VALUE)),
-            (7, Varint),
-            (8, F32),
-            (9, Id(16)),
-            (10, Id(8)),
-            (11, Time),
-            (12, Text),
+            (log_record::TIME_UNIX_NANO, Time),
+            (log_record::SEVERITY_NUMBER, Varint),
+            (log_record::SEVERITY_TEXT, Text),
+            (log_record::BODY, M(&ANY_VALUE)),
+            (log_record::ATTRIBUTES, M(&KEY_VALUE)),
+            (log_record::DROPPED_ATTRIBUTES_COUNT, Varint),
+            (log_record::FLAGS, F32),
+            (log_record::TRACE_ID, Id(16)),
+            (log_record::SPAN_ID, Id(8)),
+            (log_record::OBSERVED_TIME_UNIX_NANO, Time),
+            (log_record::EVENT_NAME, Text),
         ],
     ),
-    5,
+    log_record::BODY,
 ));
 
 // opentelemetry.proto.trace.v1
-static TRACES_REQUEST: MessageSchema = shape("ExportTraceServiceRequest", &[(1, M(&RESOURCE_SPANS))]);
-static RESOURCE_SPANS: MessageSchema = shape("ResourceSpans", &[(1, M(&RESOURCE)), (2, M(&SCOPE_SPANS)), (3, Text)]);
-static SCOPE_SPANS: MessageSchema = shape("ScopeSpans", &[(1, M(&SCOPE)), (2, M(&SPAN)), (3, Text)]);
+static TRACES_REQUEST: MessageSchema =
+    shape("ExportTraceServiceRequest", &[(traces_data::RESOURCE_SPANS, M(&RESOURCE_SPANS))]);
+static RESOURCE_SPANS: MessageSchema = shape(
+    "ResourceSpans",
+    &[
+        (resource_spans::RESOURCE, M(&RESOURCE)),
+        (resource_spans::SCOPE_SPANS, M(&SCOPE_SPANS)),
+        (resource_spans::SCHEMA_URL, Text),
+    ],
+);
+static SCOPE_SPANS: MessageSchema = shape(
+    "ScopeSpans",
+    &[(scope_spans::SCOPE, M(&SCOPE)), (scope_spans::SPANS, M(&SPAN)), (scope_spans::SCHEMA_URL, Text)],
+);
 static SPAN: MessageSchema = required_ids(
     item(shape(
         "Span",
         &[
-            (1, Id(16)),
-            (2, Id(8)),
-            (3, Text),
-            (4, Id(8)),
-            (5, Text),
-            (6, Varint),
-            (7, F64),
-            (8, F64),
-            (9, M(&KEY_VALUE)),
-            (10, Varint),
-            (11, M(&EVENT)),
-            (12, Varint),
-            (13, M(&LINK)),
-            (14, Varint),
-            (15, M(&STATUS)),
-            (16, F32),
+            (span::TRACE_ID, Id(16)),
+            (span::SPAN_ID, Id(8)),
+            (span::TRACE_STATE, Text),
+            (span::PARENT_SPAN_ID, Id(8)),
+            (span::NAME, Text),
+            (span::KIND, Varint),
+            (span::START_TIME_UNIX_NANO, F64),
+            (span::END_TIME_UNIX_NANO, F64),
+            (span::ATTRIBUTES, M(&KEY_VALUE)),
+            (span::DROPPED_ATTRIBUTES_COUNT, Varint),
+            (span::EVENTS, M(&EVENT)),
+            (span::DROPPED_EVENTS_COUNT, Varint),
+            (span::LINKS, M(&LINK)),
+            (span::DROPPED_LINKS_COUNT, Varint),
+            (span::STATUS, M(&STATUS)),
+            (span::FLAGS, F32),
         ],
     )),
-    1 << 1 | 1 << 2,
+    1 << span::TRACE_ID | 1 << span::SPAN_ID,
 );
-static EVENT: MessageSchema = shape("Span.Event", &[(1, F64), (2, Text), (3, M(&KEY_VALUE)), (4, Varint)]);
-static LINK: MessageSchema =
-    shape("Span.Link", &[(1, Id(16)), (2, Id(8)), (3, Text), (4, M(&KEY_VALUE)), (5, Varint), (6, F32)]);
-static STATUS: MessageSchema = shape("Status", &[(2, Text), (3, Varint)]);
+static EVENT: MessageSchema = shape(
+    "Span.Event",
+    &[
+        (span_event::TIME_UNIX_NANO, F64),
+        (span_event::NAME, Text),
+        (span_event::ATTRIBUTES, M(&KEY_VALUE)),
+        (span_event::DROPPED_ATTRIBUTES_COUNT, Varint),
+    ],
+);
+static LINK: MessageSchema = shape(
+    "Span.Link",
+    &[
+        (span_link::TRACE_ID, Id(16)),
+        (span_link::SPAN_ID, Id(8)),
+        (span_link::TRACE_STATE, Text),
+        (span_link::ATTRIBUTES, M(&KEY_VALUE)),
+        (span_link::DROPPED_ATTRIBUTES_COUNT, Varint),
+        (span_link::FLAGS, F32),
+    ],
+);
+static STATUS: MessageSchema = shape("Status", &[(status::MESSAGE, Text), (status::CODE, Varint)]);
 
 // opentelemetry.proto.metrics.v1
-static METRICS_REQUEST: MessageSchema = shape("ExportMetricsServiceRequest", &[(1, M(&RESOURCE_METRICS))]);
-static RESOURCE_METRICS: MessageSchema =
-    shape("ResourceMetrics", &[(1, M(&RESOURCE)), (2, M(&SCOPE_METRICS)), (3, Text)]);
-static SCOPE_METRICS: MessageSchema = shape("ScopeMetrics", &[(1, M(&SCOPE)), (2, M(&METRIC)), (3, Text)]);
+static METRICS_REQUEST: MessageSchema =
+    shape("ExportMetricsServiceRequest", &[(metrics_data::RESOURCE_METRICS, M(&RESOURCE_METRICS))]);
+static RESOURCE_METRICS: MessageSchema = shape(
+    "ResourceMetrics",
+    &[
+        (resource_metrics::RESOURCE, M(&RESOURCE)),
+        (resource_metrics::SCOPE_METRICS, M(&SCOPE_METRICS)),
+        (resource_metrics::SCHEMA_URL, Text),
+    ],
+);
+static SCOPE_METRICS: MessageSchema = shape(
+    "ScopeMetrics",
+    &[(scope_metrics::SCOPE, M(&SCOPE)), (scope_metrics::METRICS, M(&METRIC)), (scope_metrics::SCHEMA_URL, Text)],
+);
 static METRIC: MessageSchema = oneof(shape(
     "Metric",
     &[
-        (1, Text),
-        (2, Text),
-        (3, Text),
-        (5, M(&GAUGE)),
-        (7, M(&SUM)),
-        (9, M(&HISTOGRAM)),
-        (10, M(&EXPONENTIAL_HISTOGRAM)),
-        (11, M(&SUMMARY)),
-        (12, M(&KEY_VALUE)),
+        (metric::NAME, Text),
+        (metric::DESCRIPTION, Text),
+        (metric::UNIT, Text),
+        (metric::GAUGE, M(&GAUGE)),
+        (metric::SUM, M(&SUM)),
+        (metric::HISTOGRAM, M(&HISTOGRAM)),
+        (metric::EXPONENTIAL_HISTOGRAM, M(&EXPONENTIAL_HISTOGRAM)),
+        (metric::SUMMARY, M(&SUMMARY)),
+        (metric::METADATA, M(&KEY_VALUE)),
     ],
 ));
-static GAUGE: MessageSchema = shape("Gauge", &[(1, M(&NUMBER_POINT))]);
-static SUM: MessageSchema = shape("Sum", &[(1, M(&NUMBER_POINT)), (2, Varint), (3, Varint)]);
-static HISTOGRAM: MessageSchema = shape("Histogram", &[(1, M(&HISTOGRAM_POINT)), (2, Varint)]);
-static EXPONENTIAL_HISTOGRAM: MessageSchema = shape("ExponentialHistogram", &[(1, M(&EXPONENTIAL_POINT)), (2, Varint)]);
-static SUMMARY: MessageSchema = shape("Summary", &[(1, M(&SUMMARY_POINT))]);
+static GAUGE: MessageSchema = shape("Gauge", &[(gauge::DATA_POINTS, M(&NUMBER_POINT))]);
+static SUM: MessageSchema = shape(
+    "Sum",
+    &[(sum::DATA_POINTS, M(&NUMBER_POINT)), (sum::AGGREGATION_TEMPORALITY, Varint), (sum::IS_MONOTONIC, Varint)],
+);
+static HISTOGRAM: MessageSchema =
+    shape("Histogram", &[(histogram::DATA_POINTS, M(&HISTOGRAM_POINT)), (histogram::AGGREGATION_TEMPORALITY, Varint)]);
+static EXPONENTIAL_HISTOGRAM: MessageSchema = shape(
+    "ExponentialHistogram",
+    &[
+        (exponential_histogram::DATA_POINTS, M(&EXPONENTIAL_POINT)),
+        (exponential_histogram::AGGREGATION_TEMPORALITY, Varint),
+    ],
+);
+static SUMMARY: MessageSchema = shape("Summary", &[(summary::DATA_POINTS, M(&SUMMARY_POINT))]);
 static NUMBER_POINT: MessageSchema = item(shape(
     "NumberDataPoint",
-    &[(2, F64), (3, Time), (4, F64), (5, M(&EXEMPLAR)), (6, F64), (7, M(&KEY_VALUE)), (8, Varint)],
+    &[
+        (number_data_point::START_TIME_UNIX_NANO, F64),
+        (number_data_point::TIME_UNIX_NANO, Time),
+        (number_data_point::AS_DOUBLE, F64),
+        (number_data_point::EXEMPLARS, M(&EXEMPLAR)),
+        (number_data_point::AS_INT, F64),
+        (number_data_point::ATTRIBUTES, M(&KEY_VALUE)),
+        (number_data_point::FLAGS, Varint),
+    ],
 ));
 static HISTOGRAM_POINT: MessageSchema = item(shape(
     "HistogramDataPoint",
     &[
-        (2, F64),
-        (3, Time),
-        (4, F64),
-        (5, F64),
-        (6, F64s),
-        (7, F64s),
-        (8, M(&EXEMPLAR)),
-        (9, M(&KEY_VALUE)),
-        (10, Varint),
-        (11, F64),
-        (12, F64),
+        (histogram_data_point::START_TIME_UNIX_NANO, F64),
+        (histogram_data_point::TIME_UNIX_NANO, Time),
+        (histogram_data_point::COUNT, F64),
+        (histogram_data_point::SUM, F64),
+        (histogram_data_point::BUCKET_COUNTS, F64s),
+        (histogram_data_point::EXPLICIT_BOUNDS, F64s),
+        (histogram_data_point::EXEMPLARS, M(&EXEMPLAR)),
+        (histogram_data_point::ATTRIBUTES, M(&KEY_VALUE)),
+        (histogram_data_point::FLAGS, Varint),
+        (histogram_data_point::MIN, F64),
+        (histogram_data_point::MAX, F64),
     ],
 ));
 static EXPONENTIAL_POINT: MessageSchema = item(shape(
     "ExponentialHistogramDataPoint",
     &[
-        (1, M(&KEY_VALUE)),
-        (2, F64),
-        (3, Time),
-        (4, F64),
-        (5, F64),
-        (6, Varint),
-        (7, F64),
-        (8, M(&BUCKETS)),
-        (9, M(&BUCKETS)),
-        (10, Varint),
-        (11, M(&EXEMPLAR)),
-        (12, F64),
-        (13, F64),
-        (14, F64),
+        (exponential_histogram_data_point::ATTRIBUTES, M(&KEY_VALUE)),
+        (exponential_histogram_data_point::START_TIME_UNIX_NANO, F64),
+        (exponential_histogram_data_point::TIME_UNIX_NANO, Time),
+        (exponential_histogram_data_point::COUNT, F64),
+        (exponential_histogram_data_point::SUM, F64),
+        (exponential_histogram_data_point::SCALE, Varint),
+        (exponential_histogram_data_point::ZERO_COUNT, F64),
+        (exponential_histogram_data_point::POSITIVE, M(&BUCKETS)),
+        (exponential_histogram_data_point::NEGATIVE, M(&BUCKETS)),
+        (exponential_histogram_data_point::FLAGS, Varint),
+        (exponential_histogram_data_point::EXEMPLARS, M(&EXEMPLAR)),
+        (exponential_histogram_data_point::MIN, F64),
+        (exponential_histogram_data_point::MAX, F64),
+        (exponential_histogram_data_point::ZERO_THRESHOLD, F64),
     ],
 ));
-static BUCKETS: MessageSchema = shape("Buckets", &[(1, Varint), (2, Varints)]);
+static BUCKETS: MessageSchema = shape("Buckets", &[(buckets::OFFSET, Varint), (buckets::BUCKET_COUNTS, Varints)]);
 static SUMMARY_POINT: MessageSchema = item(shape(
     "SummaryDataPoint",
-    &[(2, F64), (3, Time), (4, F64), (5, F64), (6, M(&QUANTILE)), (7, M(&KEY_VALUE)), (8, Varint)],
+    &[
+        (summary_data_point::START_TIME_UNIX_NANO, F64),
+        (summary_data_point::TIME_UNIX_NANO, Time),
+        (summary_data_point::COUNT, F64),
+        (summary_data_point::SUM, F64),
+        (summary_data_point::QUANTILE_VALUES, M(&QUANTILE)),
+        (summary_data_point::ATTRIBUTES, M(&KEY_VALUE)),
+        (summary_data_point::FLAGS, Varint),
+    ],
 ));
-static QUANTILE: MessageSchema = shape("ValueAtQuantile", &[(1, F64), (2, F64)]);
-static EXEMPLAR: MessageSchema =
-    shape("Exemplar", &[(2, F64), (3, Time), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
+static QUANTILE: MessageSchema =
+    shape("ValueAtQuantile", &[(value_at_quantile::QUANTILE, F64), (value_at_quantile::VALUE, F64)]);
+static EXEMPLAR: MessageSchema = shape(
+    "Exemplar",
+    &[
+        (exemplar::TIME_UNIX_NANO, F64),
+        (exemplar::AS_DOUBLE, Time),
+        (exemplar::SPAN_ID, Id(8)),
+        (exemplar::TRACE_ID, Id(16)),
+        (exemplar::AS_INT, F64),
+        (exemplar::FILTERED_ATTRIBUTES, M(&KEY_VALUE)),
+    ],
+);
 
 /// Merges the duplicate singular fields of a log record. This is slow, but no known encoder produces such fields.
 pub fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {

@@ -60,7 +60,7 @@ impl Copier<'_> {
                     let id = crate::ids::id(id, usize::from(*length));
                     ids |= u32::from(id.iter().any(|byte| *byte != 0)) << number;
                     if !id.is_empty() {
-                        wire::put_bytes(&mut self.out, number as u8, &id);
+                        wire::put_bytes(&mut self.out, number, &id);
                     }
                 }
                 _ => self.out.extend_from_slice(&before[..before.len() - fields.0.len()]),

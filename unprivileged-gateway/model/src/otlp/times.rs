@@ -7,7 +7,11 @@
 use super::{Counts, RequestKind};
 use crate::attributes;
 use crate::edit::{EditError, edit};
-use crate::wire::{FIXED64, Fields, Value};
+use crate::proto::otlp::{
+    data_point, log_record, logs_data, metric, metric_data, metrics_data, resource_logs, resource_metrics, scope_logs,
+    scope_metrics,
+};
+use crate::wire::{Fields, Value, fixed64_key};
 use std::ops::RangeInclusive;
 
 /// A number is a Unix time only from the year 2000 on, so that durations and counters are not mistaken for one.
@@ -27,14 +31,28 @@ pub fn with_possible_times(kind: RequestKind, request: &[u8], counts: Counts, no
     }
     let (possible, mut replacement) = (EARLIEST_NS..=now.saturating_add(AHEAD_NS_MAX), now);
     let repaired = match kind {
-        RequestKind::Logs => rewrite(request, &[&[1], &[2], &[2]], &mut |record| {
-            // Each record gets its own nanosecond, so that Loki keeps equal lines and their order.
-            replacement += 1;
-            log_record(record, &possible, replacement)
-        }),
+        RequestKind::Logs => rewrite(
+            request,
+            &[&[logs_data::RESOURCE_LOGS], &[resource_logs::SCOPE_LOGS], &[scope_logs::LOG_RECORDS]],
+            &mut |record| {
+                // Each record gets its own nanosecond, so that Loki keeps equal lines and their order.
+                replacement += 1;
+                log_record(record, &possible, replacement)
+            },
+        ),
         RequestKind::Metrics => {
             let recent = now.saturating_sub(RECENT_NS)..=*possible.end();
-            rewrite(request, &[&[1], &[2], &[2], &[5, 7, 9, 10, 11], &[1]], &mut |point| data_point(point, &recent))
+            rewrite(
+                request,
+                &[
+                    &[metrics_data::RESOURCE_METRICS],
+                    &[resource_metrics::SCOPE_METRICS],
+                    &[scope_metrics::METRICS],
+                    &[metric::GAUGE, metric::SUM, metric::HISTOGRAM, metric::EXPONENTIAL_HISTOGRAM, metric::SUMMARY],
+                    &[metric_data::DATA_POINTS],
+                ],
+                &mut |point| data_point(point, &recent),
+            )
         }
         RequestKind::Traces => return None,
     };
@@ -50,7 +68,7 @@ pub fn has_impossible_times(counts: Counts, now: u64) -> bool {
 type Change<'f> = &'f mut dyn FnMut(&[u8]) -> Option<Vec<u8>>;
 
 /// Calls `change` for the messages below `path`, which lists the possible field numbers of each level.
-fn rewrite(message: &[u8], path: &[&[u8]], change: Change<'_>) -> Result<Option<Vec<u8>>, EditError> {
+fn rewrite(message: &[u8], path: &[&[u32]], change: Change<'_>) -> Result<Option<Vec<u8>>, EditError> {
     let Some((numbers, below)) = path.split_first() else { return Ok(change(message)) };
     edit(message, |number, inner| {
         Ok(if numbers.contains(&number) { rewrite(inner, below, change)? } else { None }.into())
@@ -58,19 +76,28 @@ fn rewrite(message: &[u8], path: &[&[u8]], change: Change<'_>) -> Result<Option<
 }
 
 fn log_record(record: &[u8], possible: &RangeInclusive<u64>, received_at: u64) -> Option<Vec<u8>> {
-    let (time, observed) = (time_of(record, 1), time_of(record, 11));
+    let (time, observed) =
+        (time_of(record, log_record::TIME_UNIX_NANO), time_of(record, log_record::OBSERVED_TIME_UNIX_NANO));
     let original = Some(if time > 0 { time } else { observed }).filter(|at| *at > 0 && !possible.contains(at))?;
-    let mut out = with_time(record, 1, if possible.contains(&observed) { observed } else { received_at });
-    attributes::append(&mut out, 6, ORIGINAL_TIME, &original.to_string());
+    let mut out = with_time(
+        record,
+        log_record::TIME_UNIX_NANO,
+        if possible.contains(&observed) { observed } else { received_at },
+    );
+    attributes::append(&mut out, log_record::ATTRIBUTES, ORIGINAL_TIME, &original.to_string());
     Some(out)
 }
 
 fn data_point(point: &[u8], recent: &RangeInclusive<u64>) -> Option<Vec<u8>> {
-    let (start, time) = (time_of(point, 2), time_of(point, 3));
+    let (start, time) = (time_of(point, data_point::START_TIME_UNIX_NANO), time_of(point, data_point::TIME_UNIX_NANO));
     let unit =
         [1_000, 1_000_000, 1_000_000_000].into_iter().find(|unit| recent.contains(&time.saturating_mul(*unit)))?;
-    let point = with_time(point, 3, time * unit);
-    Some(if (1..=time).contains(&start) { with_time(&point, 2, start * unit) } else { point })
+    let point = with_time(point, data_point::TIME_UNIX_NANO, time * unit);
+    Some(if (1..=time).contains(&start) {
+        with_time(&point, data_point::START_TIME_UNIX_NANO, start * unit)
+    } else {
+        point
+    })
 }
 
 fn time_of(message: &[u8], number: u32) -> u64 {
@@ -81,10 +108,10 @@ fn time_of(message: &[u8], number: u32) -> u64 {
     times.last().unwrap_or(0)
 }
 
-fn with_time(message: &[u8], number: u8, time: u64) -> Vec<u8> {
-    let mut out = vec![number << 3 | FIXED64];
+fn with_time(message: &[u8], number: u32, time: u64) -> Vec<u8> {
+    let mut out = vec![fixed64_key(number)];
     out.extend_from_slice(&time.to_le_bytes());
-    crate::wire::copy_fields(&mut out, message, |found| found != u32::from(number));
+    crate::wire::copy_fields(&mut out, message, |found| found != number);
     out
 }
 

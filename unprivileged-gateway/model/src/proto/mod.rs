@@ -4,14 +4,21 @@
 //! protocol's `.proto` file, so `otlp::log_record::BODY` is the field `body` of `LogRecord`.
 
 macro_rules! field_numbers {
-    ($($(#[$doc:meta])* $message:ident { $($field:ident = $number:expr,)* })*) => {
+    ($($(#[$doc:meta])* $message:ident { $($(#[$field_doc:meta])* $field:ident = $number:expr,)* })*) => {
         $(
             $(#[$doc])*
             pub mod $message {
-                $(pub const $field: u32 = $number;)*
+                $($(#[$field_doc])* pub const $field: u32 = $number;)*
             }
         )*
     };
 }
 
+pub mod client_model;
+pub mod google;
+pub mod loki;
 pub mod otlp;
+pub mod pprof;
+pub mod pyroscope;
+pub mod remote_write;
+pub mod remote_write_v2;

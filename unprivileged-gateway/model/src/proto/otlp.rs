@@ -66,6 +66,10 @@ field_numbers! {
         SPAN_ID = 10,
         OBSERVED_TIME_UNIX_NANO = 11,
         EVENT_NAME = 12,
+        /// Our own field, between the stages of `process`: the name of an attribute which is to be a label.
+        LABEL_NAME = 14,
+        /// Our own field, between the stages of `process`: a parsed field which is not stored, as a `KeyValue`.
+        MATCHED_FIELD = 15,
     }
     traces_data {
         RESOURCE_SPANS = 1,
@@ -228,6 +232,14 @@ field_numbers! {
 field_numbers! {
     request {
         RESOURCE_GROUPS = super::logs_data::RESOURCE_LOGS,
+    }
+    response {
+        PARTIAL_SUCCESS = 1,
+    }
+    partial_success {
+        /// `rejected_log_records`, `rejected_spans` or `rejected_data_points`.
+        REJECTED_ITEMS = 1,
+        ERROR_MESSAGE = 2,
     }
     resource_group {
         RESOURCE = super::resource_logs::RESOURCE,

@@ -100,7 +100,7 @@ fn damaged_corpus_has_accepted_and_rejected_requests() {
 fn wrap(mut inside: Vec<u8>, numbers: &[u8]) -> Vec<u8> {
     for &number in numbers {
         let mut out = Vec::new();
-        model::wire::put_bytes(&mut out, number, &inside);
+        model::wire::put_bytes(&mut out, number.into(), &inside);
         inside = out;
     }
     inside

@@ -8,7 +8,6 @@ use crate::attributes::{self, any_text};
 use crate::check::StageValidator;
 use crate::field::Field;
 use crate::items::RecordView;
-use crate::lifted::{LABEL_NAME, MATCHED_FIELD};
 use crate::lines::{LineEdit, LineView};
 use crate::otlp::GroupPass;
 use crate::series::{SeriesEdit, SeriesInfo};
@@ -19,7 +18,8 @@ use logs::time::Reference;
 use logs::time::timeline::Timeline;
 use model::edit::{EditError, FieldEdit};
 use model::labels::LabelsBuilder;
-use model::wire::{FIXED64, Fields, VARINT, Value, copy_fields, put_bytes, put_varint};
+use model::proto::otlp::log_record;
+use model::wire::{Fields, Value, copy_fields, fixed64_key, put_bytes, put_varint, varint_key};
 
 /// A time that is written with whole seconds is less exact than the sender's time within that second.
 const SECOND_NS: u64 = 1_000_000_000;
@@ -52,9 +52,9 @@ impl Parse {
         let (mut sent_at, mut severity, mut has_severity_text) = (0, 0, false);
         for field in Fields(view.content) {
             match field? {
-                (1, Value::Fixed64(at)) => sent_at = at,
-                (2, Value::Varint(number)) => severity = number,
-                (3, Value::Bytes(name)) => has_severity_text = !name.is_empty(),
+                (log_record::TIME_UNIX_NANO, Value::Fixed64(at)) => sent_at = at,
+                (log_record::SEVERITY_NUMBER, Value::Varint(number)) => severity = number,
+                (log_record::SEVERITY_TEXT, Value::Bytes(name)) => has_severity_text = !name.is_empty(),
                 _ => {}
             }
         }
@@ -82,37 +82,44 @@ impl Parse {
 /// Returns a `LogRecord` with the parsed values in place of its own.
 fn rewritten(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, EditError> {
     let is_stored = |name: &[u8]| parsed.labels.get(name).or(parsed.metadata.get(name)).is_some();
-    let without_attributes = attributes::without(record, 6, is_stored)?;
+    let without_attributes = attributes::without(record, log_record::ATTRIBUTES, is_stored)?;
     let without_matched =
-        attributes::without(without_attributes.as_deref().unwrap_or(record), MATCHED_FIELD, |name| {
+        attributes::without(without_attributes.as_deref().unwrap_or(record), log_record::MATCHED_FIELD, |name| {
             parsed.matched.get(name).is_some()
         })?;
     let own = without_matched.as_deref().or(without_attributes.as_deref()).unwrap_or(record);
     let mut out = Vec::with_capacity(record.len() + 128);
     if let Some(at) = parsed.at {
-        out.push(1 << 3 | FIXED64);
+        out.push(fixed64_key(log_record::TIME_UNIX_NANO));
         out.extend_from_slice(&at.to_le_bytes());
     }
     if let Some(level) = parsed.level {
-        out.push(2 << 3 | VARINT);
+        out.push(varint_key(log_record::SEVERITY_NUMBER));
         put_varint(&mut out, level::severity_number(level));
-        put_bytes(&mut out, 3, level.to_ascii_uppercase().as_bytes());
+        put_bytes(&mut out, log_record::SEVERITY_TEXT, level.to_ascii_uppercase().as_bytes());
     }
-    parsed.line.iter().for_each(|line| put_bytes(&mut out, 5, &any_text(line)));
+    parsed.line.iter().for_each(|line| put_bytes(&mut out, log_record::BODY, &any_text(line)));
     copy_fields(&mut out, own, |number| match number {
-        1 => parsed.at.is_none(),
-        2 | 3 => parsed.level.is_none(),
-        5 => parsed.line.is_none(),
-        9 => parsed.trace_id.is_none(),
-        10 => parsed.span_id.is_none(),
+        log_record::TIME_UNIX_NANO => parsed.at.is_none(),
+        log_record::SEVERITY_NUMBER | log_record::SEVERITY_TEXT => parsed.level.is_none(),
+        log_record::BODY => parsed.line.is_none(),
+        log_record::TRACE_ID => parsed.trace_id.is_none(),
+        log_record::SPAN_ID => parsed.span_id.is_none(),
         _ => true,
     });
     let metadata = parsed.metadata.iter().filter(|(name, _)| parsed.labels.get(name.as_bytes()).is_none());
-    parsed.labels.iter().chain(metadata).for_each(|(name, value)| attributes::append(&mut out, 6, name, value));
-    parsed.trace_id.iter().for_each(|id| put_bytes(&mut out, 9, id));
-    parsed.span_id.iter().for_each(|id| put_bytes(&mut out, 10, id));
-    parsed.labels.iter().for_each(|(name, _)| put_bytes(&mut out, LABEL_NAME, name.as_bytes()));
-    parsed.matched.iter().for_each(|(name, value)| attributes::append(&mut out, MATCHED_FIELD, name, value));
+    parsed
+        .labels
+        .iter()
+        .chain(metadata)
+        .for_each(|(name, value)| attributes::append(&mut out, log_record::ATTRIBUTES, name, value));
+    parsed.trace_id.iter().for_each(|id| put_bytes(&mut out, log_record::TRACE_ID, id));
+    parsed.span_id.iter().for_each(|id| put_bytes(&mut out, log_record::SPAN_ID, id));
+    parsed.labels.iter().for_each(|(name, _)| put_bytes(&mut out, log_record::LABEL_NAME, name.as_bytes()));
+    parsed
+        .matched
+        .iter()
+        .for_each(|(name, value)| attributes::append(&mut out, log_record::MATCHED_FIELD, name, value));
     Ok(out)
 }
 

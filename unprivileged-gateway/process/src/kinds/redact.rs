@@ -7,7 +7,6 @@ use super::StageKind;
 use crate::attributes::{self, AttributeEdit, any_text, text_of};
 use crate::check::StageValidator;
 use crate::field::Field;
-use crate::lifted::MATCHED_FIELD;
 use crate::lines::{LineEdit, LineView};
 use crate::otlp::{AttributeRewrite, GroupPass, List};
 use crate::series::{SeriesEdit, SeriesInfo, edit_labels, label_of};
@@ -16,6 +15,7 @@ use logs::record::Fields;
 use model::edit::{EditError, FieldEdit, edit, edit_each, last};
 use model::labels::{LabelsBuilder, NAME};
 use model::pattern::{Pattern, Search};
+use model::proto::otlp::{any_value, array_value, key_value, key_value_list, log_record, metric, span};
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
@@ -155,14 +155,15 @@ impl Redaction {
 
     /// Redacts the body of an OTLP log record, and the attributes that a `parse` stage may have copied out of it.
     fn log_record(&self, record: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
-        let mut edited = edit_each(record, 5, |any| Ok(self.body(any, max)?.into()))?;
+        let mut edited = edit_each(record, log_record::BODY, |any| Ok(self.body(any, max)?.into()))?;
         if !self.follows_parser || self.lines.is_empty() {
             return Ok(edited);
         }
-        let old = text_of(last(record, 5))?;
-        let new = edited.as_ref().map(|record| text_of(last(record, 5)).map(Cow::into_owned)).transpose()?;
+        let old = text_of(last(record, log_record::BODY))?;
+        let new =
+            edited.as_ref().map(|record| text_of(last(record, log_record::BODY)).map(Cow::into_owned)).transpose()?;
         let change = new.as_deref().map(|new| (&*old, new));
-        for list in [6, MATCHED_FIELD] {
+        for list in [log_record::ATTRIBUTES, log_record::MATCHED_FIELD] {
             let changed = attributes::change(edited.as_deref().unwrap_or(record), list, &mut |_, value| {
                 Ok(self.copy(&text_of(value)?, change).map_or(AttributeEdit::Keep, AttributeEdit::Value))
             })?;
@@ -199,12 +200,14 @@ impl Redaction {
     fn leaves(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
         edit(any, |number, content| {
             Ok(match number {
-                1 => {
+                any_value::STRING_VALUE => {
                     self.text(content, max)?.map(|text| String::from_utf8_lossy(&text).into_owned().into_bytes()).into()
                 }
-                5 => edit_each(content, 1, |any| Ok(self.leaves(any, max)?.into()))?.into(),
-                6 => edit_each(content, 1, |pair| {
-                    Ok(edit_each(pair, 2, |any| Ok(self.leaves(any, max)?.into()))?.into())
+                any_value::ARRAY_VALUE => {
+                    edit_each(content, array_value::VALUES, |any| Ok(self.leaves(any, max)?.into()))?.into()
+                }
+                any_value::KVLIST_VALUE => edit_each(content, key_value_list::VALUES, |pair| {
+                    Ok(edit_each(pair, key_value::VALUE, |any| Ok(self.leaves(any, max)?.into()))?.into())
                 })?
                 .into(),
                 _ => FieldEdit::Keep,
@@ -277,13 +280,13 @@ impl AttributeRewrite for Redaction {
         match signal {
             StageSignal::Logs => self.log_record(record, max),
             StageSignal::Traces => {
-                edit_each(record, 5, |name| Ok(self.value(name, |field| *field == Field::Name).into()))
+                edit_each(record, span::NAME, |name| Ok(self.value(name, |field| *field == Field::Name).into()))
             }
             StageSignal::Metrics => Ok(None),
         }
     }
 
     fn metric(&self, metric: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
-        edit_each(metric, 1, |name| Ok(self.value(name, |field| *field == Field::Name).into()))
+        edit_each(metric, metric::NAME, |name| Ok(self.value(name, |field| *field == Field::Name).into()))
     }
 }

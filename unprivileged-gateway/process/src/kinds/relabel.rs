@@ -16,6 +16,7 @@ use metrics::relabel::{Rule, Rules};
 use model::edit::{EditError, FieldEdit, last};
 use model::labels::{Labels, LabelsBuilder, NAME};
 use model::metric_names::label;
+use model::proto::otlp::{instrumentation_scope, metric, resource};
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
@@ -83,7 +84,12 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
     // This maps each label to its attribute name.
     let mut names: BTreeMap<String, Vec<u8>> = BTreeMap::new();
     let shared = item.shared;
-    let lists = [(shared.enrichment, 1), (shared.resource, 1), (shared.scope, 3), (item.content, item.attributes)];
+    let lists = [
+        (shared.enrichment, resource::ATTRIBUTES),
+        (shared.resource, resource::ATTRIBUTES),
+        (shared.scope, instrumentation_scope::ATTRIBUTES),
+        (item.content, item.attributes),
+    ];
     for (message, number) in lists {
         each(message, number, &mut |name, value| {
             let as_label = label(&String::from_utf8_lossy(name));
@@ -92,7 +98,7 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
         })?;
     }
     if item.signal == StageSignal::Metrics {
-        labels.set(NAME, &String::from_utf8_lossy(last(item.metric, 1)));
+        labels.set(NAME, &String::from_utf8_lossy(last(item.metric, metric::NAME)));
     }
     let before = labels.clone();
     if !rules.apply(&mut labels) {

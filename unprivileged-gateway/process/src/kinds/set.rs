@@ -10,6 +10,7 @@ use crate::otlp::{AttributeRewrite, GroupPass, List};
 use crate::series::{SeriesEdit, SeriesInfo, edit_labels};
 use model::edit::EditError;
 use model::labels::LabelsBuilder;
+use model::proto::otlp::resource;
 
 #[derive(Debug)]
 pub(super) struct Set(Vec<Name>);
@@ -66,8 +67,13 @@ impl AttributeRewrite for Set {
     fn resource(&self, resource: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         let mut changed: Option<Vec<u8>> = None;
         for Name { attribute, value, .. } in &self.0 {
-            if attributes::get(changed.as_deref().unwrap_or(resource), 1, attribute)?.is_none() {
-                attributes::append(changed.get_or_insert_with(|| resource.to_vec()), 1, attribute, value);
+            if attributes::get(changed.as_deref().unwrap_or(resource), resource::ATTRIBUTES, attribute)?.is_none() {
+                attributes::append(
+                    changed.get_or_insert_with(|| resource.to_vec()),
+                    resource::ATTRIBUTES,
+                    attribute,
+                    value,
+                );
             }
         }
         Ok(changed)

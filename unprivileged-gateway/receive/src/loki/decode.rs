@@ -8,6 +8,8 @@
 use super::writer::{SenderTime, Writer};
 use logs::json;
 use model::labels::{Labels, LabelsBuilder};
+use model::proto::google::timestamp;
+use model::proto::loki::{entry_adapter, label_pair_adapter, push_request, stream_adapter};
 use model::wire::{Fields, Value, WireError};
 use serde::de::IgnoredAny;
 
@@ -43,7 +45,7 @@ fn labels_of_text(text: &[u8]) -> Result<LabelsBuilder, String> {
 
 fn protobuf_push<'a>(body: &'a [u8], writer: &mut Writer<'a>) -> Result<(), WireError> {
     for field in Fields(body) {
-        if let (1, Value::Bytes(stream)) = field? {
+        if let (push_request::STREAMS, Value::Bytes(stream)) = field? {
             protobuf_stream(stream, writer);
         }
     }
@@ -52,14 +54,14 @@ fn protobuf_push<'a>(body: &'a [u8], writer: &mut Writer<'a>) -> Result<(), Wire
 
 fn protobuf_stream<'a>(stream: &'a [u8], writer: &mut Writer<'a>) {
     let labels = Fields(stream).find_map(|field| match field {
-        Ok((1, Value::Bytes(labels))) => Some(labels),
+        Ok((stream_adapter::LABELS, Value::Bytes(labels))) => Some(labels),
         _ => None,
     });
     let labels = labels.unwrap_or_default();
     writer.begin_stream(labels, || labels_of_text(labels));
     for field in Fields(stream) {
         let read = match field {
-            Ok((2, Value::Bytes(entry))) => protobuf_entry(entry, writer),
+            Ok((stream_adapter::ENTRIES, Value::Bytes(entry))) => protobuf_entry(entry, writer),
             other => other.map(drop),
         };
         if let Err(error) = read {
@@ -73,14 +75,14 @@ fn protobuf_entry(entry: &[u8], writer: &mut Writer<'_>) -> Result<(), WireError
     let (mut at, mut line) = (0, &[][..]);
     for field in Fields(entry) {
         match field? {
-            (1, Value::Bytes(timestamp)) => at = protobuf_time(timestamp)?,
-            (2, Value::Bytes(text)) => line = text,
-            (3, Value::Bytes(pair)) => {
+            (entry_adapter::TIMESTAMP, Value::Bytes(timestamp)) => at = protobuf_time(timestamp)?,
+            (entry_adapter::LINE, Value::Bytes(text)) => line = text,
+            (entry_adapter::STRUCTURED_METADATA, Value::Bytes(pair)) => {
                 let (mut name, mut value) = (&[][..], &[][..]);
                 for field in Fields(pair) {
                     match field? {
-                        (1, Value::Bytes(text)) => name = text,
-                        (2, Value::Bytes(text)) => value = text,
+                        (label_pair_adapter::NAME, Value::Bytes(text)) => name = text,
+                        (label_pair_adapter::VALUE, Value::Bytes(text)) => value = text,
                         _ => {}
                     }
                 }
@@ -103,8 +105,8 @@ fn protobuf_time(timestamp: &[u8]) -> Result<i128, WireError> {
     let (mut seconds, mut nanoseconds) = (0, 0);
     for field in Fields(timestamp) {
         match field? {
-            (1, Value::Varint(value)) => seconds = value as i64,
-            (2, Value::Varint(value)) => nanoseconds = value as i32,
+            (timestamp::SECONDS, Value::Varint(value)) => seconds = value as i64,
+            (timestamp::NANOS, Value::Varint(value)) => nanoseconds = value as i32,
             _ => {}
         }
     }

@@ -13,8 +13,9 @@ use futures_util::future::try_join_all;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::{Repair, RequestKind, check, has_impossible_times, repaired, with_possible_times};
 use model::pod_metadata::MetadataTarget;
+use model::proto::otlp::{partial_success, response};
 use model::signal::Signal;
-use model::wire::{put_bytes, put_varint};
+use model::wire::{put_bytes, put_varint, varint_key};
 use std::sync::Arc;
 use store::budget::Budget;
 use store::enrich::otlp::RequestMetadata;
@@ -42,12 +43,12 @@ impl Accepted {
     pub(super) fn response(self) -> Vec<u8> {
         let mut partial = Vec::new();
         if self.rejected > 0 {
-            partial.push(1 << 3);
+            partial.push(varint_key(partial_success::REJECTED_ITEMS));
             put_varint(&mut partial, self.rejected.into());
-            put_bytes(&mut partial, 2, self.why.as_bytes());
+            put_bytes(&mut partial, partial_success::ERROR_MESSAGE, self.why.as_bytes());
         }
         let mut response = Vec::new();
-        put_bytes(&mut response, 1, &partial);
+        put_bytes(&mut response, response::PARTIAL_SUCCESS, &partial);
         response
     }
 }

@@ -3,6 +3,8 @@
 //! The field numbers are those of `logproto/push.proto`.
 
 use model::otlp::occurrences;
+use model::proto::google::timestamp;
+use model::proto::loki::{entry_adapter, label_pair_adapter, push_request, stream_adapter};
 use model::wire::{Fields, Value, WireError};
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
@@ -14,7 +16,7 @@ pub struct Push(Vec<u8>);
 impl Push {
     /// Returns `None` if the bytes are not a push request.
     pub(super) fn new(raw: Vec<u8>) -> Option<Push> {
-        for bytes in occurrences(&raw, 1) {
+        for bytes in occurrences(&raw, push_request::STREAMS) {
             stream(bytes.ok()?).ok()?.entries.decoded().try_for_each(|entry| entry.map(drop)).ok()?;
         }
         Some(Push(raw))
@@ -23,7 +25,7 @@ impl Push {
 
 impl Serialize for Push {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(occurrences(&self.0, 1).flatten().flat_map(stream))
+        serializer.collect_seq(occurrences(&self.0, push_request::STREAMS).flatten().flat_map(stream))
     }
 }
 
@@ -38,7 +40,7 @@ struct Entries<'a>(&'a [u8]);
 
 impl Entries<'_> {
     fn decoded(&self) -> impl Iterator<Item = Result<LokiEntry<'_>, WireError>> {
-        occurrences(self.0, 2).map(|bytes| entry(bytes?))
+        occurrences(self.0, stream_adapter::ENTRIES).map(|bytes| entry(bytes?))
     }
 }
 
@@ -57,15 +59,16 @@ struct LokiEntry<'a> {
 }
 
 fn stream(bytes: &[u8]) -> Result<Stream<'_>, WireError> {
-    Ok(Stream { labels: text(bytes, 1)?, entries: Entries(bytes) })
+    Ok(Stream { labels: text(bytes, stream_adapter::LABELS)?, entries: Entries(bytes) })
 }
 
 fn entry(bytes: &[u8]) -> Result<LokiEntry<'_>, WireError> {
-    let pair = |pair: Result<_, _>| Ok((text(pair?, 1)?, text(pair?, 2)?));
+    let pair =
+        |pair: Result<_, _>| Ok((text(pair?, label_pair_adapter::NAME)?, text(pair?, label_pair_adapter::VALUE)?));
     Ok(LokiEntry {
-        timestamp: last(bytes, 1)?.map(nanoseconds).transpose()?.unwrap_or_default(),
-        line: text(bytes, 2)?,
-        metadata: occurrences(bytes, 3).map(pair).collect::<Result<_, WireError>>()?,
+        timestamp: last(bytes, entry_adapter::TIMESTAMP)?.map(nanoseconds).transpose()?.unwrap_or_default(),
+        line: text(bytes, entry_adapter::LINE)?,
+        metadata: occurrences(bytes, entry_adapter::STRUCTURED_METADATA).map(pair).collect::<Result<_, WireError>>()?,
     })
 }
 
@@ -74,8 +77,8 @@ fn nanoseconds(timestamp: &[u8]) -> Result<String, WireError> {
     for field in Fields(timestamp) {
         match field? {
             // Seconds are an int64, and are negative before 1970.
-            (1, Value::Varint(value)) => seconds = value as i64,
-            (2, Value::Varint(value)) => nanos = value as i32,
+            (timestamp::SECONDS, Value::Varint(value)) => seconds = value as i64,
+            (timestamp::NANOS, Value::Varint(value)) => nanos = value as i32,
             _ => {}
         }
     }

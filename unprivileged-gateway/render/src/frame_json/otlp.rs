@@ -5,11 +5,12 @@
 
 use bytes::Bytes;
 use model::otlp::{self, RequestKind, Shape, occurrences, put_field};
+use model::proto::otlp::{
+    logs_data, metric, metric_data, metrics_data, resource_logs, resource_metrics, resource_spans, scope_logs,
+    scope_metrics, scope_spans, traces_data,
+};
 use model::signal::Signal;
 use model::wire::{Fields, Value};
-use otlp_types::logs::LogsData;
-use otlp_types::metrics::MetricsData;
-use otlp_types::trace::TracesData;
 use otlp_types::{logs, metrics, trace};
 use prost::Message;
 use serde::ser::{Error as _, SerializeMap};
@@ -75,29 +76,40 @@ const fn level<M: Message + Default + Serialize>(children: &'static [Child]) -> 
     Level { json, children }
 }
 
-static LOGS: Level = level::<LogsData>(&[Child(1, "resourceLogs", &RESOURCE_LOGS)]);
-static RESOURCE_LOGS: Level = level::<logs::ResourceLogs>(&[Child(2, "scopeLogs", &SCOPE_LOGS)]);
-static SCOPE_LOGS: Level = level::<logs::ScopeLogs>(&[Child(2, "logRecords", &level::<logs::LogRecord>(&[]))]);
+static LOGS: Level = level::<logs::LogsData>(&[Child(logs_data::RESOURCE_LOGS, "resourceLogs", &RESOURCE_LOGS)]);
+static RESOURCE_LOGS: Level =
+    level::<logs::ResourceLogs>(&[Child(resource_logs::SCOPE_LOGS, "scopeLogs", &SCOPE_LOGS)]);
+static SCOPE_LOGS: Level =
+    level::<logs::ScopeLogs>(&[Child(scope_logs::LOG_RECORDS, "logRecords", &level::<logs::LogRecord>(&[]))]);
 
-static TRACES: Level = level::<TracesData>(&[Child(1, "resourceSpans", &RESOURCE_SPANS)]);
-static RESOURCE_SPANS: Level = level::<trace::ResourceSpans>(&[Child(2, "scopeSpans", &SCOPE_SPANS)]);
-static SCOPE_SPANS: Level = level::<trace::ScopeSpans>(&[Child(2, "spans", &level::<trace::Span>(&[]))]);
+static TRACES: Level =
+    level::<trace::TracesData>(&[Child(traces_data::RESOURCE_SPANS, "resourceSpans", &RESOURCE_SPANS)]);
+static RESOURCE_SPANS: Level =
+    level::<trace::ResourceSpans>(&[Child(resource_spans::SCOPE_SPANS, "scopeSpans", &SCOPE_SPANS)]);
+static SCOPE_SPANS: Level =
+    level::<trace::ScopeSpans>(&[Child(scope_spans::SPANS, "spans", &level::<trace::Span>(&[]))]);
 
-static METRICS: Level = level::<MetricsData>(&[Child(1, "resourceMetrics", &RESOURCE_METRICS)]);
-static RESOURCE_METRICS: Level = level::<metrics::ResourceMetrics>(&[Child(2, "scopeMetrics", &SCOPE_METRICS)]);
-static SCOPE_METRICS: Level = level::<metrics::ScopeMetrics>(&[Child(2, "metrics", &METRIC)]);
+static METRICS: Level =
+    level::<metrics::MetricsData>(&[Child(metrics_data::RESOURCE_METRICS, "resourceMetrics", &RESOURCE_METRICS)]);
+static RESOURCE_METRICS: Level =
+    level::<metrics::ResourceMetrics>(&[Child(resource_metrics::SCOPE_METRICS, "scopeMetrics", &SCOPE_METRICS)]);
+static SCOPE_METRICS: Level = level::<metrics::ScopeMetrics>(&[Child(scope_metrics::METRICS, "metrics", &METRIC)]);
 static METRIC: Level = level::<metrics::Metric>(&[
-    Child(5, "gauge", &level::<metrics::Gauge>(&[points(&level::<metrics::NumberDataPoint>(&[]))])),
-    Child(7, "sum", &level::<metrics::Sum>(&[points(&level::<metrics::NumberDataPoint>(&[]))])),
-    Child(9, "histogram", &level::<metrics::Histogram>(&[points(&level::<metrics::HistogramDataPoint>(&[]))])),
-    Child(10, "exponentialHistogram", &EXPONENTIAL_HISTOGRAM),
-    Child(11, "summary", &level::<metrics::Summary>(&[points(&level::<metrics::SummaryDataPoint>(&[]))])),
+    Child(metric::GAUGE, "gauge", &level::<metrics::Gauge>(&[points(&level::<metrics::NumberDataPoint>(&[]))])),
+    Child(metric::SUM, "sum", &level::<metrics::Sum>(&[points(&level::<metrics::NumberDataPoint>(&[]))])),
+    Child(
+        metric::HISTOGRAM,
+        "histogram",
+        &level::<metrics::Histogram>(&[points(&level::<metrics::HistogramDataPoint>(&[]))]),
+    ),
+    Child(metric::EXPONENTIAL_HISTOGRAM, "exponentialHistogram", &EXPONENTIAL_HISTOGRAM),
+    Child(metric::SUMMARY, "summary", &level::<metrics::Summary>(&[points(&level::<metrics::SummaryDataPoint>(&[]))])),
 ]);
 static EXPONENTIAL_HISTOGRAM: Level =
     level::<metrics::ExponentialHistogram>(&[points(&level::<metrics::ExponentialHistogramDataPoint>(&[]))]);
 
 const fn points(point: &'static Level) -> Child {
-    Child(1, "dataPoints", point)
+    Child(metric_data::DATA_POINTS, "dataPoints", point)
 }
 
 /// One encoded message of a valid request.
@@ -212,11 +224,11 @@ mod tests {
             logs::ScopeLogs { log_records: vec![Default::default(); MANY], schema_url: "s".into(), scope: None };
         let scope_logs = vec![scope, Default::default()];
         let resource_logs = vec![logs::ResourceLogs { resource, scope_logs, schema_url: "r".into() }];
-        assert_same(Signal::Logs, LogsData { resource_logs });
+        assert_same(Signal::Logs, logs::LogsData { resource_logs });
 
         let scope_spans = vec![trace::ScopeSpans { spans: vec![Default::default(); MANY], ..Default::default() }];
         let resource_spans = vec![trace::ResourceSpans { scope_spans, ..Default::default() }];
-        assert_same(Signal::Traces, TracesData { resource_spans });
+        assert_same(Signal::Traces, trace::TracesData { resource_spans });
 
         for data in [
             Data::Gauge(metrics::Gauge { data_points: vec![Default::default(); MANY] }),
@@ -238,7 +250,7 @@ mod tests {
             let metrics = vec![metrics::Metric { name: "m".into(), data: Some(data), ..Default::default() }];
             let scope_metrics = vec![metrics::ScopeMetrics { metrics, ..Default::default() }];
             let resource_metrics = vec![metrics::ResourceMetrics { scope_metrics, ..Default::default() }];
-            assert_same(Signal::Metrics, MetricsData { resource_metrics });
+            assert_same(Signal::Metrics, metrics::MetricsData { resource_metrics });
         }
     }
 

@@ -1,5 +1,6 @@
 //! The attributes that identify the origin of a resource, and the rules for matching them to a pod.
 
+use model::proto::otlp::{any_value, key_value, resource, resource_group};
 use model::wire::{Fields, Value};
 use pods::object::Pod;
 use std::net::IpAddr;
@@ -25,24 +26,25 @@ impl<'a> Identity<'a> {
     /// Reads the resource of a `Resource{Logs,Spans,Metrics}`, and passes the name of each attribute to `seen`.
     pub(super) fn of_resource(content: &'a [u8], mut seen: impl FnMut(&[u8])) -> Identity<'a> {
         let mut identity = Identity::default();
-        let messages = |bytes| {
-            Fields(bytes).map_while(Result::ok).filter_map(|field| match field {
-                (1, Value::Bytes(message)) => Some(message),
+        let messages = |bytes, number: u32| {
+            Fields(bytes).map_while(Result::ok).filter_map(move |field| match field {
+                (found, Value::Bytes(message)) if found == number => Some(message),
                 _ => None,
             })
         };
-        for pair in messages(content).flat_map(messages) {
+        for pair in messages(content, resource_group::RESOURCE).flat_map(|bytes| messages(bytes, resource::ATTRIBUTES))
+        {
             let (mut name, mut any): (&[u8], &[u8]) = (&[], &[]);
             for field in Fields(pair).map_while(Result::ok) {
                 match field {
-                    (1, Value::Bytes(bytes)) => name = bytes,
-                    (2, Value::Bytes(bytes)) => any = bytes,
+                    (key_value::KEY, Value::Bytes(bytes)) => name = bytes,
+                    (key_value::VALUE, Value::Bytes(bytes)) => any = bytes,
                     _ => {}
                 }
             }
             seen(name);
             if let Some(field) = identity.field(name)
-                && let Some(Ok((1, Value::Bytes(text)))) = Fields(any).last()
+                && let Some(Ok((any_value::STRING_VALUE, Value::Bytes(text)))) = Fields(any).last()
             {
                 *field = str::from_utf8(text).unwrap_or_default();
             }

@@ -17,6 +17,7 @@ use logs::loki::severity_level;
 use logs::record::Line;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::otlp::RequestKind;
+use model::proto::otlp::{self, any_value, log_record, status};
 use model::wire::{Fields, Value, WireError};
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -306,12 +307,12 @@ fn log_head(record: Encoded<'_>, received_at: u64) -> Result<Head<'_>, WireError
     let (mut times, mut number, mut text, mut body, mut trace_id) = ([0, 0], 0, &[][..], &[][..], [0; 16]);
     for field in Fields(record.bytes()) {
         match field? {
-            (1, Value::Fixed64(time)) => times[0] = time,
-            (11, Value::Fixed64(observed)) => times[1] = observed,
-            (2, Value::Varint(severity)) => number = severity as i32,
-            (3, Value::Bytes(severity)) => text = severity,
-            (5, Value::Bytes(value)) => body = value,
-            (9, Value::Bytes(id)) => trace_id = id.try_into().unwrap_or_default(),
+            (log_record::TIME_UNIX_NANO, Value::Fixed64(time)) => times[0] = time,
+            (log_record::OBSERVED_TIME_UNIX_NANO, Value::Fixed64(observed)) => times[1] = observed,
+            (log_record::SEVERITY_NUMBER, Value::Varint(severity)) => number = severity as i32,
+            (log_record::SEVERITY_TEXT, Value::Bytes(severity)) => text = severity,
+            (log_record::BODY, Value::Bytes(value)) => body = value,
+            (log_record::TRACE_ID, Value::Bytes(id)) => trace_id = id.try_into().unwrap_or_default(),
             _ => {}
         }
     }
@@ -324,12 +325,12 @@ fn span_head(record: Encoded<'_>) -> Result<Head<'_>, WireError> {
     let mut head = Head { at: 0, end: 0, trace_id: [0; 16], level: "", content: Content::Otlp(record, &[]) };
     for field in Fields(record.bytes()) {
         match field? {
-            (1, Value::Bytes(id)) => head.trace_id = id.try_into().unwrap_or_default(),
-            (7, Value::Fixed64(start)) => head.at = start,
-            (8, Value::Fixed64(end)) => head.end = end,
-            (15, Value::Bytes(status)) => {
+            (otlp::span::TRACE_ID, Value::Bytes(id)) => head.trace_id = id.try_into().unwrap_or_default(),
+            (otlp::span::START_TIME_UNIX_NANO, Value::Fixed64(start)) => head.at = start,
+            (otlp::span::END_TIME_UNIX_NANO, Value::Fixed64(end)) => head.end = end,
+            (otlp::span::STATUS, Value::Bytes(status)) => {
                 for field in Fields(status) {
-                    if let (3, Value::Varint(code)) = field? {
+                    if let (status::CODE, Value::Varint(code)) = field? {
                         head.level = if code as i32 == 2 { FAILED } else { "" };
                     }
                 }
@@ -360,7 +361,7 @@ fn walk_profile(frame: &DecodedFrame, visitor: &mut impl Visitor) -> bool {
 
 /// Returns the string in an encoded `AnyValue`.
 pub(super) fn string_of(value: &[u8]) -> &[u8] {
-    model::otlp::occurrences(value, 1).flatten().last().unwrap_or_default()
+    model::otlp::occurrences(value, any_value::STRING_VALUE).flatten().last().unwrap_or_default()
 }
 
 /// Returns the part of a frame that holds a record, without a copy.

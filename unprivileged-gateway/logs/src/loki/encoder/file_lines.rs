@@ -6,12 +6,13 @@ use super::Encoder;
 use super::line_metadata::SharedMetadata;
 use crate::cri::Stream;
 use crate::file::LogFileInfo;
-use crate::loki::entry::{ENTRY, cut, patch_timestamp, reserve_timestamp};
+use crate::loki::entry::{cut, patch_timestamp, reserve_timestamp};
 use crate::loki::label::Labels;
 use crate::loki::metadata::MetadataLevel;
 use crate::loki::{LimitViolation, Limits, Options, fit, label, metadata, resource};
 use crate::record::{Line, is_equal};
 use model::metadata_names::metadata_name;
+use model::proto::loki::{entry_adapter, stream_adapter};
 use model::wire::{close, is_text, open, put_bytes};
 use std::sync::Arc;
 
@@ -141,13 +142,13 @@ const LEVEL_BYTES: usize = 24;
 /// Appends the entry, and returns its [`crate::loki::Amount::counted_bytes`] and whether the line was truncated.
 fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limits: &Limits) -> (usize, bool) {
     let (before, max) = (out.len(), limits.line_bytes);
-    let start = open(out, ENTRY);
+    let start = open(out, stream_adapter::ENTRIES);
     let time = reserve_timestamp(out);
     let mut was_cut = line.cut;
     if line.text.len() <= max && is_text(&line.text) {
-        put_bytes(out, 2, &line.text);
+        put_bytes(out, entry_adapter::LINE, &line.text);
     } else {
-        let at = open(out, 2);
+        let at = open(out, entry_adapter::LINE);
         out.extend_from_slice(String::from_utf8_lossy(&line.text).as_bytes());
         was_cut |= cut(out, at, max);
         close(out, at);

@@ -4,10 +4,11 @@
 //! takes the general path, which sanitises names and lets the line's pairs override the file's.
 
 use crate::level::{self, LEVELS};
-use crate::loki::metadata::{MetadataLevel, PAIR, name_hash, plain_pair};
+use crate::loki::metadata::{MetadataLevel, name_hash, plain_pair};
 use crate::loki::severity::LEVEL;
 use crate::record::{Record, is_equal};
 use model::metadata_names::metadata_name;
+use model::proto::loki::{entry_adapter, label_pair_adapter};
 use model::wire::{is_text, len_key};
 use std::sync::LazyLock;
 
@@ -74,9 +75,14 @@ impl SharedMetadata {
             (entries, size) = (entries + 1, size + name.len() + value.len());
             // Each length then takes one byte.
             let len = u8::try_from(4 + name.len() + value.len()).ok().filter(|len| *len < 128)?;
-            out.extend_from_slice(&[len_key(PAIR), len, len_key(1), name.len() as u8]);
+            out.extend_from_slice(&[
+                len_key(entry_adapter::STRUCTURED_METADATA),
+                len,
+                len_key(label_pair_adapter::NAME),
+                name.len() as u8,
+            ]);
             out.extend_from_slice(name);
-            out.extend_from_slice(&[len_key(2), value.len() as u8]);
+            out.extend_from_slice(&[len_key(label_pair_adapter::VALUE), value.len() as u8]);
             out.extend_from_slice(value);
             Some(())
         };

@@ -13,6 +13,7 @@ use super::{
 };
 use model::any_value::EncodeError;
 use model::envelope::IntakeMetadata;
+use model::proto::otlp::{instrumentation_scope, logs_data, resource_logs, scope_logs};
 use model::snappy::Snappy;
 use model::wire::{Fields, Value, WireError};
 use model::{Malformed, otlp};
@@ -149,7 +150,7 @@ impl Encoder {
             match fields.next() {
                 None => return Ok(None),
                 Some(field) => match field? {
-                    (1, Value::Bytes(b)) => {
+                    (logs_data::RESOURCE_LOGS, Value::Bytes(b)) => {
                         let (scope, record) = std::mem::take(&mut inner);
                         context.pod_attributes = context.intake_meta.resources.of(nth);
                         if let Some((scope, record)) = self.resource_logs(context, b, scope, record)? {
@@ -157,7 +158,7 @@ impl Encoder {
                         }
                         nth += 1;
                     }
-                    (1, _) => return Err(WireError::Type.into()),
+                    (logs_data::RESOURCE_LOGS, _) => return Err(WireError::Type.into()),
                     _ => {}
                 },
             }
@@ -181,12 +182,12 @@ impl Encoder {
             match fields.next() {
                 None => return Ok(None),
                 Some(field) => match field? {
-                    (2, Value::Bytes(b)) => {
+                    (resource_logs::SCOPE_LOGS, Value::Bytes(b)) => {
                         if let Some(record) = self.scope_logs(context, b, &encoded, std::mem::take(&mut record))? {
                             return Ok(Some((scope, record)));
                         }
                     }
-                    (2, _) => return Err(WireError::Type.into()),
+                    (resource_logs::SCOPE_LOGS, _) => return Err(WireError::Type.into()),
                     _ => {}
                 },
             }
@@ -230,8 +231,8 @@ impl Encoder {
             let record = match fields.next() {
                 None => return Ok(None),
                 Some(field) => match field? {
-                    (2, Value::Bytes(record)) => record,
-                    (2, _) => return Err(WireError::Type.into()),
+                    (scope_logs::LOG_RECORDS, Value::Bytes(record)) => record,
+                    (scope_logs::LOG_RECORDS, _) => return Err(WireError::Type.into()),
                     _ => continue,
                 },
             };
@@ -428,14 +429,14 @@ fn load_into_cache(bytes: &[u8]) {
     std::hint::black_box(bytes.iter().step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all | byte));
 }
 
-/// Returns field 1 of a `ResourceLogs` or `ScopeLogs`. Repeated occurrences are concatenated in `merged`, which is how
-/// protobuf merges messages.
+/// Returns the resource of a `ResourceLogs` or the scope of a `ScopeLogs`, which have the same field number. Repeated
+/// occurrences are concatenated in `merged`, which is how protobuf merges messages.
 #[inline]
 fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], WireError> {
     let mut found: Option<&[u8]> = None;
     for field in Fields(b) {
         match field? {
-            (1, Value::Bytes(b)) => match found {
+            (resource_logs::RESOURCE, Value::Bytes(b)) => match found {
                 None => found = Some(b),
                 Some(first) => {
                     if merged.is_empty() {
@@ -444,7 +445,7 @@ fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], WireEr
                     merged.extend_from_slice(b);
                 }
             },
-            (1, _) => return Err(WireError::Type),
+            (resource_logs::RESOURCE, _) => return Err(WireError::Type),
             _ => {}
         }
     }
@@ -470,10 +471,10 @@ fn read_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Resul
     let (mut name, mut version): (&[u8], &[u8]) = (&[], &[]);
     for field in Fields(scope) {
         match field? {
-            (1, Value::Bytes(b)) => name = b,
-            (2, Value::Bytes(b)) => version = b,
-            (3, Value::Bytes(kv)) => level.attribute(kv, limits.metadata_bytes)?,
-            (1..=3, _) => return Err(WireError::Type.into()),
+            (instrumentation_scope::NAME, Value::Bytes(b)) => name = b,
+            (instrumentation_scope::VERSION, Value::Bytes(b)) => version = b,
+            (instrumentation_scope::ATTRIBUTES, Value::Bytes(kv)) => level.attribute(kv, limits.metadata_bytes)?,
+            (instrumentation_scope::NAME..=instrumentation_scope::ATTRIBUTES, _) => return Err(WireError::Type.into()),
             _ => {}
         }
     }

@@ -6,6 +6,8 @@ use crate::series::{
     Family, Histogram, SERIES_BYTES_MAX, SERIES_LABELS_MAX, Type, double, put_exemplar, put_family, put_label, varint,
 };
 use model::labels::NAME;
+use model::proto::remote_write::{exemplar, histogram, sample, time_series, write_request};
+use model::proto::remote_write_v2;
 use model::wire::{self, Fields, Value, WireError};
 
 /// A series with more samples, histograms and exemplars is written as several entries, since delivery never splits one.
@@ -54,12 +56,16 @@ enum Field {
 impl Field {
     fn of(protocol: Protocol, number: u32) -> Field {
         match (protocol, number) {
-            (_, 1) => Field::Labels,
-            (_, 2) => Field::Sample,
-            (Protocol::One, 3) | (Protocol::Two, 4) => Field::Exemplar,
-            (Protocol::One, 4) | (Protocol::Two, 3) => Field::Histogram,
-            (Protocol::Two, 5) => Field::Metadata,
-            (Protocol::Two, 6) => Field::StartTime,
+            (_, time_series::LABELS) => Field::Labels,
+            (_, time_series::SAMPLES) => Field::Sample,
+            (Protocol::One, time_series::EXEMPLARS) | (Protocol::Two, remote_write_v2::time_series::EXEMPLARS) => {
+                Field::Exemplar
+            }
+            (Protocol::One, time_series::HISTOGRAMS) | (Protocol::Two, remote_write_v2::time_series::HISTOGRAMS) => {
+                Field::Histogram
+            }
+            (Protocol::Two, remote_write_v2::time_series::METADATA) => Field::Metadata,
+            (Protocol::Two, remote_write_v2::time_series::CREATED_TIMESTAMP) => Field::StartTime,
             _ => Field::Unknown,
         }
     }
@@ -154,7 +160,7 @@ impl<'a> FrameWriter<'a> {
         header.name().map(drop).ok_or(Failure::Invalid(Flaw::NoName, "a series has no label __name__"))
     }
 
-    /// Reads field 1 of a series or an exemplar. `name` holds a name whose value is in a later field.
+    /// Reads a labels field of a series or an exemplar. `name` holds a name whose value is in a later field.
     fn read_labels(
         &self,
         field: Value<'a>,
@@ -252,7 +258,7 @@ impl<'a> FrameWriter<'a> {
         // This covers a key and the longest possible length.
         self.spend(6)?;
         let body = &mut self.decoded.body;
-        let entry = OpenEntry { at: body.len(), content_at: wire::open(body, 1) };
+        let entry = OpenEntry { at: body.len(), content_at: wire::open(body, write_request::TIMESERIES) };
         header.labels.iter().for_each(|(name, value)| put_label(body, name, value));
         Ok(entry)
     }
@@ -261,13 +267,17 @@ impl<'a> FrameWriter<'a> {
         let (sample, mut has_start) = (content(sample)?, false);
         for field in Fields(sample) {
             match field? {
-                (1, value) => drop(double(value)?),
-                (2, value) => drop(varint(value)?),
-                (3, value) => has_start = varint(value)? != 0,
+                (sample::VALUE, value) => drop(double(value)?),
+                (sample::TIMESTAMP, value) => drop(varint(value)?),
+                (sample::START_TIMESTAMP, value) => has_start = varint(value)? != 0,
                 _ => {}
             }
         }
-        Ok(self.put_point(2, sample, (3, if has_start { 0 } else { header.start_ms }))?)
+        Ok(self.put_point(
+            time_series::SAMPLES,
+            sample,
+            (sample::START_TIMESTAMP, if has_start { 0 } else { header.start_ms }),
+        )?)
     }
 
     fn put_histogram(&mut self, histogram: Value<'_>, header: &Header<'_>) -> Result<(), Failure> {
@@ -278,12 +288,16 @@ impl<'a> FrameWriter<'a> {
         }
         let histogram = Histogram::read(raw).map_err(|malformed| invalid(malformed.what))?;
         histogram.check().map_err(invalid)?;
-        Ok(self.put_point(4, raw, (17, if histogram.began_ms.is_some() { 0 } else { header.start_ms }))?)
+        Ok(self.put_point(
+            time_series::HISTOGRAMS,
+            raw,
+            (histogram::START_TIMESTAMP, if histogram.began_ms.is_some() { 0 } else { header.start_ms }),
+        )?)
     }
 
     /// Copies a sample or a histogram, and adds a start time as `start_field` unless it is 0.
-    fn put_point(&mut self, field: u8, raw: &[u8], (start_field, start_ms): (u64, u64)) -> Result<(), Overflow> {
-        let key = start_field << 3 | u64::from(wire::VARINT);
+    fn put_point(&mut self, field: u32, raw: &[u8], (start_field, start_ms): (u32, u64)) -> Result<(), Overflow> {
+        let key = u64::from(start_field) << 3 | u64::from(wire::VARINT);
         let added = if start_ms == 0 { 0 } else { wire::varint_len(key) + wire::varint_len(start_ms) };
         let length = raw.len() + added;
         self.spend(1 + wire::varint_len(length as u64) + length)?;
@@ -302,9 +316,9 @@ impl<'a> FrameWriter<'a> {
         let (mut labels, mut name_of_label, mut at_ms, mut value) = (Vec::new(), None, 0, 0.0);
         for field in Fields(content(exemplar)?) {
             match field? {
-                (1, field) => self.read_labels(field, &mut name_of_label, &mut labels)?,
-                (2, field) => value = double(field)?,
-                (3, field) => at_ms = varint(field)? as i64,
+                (exemplar::LABELS, field) => self.read_labels(field, &mut name_of_label, &mut labels)?,
+                (exemplar::VALUE, field) => value = double(field)?,
+                (exemplar::TIMESTAMP, field) => at_ms = varint(field)? as i64,
                 _ => {}
             }
         }
@@ -323,9 +337,13 @@ impl<'a> FrameWriter<'a> {
         let mut family = Family { name, kind: Type::Unknown, help: "", unit: "" };
         for field in Fields(metadata).flatten() {
             match field {
-                (1, Value::Varint(kind)) => family.kind = Type::of_number(kind),
-                (3, Value::Varint(help)) => family.help = self.symbol(help).unwrap_or_default(),
-                (4, Value::Varint(unit)) => family.unit = self.symbol(unit).unwrap_or_default(),
+                (remote_write_v2::metadata::TYPE, Value::Varint(kind)) => family.kind = Type::of_number(kind),
+                (remote_write_v2::metadata::HELP_REF, Value::Varint(help)) => {
+                    family.help = self.symbol(help).unwrap_or_default()
+                }
+                (remote_write_v2::metadata::UNIT_REF, Value::Varint(unit)) => {
+                    family.unit = self.symbol(unit).unwrap_or_default()
+                }
                 _ => {}
             }
         }

@@ -16,15 +16,10 @@ use super::{ItemCounts, Protocol};
 use crate::series::Family;
 use frame_writer::FrameWriter;
 use model::Malformed;
+use model::proto::remote_write::write_request;
+use model::proto::remote_write_v2;
 use model::wire::{Fields, Value, WireError};
 use std::collections::{BTreeMap, HashMap, HashSet};
-
-/// The field numbers of `prometheus.WriteRequest`.
-const SERIES_V1: u32 = 1;
-const METADATA_V1: u32 = 3;
-/// The field numbers of `io.prometheus.write.v2.Request`.
-const SYMBOL_V2: u32 = 4;
-const SERIES_V2: u32 = 5;
 
 /// The maximum size of one encoded histogram. It holds tens of thousands of buckets.
 const HISTOGRAM_BYTES_MAX: usize = 256 << 10;
@@ -103,8 +98,8 @@ impl<'a> Request<'a> {
             let Some(field) = fields.next() else { break };
             let (number, value) = field.map_err(|error| malformed(error.text(), at))?;
             let field_protocol = match number {
-                SERIES_V1 | METADATA_V1 => Protocol::One,
-                SYMBOL_V2 | SERIES_V2 => Protocol::Two,
+                write_request::TIMESERIES | write_request::METADATA => Protocol::One,
+                remote_write_v2::request::SYMBOLS | remote_write_v2::request::TIMESERIES => Protocol::Two,
                 _ => continue,
             };
             if field_protocol != protocol {
@@ -114,7 +109,7 @@ impl<'a> Request<'a> {
             let Value::Bytes(content) = value else { return Err(malformed(WireError::Type.text(), at)) };
             has_own = true;
             match number {
-                SYMBOL_V2 => request.symbols += 1,
+                remote_write_v2::request::SYMBOLS => request.symbols += 1,
                 _ => request.largest_series = request.largest_series.max(content.len()),
             }
         }
@@ -143,12 +138,12 @@ impl<'a> Request<'a> {
     pub fn decode(&self, capacity: usize) -> Result<Decoded<'a>, Overflow> {
         let mut symbols = Vec::with_capacity(self.symbols);
         if self.protocol == Protocol::Two {
-            symbols.extend(self.fields(SYMBOL_V2).map(|symbol| str::from_utf8(symbol).ok()));
+            symbols.extend(self.fields(remote_write_v2::request::SYMBOLS).map(|symbol| str::from_utf8(symbol).ok()));
         }
         let mut writer = FrameWriter::new(self.protocol, symbols, capacity);
         self.fields(self.protocol.series()).try_for_each(|series| writer.series(series))?;
         if self.protocol == Protocol::One {
-            self.fields(METADATA_V1).try_for_each(|metadata| writer.metadata_v1(metadata))?;
+            self.fields(write_request::METADATA).try_for_each(|metadata| writer.metadata_v1(metadata))?;
         }
         Ok(writer.finish())
     }

@@ -4,6 +4,7 @@ use super::{ByHash, FLOAT_COUNTS, LIVE, NATIVE, REPORT, ScrapePass, rolled_back}
 use crate::scrape::series_cache::{CacheCursor, SeriesCache};
 use crate::scrape::{FailureReason, ScrapeCounts, ScrapeError};
 use crate::series::{Count, Histogram, STALE, Type, put_family};
+use model::proto::remote_write::{time_series, write_request};
 use model::wire;
 use std::collections::HashSet;
 use xxhash_rust::xxh3::xxh3_64;
@@ -82,7 +83,8 @@ impl ScrapePass<'_> {
         let stale = f64::from_bits(STALE);
         if flags & NATIVE != 0 {
             let count = if flags & FLOAT_COUNTS != 0 { Count::Float(0.0) } else { Count::Whole(0) };
-            Histogram { at_ms, count, zero_count: count, sum: stale, ..Histogram::default() }.put(self.out, 4);
+            Histogram { at_ms, count, zero_count: count, sum: stale, ..Histogram::default() }
+                .put(self.out, time_series::HISTOGRAMS);
         } else {
             self.value(at_ms, stale);
         }
@@ -106,7 +108,7 @@ impl ScrapePass<'_> {
     fn write_report(&mut self, values: [f64; REPORT.len()]) {
         for (name, value) in REPORT.into_iter().zip(values) {
             put_family(self.out, name, Type::Gauge, "", "");
-            let message = wire::open(self.out, 1);
+            let message = wire::open(self.out, write_request::TIMESERIES);
             let labels = self.target_labels.named(name, self.target);
             self.target_labels.write(self.out, &labels);
             self.value(self.time.at_ms, value);

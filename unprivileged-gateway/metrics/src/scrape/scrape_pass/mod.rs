@@ -11,13 +11,14 @@ mod finish;
 mod lines;
 mod proto;
 
-use super::frames::{COMPLETE_BYTES, SERIES, SERIES_WITH_PLACEHOLDERS};
+use super::frames::COMPLETE_BYTES;
 use super::labels::{Resolved, TargetLabels, resolve};
 use super::series_cache::{CacheCursor, CacheLength};
 use super::{FailureReason, Format, ScrapeCounts, ScrapeError, ScrapeOptions, ScrapeTime, TargetCache};
 use crate::series::{SERIES_BYTES_MAX, Type, put_exemplar, put_family, put_label, put_sample};
 use model::labels::Labels;
 use model::passthrough_hasher::PassthroughHasher;
+use model::proto::remote_write::write_request;
 use model::wire;
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -333,7 +334,7 @@ impl<'a> ScrapePass<'a> {
         if self.out.len() > self.complete_max {
             return self.begin_series_with_placeholders();
         }
-        let message = wire::open(self.out, SERIES);
+        let message = wire::open(self.out, write_request::TIMESERIES);
         self.target_labels.write(self.out, &self.cursor.labels);
         message
     }
@@ -341,7 +342,7 @@ impl<'a> ScrapePass<'a> {
     #[cold]
     fn begin_series_with_placeholders(&mut self) -> usize {
         self.unheld_bytes += self.target_labels.bytes() as u64;
-        let message = wire::open(self.out, SERIES_WITH_PLACEHOLDERS);
+        let message = wire::open(self.out, write_request::TIMESERIES_WITH_PLACEHOLDERS);
         self.out.extend_from_slice(&self.cursor.labels);
         message
     }

@@ -11,6 +11,7 @@ use crate::scrape::labels::shortened;
 use crate::scrape::{FailureReason, ScrapeError, ScrapeOptions};
 use crate::series::{Count, EXEMPLARS_MAX, Histogram, PARTS_MAX, SCHEMA_MAX, put_sample_with_start};
 use model::labels::NAME;
+use model::proto::remote_write::time_series;
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -154,7 +155,7 @@ impl ScrapePass<'_> {
         *flags = (*flags & !FLOAT_COUNTS) | NATIVE | if is_float { FLOAT_COUNTS } else { 0 };
         metric.native.at_ms = opened.at_ms;
         metric.native.began_ms = self.created_ms(metric);
-        metric.native.put(self.out, 4);
+        metric.native.put(self.out, time_series::HISTOGRAMS);
         // Exemplars without a timestamp cannot be distinguished from those of the last scrape.
         let mut exemplars: Vec<Exemplar<'b>> = match metric.exemplars.is_empty() {
             true => metric.steps.iter().filter_map(|step| step.exemplar).collect(),

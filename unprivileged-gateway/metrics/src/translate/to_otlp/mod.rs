@@ -17,8 +17,11 @@ mod record;
 mod state;
 
 use super::checkpoint;
-use super::walk::{EXPONENTIAL, GAUGE, HISTOGRAM, SUM, SUMMARY, messages};
+use super::walk::messages;
 use model::Malformed;
+use model::proto::otlp::{
+    histogram_data_point, metric, metric_data, metrics_data, resource_metrics, scope_metrics, summary_data_point,
+};
 use model::wire::{Fields, Value};
 use points::Points;
 use record::Record;
@@ -85,14 +88,22 @@ impl SeriesTranslator {
 
 /// Returns the number of samples that the points of a translated request represent. The ledger counts samples.
 pub fn samples_in(request: &[u8]) -> u64 {
-    let scopes = messages(request, 1).flat_map(|resource| messages(resource, 2));
+    let scopes = messages(request, metrics_data::RESOURCE_METRICS)
+        .flat_map(|resource| messages(resource, resource_metrics::SCOPE_METRICS));
     let samples_of = |metric| {
-        let points = |kind| messages(metric, kind).flat_map(|data| messages(data, 1));
-        let has_sum = |point| Fields(point).any(|field| matches!(field, Ok((5, Value::Fixed64(_)))));
-        let buckets = |point| messages(point, 6).map(|counts| counts.len() / size_of::<u64>()).sum::<usize>();
-        [GAUGE, SUM, EXPONENTIAL].into_iter().flat_map(points).count()
-            + points(HISTOGRAM).map(|point| buckets(point) + 1 + usize::from(has_sum(point))).sum::<usize>()
-            + points(SUMMARY).map(|point| messages(point, 6).count() + 2).sum::<usize>()
+        let points = |kind| messages(metric, kind).flat_map(|data| messages(data, metric_data::DATA_POINTS));
+        let has_sum =
+            |point| Fields(point).any(|field| matches!(field, Ok((histogram_data_point::SUM, Value::Fixed64(_)))));
+        let buckets = |point| {
+            messages(point, histogram_data_point::BUCKET_COUNTS)
+                .map(|counts| counts.len() / size_of::<u64>())
+                .sum::<usize>()
+        };
+        [metric::GAUGE, metric::SUM, metric::EXPONENTIAL_HISTOGRAM].into_iter().flat_map(points).count()
+            + points(metric::HISTOGRAM).map(|point| buckets(point) + 1 + usize::from(has_sum(point))).sum::<usize>()
+            + points(metric::SUMMARY)
+                .map(|point| messages(point, summary_data_point::QUANTILE_VALUES).count() + 2)
+                .sum::<usize>()
     };
-    scopes.flat_map(|scope| messages(scope, 2)).map(samples_of).sum::<usize>() as u64
+    scopes.flat_map(|scope| messages(scope, scope_metrics::METRICS)).map(samples_of).sum::<usize>() as u64
 }

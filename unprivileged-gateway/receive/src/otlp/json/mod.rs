@@ -14,6 +14,7 @@ mod schema;
 use crate::listener::errors::RequestError;
 use model::base64;
 use model::otlp::Repair;
+use model::proto::otlp::log_record;
 use model::signal::Signal;
 use schema::{Field, Message, Presence, Type};
 use serde::Deserializer;
@@ -358,10 +359,10 @@ impl ValueVisitor<'_> {
             }
             Type::LogTime if self.out.repair.is_some() && u64::try_from(value).is_err() => {
                 // Without a time the record gets its observed time, or else the time of receipt.
-                if self.field.number == 1 {
+                if self.field.number == log_record::TIME_UNIX_NANO {
                     let start = self.out.bytes.len();
                     model::attributes::put(&mut self.out.bytes, model::otlp::ORIGINAL_TIME, &value.to_string());
-                    self.out.bytes[start] = model::wire::len_key(6);
+                    self.out.bytes[start] = model::wire::len_key(log_record::ATTRIBUTES);
                 }
             }
             Type::Fixed64 | Type::LogTime => {

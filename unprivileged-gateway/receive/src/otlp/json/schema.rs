@@ -4,6 +4,14 @@
 //! with the descriptors of the `opentelemetry-proto` crate. Limitation: a field that is added upstream is ignored in
 //! JSON until its row is added here.
 
+use model::proto::otlp::{
+    any_value, array_value, buckets, entity_ref, exemplar, exponential_histogram, exponential_histogram_data_point,
+    gauge, histogram, histogram_data_point, instrumentation_scope, key_value, key_value_list, log_record, logs_data,
+    metric, metrics_data, number_data_point, resource, resource_logs, resource_metrics, resource_spans, scope_logs,
+    scope_metrics, scope_spans, span, span_event, span_link, status, sum, summary, summary_data_point, traces_data,
+    value_at_quantile,
+};
+
 #[derive(Clone, Copy)]
 pub(super) enum Type {
     Text,
@@ -117,199 +125,207 @@ const SEVERITY: Type = Type::Enum(&[
 
 messages! {
     ANY_VALUE = [
-        explicit("stringValue", 1, Type::Text),
-        explicit("boolValue", 2, Type::Bool),
-        explicit("intValue", 3, Type::Int64),
-        explicit("doubleValue", 4, Type::Double),
-        explicit("arrayValue", 5, Type::Message(&ARRAY_VALUE)),
-        explicit("kvlistValue", 6, Type::Message(&KEY_VALUE_LIST)),
-        explicit("bytesValue", 7, Type::Base64),
-        explicit("stringValueStrindex", 8, Type::Int32),
+        explicit("stringValue", any_value::STRING_VALUE, Type::Text),
+        explicit("boolValue", any_value::BOOL_VALUE, Type::Bool),
+        explicit("intValue", any_value::INT_VALUE, Type::Int64),
+        explicit("doubleValue", any_value::DOUBLE_VALUE, Type::Double),
+        explicit("arrayValue", any_value::ARRAY_VALUE, Type::Message(&ARRAY_VALUE)),
+        explicit("kvlistValue", any_value::KVLIST_VALUE, Type::Message(&KEY_VALUE_LIST)),
+        explicit("bytesValue", any_value::BYTES_VALUE, Type::Base64),
+        explicit("stringValueStrindex", any_value::STRING_VALUE_STRINDEX, Type::Int32),
     ];
-    ARRAY_VALUE = [many("values", 1, Type::Message(&ANY_VALUE))];
-    KEY_VALUE_LIST = [many("values", 1, Type::Message(&KEY_VALUE))];
+    ARRAY_VALUE = [many("values", array_value::VALUES, Type::Message(&ANY_VALUE))];
+    KEY_VALUE_LIST = [many("values", key_value_list::VALUES, Type::Message(&KEY_VALUE))];
     KEY_VALUE = [
-        one("key", 1, Type::Text),
-        one("value", 2, Type::Message(&ANY_VALUE)),
-        one("keyStrindex", 3, Type::Int32),
+        one("key", key_value::KEY, Type::Text),
+        one("value", key_value::VALUE, Type::Message(&ANY_VALUE)),
+        one("keyStrindex", key_value::KEY_STRINDEX, Type::Int32),
     ];
     INSTRUMENTATION_SCOPE = [
-        one("name", 1, Type::Text),
-        one("version", 2, Type::Text),
-        many("attributes", 3, Type::Message(&KEY_VALUE)),
-        one("droppedAttributesCount", 4, Type::Uint32),
+        one("name", instrumentation_scope::NAME, Type::Text),
+        one("version", instrumentation_scope::VERSION, Type::Text),
+        many("attributes", instrumentation_scope::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", instrumentation_scope::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
     ];
     ENTITY_REF = [
-        one("schemaUrl", 1, Type::Text),
-        one("type", 2, Type::Text),
-        many("idKeys", 3, Type::Text),
-        many("descriptionKeys", 4, Type::Text),
+        one("schemaUrl", entity_ref::SCHEMA_URL, Type::Text),
+        one("type", entity_ref::TYPE, Type::Text),
+        many("idKeys", entity_ref::ID_KEYS, Type::Text),
+        many("descriptionKeys", entity_ref::DESCRIPTION_KEYS, Type::Text),
     ];
     RESOURCE = [
-        many("attributes", 1, Type::Message(&KEY_VALUE)),
-        one("droppedAttributesCount", 2, Type::Uint32),
-        many("entityRefs", 3, Type::Message(&ENTITY_REF)),
+        many("attributes", resource::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", resource::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        many("entityRefs", resource::ENTITY_REFS, Type::Message(&ENTITY_REF)),
     ];
-    EXPORT_LOGS_SERVICE_REQUEST = [many("resourceLogs", 1, Type::Message(&RESOURCE_LOGS))];
+    EXPORT_LOGS_SERVICE_REQUEST = [many("resourceLogs", logs_data::RESOURCE_LOGS, Type::Message(&RESOURCE_LOGS))];
     RESOURCE_LOGS = [
-        one("resource", 1, Type::Message(&RESOURCE)),
-        many("scopeLogs", 2, Type::Message(&SCOPE_LOGS)),
-        one("schemaUrl", 3, Type::Text),
+        one("resource", resource_logs::RESOURCE, Type::Message(&RESOURCE)),
+        many("scopeLogs", resource_logs::SCOPE_LOGS, Type::Message(&SCOPE_LOGS)),
+        one("schemaUrl", resource_logs::SCHEMA_URL, Type::Text),
     ];
     SCOPE_LOGS = [
-        one("scope", 1, Type::Message(&INSTRUMENTATION_SCOPE)),
-        many("logRecords", 2, Type::Message(&LOG_RECORD)),
-        one("schemaUrl", 3, Type::Text),
+        one("scope", scope_logs::SCOPE, Type::Message(&INSTRUMENTATION_SCOPE)),
+        many("logRecords", scope_logs::LOG_RECORDS, Type::Message(&LOG_RECORD)),
+        one("schemaUrl", scope_logs::SCHEMA_URL, Type::Text),
     ];
     LOG_RECORD = [
-        one("timeUnixNano", 1, Type::LogTime),
-        one("observedTimeUnixNano", 11, Type::LogTime),
-        one("severityNumber", 2, SEVERITY),
-        one("severityText", 3, Type::Text),
-        one("body", 5, Type::Message(&ANY_VALUE)),
-        many("attributes", 6, Type::Message(&KEY_VALUE)),
-        one("droppedAttributesCount", 7, Type::Uint32),
-        one("flags", 8, Type::Fixed32),
-        one("traceId", 9, TRACE_ID),
-        one("spanId", 10, SPAN_ID),
-        one("eventName", 12, Type::Text),
+        one("timeUnixNano", log_record::TIME_UNIX_NANO, Type::LogTime),
+        one("observedTimeUnixNano", log_record::OBSERVED_TIME_UNIX_NANO, Type::LogTime),
+        one("severityNumber", log_record::SEVERITY_NUMBER, SEVERITY),
+        one("severityText", log_record::SEVERITY_TEXT, Type::Text),
+        one("body", log_record::BODY, Type::Message(&ANY_VALUE)),
+        many("attributes", log_record::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", log_record::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        one("flags", log_record::FLAGS, Type::Fixed32),
+        one("traceId", log_record::TRACE_ID, TRACE_ID),
+        one("spanId", log_record::SPAN_ID, SPAN_ID),
+        one("eventName", log_record::EVENT_NAME, Type::Text),
     ];
-    EXPORT_TRACE_SERVICE_REQUEST = [many("resourceSpans", 1, Type::Message(&RESOURCE_SPANS))];
+    EXPORT_TRACE_SERVICE_REQUEST = [many("resourceSpans", traces_data::RESOURCE_SPANS, Type::Message(&RESOURCE_SPANS))];
     RESOURCE_SPANS = [
-        one("resource", 1, Type::Message(&RESOURCE)),
-        many("scopeSpans", 2, Type::Message(&SCOPE_SPANS)),
-        one("schemaUrl", 3, Type::Text),
+        one("resource", resource_spans::RESOURCE, Type::Message(&RESOURCE)),
+        many("scopeSpans", resource_spans::SCOPE_SPANS, Type::Message(&SCOPE_SPANS)),
+        one("schemaUrl", resource_spans::SCHEMA_URL, Type::Text),
     ];
     SCOPE_SPANS = [
-        one("scope", 1, Type::Message(&INSTRUMENTATION_SCOPE)),
-        many("spans", 2, Type::Message(&SPAN)),
-        one("schemaUrl", 3, Type::Text),
+        one("scope", scope_spans::SCOPE, Type::Message(&INSTRUMENTATION_SCOPE)),
+        many("spans", scope_spans::SPANS, Type::Message(&SPAN)),
+        one("schemaUrl", scope_spans::SCHEMA_URL, Type::Text),
     ];
     SPAN = [
-        one("traceId", 1, TRACE_ID),
-        one("spanId", 2, SPAN_ID),
-        one("traceState", 3, Type::Text),
-        one("parentSpanId", 4, SPAN_ID),
-        one("flags", 16, Type::Fixed32),
-        one("name", 5, Type::Text),
-        one("kind", 6, SPAN_KIND),
-        one("startTimeUnixNano", 7, Type::Fixed64),
-        one("endTimeUnixNano", 8, Type::Fixed64),
-        many("attributes", 9, Type::Message(&KEY_VALUE)),
-        one("droppedAttributesCount", 10, Type::Uint32),
-        many("events", 11, Type::Message(&EVENT)),
-        one("droppedEventsCount", 12, Type::Uint32),
-        many("links", 13, Type::Message(&LINK)),
-        one("droppedLinksCount", 14, Type::Uint32),
-        one("status", 15, Type::Message(&STATUS)),
+        one("traceId", span::TRACE_ID, TRACE_ID),
+        one("spanId", span::SPAN_ID, SPAN_ID),
+        one("traceState", span::TRACE_STATE, Type::Text),
+        one("parentSpanId", span::PARENT_SPAN_ID, SPAN_ID),
+        one("flags", span::FLAGS, Type::Fixed32),
+        one("name", span::NAME, Type::Text),
+        one("kind", span::KIND, SPAN_KIND),
+        one("startTimeUnixNano", span::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("endTimeUnixNano", span::END_TIME_UNIX_NANO, Type::Fixed64),
+        many("attributes", span::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", span::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        many("events", span::EVENTS, Type::Message(&EVENT)),
+        one("droppedEventsCount", span::DROPPED_EVENTS_COUNT, Type::Uint32),
+        many("links", span::LINKS, Type::Message(&LINK)),
+        one("droppedLinksCount", span::DROPPED_LINKS_COUNT, Type::Uint32),
+        one("status", span::STATUS, Type::Message(&STATUS)),
     ];
     EVENT = [
-        one("timeUnixNano", 1, Type::Fixed64),
-        one("name", 2, Type::Text),
-        many("attributes", 3, Type::Message(&KEY_VALUE)),
-        one("droppedAttributesCount", 4, Type::Uint32),
+        one("timeUnixNano", span_event::TIME_UNIX_NANO, Type::Fixed64),
+        one("name", span_event::NAME, Type::Text),
+        many("attributes", span_event::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", span_event::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
     ];
     LINK = [
-        one("traceId", 1, TRACE_ID),
-        one("spanId", 2, SPAN_ID),
-        one("traceState", 3, Type::Text),
-        many("attributes", 4, Type::Message(&KEY_VALUE)),
-        one("droppedAttributesCount", 5, Type::Uint32),
-        one("flags", 6, Type::Fixed32),
+        one("traceId", span_link::TRACE_ID, TRACE_ID),
+        one("spanId", span_link::SPAN_ID, SPAN_ID),
+        one("traceState", span_link::TRACE_STATE, Type::Text),
+        many("attributes", span_link::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("droppedAttributesCount", span_link::DROPPED_ATTRIBUTES_COUNT, Type::Uint32),
+        one("flags", span_link::FLAGS, Type::Fixed32),
     ];
-    STATUS = [one("message", 2, Type::Text), one("code", 3, STATUS_CODE)];
-    EXPORT_METRICS_SERVICE_REQUEST = [many("resourceMetrics", 1, Type::Message(&RESOURCE_METRICS))];
+    STATUS = [one("message", status::MESSAGE, Type::Text), one("code", status::CODE, STATUS_CODE)];
+    EXPORT_METRICS_SERVICE_REQUEST = [
+        many("resourceMetrics", metrics_data::RESOURCE_METRICS, Type::Message(&RESOURCE_METRICS)),
+    ];
     RESOURCE_METRICS = [
-        one("resource", 1, Type::Message(&RESOURCE)),
-        many("scopeMetrics", 2, Type::Message(&SCOPE_METRICS)),
-        one("schemaUrl", 3, Type::Text),
+        one("resource", resource_metrics::RESOURCE, Type::Message(&RESOURCE)),
+        many("scopeMetrics", resource_metrics::SCOPE_METRICS, Type::Message(&SCOPE_METRICS)),
+        one("schemaUrl", resource_metrics::SCHEMA_URL, Type::Text),
     ];
     SCOPE_METRICS = [
-        one("scope", 1, Type::Message(&INSTRUMENTATION_SCOPE)),
-        many("metrics", 2, Type::Message(&METRIC)),
-        one("schemaUrl", 3, Type::Text),
+        one("scope", scope_metrics::SCOPE, Type::Message(&INSTRUMENTATION_SCOPE)),
+        many("metrics", scope_metrics::METRICS, Type::Message(&METRIC)),
+        one("schemaUrl", scope_metrics::SCHEMA_URL, Type::Text),
     ];
     METRIC = [
-        one("name", 1, Type::Text),
-        one("description", 2, Type::Text),
-        one("unit", 3, Type::Text),
-        explicit("gauge", 5, Type::Message(&GAUGE)),
-        explicit("sum", 7, Type::Message(&SUM)),
-        explicit("histogram", 9, Type::Message(&HISTOGRAM)),
-        explicit("exponentialHistogram", 10, Type::Message(&EXPONENTIAL_HISTOGRAM)),
-        explicit("summary", 11, Type::Message(&SUMMARY)),
-        many("metadata", 12, Type::Message(&KEY_VALUE)),
+        one("name", metric::NAME, Type::Text),
+        one("description", metric::DESCRIPTION, Type::Text),
+        one("unit", metric::UNIT, Type::Text),
+        explicit("gauge", metric::GAUGE, Type::Message(&GAUGE)),
+        explicit("sum", metric::SUM, Type::Message(&SUM)),
+        explicit("histogram", metric::HISTOGRAM, Type::Message(&HISTOGRAM)),
+        explicit("exponentialHistogram", metric::EXPONENTIAL_HISTOGRAM, Type::Message(&EXPONENTIAL_HISTOGRAM)),
+        explicit("summary", metric::SUMMARY, Type::Message(&SUMMARY)),
+        many("metadata", metric::METADATA, Type::Message(&KEY_VALUE)),
     ];
-    GAUGE = [many("dataPoints", 1, Type::Message(&NUMBER_DATA_POINT))];
+    GAUGE = [many("dataPoints", gauge::DATA_POINTS, Type::Message(&NUMBER_DATA_POINT))];
     SUM = [
-        many("dataPoints", 1, Type::Message(&NUMBER_DATA_POINT)),
-        one("aggregationTemporality", 2, TEMPORALITY),
-        one("isMonotonic", 3, Type::Bool),
+        many("dataPoints", sum::DATA_POINTS, Type::Message(&NUMBER_DATA_POINT)),
+        one("aggregationTemporality", sum::AGGREGATION_TEMPORALITY, TEMPORALITY),
+        one("isMonotonic", sum::IS_MONOTONIC, Type::Bool),
     ];
     HISTOGRAM = [
-        many("dataPoints", 1, Type::Message(&HISTOGRAM_DATA_POINT)),
-        one("aggregationTemporality", 2, TEMPORALITY),
+        many("dataPoints", histogram::DATA_POINTS, Type::Message(&HISTOGRAM_DATA_POINT)),
+        one("aggregationTemporality", histogram::AGGREGATION_TEMPORALITY, TEMPORALITY),
     ];
     EXPONENTIAL_HISTOGRAM = [
-        many("dataPoints", 1, Type::Message(&EXPONENTIAL_HISTOGRAM_DATA_POINT)),
-        one("aggregationTemporality", 2, TEMPORALITY),
+        many("dataPoints", exponential_histogram::DATA_POINTS, Type::Message(&EXPONENTIAL_HISTOGRAM_DATA_POINT)),
+        one("aggregationTemporality", exponential_histogram::AGGREGATION_TEMPORALITY, TEMPORALITY),
     ];
-    SUMMARY = [many("dataPoints", 1, Type::Message(&SUMMARY_DATA_POINT))];
+    SUMMARY = [many("dataPoints", summary::DATA_POINTS, Type::Message(&SUMMARY_DATA_POINT))];
     NUMBER_DATA_POINT = [
-        many("attributes", 7, Type::Message(&KEY_VALUE)),
-        one("startTimeUnixNano", 2, Type::Fixed64),
-        one("timeUnixNano", 3, Type::Fixed64),
-        explicit("asDouble", 4, Type::Double),
-        explicit("asInt", 6, Type::Sfixed64),
-        many("exemplars", 5, Type::Message(&EXEMPLAR)),
-        one("flags", 8, Type::Uint32),
+        many("attributes", number_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", number_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", number_data_point::TIME_UNIX_NANO, Type::Fixed64),
+        explicit("asDouble", number_data_point::AS_DOUBLE, Type::Double),
+        explicit("asInt", number_data_point::AS_INT, Type::Sfixed64),
+        many("exemplars", number_data_point::EXEMPLARS, Type::Message(&EXEMPLAR)),
+        one("flags", number_data_point::FLAGS, Type::Uint32),
     ];
     HISTOGRAM_DATA_POINT = [
-        many("attributes", 9, Type::Message(&KEY_VALUE)),
-        one("startTimeUnixNano", 2, Type::Fixed64),
-        one("timeUnixNano", 3, Type::Fixed64),
-        one("count", 4, Type::Fixed64),
-        explicit("sum", 5, Type::Double),
-        many("bucketCounts", 6, Type::Fixed64),
-        many("explicitBounds", 7, Type::Double),
-        many("exemplars", 8, Type::Message(&EXEMPLAR)),
-        one("flags", 10, Type::Uint32),
-        explicit("min", 11, Type::Double),
-        explicit("max", 12, Type::Double),
+        many("attributes", histogram_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", histogram_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", histogram_data_point::TIME_UNIX_NANO, Type::Fixed64),
+        one("count", histogram_data_point::COUNT, Type::Fixed64),
+        explicit("sum", histogram_data_point::SUM, Type::Double),
+        many("bucketCounts", histogram_data_point::BUCKET_COUNTS, Type::Fixed64),
+        many("explicitBounds", histogram_data_point::EXPLICIT_BOUNDS, Type::Double),
+        many("exemplars", histogram_data_point::EXEMPLARS, Type::Message(&EXEMPLAR)),
+        one("flags", histogram_data_point::FLAGS, Type::Uint32),
+        explicit("min", histogram_data_point::MIN, Type::Double),
+        explicit("max", histogram_data_point::MAX, Type::Double),
     ];
     EXPONENTIAL_HISTOGRAM_DATA_POINT = [
-        many("attributes", 1, Type::Message(&KEY_VALUE)),
-        one("startTimeUnixNano", 2, Type::Fixed64),
-        one("timeUnixNano", 3, Type::Fixed64),
-        one("count", 4, Type::Fixed64),
-        explicit("sum", 5, Type::Double),
-        one("scale", 6, Type::Sint32),
-        one("zeroCount", 7, Type::Fixed64),
-        one("positive", 8, Type::Message(&BUCKETS)),
-        one("negative", 9, Type::Message(&BUCKETS)),
-        one("flags", 10, Type::Uint32),
-        many("exemplars", 11, Type::Message(&EXEMPLAR)),
-        explicit("min", 12, Type::Double),
-        explicit("max", 13, Type::Double),
-        one("zeroThreshold", 14, Type::Double),
+        many("attributes", exponential_histogram_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", exponential_histogram_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", exponential_histogram_data_point::TIME_UNIX_NANO, Type::Fixed64),
+        one("count", exponential_histogram_data_point::COUNT, Type::Fixed64),
+        explicit("sum", exponential_histogram_data_point::SUM, Type::Double),
+        one("scale", exponential_histogram_data_point::SCALE, Type::Sint32),
+        one("zeroCount", exponential_histogram_data_point::ZERO_COUNT, Type::Fixed64),
+        one("positive", exponential_histogram_data_point::POSITIVE, Type::Message(&BUCKETS)),
+        one("negative", exponential_histogram_data_point::NEGATIVE, Type::Message(&BUCKETS)),
+        one("flags", exponential_histogram_data_point::FLAGS, Type::Uint32),
+        many("exemplars", exponential_histogram_data_point::EXEMPLARS, Type::Message(&EXEMPLAR)),
+        explicit("min", exponential_histogram_data_point::MIN, Type::Double),
+        explicit("max", exponential_histogram_data_point::MAX, Type::Double),
+        one("zeroThreshold", exponential_histogram_data_point::ZERO_THRESHOLD, Type::Double),
     ];
-    BUCKETS = [one("offset", 1, Type::Sint32), many("bucketCounts", 2, Type::Uint64)];
+    BUCKETS = [
+        one("offset", buckets::OFFSET, Type::Sint32),
+        many("bucketCounts", buckets::BUCKET_COUNTS, Type::Uint64),
+    ];
     SUMMARY_DATA_POINT = [
-        many("attributes", 7, Type::Message(&KEY_VALUE)),
-        one("startTimeUnixNano", 2, Type::Fixed64),
-        one("timeUnixNano", 3, Type::Fixed64),
-        one("count", 4, Type::Fixed64),
-        one("sum", 5, Type::Double),
-        many("quantileValues", 6, Type::Message(&VALUE_AT_QUANTILE)),
-        one("flags", 8, Type::Uint32),
+        many("attributes", summary_data_point::ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("startTimeUnixNano", summary_data_point::START_TIME_UNIX_NANO, Type::Fixed64),
+        one("timeUnixNano", summary_data_point::TIME_UNIX_NANO, Type::Fixed64),
+        one("count", summary_data_point::COUNT, Type::Fixed64),
+        one("sum", summary_data_point::SUM, Type::Double),
+        many("quantileValues", summary_data_point::QUANTILE_VALUES, Type::Message(&VALUE_AT_QUANTILE)),
+        one("flags", summary_data_point::FLAGS, Type::Uint32),
     ];
-    VALUE_AT_QUANTILE = [one("quantile", 1, Type::Double), one("value", 2, Type::Double)];
+    VALUE_AT_QUANTILE = [
+        one("quantile", value_at_quantile::QUANTILE, Type::Double),
+        one("value", value_at_quantile::VALUE, Type::Double),
+    ];
     EXEMPLAR = [
-        many("filteredAttributes", 7, Type::Message(&KEY_VALUE)),
-        one("timeUnixNano", 2, Type::Fixed64),
-        explicit("asDouble", 3, Type::Double),
-        explicit("asInt", 6, Type::Sfixed64),
-        one("spanId", 4, SPAN_ID),
-        one("traceId", 5, TRACE_ID),
+        many("filteredAttributes", exemplar::FILTERED_ATTRIBUTES, Type::Message(&KEY_VALUE)),
+        one("timeUnixNano", exemplar::TIME_UNIX_NANO, Type::Fixed64),
+        explicit("asDouble", exemplar::AS_DOUBLE, Type::Double),
+        explicit("asInt", exemplar::AS_INT, Type::Sfixed64),
+        one("spanId", exemplar::SPAN_ID, SPAN_ID),
+        one("traceId", exemplar::TRACE_ID, TRACE_ID),
     ];
 }

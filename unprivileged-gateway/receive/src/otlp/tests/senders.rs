@@ -20,7 +20,7 @@ fn stored_logs(listeners: &TestReceiver) -> Vec<LogRecord> {
         .log_records
 }
 
-fn field(number: u8, content: &[u8]) -> Vec<u8> {
+fn field(number: u32, content: &[u8]) -> Vec<u8> {
     let mut field = Vec::new();
     put_bytes(&mut field, number, content);
     field

@@ -7,6 +7,7 @@ use super::names::{self, AttributeSet};
 use super::sender::PodFinder;
 use model::attributes::{ResourceAttributes, ResourceAttributesBuilder};
 use model::pod_metadata::MetadataTarget;
+use model::proto::otlp::request;
 use model::signal::Signal;
 use model::wire::{Fields, Value};
 use pods::object::Pod;
@@ -37,7 +38,7 @@ pub fn metadata(finder: &mut PodFinder<'_>, signal: Signal, request: &[u8]) -> R
     let mut sets: BTreeMap<SetKey, (u32, Arc<Pod>)> = BTreeMap::new();
     let mut fields = Fields(request);
     while let Some(Ok(field)) = fields.next() {
-        let (1, Value::Bytes(content)) = field else { continue };
+        let (request::RESOURCE_GROUPS, Value::Bytes(content)) = field else { continue };
         let mut present = AttributeSet::default();
         let identity = Identity::of_resource(content, |name| present.note(name, chosen));
         let set = finder.find(&identity).map_or(0, |pod| {
