@@ -1,9 +1,9 @@
 //! The metrics of a cluster member, under Alloy's names. A standalone gateway has none of them.
 
 use crate::exposition::Family;
+use crate::histogram::Histogram;
 use ::cluster::{Counters, MemberState};
 use api::OrphanedLog;
-use prometheus_client::metrics::histogram::Histogram;
 
 /// `targets` holds the number of clustered targets, and the number of those that this member scrapes.
 pub(super) fn families(cluster: Option<&ClusterSnapshot>, targets: [u64; 2]) -> Vec<Family> {

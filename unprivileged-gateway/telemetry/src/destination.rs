@@ -4,11 +4,11 @@
 //! moves the cursor must not do I/O.
 
 use crate::destination_info::{DestinationInfo, ExportProtocol, Pace, RECENT_S, Request};
+use crate::histogram::Histogram;
 use crate::remote_storage::RemoteStorage;
 use crate::snapshot::{BacklogTotals, LedgerSnapshot, RecordsAndBytes};
 use model::signal::Signal;
 use parking_lot::Mutex;
-use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 

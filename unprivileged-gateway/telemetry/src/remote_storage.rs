@@ -5,9 +5,9 @@
 //! samples and histograms counted here add up to the ledger's `sent`.
 
 use crate::buckets;
+use crate::histogram::Histogram;
 use metrics::remote_write::ItemCounts;
 use parking_lot::Mutex;
-use prometheus_client::metrics::histogram::Histogram;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -5,10 +5,10 @@
 
 use crate::buckets;
 use crate::exposition::{Family, Labels};
+use crate::histogram::Histogram;
 use crate::labels::component;
 use metrics::scrape::ScrapeCounts;
 use parking_lot::Mutex;
-use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

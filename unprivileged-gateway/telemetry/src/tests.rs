@@ -1,5 +1,7 @@
 use super::*;
 use crate::kubernetes::{KubernetesSnapshot, WatchedKind};
+use metrics::scrape::{self, ScrapeOptions, ScrapeTime, TargetCache};
+use metrics::series::{Part, parts};
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -322,21 +324,31 @@ fn the_classic_text_names_counters_in_full_and_has_no_end_mark() {
     assert_eq!(samples(&classic), samples(&open));
 }
 
+/// Returns the types and the samples that a scrape of `body` stores.
+fn scraped(body: &[u8], format: scrape::Format) -> BTreeSet<String> {
+    let target = model::labels::Labels::new([("job", "gateway")]);
+    let time = ScrapeTime { at_ms: 1_700_000_000_000, duration: Duration::ZERO };
+    let mut stored = Vec::new();
+    TargetCache::default().scraped(&ScrapeOptions::default(), &target, body, format, time, &mut stored).unwrap();
+    let describe = |part| match part {
+        Ok(Part::Series(series)) => format!("{:?} {:?}", series.labels, series.samples),
+        other => format!("{other:?}"),
+    };
+    parts(&stored).map(describe).collect()
+}
+
 #[test]
-fn protobuf_has_the_families_of_the_classic_text() {
+fn protobuf_has_the_families_and_samples_of_the_classic_text() {
     let (telemetry, snapshot) = populated();
-    let bytes = telemetry.exposition(Format::Protobuf, &snapshot).unwrap();
-    let mut left = bytes.as_slice();
-    let mut names = BTreeSet::new();
-    while !left.is_empty() {
-        let family: prometheus_client::encoding::prometheus_protobuf::prometheus_data_model::MetricFamily =
-            prost::Message::decode_length_delimited(&mut left).unwrap();
-        assert!(!family.metric.is_empty(), "{}", family.name);
-        names.insert(family.name);
-    }
-    let classic = text_of(&telemetry, &snapshot, Format::Classic);
-    let typed = classic.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    assert_eq!(names, typed.map(str::to_owned).collect());
+    let mut families = families::own(&telemetry, &snapshot);
+    families.extend(alloy::parity(&telemetry, &snapshot));
+    let protobuf = exposition::encode(families.clone(), Format::Protobuf).unwrap();
+    let classic = exposition::encode(families, Format::Classic).unwrap();
+    let from_protobuf = scraped(&protobuf, scrape::Format::Protobuf);
+    let from_text = scraped(&classic, scrape::Format::Text);
+    assert!(from_text.iter().any(|series| series.contains("_bucket")), "the test should cover a histogram");
+    let differences: Vec<_> = from_protobuf.symmetric_difference(&from_text).collect();
+    assert!(differences.is_empty(), "{differences:#?}");
 }
 
 #[test]

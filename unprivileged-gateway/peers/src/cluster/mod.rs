@@ -32,12 +32,12 @@ use events::EventLog;
 use net::bind::BindError;
 use net::client_tls::ClientTlsError;
 use parking_lot::Mutex;
-use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use telemetry::Histogram;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 

@@ -1,14 +1,17 @@
 //! Encodes metric families as OpenMetrics, classic text or protobuf.
 //!
-//! prometheus-client writes OpenMetrics, from which the classic text differs only in its comment lines. Exemplars and
+//! prometheus-client writes OpenMetrics, from which the classic text differs only in its comment lines. Its
+//! protobuf encoder would need a protobuf compiler in the build, so [`protobuf`] writes that format. Exemplars and
 //! native histograms are not supported.
 
+mod protobuf;
+
+use crate::histogram::Histogram;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_protobuf, text};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
@@ -139,11 +142,11 @@ pub fn negotiate(accept: &str) -> Format {
 
 /// Encodes `families` in `format`. Families without series are omitted.
 pub(super) fn encode(families: Vec<Family>, format: Format) -> Result<Vec<u8>, fmt::Error> {
+    if format == Format::Protobuf {
+        return Ok(protobuf::encode(&families));
+    }
     let mut registry = Registry::default();
     registry.register_collector(Box::new(FamilyCollector(Arc::new(families))));
-    if format == Format::Protobuf {
-        return prometheus_protobuf::encode_to_vec(&registry).map_err(|_| fmt::Error);
-    }
     let mut body = String::new();
     text::encode(&mut body, &registry)?;
     if format == Format::Classic {
@@ -165,13 +168,16 @@ impl Collector for FamilyCollector {
             };
             let mut metric = encoder.encode_descriptor(family.name, family.help, None, kind)?;
             for row in &family.rows {
-                let series = metric.encode_family(&row.labels)?;
+                let mut series = metric.encode_family(&row.labels)?;
                 match (family.kind, &row.value) {
                     (MetricKind::Counter, Value::Whole(value)) => ConstCounter::new(*value).encode(series)?,
                     (MetricKind::Counter, Value::Real(value)) => ConstCounter::new(*value).encode(series)?,
                     (_, Value::Whole(value)) => ConstGauge::new(*value).encode(series)?,
                     (_, Value::Real(value)) => ConstGauge::new(*value).encode(series)?,
-                    (_, Value::Histogram(histogram)) => histogram.encode(series)?,
+                    (_, Value::Histogram(histogram)) => {
+                        let counts = histogram.counts();
+                        series.encode_histogram::<NoLabelSet>(counts.sum, counts.count, &counts.buckets, None)?;
+                    }
                 }
             }
         }
