@@ -4,7 +4,7 @@
 #   scripts/sabotage.sh [PATCH...]        by default all patches in CRATE/tests/sabotage
 #
 # The patches are applied to a copy of the workspace under target/sabotage. Each names its test in its first line, as
-# "test: TARGET NAME". A patch that does not apply or does not compile is reported as an error.
+# "test: NAME". A patch that does not apply or does not compile is reported as an error.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 base=${CARGO_TARGET_DIR:-$root/target}/sabotage
@@ -23,20 +23,20 @@ fresh_copy() {
 for patch in "${patches[@]}"; do
     name=$(basename "$patch" .patch)
     crate=$(basename "$(cd "$(dirname "$patch")/../.." && pwd)")
-    read -r _ target test < <(head -n 1 "$patch")
+    read -r _ test < <(head -n 1 "$patch")
     fresh_copy
     if ! patch -s -d "$copy" -p1 < "$patch"; then
         echo "BROKEN  $name: the patch does not apply"; failed=1; continue
     fi
-    if ! (cd "$copy" && cargo test -q -p "$crate" --test "$target" --no-run) > "$base/$name.build" 2>&1; then
+    if ! (cd "$copy" && cargo test -q -p "$crate" --test it --no-run) > "$base/$name.build" 2>&1; then
         echo "BROKEN  $name: does not compile, see $base/$name.build"; failed=1; continue
     fi
-    if (cd "$copy" && timeout 300 cargo test -q -p "$crate" --test "$target" "$test") > "$base/$name.log" 2>&1; then
-        echo "MISSED  $name: $target::$test still passes"; failed=1; continue
+    if (cd "$copy" && timeout 300 cargo test -q -p "$crate" --test it "$test") > "$base/$name.log" 2>&1; then
+        echo "MISSED  $name: $test still passes"; failed=1; continue
     fi
     if ! grep -q "^test result: FAILED\|panicked at" "$base/$name.log"; then
         echo "BROKEN  $name: the test did not run, see $base/$name.log"; failed=1; continue
     fi
-    echo "caught  $name by $target::$test: $(grep -m1 -A1 'panicked at' "$base/$name.log" | tail -1 | cut -c1-160)"
+    echo "caught  $name by $test: $(grep -m1 -A1 'panicked at' "$base/$name.log" | tail -1 | cut -c1-160)"
 done
 exit $failed

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 r"""Has a real Prometheus scrape every body of expositions.txt, and writes the results into the third column.
 
-Usage: PYTHONPATH=scripts unprivileged-gateway/model/tests/expositions.py PROMETHEUS
+Usage: PYTHONPATH=scripts unprivileged-gateway/metrics/tests/it/expositions.py PROMETHEUS
 
 The columns are separated by tabs: the format, the body (with the escapes \n \t \r \\ \xNN) and Prometheus' result. If
 the gateway differs on purpose, its result and the reason follow. A result is `bad` if the target is down, and otherwise

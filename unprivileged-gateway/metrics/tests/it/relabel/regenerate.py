@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs every case of cases.json through a real Prometheus, and writes the results into that file.
 
-Usage: PYTHONPATH=scripts unprivileged-gateway/model/tests/relabel/regenerate.py target/tools/prometheus/usr/bin
+Usage: PYTHONPATH=scripts unprivileged-gateway/metrics/tests/it/relabel/regenerate.py target/tools/prometheus/usr/bin
 
 To add a case, write a line with `name`, `rules` and `labels`, and run this script. It adds `result` (the final labels,
 or null for a dropped target) or `error` (the rules are invalid). It keeps `ours` and `why`, which describe an intended
