@@ -28,7 +28,8 @@ fn env(name: &str) -> String {
 
 fn compile(source: &Path, object: &Path) {
     let clang = std::env::var("CLANG").unwrap_or_else(|_| "clang".into());
-    let (dir, file) = (source.parent().unwrap_or(Path::new(".")), source.file_name().unwrap_or_default());
+    let dir = source.parent().unwrap_or(Path::new("."));
+    let file = source.file_name().unwrap_or_default();
     // BTF records the source path as it was passed to clang. A bare file name keeps the build reproducible.
     let run = Command::new(&clang)
         .current_dir(dir)

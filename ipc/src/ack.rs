@@ -142,7 +142,8 @@ impl AckValidator {
         if ack.zero != 0 {
             return Err(InvalidAck::Zero(ack.zero));
         }
-        let (i, seq) = (index as usize, ack.seq);
+        let i = index as usize;
+        let seq = ack.seq;
         match &mut self.windows[i] {
             None if seq > self.highest_sent[i] => return Err(InvalidAck::Ahead { sent: self.highest_sent[i], seq }),
             None => self.windows[i] = Some(Window { last: seq, sent: seq }),

@@ -139,7 +139,8 @@ impl Header {
         if magic != MAGIC {
             return Err(Malformed::Magic(magic));
         }
-        let (kind, version) = (b[4], b[5]);
+        let kind = b[4];
+        let version = b[5];
         if version != VERSION {
             return Err(Malformed::Version(version));
         }
@@ -293,7 +294,8 @@ impl Decoder {
             return Ok(None);
         }
         let message = message(header.kind, &self.control)?;
-        (self.header, self.head_len) = (None, 0);
+        self.header = None;
+        self.head_len = 0;
         self.control = Vec::new();
         Ok(Some(Frame { seq: header.seq, message, bulk: std::mem::take(&mut self.bulk) }))
     }

@@ -369,8 +369,11 @@ impl Reader<'_> {
 
     fn location(&mut self, _: u32) -> Result<Location, Malformed> {
         const WHAT: &str = "locations";
-        let (address, mapping) = (self.u64(WHAT)?, self.u32(WHAT)?);
-        let (function, file, line) = (self.u32(WHAT)?, self.u32(WHAT)?, self.u32(WHAT)?);
+        let address = self.u64(WHAT)?;
+        let mapping = self.u32(WHAT)?;
+        let function = self.u32(WHAT)?;
+        let file = self.u32(WHAT)?;
+        let line = self.u32(WHAT)?;
         let [number] = self.take::<1>(WHAT)?;
         let kind = LocationKind::ALL
             .get(number as usize)
@@ -381,7 +384,8 @@ impl Reader<'_> {
 
     fn stack(&mut self, _: u32) -> Result<Stack, Malformed> {
         const WHAT: &str = "stacks";
-        let (process, count) = (self.u32(WHAT)?, self.u32(WHAT)?);
+        let process = self.u32(WHAT)?;
+        let count = self.u32(WHAT)?;
         let [number] = self.take::<1>(WHAT)?;
         let end = UnwindEnd::from_number(number).ok_or(Malformed::Number { what: "end reason", number })?;
         let depth = usize::from(u16::from_le_bytes(self.take::<2>(WHAT)?));

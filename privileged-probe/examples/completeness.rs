@@ -89,7 +89,9 @@ fn main() -> ExitCode {
         }
     }
     outbox.stop();
-    threads.into_iter().for_each(|t| drop(t.join()));
+    for t in threads {
+        drop(t.join());
+    }
     print(&rows, args.show.as_deref());
     let status = outbox.snapshot();
     let seconds = begun.elapsed().as_secs_f64();
@@ -177,7 +179,9 @@ fn print(rows: &BTreeMap<(String, bool), Row>, show: Option<&str>) {
             println!("    x{n}: {}", stack.join(" < "));
             let mut cut: Vec<_> = row.cut.iter().collect();
             cut.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
-            cut.iter().take(8).for_each(|((end, at), n)| println!("    x{n} truncated ({end}) in {at}"));
+            for ((end, at), n) in cut.iter().take(8) {
+                println!("    x{n} truncated ({end}) in {at}");
+            }
         }
     }
 }

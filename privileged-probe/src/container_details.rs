@@ -63,7 +63,8 @@ pub fn serve(file: &File, id: &str, out: &mut impl Write) -> io::Result<()> {
 
 fn of_docker(text: &[u8]) -> Option<ContainerDetails> {
     let DockerContainer { name, config } = serde_json::from_slice(text).ok()?;
-    let (image, labels) = (config.image.unwrap_or_default(), config.labels.unwrap_or_default());
+    let image = config.image.unwrap_or_default();
+    let labels = config.labels.unwrap_or_default();
     Some(ContainerDetails { name: name.trim_start_matches('/').to_owned(), image, labels })
 }
 
@@ -101,7 +102,8 @@ mod tests {
     use serde_json::json;
 
     fn reply(content: &str, id: &str) -> String {
-        let (mut file, mut out) = (tempfile::tempfile().expect("create the file"), Vec::new());
+        let mut file = tempfile::tempfile().expect("create the file");
+        let mut out = Vec::new();
         file.write_all(content.as_bytes()).expect("write the file");
         serve(&file, id, &mut out).expect("read the file");
         String::from_utf8(out).expect("the reply is text")

@@ -81,7 +81,8 @@ pub(crate) fn prepare(dirs: &[PathBuf], uid: u32, gid: u32) -> Result<String, Mo
     }
     let mut report = String::new();
     for dir in dirs {
-        let (point, shown) = (mount_point(dir), dir.display());
+        let point = mount_point(dir);
+        let shown = dir.display();
         let attach = |mount: OwnedFd| {
             fs::create_dir_all(parent)?;
             // The directory's own parents no longer protect it.

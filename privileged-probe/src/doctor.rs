@@ -263,7 +263,8 @@ pub fn cpu_profiling_blockers() -> String {
 pub fn table(rows: &[CheckResult]) -> String {
     let mut out = String::new();
     let width = |f: fn(&CheckResult) -> usize| rows.iter().map(f).max().unwrap_or(0).min(48);
-    let (name, found) = (width(|c| c.check.len()), width(|c| c.found.len()));
+    let name = width(|c| c.check.len());
+    let found = width(|c| c.found.len());
     for c in rows {
         let mark = if c.ok { "ok     " } else { "missing" };
         let _ = writeln!(out, "{mark}  {:name$}  {:found$}  {}", c.check, c.found, c.needed);

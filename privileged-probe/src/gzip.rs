@@ -112,7 +112,9 @@ pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result
 }
 
 fn survey(mut blocks: Blocks<'_>, offsets: &[u64]) -> Survey {
-    let (mut size, mut tail, mut tails) = (0, Tail::default(), BTreeMap::new());
+    let mut size = 0;
+    let mut tail = Tail::default();
+    let mut tails = BTreeMap::new();
     while let Some(block) = blocks.next() {
         let range = size..size + block.len() as u64;
         for offset in offsets.iter().filter(|offset| range.contains(offset)) {

@@ -257,7 +257,8 @@ impl Threads {
     where
         F: FnOnce(&Outbox) -> Result<(), String> + Send + 'static,
     {
-        let (outbox, send) = (self.outbox.clone(), self.send.clone());
+        let outbox = self.outbox.clone();
+        let send = self.send.clone();
         let run = move || {
             let result = work(&outbox);
             if let Some(send) = send {

@@ -58,10 +58,12 @@ fn chown_dir(dir: &Path, owner: u32) -> io::Result<()> {
     }
     // Do not follow symlinks: the user who created one could choose which file changes its owner.
     let found = fs::symlink_metadata(dir)?;
-    match found.is_dir() {
-        false => Err(io::Error::new(ErrorKind::NotADirectory, "not a directory")),
-        true if found.uid() == owner => Ok(()),
-        true => lchown(dir, Some(owner), None),
+    if !found.is_dir() {
+        Err(io::Error::new(ErrorKind::NotADirectory, "not a directory"))
+    } else if found.uid() == owner {
+        Ok(())
+    } else {
+        lchown(dir, Some(owner), None)
     }
 }
 

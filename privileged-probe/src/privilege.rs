@@ -118,7 +118,8 @@ pub(crate) fn leave_root(uid: u32) -> Result<(), PrivilegeError> {
         caps::raise(None, CapSet::Effective, capability).map_err(step("failed to raise SETUID and SETGID"))?;
     }
     prctl::set_keepcaps(true).map_err(step("failed to enable PR_SET_KEEPCAPS"))?;
-    let (group, user) = (Gid::from_raw(0), Uid::from_raw(uid));
+    let group = Gid::from_raw(0);
+    let user = Uid::from_raw(uid);
     // Group 0 can read log files that are owned by root and have mode 0640.
     setgroups(&[group]).map_err(step("failed to drop supplementary groups"))?;
     setresgid(group, group, group).map_err(step("failed to switch to group 0"))?;

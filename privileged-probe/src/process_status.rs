@@ -43,7 +43,8 @@ fn privileges(text: &str, status: &mut Status) {
     };
     status.no_new_privs = field("NoNewPrivs") == "1";
     status.seccomp = field("Seccomp").parse().unwrap_or(0);
-    (status.uid, status.gid) = (id("Uid"), id("Gid"));
+    status.uid = id("Uid");
+    status.gid = id("Gid");
     status.groups = field("Groups").split_whitespace().filter_map(|g| g.parse().ok()).collect();
 }
 

@@ -40,7 +40,8 @@ pub(crate) fn mapped_mount(dir: BorrowedFd<'_>, user_namespace: BorrowedFd<'_>) 
         propagation: libc::MS_PRIVATE,
         userns_fd: user_namespace.as_raw_fd() as u64,
     };
-    let (fd, size) = (mount.as_raw_fd(), size_of_val(&attributes));
+    let fd = mount.as_raw_fd();
+    let size = size_of_val(&attributes);
     // SAFETY: the path is a valid C string, and the kernel reads `size` bytes of `attributes`.
     Errno::result(unsafe {
         libc::syscall(libc::SYS_mount_setattr, fd, c"".as_ptr(), libc::AT_EMPTY_PATH, &raw const attributes, size)
@@ -50,7 +51,8 @@ pub(crate) fn mapped_mount(dir: BorrowedFd<'_>, user_namespace: BorrowedFd<'_>) 
 
 /// Attaches a detached mount at the directory `point`.
 pub(crate) fn attach_mount(mount: BorrowedFd<'_>, point: &Path) -> io::Result<()> {
-    let (fd, flags) = (mount.as_raw_fd(), libc::MOVE_MOUNT_F_EMPTY_PATH);
+    let fd = mount.as_raw_fd();
+    let flags = libc::MOVE_MOUNT_F_EMPTY_PATH;
     // SAFETY: both paths are valid C strings.
     let result = point.with_nix_path(|point| unsafe {
         libc::syscall(libc::SYS_move_mount, fd, c"".as_ptr(), libc::AT_FDCWD, point.as_ptr(), flags)
@@ -124,7 +126,8 @@ pub(crate) fn try_perf_event() -> Result<(), Errno> {
     const ATTR_BYTES: u32 = 64; // PERF_ATTR_SIZE_VER0
     const SOFTWARE: u32 = 1; // PERF_TYPE_SOFTWARE; config 0: PERF_COUNT_SW_CPU_CLOCK
     let mut attr = [0u32; ATTR_BYTES as usize / 4];
-    (attr[0], attr[1]) = (SOFTWARE, ATTR_BYTES);
+    attr[0] = SOFTWARE;
+    attr[1] = ATTR_BYTES;
     // SAFETY: the kernel reads ATTR_BYTES bytes from an owned array of that size.
     let rc = unsafe { libc::syscall(libc::SYS_perf_event_open, attr.as_ptr(), -1, 0, -1, 0) };
     let result = result(rc);

@@ -187,7 +187,8 @@ impl SampleHeader {
             sleeps: u32::from_ne_bytes(word(record, 44)?),
             comm: word(record, 48)?,
         };
-        let (kernel, user) = (usize::from(header.kernel_frames), usize::from(header.user_frames));
+        let kernel = usize::from(header.kernel_frames);
+        let user = usize::from(header.user_frames);
         if kernel > KERNEL_FRAMES_MAX || user > USER_FRAMES_MAX {
             return None;
         }

@@ -41,14 +41,16 @@ pub fn process_block(space: u64, mappings: &[Mapping], runtime: Option<(Language
 ///
 /// Each file has its own list of rules, so that one file cannot exhaust the rule numbers of the others.
 pub fn file_block(rows: &[UnwindRow]) -> Option<Vec<u64>> {
-    let (first_page, last_page) = (rows.first()?.pc >> 16, rows.last()?.pc >> 16);
+    let first_page = rows.first()?.pc >> 16;
+    let last_page = rows.last()?.pc >> 16;
     let pages = last_page.checked_sub(first_page)? + 1;
     let first_row = 3 + pages + 1;
     let mut words = vec![first_page, pages, first_row + rows.len() as u32];
     words.extend(
         (first_page..=last_page + 1).map(|page| first_row + rows.partition_point(|row| row.pc >> 16 < page) as u32),
     );
-    let (mut numbers, mut rules) = (HashMap::new(), Vec::new());
+    let mut numbers = HashMap::new();
+    let mut rules = Vec::new();
     for row in rows {
         let number = *numbers.entry(row.rule()).or_insert_with(|| {
             rules.push(row.rule());

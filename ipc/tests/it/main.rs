@@ -48,7 +48,9 @@ fn samples() -> Vec<(u64, Message, Vec<u8>)> {
 
 fn table() -> Table {
     let mut strings = StringTable::default();
-    let (file, function, cut) = (strings.number("/bin/x"), strings.number("main"), strings.number("[truncated: gap]"));
+    let file = strings.number("/bin/x");
+    let function = strings.number("main");
+    let cut = strings.number("[truncated: gap]");
     let location = |address, mapping, function, kind| Location { address, mapping, function, file: 0, line: 0, kind };
     Table {
         strings: strings.into_list(),
@@ -256,7 +258,8 @@ proptest! {
             let i = at.index(bytes.len());
             bytes[i] = value;
         }
-        let (a, b) = (read(&bytes, chunk_bytes), read(&bytes, bytes.len()));
+        let a = read(&bytes, chunk_bytes);
+let b = read(&bytes, bytes.len());
         prop_assert_eq!(&a.0, &b.0);
         prop_assert_eq!(&a.1, &b.1);
         prop_assert_eq!(a.2.at_boundary(), b.2.at_boundary());

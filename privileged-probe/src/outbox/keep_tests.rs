@@ -158,11 +158,15 @@ impl Model {
 
     fn reconnect(&mut self, outbox: &Outbox) {
         for file in self.files.values_mut() {
-            (file.received, file.keep_from, file.acknowledged) = (None, None, file.durable);
+            file.received = None;
+            file.keep_from = None;
+            file.acknowledged = file.durable;
             // A gateway that still needs bytes of a file needs its end again too.
             file.has_seen_end &= file.durable == file.steps.len() as u64;
         }
-        (self.frames, self.latest_step, self.keeps_left) = (Vec::new(), 0, 0);
+        self.frames = Vec::new();
+        self.latest_step = 0;
+        self.keeps_left = 0;
         outbox.disconnected();
         outbox.connected();
     }
@@ -205,7 +209,11 @@ impl Model {
             }
             (12..=14, _) => self.acknowledge(outbox, self.frames.len().saturating_sub(rng.usize(..3))),
             (15, _) => self.reconnect(outbox),
-            _ => std::iter::from_fn(|| outbox.next()).take(rng.usize(1..12)).for_each(|item| self.receive(&item)),
+            _ => {
+                for item in std::iter::from_fn(|| outbox.next()).take(rng.usize(1..12)) {
+                    self.receive(&item);
+                }
+            }
         }
     }
 }
@@ -214,13 +222,17 @@ impl Model {
 fn no_byte_is_durable_while_it_is_kept_and_every_byte_is_sent_again_in_order() {
     for seed in 0..500 {
         println!("seed {seed}");
-        let (outbox, mut model, mut rng) = (connected_outbox(), Model::default(), fastrand::Rng::with_seed(seed));
+        let outbox = connected_outbox();
+        let mut model = Model::default();
+        let mut rng = fastrand::Rng::with_seed(seed);
         for step in 1..=u8::MAX {
             model.step(step, &outbox, &mut rng);
             model.check(&outbox);
         }
         model.reconnect(&outbox);
-        std::iter::from_fn(|| outbox.next()).for_each(|item| model.receive(&item));
+        for item in std::iter::from_fn(|| outbox.next()) {
+            model.receive(&item);
+        }
         model.acknowledge(&outbox, model.frames.len());
         model.check(&outbox);
         assert_eq!(outbox.snapshot().log.waiting, 0);

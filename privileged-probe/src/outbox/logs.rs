@@ -45,7 +45,8 @@ impl Chunk {
     fn cut_below(&mut self, offset: u64) -> usize {
         let len = offset.saturating_sub(self.offset).min(self.bytes.len() as u64) as usize;
         if len > 0 {
-            (self.offset, self.bytes) = (self.offset + len as u64, Arc::new(self.bytes[len..].to_vec()));
+            self.offset += len as u64;
+            self.bytes = Arc::new(self.bytes[len..].to_vec());
         }
         len
     }
@@ -164,7 +165,10 @@ impl LogQueue {
     /// Forgets all keeps, and puts the kept bytes back at the front of the queue.
     pub(super) fn disconnected(&mut self) {
         self.connection = None;
-        self.files.values_mut().for_each(|known| (known.is_announced, known.keep_from) = (false, KEEP_NOTHING));
+        for known in self.files.values_mut() {
+            known.is_announced = false;
+            known.keep_from = KEEP_NOTHING;
+        }
         let Some(first) = self.files.values().filter_map(|known| Some(known.kept.front()?.0)).min() else { return };
         // All chunks get new numbers, so that the first acknowledgement of a connection cannot cover the kept ones.
         self.seq_before_front += self.queued_chunks();
@@ -177,7 +181,9 @@ impl LogQueue {
             restored.extend(known.kept.drain(..).map(|(order, chunk)| (order, QueuedMessage::Bytes(chunk))));
             restored.extend(known.closed.take().map(|(order, closed)| (order, QueuedMessage::Closed(closed))));
         }
-        restored.into_iter().rev().for_each(|entry| self.entries.push_front(entry));
+        for entry in restored.into_iter().rev() {
+            self.entries.push_front(entry);
+        }
         self.queued_bytes += std::mem::take(&mut self.kept_bytes);
     }
 
@@ -232,9 +238,10 @@ impl LogQueue {
         while self.seq_before_front < seq && self.queued_chunks() > 0 {
             self.drop_front();
         }
-        match self.kept_bytes > KEPT_BYTES_MAX {
-            true => Err(InvalidKeep::TooLarge(self.kept_bytes)),
-            false => Ok(self.seq_before_front > before),
+        if self.kept_bytes > KEPT_BYTES_MAX {
+            Err(InvalidKeep::TooLarge(self.kept_bytes))
+        } else {
+            Ok(self.seq_before_front > before)
         }
     }
 
@@ -268,7 +275,8 @@ impl LogQueue {
                 self.release(file);
             }
             QueuedMessage::Bytes(chunk) => {
-                let (file, len) = (chunk.file, chunk.bytes.len());
+                let file = chunk.file;
+                let len = chunk.bytes.len();
                 self.queued_bytes -= len;
                 let Some(known) = self.files.get_mut(&file) else { return };
                 known.kept.push_back((order, chunk));
@@ -288,7 +296,9 @@ impl LogQueue {
             self.kept_bytes -= len;
             self.durable_bytes += len as u64;
             self.durable.insert(file, chunk.offset);
-            known.opened.iter_mut().for_each(|(_, opened)| opened.position = chunk.offset);
+            if let Some((_, opened)) = &mut known.opened {
+                opened.position = chunk.offset;
+            }
             if chunk.bytes.is_empty() {
                 known.kept.pop_front();
             }
@@ -305,6 +315,8 @@ impl LogQueue {
 
     pub(super) fn count(&self, counts: &mut LogCounts) {
         let waiting = (self.queued_bytes + self.kept_bytes) as u64;
-        (counts.sent, counts.durable, counts.waiting) = (self.sent, self.durable_bytes, waiting);
+        counts.sent = self.sent;
+        counts.durable = self.durable_bytes;
+        counts.waiting = waiting;
     }
 }

@@ -249,7 +249,9 @@ proptest! {
         let mut wrote: BTreeMap<u32, Vec<u8>> = BTreeMap::new();
         let mut live: Vec<u32> = vec![];
         let mut durable_ends: BTreeMap<u32, u64> = BTreeMap::new();
-        let (mut reader, mut acked, mut value) = (Reader::default(), 0u64, 0u8);
+        let mut reader = Reader::default();
+let mut acked = 0u64;
+let mut value = 0u8;
         for step in steps {
             match step {
                 Step::Open => {

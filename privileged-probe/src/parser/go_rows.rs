@@ -21,7 +21,9 @@ const SAVED_RBP: u8 = 2;
 /// Merges the rows of the Go functions into those of the C code around them. Returns `None` if there are more than
 /// [`ROWS_PER_FILE_MAX`].
 pub(super) fn merged(foreign: &[UnwindRow], go: &GoSymbols<'_>) -> Option<Vec<UnwindRow>> {
-    let (mut rows, mut foreign, mut end) = (Vec::new(), foreign.iter().copied().peekable(), 0);
+    let mut rows = Vec::new();
+    let mut foreign = foreign.iter().copied().peekable();
+    let mut end = 0;
     for function in go.functions().filter(|function| function.frame_sizes().next().is_some()) {
         if function.start < end || function.end > u32::MAX.into() {
             continue;
@@ -36,7 +38,9 @@ pub(super) fn merged(foreign: &[UnwindRow], go: &GoSymbols<'_>) -> Option<Vec<Un
             return None;
         }
     }
-    foreign.for_each(|after| push(&mut rows, after));
+    for after in foreign {
+        push(&mut rows, after);
+    }
     (rows.len() <= ROWS_PER_FILE_MAX).then_some(rows)
 }
 

@@ -97,14 +97,17 @@ impl GoFunction<'_> {
     /// The table consists of pairs of variable-length numbers: the zigzag-encoded change of the size, which begins at
     /// -1, and the number of bytes for which it applies. A change of zero ends it.
     pub(super) fn frame_sizes(&self) -> impl Iterator<Item = (u64, i64)> {
-        let (mut rest, mut address, mut size) = (self.sizes, self.start, -1i64);
+        let mut rest = self.sizes;
+        let mut address = self.start;
+        let mut size = -1i64;
         std::iter::from_fn(move || {
             let mut next = || {
                 let length = rest.iter().take(5).position(|byte| *byte < 0x80)? + 1;
                 let digits = rest.split_off(..length)?;
                 Some(digits.iter().rev().fold(0, |number, digit| number << 7 | i64::from(digit & 0x7f)))
             };
-            let (change, bytes) = (next().filter(|change| *change != 0)?, next().filter(|bytes| *bytes != 0)?);
+            let change = next().filter(|change| *change != 0)?;
+            let bytes = next().filter(|bytes| *bytes != 0)?;
             size = size.checked_add((change >> 1) ^ -(change & 1))?;
             let begin = address;
             address += bytes as u64;
@@ -132,10 +135,13 @@ mod tests {
 
     /// Returns the rows of a program with adjacent Go functions, each given by its name, flags and frame sizes.
     fn rows(functions: &[(&str, u8, &[u8])], foreign: &[UnwindRow]) -> Vec<UnwindRow> {
-        let (mut names, mut values, mut table) = (Vec::new(), vec![0], vec![0; 8 * (functions.len() + 1)]);
+        let mut names = Vec::new();
+        let mut values = vec![0];
+        let mut table = vec![0; 8 * (functions.len() + 1)];
         let put = |bytes: &mut [u8], number: usize| bytes[..4].copy_from_slice(&(number as u32).to_le_bytes());
         for (at, (name, flags, sizes)) in functions.iter().enumerate() {
-            let (mut description, offset) = ([0; 44], table.len());
+            let mut description = [0; 44];
+            let offset = table.len();
             put(&mut description[4..], names.len());
             put(&mut description[16..], if sizes.is_empty() { 0 } else { values.len() });
             description[41] = *flags;
@@ -152,8 +158,11 @@ mod tests {
 
     #[test]
     fn each_kind_of_function_gets_its_rule() {
-        let (top_frame, writes_sp, assembly) = (1, 2, 4);
-        let (by_rbp, outermost) = (vec![row(TEXT, Go, 2, 2)], vec![row(TEXT, End, 0, 0)]);
+        let top_frame = 1;
+        let writes_sp = 2;
+        let assembly = 4;
+        let by_rbp = vec![row(TEXT, Go, 2, 2)];
+        let outermost = vec![row(TEXT, End, 0, 0)];
         for (name, flags, sizes, mut expected) in [
             ("main.compiled", 0, FRAMED, by_rbp.clone()),
             ("main.leaf", 0, FRAMELESS, vec![row(TEXT, Rsp, 1, 0)]),

@@ -73,7 +73,8 @@ pub(super) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64])
 /// Decompresses `.gnu_debugdata`, an ELF file with the symbols that Fedora and its derivatives strip. The parser's
 /// memory limit bounds its size.
 fn mini_debug_info<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Option<Vec<u8>> {
-    let (mut compressed, mut file) = (elf.section_by_name(".gnu_debugdata")?.data().ok()?, Vec::new());
+    let mut compressed = elf.section_by_name(".gnu_debugdata")?.data().ok()?;
+    let mut file = Vec::new();
     lzma_rs::xz_decompress(&mut compressed, &mut file).ok().map(|()| file)
 }
 
@@ -81,7 +82,8 @@ fn mini_debug_info<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Option<Vec<u8>> {
 fn indexed_ranges<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, wanted: &[u64]) -> Option<Vec<(u64, u64)>> {
     let index = elf.section_by_name(".eh_frame_hdr").filter(|index| index.size() <= SECTION_BYTES_MAX)?;
     let (bytes, bases) = eh_frame(elf).ok()??;
-    let (section, bases) = (EhFrame::new(bytes, Little), bases.set_eh_frame_hdr(index.address()));
+    let section = EhFrame::new(bytes, Little);
+    let bases = bases.set_eh_frame_hdr(index.address());
     let index = EhFrameHdr::new(index.data().ok()?, Little).parse(&bases, 8).ok()?;
     let table = index.table()?;
     let function = |address: &u64| table.fde_for_address(&section, &bases, *address, EhFrame::cie_from_offset).ok();

@@ -34,7 +34,8 @@ pub(super) fn functions<'d>(data: impl ReadRef<'d>, addresses: &[u64]) -> Result
 fn entry(line: &[u8]) -> Option<(u64, u64, &[u8])> {
     let mut fields = line.strip_suffix(b"\n")?.trim_ascii().splitn(3, |byte| *byte == b' ');
     let mut hex = || u64::from_str_radix(str::from_utf8(fields.next()?).ok()?.trim_start_matches("0x"), 16).ok();
-    let (start, size) = (hex()?, hex()?);
+    let start = hex()?;
+    let size = hex()?;
     Some((start, start.checked_add(size)?, fields.next()?))
 }
 

@@ -140,7 +140,8 @@ pub(crate) fn row<'a>(
     let Some((kind, cfa)) = cfa(unwind.cfa(), section).map(|(k, c)| (k as u8, c)).or_else(|| far(unwind.cfa())) else {
         return row;
     };
-    (row.kind, row.cfa) = (kind, cfa);
+    row.kind = kind;
+    row.cfa = cfa;
     row.rbp = rbp(unwind, section);
     row
 }

@@ -43,7 +43,8 @@ fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
     let frames = EhFrame::new(section, gimli::LittleEndian);
     let functions = rows::functions(&frames, &bases).expect("list the functions");
     let mut context = UnwindContext::new();
-    let (mut compared, mut unsupported) = (0, 0);
+    let mut compared = 0;
+    let mut unsupported = 0;
     for (i, fde) in functions.iter().enumerate() {
         let next = functions.get(i + 1).map_or(u64::MAX, |n| n.initial_address());
         let end = (fde.initial_address() + fde.len()).min(next);
@@ -154,7 +155,8 @@ fn rows_of_hand_written_ciphers_match_gimli_at_every_address() {
 #[test]
 fn frames_of_half_a_megabyte_have_rows_too() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let (source, out) = (dir.path().join("a.c"), dir.path().join("a"));
+    let source = dir.path().join("a.c");
+    let out = dir.path().join("a");
     let text = "void use(void *); __attribute__((noinline)) void use(void *p) { __asm__(\"\" :: \"r\"(p) : \
         \"memory\"); }\n\
         int main(void) { char big[536632]; use(big); return big[5]; }";

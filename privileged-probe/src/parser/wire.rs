@@ -213,7 +213,8 @@ fn functions(r: &mut Reader<'_>) -> Result<Vec<Function>, Malformed> {
     let count = r.count("functions", ADDRESSES_MAX)?;
     let mut out: Vec<Function> = Vec::new();
     for _ in 0..count {
-        let (start, end) = (r.u64("functions")?, r.u64("functions")?);
+        let start = r.u64("functions")?;
+        let end = r.u64("functions")?;
         let name = r.text("name", NAME_BYTES_MAX)?;
         if end <= start || out.last().is_some_and(|last| last.start > start) {
             return Err(Malformed::Rule("functions are not in ascending order"));

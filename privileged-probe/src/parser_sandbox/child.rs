@@ -97,7 +97,9 @@ fn drop_privileges(control: &OwnedFd, parent: Pid) -> Result<(), String> {
     let _ = prctl::set_name(c"sandbox");
     // Ctrl-C is sent to the whole process group, but the sandbox must not exit before the probe.
     let mut ignored = SigSet::empty();
-    [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].into_iter().for_each(|s| ignored.add(s));
+    for s in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
+        ignored.add(s);
+    }
     ignored.thread_block().map_err(step("failed to block signals"))?;
     for set in [CapSet::Ambient, CapSet::Inheritable, CapSet::Effective, CapSet::Permitted] {
         caps::clear(None, set).map_err(step("failed to drop capabilities"))?;

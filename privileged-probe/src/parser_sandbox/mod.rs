@@ -229,7 +229,9 @@ impl<T> ParserRequests<T> {
                 None => self.running.push((name, running)),
             }
         }
-        done.iter().for_each(|(_, reply)| sandbox.count(reply));
+        for (_, reply) in &done {
+            sandbox.count(reply);
+        }
         done
     }
 }

@@ -129,9 +129,10 @@ impl Compressed {
     fn fail(&mut self) -> io::Error {
         self.job = None;
         self.failures += 1;
-        match self.failures < FAILURES_MAX {
-            true => ErrorKind::WouldBlock.into(),
-            false => io::Error::other(format!("the decompression process exited early {FAILURES_MAX} times")),
+        if self.failures < FAILURES_MAX {
+            ErrorKind::WouldBlock.into()
+        } else {
+            io::Error::other(format!("the decompression process exited early {FAILURES_MAX} times"))
         }
     }
 }

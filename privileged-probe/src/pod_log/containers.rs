@@ -53,7 +53,9 @@ pub(super) fn is_directory(depth: usize, name: &[u8]) -> bool {
 
 /// Adds the files of all containers below the root `index` to the scan.
 pub(super) fn scan(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root) {
-    let (place, mut ids, mut beyond) = (&places[index], Vec::new(), 0);
+    let place = &places[index];
+    let mut ids = Vec::new();
+    let mut beyond = 0;
     let listed = root.list(b"", |name, _| match place.wanted(b"", name, true) {
         Some(id) if ids.len() < FOUND_MAX => ids.push(id),
         other => beyond += usize::from(other.is_some()),
@@ -112,7 +114,8 @@ impl Descriptions {
     /// Returns the container of the log file at `path` as it is now, or `None` if the root `index` has no containers.
     pub(super) fn of(&mut self, places: &[LogRoot], index: usize, path: &[u8]) -> Option<Container> {
         let place = Some(&places[index]).filter(|place| place.is_docker())?;
-        let (key, id) = ((index, top_level(path).to_vec()), String::from_utf8_lossy(top_level(path)).into_owned());
+        let key = (index, top_level(path).to_vec());
+        let id = String::from_utf8_lossy(top_level(path)).into_owned();
         let mut known = self.known.remove(&key).unwrap_or_default();
         if let Some(root) = place.root.as_ref().filter(|_| self.paused_until.is_none_or(|at| at <= Instant::now())) {
             let is_podman = path[id.len()..].starts_with(&[b"/", PODMAN_DIR].concat());
@@ -146,7 +149,8 @@ impl Descriptions {
         }
         if found.is_none() && known.read_from.is_none() {
             self.unreadable += 1;
-            let (file, remedy) = (root.real_path(&sources[0]), crate::container_mounts::REMEDY);
+            let file = root.real_path(&sources[0]);
+            let remedy = crate::container_mounts::REMEDY;
             tracing::warn!(id, ?file, remedy, "cannot read the details of a container; it is named by its ID");
         }
         known.details = found.unwrap_or_else(|| std::mem::take(&mut known.details));
@@ -164,7 +168,8 @@ impl Descriptions {
 
 /// Returns the reply, or one byte more than its maximum size. Returns `None` if it does not end in time.
 fn read_reply(pipe: &File) -> Option<Vec<u8>> {
-    let (mut reply, deadline) = (Vec::new(), Instant::now() + REPLY_TIMEOUT);
+    let mut reply = Vec::new();
+    let deadline = Instant::now() + REPLY_TIMEOUT;
     loop {
         match pipe.take((REPLY_BYTES_MAX + 1 - reply.len()) as u64).read_to_end(&mut reply) {
             Err(e) if e.kind() == ErrorKind::WouldBlock => {}

@@ -149,7 +149,8 @@ impl<'a> Listing<'a> {
 impl LogRoot {
     pub(super) fn new(kind: Kind, path: &Path, options: SetOptions, shares: &Arc<Shares>) -> LogRoot {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let (shares, opening) = (shares.clone(), shares.new_access());
+        let opening = shares.new_access();
+        let shares = shares.clone();
         LogRoot { kind, options, path, root: None, is_hung: false, shares, opening }
     }
 
@@ -192,7 +193,8 @@ impl LogRoot {
     /// Reopens the root by its path. Returns whether it is a different directory than before.
     pub(super) fn open(&mut self) -> io::Result<bool> {
         let path = if let Kind::Docker { mount: Some(mount) } = &self.kind { mount } else { &self.path };
-        let (path, shares) = (path.clone(), self.shares.clone());
+        let path = path.clone();
+        let shares = self.shares.clone();
         let known = self.root.as_ref().and_then(|root| shares.of(&root.real_path(b"")));
         let access = shares.of(&path).or(known).unwrap_or_else(|| self.opening.clone());
         let opened = access.run(move || Root::open(&path, shares)).and_then(|opened| opened);
@@ -336,15 +338,18 @@ fn walk(scanned: &mut ScanResult, places: &[LogRoot], index: usize, root: &Root)
             scanned.refused.push(((index, dir.clone()), Refusal::TooDeep));
             continue;
         }
-        let (mut beyond, mut names, mut is_hung) = (0, 0, false);
+        let mut beyond = 0;
+        let mut names = 0;
+        let mut is_hung = false;
         let before = (scanned.files.len(), scanned.refused.len(), scanned.watched.len());
         let listed = root.list(&dir, |name, entry| {
             names ^= xxh3_64(name);
             let wanted = listing.wants(name);
             if wanted.directory && entry != EntryType::Other {
-                match scanned.watched.len() + dirs.len() + scanned.refused.len() < FOUND_MAX {
-                    true => dirs.push(join(&dir, name)),
-                    false => beyond += 1,
+                if scanned.watched.len() + dirs.len() + scanned.refused.len() < FOUND_MAX {
+                    dirs.push(join(&dir, name))
+                } else {
+                    beyond += 1;
                 }
             }
             if wanted.file && scanned.files.len() + scanned.refused.len() >= FOUND_MAX {

@@ -175,7 +175,9 @@ fn closing_brace(text: &[u8]) -> Option<usize> {
 
 /// Splits a text at the commas that are not within a pair of braces.
 pub fn split_at_commas(text: &str) -> Vec<&str> {
-    let (mut parts, mut from, mut at) = (Vec::new(), 0, 0);
+    let mut parts = Vec::new();
+    let mut from = 0;
+    let mut at = 0;
     while let Some(byte) = text.as_bytes().get(at) {
         match byte {
             b'{' => at += closing_brace(&text.as_bytes()[at..]).unwrap_or(0),
@@ -190,7 +192,8 @@ pub fn split_at_commas(text: &str) -> Vec<&str> {
 
 /// Returns the patterns that the braces stand for. Braces without a comma or a partner are ordinary characters.
 fn expand(pattern: &str) -> Result<Vec<String>, GlobError> {
-    let (mut done, mut pending) = (Vec::new(), vec![pattern.to_owned()]);
+    let mut done = Vec::new();
+    let mut pending = vec![pattern.to_owned()];
     while let Some(text) = pending.pop() {
         let group = text.match_indices('{').find_map(|(open, _)| {
             let close = open + closing_brace(&text.as_bytes()[open..])?;
@@ -216,7 +219,8 @@ fn fits(pattern: &[u8], name: &[u8]) -> bool {
 
 /// Returns whether a name matches a pattern. The time is at most proportional to the product of both lengths.
 fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
-    let (mut p, mut n) = (0, 0);
+    let mut p = 0;
+    let mut n = 0;
     // The backtracking point: the pattern index after the last star, and the name index at which matching resumed.
     let mut star: Option<(usize, usize)> = None;
     while n < name.len() {
@@ -235,9 +239,13 @@ fn fits_any(pattern: &[u8], name: &[u8]) -> bool {
             None => None,
         };
         match (one, star) {
-            (Some(next), _) => (p, n) = (next, n + 1),
+            (Some(next), _) => {
+                p = next;
+                n += 1;
+            }
             (None, Some((behind, at))) => {
-                (p, n) = (behind, at + 1);
+                p = behind;
+                n = at + 1;
                 star = Some((behind, at + 1));
             }
             (None, None) => return false,
@@ -357,7 +365,8 @@ mod tests {
             ("**/tmp/**", "/log/tmp/a/b", true, true),
         ];
         for (pattern, path, file, directory) in table {
-            let (exclusion, bytes) = (Exclusion::parse(pattern).expect("parse the pattern"), path.as_bytes());
+            let exclusion = Exclusion::parse(pattern).expect("parse the pattern");
+            let bytes = path.as_bytes();
             let covers = (exclusion.covers_file(bytes), exclusion.covers_directory(bytes));
             assert_eq!(covers, (file, directory), "{pattern} {path}");
         }

@@ -250,7 +250,9 @@ impl LogTailer {
         }
         if !changes.written.is_empty() && timers.written.due(now, POLL_MIN_INTERVAL_MS) {
             timers.written.done(now);
-            changes.written.drain().for_each(|name| self.files.written(&name, sink, now));
+            for name in changes.written.drain() {
+                self.files.written(&name, sink, now);
+            }
         }
         let mut busy = self.files.open_queued(sink, now);
         // Until the scan, a name may still stand for the file that had it before a rotation.
@@ -286,7 +288,8 @@ impl LogTailer {
         let counts = |counts: &Counts| -> Vec<Count> {
             counts.iter().map(|(name, value)| Count { name: (*name).to_owned(), value: *value }).collect()
         };
-        let (files, refused) = (&self.files, self.watch.refused);
+        let files = &self.files;
+        let refused = self.watch.refused;
         sink.status(&mut |status| {
             status.log.read = files.read_bytes;
             status.log.files_open = files.len() as u64;
@@ -404,7 +407,8 @@ impl LastRun {
     }
 
     fn took(&mut self, begun: Now, ended: Now) {
-        (self.at, self.min_interval) = (begun.mono, ((ended.mono - begun.mono) * UPKEEP_ONE_IN).min(SCAN_INTERVAL_MS));
+        self.at = begun.mono;
+        self.min_interval = ((ended.mono - begun.mono) * UPKEEP_ONE_IN).min(SCAN_INTERVAL_MS);
     }
 }
 

@@ -32,7 +32,8 @@ pub(super) fn has_other_compression(path: &[u8]) -> bool {
 /// Returns whether `copy` is named like a copy of `original`, such as `app.log.1`, `app.log~`, `app.1.log` or
 /// `app-20260101.log` for `app.log`.
 pub(super) fn is_named_after(copy: &[u8], original: &[u8]) -> bool {
-    let (copy, original) = (file_name(copy), file_name(original));
+    let copy = file_name(copy);
+    let original = file_name(original);
     let stem = original.iter().rposition(|&b| b == b'.').map_or(original, |dot| &original[..dot]);
     let has_suffix = matches!(copy.strip_prefix(original), Some([next, ..]) if !next.is_ascii_alphanumeric());
     has_suffix || copy != original && matches!(copy.strip_prefix(stem), Some([b'.' | b'-' | b'_', b'0'..=b'9', ..]))

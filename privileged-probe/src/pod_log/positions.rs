@@ -72,7 +72,8 @@ impl FilePosition {
     pub(super) fn sent(&mut self, offset: u64, tail: u64, is_flushed: bool) {
         self.sent_end = offset;
         if offset >= self.highest_read {
-            (self.highest_read, self.tail) = (offset, Some(tail));
+            self.highest_read = offset;
+            self.tail = Some(tail);
         }
         if is_flushed {
             self.flushed(offset);
@@ -182,12 +183,15 @@ impl Positions {
             }
         };
         positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
-        (positions.sets, positions.first_sizes) = (stored.sets, stored.first_sizes.into_iter().collect());
+        positions.sets = stored.sets;
+        positions.first_sizes = stored.first_sizes.into_iter().collect();
         let mut contents = stored.contents.into_iter();
         let mut flushes: HashMap<Id, Vec<u64>> = stored.flushes.into_iter().collect();
         for (key, generation, end, high, ended, seen, Bytes(path)) in stored.entries {
             let (id, last, content, tail, truncated, is_copy, is_flushed) = contents.next().unwrap_or_default();
-            let (id, last_generation, given) = (id.unwrap_or(key), last.max(generation), end);
+            let id = id.unwrap_or(key);
+            let last_generation = last.max(generation);
+            let given = end;
             let position = FilePosition {
                 id,
                 generation,
@@ -259,7 +263,9 @@ impl Positions {
             if let Some(keys) = content.and_then(|content| self.by_content.get_mut(&content)) {
                 keys.retain(|other| *other != key);
             }
-            position.content.into_iter().for_each(|content| self.by_content.entry(content).or_default().push(key));
+            if let Some(content) = position.content {
+                self.by_content.entry(content).or_default().push(key);
+            }
         }
         self.dirty |= before != Some(&position);
         self.entries.insert(key, position);
@@ -268,7 +274,8 @@ impl Positions {
     /// Removes and returns a position. A tombstone prevents its generations from being reused.
     pub(super) fn take(&mut self, key: &Id) -> Option<FilePosition> {
         let position = self.current(key)?.clone();
-        let (generation, seen) = (position.last_generation, position.seen);
+        let generation = position.last_generation;
+        let seen = position.seen;
         self.put(*key, FilePosition { id: *key, generation, seen, highest_read: TOMBSTONE, ..FilePosition::default() });
         Some(position)
     }
@@ -285,7 +292,10 @@ impl Positions {
     pub(super) fn seen(&mut self, key: &Id, path: &[u8], now: u64) {
         let path = path.get(..PATH_BYTES_MAX).unwrap_or(path);
         if self.current(key).is_some_and(|position| position.path != path || position.seen + SEEN_EVERY_S <= now) {
-            self.change(key, |position| (position.path, position.seen) = (path.to_vec(), now));
+            self.change(key, |position| {
+                position.path = path.to_vec();
+                position.seen = now;
+            });
         }
     }
 
@@ -303,7 +313,9 @@ impl Positions {
         let mut known: Vec<_> = self.entries.iter().filter_map(|(key, p)| Some((p.seen, *key, p.content?))).collect();
         known.sort_unstable();
         self.by_content.clear();
-        known.into_iter().for_each(|(_, key, content)| self.by_content.entry(content).or_default().push(key));
+        for (_, key, content) in known {
+            self.by_content.entry(content).or_default().push(key);
+        }
     }
 
     /// Saves the positions; returns once they are synced.

@@ -116,7 +116,8 @@ impl Root {
         path: &[u8],
         call: impl FnOnce(&OwnedFd, &[u8]) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let (root, owned) = (self.fd.clone(), path.to_vec());
+        let root = self.fd.clone();
+        let owned = path.to_vec();
         self.access(path).run(move || call(&root, &owned)).unwrap_or(Err(Refusal::Hung))
     }
 
@@ -133,7 +134,9 @@ impl Root {
         let open = move |root: &OwnedFd, dir: &[u8]| resolve(root, dir, flags).and_then(Dir::from_fd).map_err(refusal);
         let (mut names, mut rest) = self.call(dir, move |root, dir| Ok(next_names(open(root, dir)?.into_iter())))?;
         loop {
-            names.iter().filter(|(name, _)| name != b"." && name != b"..").for_each(|(name, kind)| each(name, *kind));
+            for (name, kind) in names.iter().filter(|(name, _)| name != b"." && name != b"..") {
+                each(name, *kind);
+            }
             let Some(entries) = rest else { return Ok(()) };
             (names, rest) = self.call(dir, move |_, _| Ok(next_names(entries)))?;
         }
@@ -240,7 +243,9 @@ mod tests {
 
     /// Replaces `path` with a file, a symlink and a FIFO in turn, as fast as possible, until `stop` is set.
     fn swap(path: &Path, secret: &Path, stop: &AtomicBool) -> u64 {
-        let (good, link, fifo) = (path.with_extension("g"), path.with_extension("l"), path.with_extension("f"));
+        let good = path.with_extension("g");
+        let link = path.with_extension("l");
+        let fifo = path.with_extension("f");
         let mut swaps = 0;
         while !stop.load(Ordering::Relaxed) {
             fs::write(&good, "honest\n").expect("write the file");
@@ -257,12 +262,15 @@ mod tests {
     #[test]
     fn a_swap_between_check_and_open_is_caught_by_the_second_check() {
         let dir = tempfile::tempdir().expect("create the directory");
-        let (pods, secret) = (dir.path().join("pods"), dir.path().join("secret"));
+        let pods = dir.path().join("pods");
+        let secret = dir.path().join("secret");
         fs::create_dir(&pods).expect("create the root");
         fs::write(&secret, "root:secret\n").expect("write the secret");
         let shares = Shares::start().expect("start the workers");
-        let (root, stop) = (Root::open(&pods, shares).expect("open the root"), AtomicBool::new(false));
-        let (mut contents, mut refused) = (std::collections::BTreeSet::new(), 0);
+        let root = Root::open(&pods, shares).expect("open the root");
+        let stop = AtomicBool::new(false);
+        let mut contents = std::collections::BTreeSet::new();
+        let mut refused = 0;
         std::thread::scope(|scope| {
             let swapper = scope.spawn(|| swap(&pods.join("0.log"), &secret, &stop));
             for i in 0..200_000 {

@@ -73,7 +73,8 @@ impl Access {
         if self.is_hung() {
             return Err(hang());
         }
-        let ((reply, replies), theirs) = (mpsc::channel(), share.clone());
+        let (reply, replies) = mpsc::channel();
+        let theirs = share.clone();
         let job = move || {
             let result = call();
             // The lock makes the worker and the reader agree on whether the result came in time.
@@ -156,7 +157,11 @@ impl Shares {
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..WORKERS {
             let queue = queue.clone();
-            let work = move || std::iter::from_fn(|| lock(&queue).recv().ok()).for_each(|job| job());
+            let work = move || {
+                for job in std::iter::from_fn(|| lock(&queue).recv().ok()) {
+                    job();
+                }
+            };
             std::thread::Builder::new().name("shares".into()).spawn(work)?;
         }
         let shares = Shares { jobs, table: File::open("/proc/self/mountinfo").ok(), mounts: Mutex::default() };
@@ -200,7 +205,8 @@ impl Shares {
 /// Returns the mount ID and the mount point in a line of the mount table, unless its file system is local.
 fn share_in(line: &[u8]) -> Option<(&[u8], PathBuf)> {
     let mut fields = line.split(|b| *b == b' ');
-    let (id, mut escaped) = (fields.next()?, fields.nth(3)?);
+    let id = fields.next()?;
+    let mut escaped = fields.nth(3)?;
     let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
     if LOCAL.iter().any(|local| local.as_bytes() == kind) {
         return None;

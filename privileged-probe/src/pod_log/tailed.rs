@@ -138,7 +138,9 @@ impl TailedFile {
     pub(super) fn poll(&mut self, now: u64) -> io::Result<bool> {
         if self.is_hung() {
             // The process may hang too, and must not keep its slot from other files.
-            self.compressed.iter_mut().for_each(Compressed::pause);
+            if let Some(compressed) = &mut self.compressed {
+                compressed.pause();
+            }
         }
         let meta = self.file.call(File::metadata)?;
         let modified = modified_ns(&meta);
@@ -150,10 +152,15 @@ impl TailedFile {
             let sizes = [meta.len(), meta.len().saturating_sub(self.len)];
             self.ends_at_block = sizes.iter().any(|size| *size > 0 && size.is_multiple_of(BLOCK_BYTES));
         }
-        (self.len, self.modified, self.changed_at) = (meta.len(), modified, now);
-        (self.is_in_line, self.has_changed) = (false, true);
+        self.len = meta.len();
+        self.modified = modified;
+        self.changed_at = now;
+        self.is_in_line = false;
+        self.has_changed = true;
         if self.stream.is_none() {
-            self.compressed.iter_mut().for_each(Compressed::reset);
+            if let Some(compressed) = &mut self.compressed {
+                compressed.reset();
+            }
         }
         Ok(true)
     }
@@ -275,8 +282,13 @@ impl TailedFile {
 
     /// Removes and returns the stream, so that the content is identified again.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
-        (self.start, self.hole, self.is_in_line, self.new_since) = (0, (0, 0), false, None);
-        self.compressed.iter_mut().for_each(Compressed::reset);
+        self.start = 0;
+        self.hole = (0, 0);
+        self.is_in_line = false;
+        self.new_since = None;
+        if let Some(compressed) = &mut self.compressed {
+            compressed.reset();
+        }
         self.stream.take()
     }
 
@@ -308,7 +320,10 @@ impl TailedFile {
                 },
             };
             bytes.truncate(before + taken);
-            self.stream.iter_mut().for_each(|stream| (stream.at, stream.tail) = (at + taken as u64, tail_hash(&bytes)));
+            if let Some(stream) = &mut self.stream {
+                stream.at = at + taken as u64;
+                stream.tail = tail_hash(&bytes);
+            }
             // Copy to a buffer of the exact size, because it is kept until the gateway acknowledges it.
             let bytes = bytes[before..].to_vec();
             return Ok(if is_rest { Chunk::Rest(bytes) } else { Chunk::Lines(bytes) });
@@ -346,7 +361,9 @@ impl TailedFile {
             }
         };
         if let Some(stream) = &mut self.stream {
-            (stream.at, stream.tail, stream.skipped) = (to, tail, stream.skipped + to - at);
+            stream.at = to;
+            stream.tail = tail;
+            stream.skipped = stream.skipped + to - at;
         }
         Ok(Chunk::Hole(to - at))
     }
@@ -386,7 +403,8 @@ fn pread(file: &GuardedFile, offset: u64, len: usize) -> io::Result<Vec<u8>> {
 }
 
 fn read_fully(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-    let (mut bytes, mut filled) = (vec![0; len], 0);
+    let mut bytes = vec![0; len];
+    let mut filled = 0;
     while filled < len {
         match file.read_at(&mut bytes[filled..], offset + filled as u64) {
             Ok(0) => break,

@@ -79,7 +79,8 @@ impl Watch {
             flags.set(AddWatchFlags::IN_DONT_FOLLOW, !name.1.is_empty());
             flags.set(AddWatchFlags::IN_ONLYDIR, !place.is_link_root());
             flags.set(AddWatchFlags::IN_CLOSE_WRITE, place.is_plain());
-            let (inotify, path) = (inotify.clone(), root.real_path(&name.1));
+            let inotify = inotify.clone();
+            let path = root.real_path(&name.1);
             match root.access(&name.1).run(move || inotify.add_watch(&path, flags)) {
                 Ok(Ok(watch)) => self.dirs.entry(watch).or_default().push(name),
                 Ok(Err(Errno::ENOENT | Errno::ENOTDIR)) | Err(_) => {}
@@ -100,14 +101,16 @@ impl Watch {
             let watched = self.dirs.get(&wd).into_iter().flatten();
             let Some(name) = name else {
                 // The event concerns the watched directory itself, or a file beneath a link root.
-                match mask.contains(AddWatchFlags::IN_MODIFY) {
-                    true => changes.written.extend(watched.cloned()),
-                    false => changes.has_names = true,
+                if mask.contains(AddWatchFlags::IN_MODIFY) {
+                    changes.written.extend(watched.cloned());
+                } else {
+                    changes.has_names = true;
                 }
                 continue;
             };
             for (index, dir) in watched {
-                let (place, is_directory) = (&places[*index], mask.contains(AddWatchFlags::IN_ISDIR));
+                let place = &places[*index];
+                let is_directory = mask.contains(AddWatchFlags::IN_ISDIR);
                 match place.wanted(dir, name.as_bytes(), is_directory) {
                     Some(path) if mask.contains(AddWatchFlags::IN_MODIFY) => {
                         if place.is_plain() {

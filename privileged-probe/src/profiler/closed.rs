@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn a_file_is_told_from_a_directory_and_the_logged_paths_are_bounded() {
-        let (mut paths, file) = (ClosedPaths::default(), Path::new("/home/app/lib.so"));
+        let mut paths = ClosedPaths::default();
+        let file = Path::new("/home/app/lib.so");
         assert!(paths.report(Path::new("/home/app"), file, "").is_directory);
         assert!(!paths.report(file, file, "").is_directory);
         for number in 0..2 * LOGGED_MAX {

@@ -42,7 +42,8 @@ pub(super) fn run(
         let is_quiet = empty(&mut ring, shared, missing_pages) && !can_surge && wake_ups > 0;
         table.set(CELL_GENERATION, shared.symbols().generation);
         let mut fds = [outbox.stop_fd(), ring.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-        let (began, watched) = (Instant::now(), if wake_ups > 0 { 2 } else { 1 });
+        let began = Instant::now();
+        let watched = if wake_ups > 0 { 2 } else { 1 };
         // The ring is read regardless of why `poll` returned.
         let _ = poll(
             &mut fds[..watched],
@@ -56,7 +57,9 @@ pub(super) fn run(
 
 /// Drains the ring. Returns whether it held few samples, all from known processes.
 fn empty(ring: &mut RingBuf<MapData>, shared: &ProfilerState, missing_pages: &SyncSender<MissingPage>) -> bool {
-    let (mut window, mut bytes, mut are_known) = (shared.window(), 0, true);
+    let mut window = shared.window();
+    let mut bytes = 0;
+    let mut are_known = true;
     while let Some(record) = ring.next() {
         bytes += record.len();
         if let Some(woken) = WakeUp::parse(&record) {

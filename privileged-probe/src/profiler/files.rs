@@ -119,10 +119,7 @@ impl Executable {
             names.functions.clear();
         }
         for f in functions {
-            let name = match f.name.is_empty() {
-                true => format!("{}+{:#x}", self.base(), f.start),
-                false => f.name,
-            };
+            let name = if f.name.is_empty() { format!("{}+{:#x}", self.base(), f.start) } else { f.name };
             names.functions.insert(f.start, (f.end, name.into()));
         }
     }

@@ -175,7 +175,9 @@ impl Builder {
             None => {
                 let file = self.text(&part.path);
                 let build_id = part.code.as_ref().map_or(0, |(executable, _)| self.text(&executable.build_id));
-                let (start, limit, offset) = (part.start, part.end, part.offset);
+                let start = part.start;
+                let limit = part.end;
+                let offset = part.offset;
                 self.table.mappings.push(Mapping { start, limit, offset, file, build_id });
                 self.bytes += 32;
                 let mapping = self.table.mappings.len() as u32;

@@ -24,7 +24,8 @@ pub(super) fn user_frames(words: &[u64], end: UnwindEnd) -> Vec<UserFrame> {
         .map(frame)
         .partition(|frame| matches!(frame.language, Some(Language::Python | Language::Php)));
     let mut runs = interpreted.split_inclusive(|frame| frame.is_boundary);
-    let (run_count, loops) = (runs.clone().count(), native.iter().filter(|frame| frame.is_boundary).count());
+    let run_count = runs.clone().count();
+    let loops = native.iter().filter(|frame| frame.is_boundary).count();
     // A complete stack is matched from the root, because the leaf may be entering or leaving the loop. A truncated
     // stack is matched from the leaf.
     let (mut idle_loops, mut extra_runs) = if end == UnwindEnd::Complete {

@@ -114,8 +114,8 @@ pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unav
         .override_global("pid_namespace", &pid_namespace, true)
         .load(OBJECT)
         .map_err(|e| refused("create the BPF maps", &e, needs))?;
-    let (table, counters) =
-        (Table::new(cells(&ebpf, "table", table_cells)?), cells(&ebpf, "counters", possible_cpus * COUNTERS)?);
+    let table = Table::new(cells(&ebpf, "table", table_cells)?);
+    let counters = cells(&ebpf, "counters", possible_cpus * COUNTERS)?;
     let page_copies = cells(&ebpf, "page_copies", page::SETS * page::WAYS * page::COPY_CELLS)?;
     table.set(CELL_KEEP_ONE_OF, 1);
     attach(&mut ebpf, PROGRAM, options.hz, &cpus)?;

@@ -78,7 +78,8 @@ fn parse(line: &[u8], is_wanted: Filter) -> Option<Mapped> {
     let offset = u64::from_str_radix(field()?, 16).ok()?;
     let (major, minor) = field()?.split_once(':')?;
     let inode = field()?.parse().ok()?;
-    let (start, end) = (u64::from_str_radix(start, 16).ok()?, u64::from_str_radix(end, 16).ok()?);
+    let start = u64::from_str_radix(start, 16).ok()?;
+    let end = u64::from_str_radix(end, 16).ok()?;
     let path = rest.trim_ascii_start();
     if !is_wanted(flags, path) || start >= end || end > USER_END {
         return None;

@@ -314,13 +314,19 @@ impl WindowExporter {
         let cpus =
             self.cpus.iter().filter_map(|&cpu| Some(CpuCount { cpu, samples: *runs.get(cpu as usize)? })).collect();
         let sandbox = self.sandbox.counts();
-        let (bpf_ns, closed_paths) = (self.bpf_ns(), self.shared.closed_paths());
+        let bpf_ns = self.bpf_ns();
+        let closed_paths = self.shared.closed_paths();
         let refused: Vec<(String, u64)> = {
             let refused = self.shared.refused.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             refused.iter().map(|(reason, n)| (format!("executable_{reason}"), *n)).collect()
         };
         outbox.status(|s| {
-            (s.hz_now, s.cpus, s.lost, s.ends, s.sandbox, s.bpf_ns) = (self.hz(), cpus, lost, ends, sandbox, bpf_ns);
+            s.hz_now = self.hz();
+            s.cpus = cpus;
+            s.lost = lost;
+            s.ends = ends;
+            s.sandbox = sandbox;
+            s.bpf_ns = bpf_ns;
             // A cell holds two rows.
             s.rows_max = 2 * self.table.capacity() as u64;
             s.rows_used = s.rows_max - 2 * self.table.free_cells() as u64;

@@ -94,7 +94,8 @@ fn perf_map(tgid: u32, shared: &ProfilerState) -> Option<(File, FileIdentity)> {
     let status = String::from_utf8_lossy(&std::fs::read(proc(tgid).join("status")).ok()?).into_owned();
     let last =
         |key| status.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().last()?.parse::<u32>().ok();
-    let (path, user) = (format!("/tmp/perf-{}.map", last("NStgid:").unwrap_or(tgid)), last("Uid:")?);
+    let path = format!("/tmp/perf-{}.map", last("NStgid:").unwrap_or(tgid));
+    let user = last("Uid:")?;
     match Opener::new(&proc(tgid)).ok()?.open_path(path.as_bytes()) {
         Ok((file, key)) if file.metadata().is_ok_and(|meta| [0, user].contains(&meta.uid())) => {
             return Some((file, key));

@@ -86,7 +86,8 @@ impl Opener {
     /// environment. The process can move at any time, so the result must be the mapped inode.
     fn open_near_cwd(&self, mapped: &Mapped) -> Option<(File, FileIdentity)> {
         let mut link = self.proc.join("cwd");
-        let (cwd, path) = (std::fs::read_link(&link).ok()?, Path::new(OsStr::from_bytes(&mapped.path)));
+        let cwd = std::fs::read_link(&link).ok()?;
+        let path = Path::new(OsStr::from_bytes(&mapped.path));
         let (up, rest) =
             cwd.ancestors().enumerate().find_map(|(up, above)| Some((up, path.strip_prefix(above).ok()?)))?;
         link.extend(std::iter::repeat_n("..", up));

@@ -73,7 +73,9 @@ impl PageCopier {
             if let Some(Ok(ParseReply::Pages(read))) =
                 self.sandbox.submit(&[(&file, ParseRequest::Pages(offsets))]).pop()
             {
-                inside.iter().zip(read).for_each(|(page, bytes)| store(&self.copies, page.key, &bytes));
+                for (page, bytes) in inside.iter().zip(read) {
+                    store(&self.copies, page.key, &bytes);
+                }
             }
         }
         Some(())
@@ -85,7 +87,9 @@ fn store(copies: &Cells, key: u64, bytes: &[u8]) {
     let chosen = set.min_by_key(|copy| (copy[0].load(Relaxed) != key, copy[1].load(Relaxed)));
     let Some([stored_key, used_ns, cells @ ..]) = chosen else { return };
     stored_key.store(0, Release);
-    cells.iter().zip(bytes.as_chunks().0).for_each(|(cell, word)| cell.store(u64::from_ne_bytes(*word), Relaxed));
+    for (cell, word) in cells.iter().zip(bytes.as_chunks().0) {
+        cell.store(u64::from_ne_bytes(*word), Relaxed);
+    }
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default();
     used_ns.store(now.as_nanos() as u64, Relaxed);
     stored_key.store(key, Release);
@@ -97,12 +101,16 @@ mod tests {
 
     #[test]
     fn a_full_set_loses_the_copy_that_was_not_used_for_the_longest_time() {
-        let (file, cells) = (tempfile::tempfile().unwrap(), SETS * WAYS * COPY_CELLS);
+        let file = tempfile::tempfile().unwrap();
+        let cells = SETS * WAYS * COPY_CELLS;
         file.set_len(cells as u64 * 8).unwrap();
         let copies = Cells::map(&file, cells).unwrap();
-        let (key, set) = (|n: u64| n * SETS as u64 + 1, &copies[WAYS * COPY_CELLS..]);
+        let key = |n: u64| n * SETS as u64 + 1;
+        let set = &copies[WAYS * COPY_CELLS..];
         let stored = || set.chunks(COPY_CELLS).take(WAYS).map(|copy| copy[0].load(Relaxed)).collect::<Vec<_>>();
-        [1, 2, 2, 3, 4].into_iter().for_each(|n| store(&copies, key(n), &[7; 8]));
+        for n in [1, 2, 2, 3, 4] {
+            store(&copies, key(n), &[7; 8]);
+        }
         assert_eq!(stored(), [1, 2, 3, 4].map(key));
         assert_eq!(set[2].load(Relaxed).to_ne_bytes(), [7; 8]);
         // The BPF program uses the first copy.

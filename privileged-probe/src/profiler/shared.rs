@@ -114,10 +114,11 @@ impl ProfilerState {
     /// Records that the programs of a closed window have run.
     pub(super) fn mark_sampled(&self, window: &Window) {
         let now = Instant::now();
-        lock(&self.programs)
-            .iter_mut()
-            .filter(|(process_key, _)| window.seen.contains_key(process_key))
-            .for_each(|(_, entry)| entry.sampled = now);
+        for (_, entry) in
+            lock(&self.programs).iter_mut().filter(|(process_key, _)| window.seen.contains_key(process_key))
+        {
+            entry.sampled = now;
+        }
     }
 
     pub(super) fn last_sampled(&self, process_key: ProcessKey) -> Option<Instant> {

@@ -75,9 +75,9 @@ impl Sleeps {
     }
 
     pub(super) fn take_window(&mut self) -> Window {
-        self.by_thread
-            .values_mut()
-            .for_each(|sleep| sleep.charge(self.read_until_ns, self.threshold, &mut self.window));
+        for sleep in self.by_thread.values_mut() {
+            sleep.charge(self.read_until_ns, self.threshold, &mut self.window);
+        }
         self.lost += self.window.dropped;
         std::mem::take(&mut self.window)
     }

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_name_outlives_one_change_of_generation_and_not_two() {
-        let (mut symbols, mut frames) = (Symbols::default(), 0..);
+        let mut symbols = Symbols::default();
+        let mut frames = 0..;
         for (generation, is_kept) in [(1, true), (2, false)] {
             while symbols.generation < generation {
                 symbols.add(&record(frames.next().unwrap(), "", "f"));

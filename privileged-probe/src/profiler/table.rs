@@ -51,7 +51,9 @@ impl Table {
     pub(super) fn store(self: &Arc<Table>, content: &[u64]) -> Option<Block> {
         let count = u32::try_from(content.len()).ok()?;
         let first = lock(&self.free).take(count)?;
-        self.cells[first as usize..].iter().zip(content).for_each(|(cell, value)| cell.store(*value, Relaxed));
+        for (cell, value) in self.cells[first as usize..].iter().zip(content) {
+            cell.store(*value, Relaxed);
+        }
         Some(Block { table: self.clone(), range: (first, count) })
     }
 
@@ -61,7 +63,8 @@ impl Table {
         let slot_of = |tgid: u32| {
             (bucket..bucket + BUCKET_CELLS).find(|slot| self.cells[*slot].load(Relaxed) >> 32 == u64::from(tgid))
         };
-        let (slot, entry) = (slot_of(tgid).or_else(|| slot_of(0))?, u64::from(tgid) << 32 | u64::from(block.first()));
+        let slot = slot_of(tgid).or_else(|| slot_of(0))?;
+        let entry = u64::from(tgid) << 32 | u64::from(block.first());
         self.cells[slot].store(entry, Release);
         Some(Published { slot, entry, block, files })
     }
@@ -131,7 +134,8 @@ impl FreeList {
             && before + size == first
         {
             self.0.remove(&before);
-            (first, count) = (before, size + count);
+            first = before;
+            count += size;
         }
         if let Some(size) = self.0.remove(&(first + count)) {
             count += size;

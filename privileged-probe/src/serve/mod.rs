@@ -55,7 +55,8 @@ impl SocketServer {
     pub fn run(self, outbox: &Outbox) -> std::io::Result<()> {
         self.listener.set_nonblocking(true)?;
         let began = Instant::now();
-        let (mut validator, mut delay) = (AckValidator::default(), ReconnectDelay::new(self.limits));
+        let mut validator = AckValidator::default();
+        let mut delay = ReconnectDelay::new(self.limits);
         loop {
             let pause = delay.pause(began.elapsed());
             let listen = if pause.is_zero() { PollFlags::POLLIN } else { PollFlags::empty() };

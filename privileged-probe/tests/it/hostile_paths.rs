@@ -19,7 +19,8 @@ fn nothing_leaks(gateway: &FakeGateway) {
 
 #[test]
 fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let secret = node.path("secret");
     append(&secret, SECRET);
     let dir = node.container();
@@ -64,7 +65,8 @@ fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
 
 #[test]
 fn plain_files_are_opened_beneath_the_fixed_directory_of_their_pattern() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     append(&node.path("secret"), SECRET);
     let plain = node.path("plain");
     symlink(node.path("secret"), plain.join("a.log")).expect("create the symlink");
@@ -82,7 +84,8 @@ fn plain_files_are_opened_beneath_the_fixed_directory_of_their_pattern() {
 
 #[test]
 fn a_directory_swapped_for_a_symlink_is_not_followed() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let elsewhere = node.path("elsewhere");
     fs::create_dir_all(elsewhere.join("web")).expect("create the directory");
     append(&elsewhere.join("web/0.log"), SECRET);
@@ -103,7 +106,8 @@ fn a_directory_swapped_for_a_symlink_is_not_followed() {
 
 #[test]
 fn directories_beyond_the_limit_are_refused_and_counted() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     append(&node.container().join("0.log"), "honest\n");
     for i in 0..66_000 {
         fs::create_dir(node.path("pods").join(format!("zz-{i}"))).expect("create the directory");

@@ -58,7 +58,8 @@ impl TestDir {
     /// Starts `before... probe --socket ... args...` and waits until it logs that it is ready.
     fn start(&self, before: &[&str], args: &[&str]) -> Running {
         let mut words: Vec<&std::ffi::OsStr> = before.iter().map(std::ffi::OsStr::new).collect();
-        let (probe, socket) = (self.probe(), self.socket());
+        let probe = self.probe();
+        let socket = self.socket();
         words.push(probe.as_os_str());
         let mut command = Command::new(words[0]);
         command
@@ -79,7 +80,7 @@ impl TestDir {
             reported.push(line.expect("read a line"));
         }
         // A thread has to continue reading, or the probe would block on a full pipe.
-        std::thread::spawn(move || lines.for_each(drop));
+        std::thread::spawn(move || for _ in lines {});
         Running { process, socket, reported }
     }
 }
@@ -109,7 +110,9 @@ impl Running {
             let record: [u8; ACK_BYTES] = Ack::new(index, 0).to_bytes();
             stream.write_all(&record).expect("write the data");
         }
-        let (mut decoder, mut buffer, mut hello) = (Decoder::new(), vec![0; 65_536], None);
+        let mut decoder = Decoder::new();
+        let mut buffer = vec![0; 65_536];
+        let mut hello = None;
         loop {
             let n = stream.read(&mut buffer).expect("read a frame before the timeout");
             assert!(n > 0, "the probe socket closed");

@@ -33,7 +33,8 @@ fn wait_for_bytes(gateway: &FakeGateway, bytes: u64) -> u64 {
 /// a line is corrupt.
 fn line_numbers(events: &[Event], lines: &Lines) -> BTreeMap<u32, Vec<u64>> {
     let mut assembler = LineAssembler::new(1 << 20, 64 << 20);
-    let (mut out, mut expected) = (BTreeMap::<u32, Vec<u64>>::new(), Vec::new());
+    let mut out = BTreeMap::<u32, Vec<u64>>::new();
+    let mut expected = Vec::new();
     let mut paths = BTreeMap::new();
     // The events of each container, for the failure message.
     let mut history: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -70,7 +71,8 @@ fn line_numbers(events: &[Event], lines: &Lines) -> BTreeMap<u32, Vec<u64>> {
         while let Some(line) = assembler.next(&piece, &mut walk) {
             assert!(line.source.pod.is_some(), "{:?}", line.source);
             let context = || {
-                let (text, recent) = (String::from_utf8_lossy(&line.text), &recent[recent.len().saturating_sub(40)..]);
+                let text = String::from_utf8_lossy(&line.text);
+                let recent = &recent[recent.len().saturating_sub(40)..];
                 format!("unexpected line: {text:.100} ({} bytes) after\n{}", text.len(), recent.join("\n"))
             };
             let (sender, number) = find_id(&line.text).unwrap_or_else(|| panic!("{}", context()));
@@ -98,7 +100,8 @@ fn assert_all_lines_arrive(gateway: &FakeGateway, options: &Options, written: &W
 
 #[test]
 fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let options = options(&node, 1, 500_000, Some(Duration::from_secs(3)));
     let kubelet = Kubelet::start(options.clone());
     let reader = Reader::start(&gateway, &node.options());
@@ -119,11 +122,14 @@ fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
 
 #[test]
 fn kills_and_lost_positions_neither_lose_nor_duplicate_lines() {
-    let (node, mut gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let mut gateway = FakeGateway::new();
     // Small files make rotations coincide with scans. None is deleted, because a stopped reader holds no file open.
     let options = options(&node, 2, 150_000, None);
     let kubelet = Kubelet::start(options.clone());
-    let (positions, mut received, mut saved) = (node.path("state/positions"), 0, Vec::new());
+    let positions = node.path("state/positions");
+    let mut received = 0;
+    let mut saved = Vec::new();
     for round in 0..12 {
         let reader = Reader::start(&gateway, &node.options());
         received = wait_for_bytes(&gateway, received + (4 << 20));

@@ -62,7 +62,8 @@ pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Obse
     }
     let plain = Profiler::load(&Options { tables: false, ..options }, sandbox.clone()).map_err(off)?;
     only_ptrace().map_err(|e| (e, "run as root".into()))?;
-    let (outbox, plain_outbox) = (Outbox::new().expect("create the outbox"), Outbox::new().expect("create the outbox"));
+    let outbox = Outbox::new().expect("create the outbox");
+    let plain_outbox = Outbox::new().expect("create the outbox");
     let mut threads = spawn(profiler, &outbox);
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut waiting = programs::all(dir.path());
@@ -83,7 +84,9 @@ pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Obse
     drop(running);
     outbox.stop();
     plain_outbox.stop();
-    threads.into_iter().for_each(|t| t.join().expect("the profiler thread should not panic"));
+    for t in threads {
+        t.join().expect("the profiler thread should not panic");
+    }
     observed.status = outbox.snapshot();
     report(&observed);
     Ok(observed)

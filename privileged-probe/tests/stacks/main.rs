@@ -37,11 +37,13 @@ fn main() -> ExitCode {
 
 fn run(tests: Vec<Test<'_>>) -> ExitCode {
     println!("\nrunning {} tests", tests.len());
-    let (mut passed, mut failed) = (0u32, 0u32);
+    let mut passed = 0u32;
+    let mut failed = 0u32;
     for (name, test) in tests {
         let ok = catch_unwind(AssertUnwindSafe(test)).is_ok();
         println!("test {name} ... {}", if ok { "ok" } else { "FAILED" });
-        (passed, failed) = (passed + u32::from(ok), failed + u32::from(!ok));
+        passed += u32::from(ok);
+        failed += u32::from(!ok);
     }
     let word = if failed == 0 { "ok" } else { "FAILED" };
     println!("\ntest result: {word}. {passed} passed; {failed} failed; 0 ignored; 0 measured; 0 filtered out\n");

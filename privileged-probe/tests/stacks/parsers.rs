@@ -113,7 +113,9 @@ fn endless(sandbox: &ParserSandbox) {
     let mut frames = Vec::new();
     let mut cie = vec![0, 0, 0, 0, 1, 0, 1, 0x78, 16, 0x0c, 7, 8, 0x90, 1];
     // Each pair of DW_CFA_remember_state and DW_CFA_restore_state costs time but produces no row.
-    (0..PREAMBLE).for_each(|_| cie.extend_from_slice(&[0x0a, 0x0b]));
+    for _ in 0..PREAMBLE {
+        cie.extend_from_slice(&[0x0a, 0x0b]);
+    }
     while cie.len() % 4 != 0 {
         cie.push(0);
     }

@@ -53,7 +53,8 @@ const NO_FRAME_POINTERS: [&str; 2] = ["-O2", "-fomit-frame-pointer"];
 const UNOPTIMISED: [&str; 2] = ["-O0", "-fno-omit-frame-pointer"];
 
 fn build(dir: &Path, name: &str, source: &str, flags: [&str; 2]) -> Option<PathBuf> {
-    let (input, output) = (dir.join(format!("{name}.c")), dir.join(name));
+    let input = dir.join(format!("{name}.c"));
+    let output = dir.join(name);
     std::fs::write(&input, source).expect("write the file");
     let run = Command::new("gcc").args(flags).arg("-o").arg(&output).arg(&input).status();
     run.is_ok_and(|s| s.success()).then_some(output)
@@ -105,7 +106,8 @@ pub(crate) fn all(dir: &Path) -> Vec<Waiting> {
             add("bhcalls", &calls, &[]);
             // This process is first sampled as another program, with the same PID and, without ASLR, the same
             // addresses.
-            let (before, exec) = (before.to_string_lossy(), exec.to_string_lossy());
+            let before = before.to_string_lossy();
+            let exec = exec.to_string_lossy();
             add("bhexec", Path::new("setarch"), &["x86_64", "-R", &before, "5000", &exec]);
             // This program exits in the middle of a window.
             add("bhshort", &short, &["20000"]);

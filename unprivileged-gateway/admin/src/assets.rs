@@ -30,9 +30,10 @@ pub(super) fn file(uri: &Uri, headers: &HeaderMap) -> Response {
 fn respond(name: &str, bytes: &[u8], tag: &str, headers: &HeaderMap) -> Response {
     let known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     let fresh = known.flat_map(|value| value.split(',')).any(|one| one.trim().trim_start_matches("W/") == tag);
-    let mut response = match fresh {
-        true => typed(StatusCode::NOT_MODIFIED, content_type(name), Vec::new()),
-        false => typed(StatusCode::OK, content_type(name), bytes.to_vec()),
+    let mut response = if fresh {
+        typed(StatusCode::NOT_MODIFIED, content_type(name), Vec::new())
+    } else {
+        typed(StatusCode::OK, content_type(name), bytes.to_vec())
     };
     let cache = if is_hashed(name) { "private, max-age=31536000, immutable" } else { "no-cache" };
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(cache));

@@ -11,7 +11,9 @@ type Difference = (String, Option<String>, Option<String>);
 pub(super) fn changes(old: &[ConfigValue], new: &[ConfigValue], needs_restart: &[&str]) -> Vec<KeyChange> {
     let mut values: BTreeMap<&str, [Option<&ConfigValue>; 2]> = BTreeMap::new();
     for (side, list) in [old, new].into_iter().enumerate() {
-        list.iter().for_each(|key| values.entry(&key.path).or_default()[side] = Some(key));
+        for key in list {
+            values.entry(&key.path).or_default()[side] = Some(key);
+        }
     }
     values.retain(|_, [old, new]| old.map(|key| &key.value) != new.map(|key| &key.value));
     let is_written = |sides: &[Option<&ConfigValue>; 2]| sides.iter().flatten().any(|key| key.layer != "default");
@@ -62,8 +64,11 @@ fn of_lists(path: &str, old: &[Value], new: &[Value], out: &mut Vec<Difference>)
     }
     let first = old.iter().zip(new).take_while(|(old, new)| old == new).count();
     let last = old[first..].iter().rev().zip(new[first..].iter().rev()).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[..old.len() - last], &new[..new.len() - last]);
-    (first..old.len().max(new.len())).for_each(|at| of_values(format!("{path}[{at}]"), old.get(at), new.get(at), out));
+    let old = &old[..old.len() - last];
+    let new = &new[..new.len() - last];
+    for at in first..old.len().max(new.len()) {
+        of_values(format!("{path}[{at}]"), old.get(at), new.get(at), out);
+    }
 }
 
 fn names(items: &[Value]) -> Option<Vec<&str>> {
@@ -122,7 +127,8 @@ mod tests {
         let new = r#"[{"name":"c"},{"name":"a","drop":{"line":"y"}}]"#;
         let expected = ["process[a].drop.line: x > y", r#"process[b]: {"name":"b"} > "#, "process: a, b, c > c, a"];
         assert_eq!(listed(&[("process", old)], &[("process", new)]), expected);
-        let (old, new) = (r#"[{"regex":"a"},{"regex":"c"}]"#, r#"[{"regex":"a"},{"regex":"b"},{"regex":"c"}]"#);
+        let old = r#"[{"regex":"a"},{"regex":"c"}]"#;
+        let new = r#"[{"regex":"a"},{"regex":"b"},{"regex":"c"}]"#;
         assert_eq!(listed(&[("relabel", old)], &[("relabel", new)]), [r#"relabel[1]:  > {"regex":"b"}"#]);
     }
 }

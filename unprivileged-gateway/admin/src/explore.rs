@@ -78,7 +78,8 @@ pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
 }
 
 pub(super) async fn around(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let (view, query) = (view(&app)?, Query::parse(uri.query()));
+    let view = view(&app)?;
+    let query = Query::parse(uri.query());
     let id = LineId::parse(query.text("id"));
     let id = id.ok_or_else(|| ApiError::bad("id must be the ID of a line from an earlier response"))?;
     let count = query.number("lines")?.unwrap_or(DEFAULT_AROUND);
@@ -90,7 +91,8 @@ pub(super) async fn around(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
 }
 
 pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let (view, filter) = (view(&app)?, filter(&Query::parse(uri.query()))?);
+    let view = view(&app)?;
+    let filter = filter(&Query::parse(uri.query()))?;
     let _permit = search_permit(&app).await?;
     blocking(move || json(StatusCode::OK, &view.patterns(&filter))).await
 }
@@ -121,7 +123,8 @@ pub(super) fn trace_query(query: &Query) -> Result<TraceQuery, ApiError> {
 }
 
 pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let (view, search) = (view(&app)?, trace_query(&Query::parse(uri.query()))?);
+    let view = view(&app)?;
+    let search = trace_query(&Query::parse(uri.query()))?;
     let _permit = search_permit(&app).await?;
     let result = blocking(move || view.list_traces(&search)).await?;
     Ok(json(StatusCode::OK, &result))
@@ -169,7 +172,8 @@ pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> ApiRes
 }
 
 fn sum(query: &Query) -> Result<Option<Sum>, ApiError> {
-    let (by, quantiles) = (query.list("by"), query.list("quantiles"));
+    let by = query.list("by");
+    let quantiles = query.list("quantiles");
     if by.len().max(quantiles.len()) > SUM_ITEMS_MAX {
         return Err(ApiError::bad(format!("by and quantiles may each have at most {SUM_ITEMS_MAX} items")));
     }

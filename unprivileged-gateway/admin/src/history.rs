@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn rates_are_per_second_and_missing_seconds_are_null() {
-        let (history, telemetry) = (History::default(), Telemetry::new());
+        let history = History::default();
+        let telemetry = Telemetry::new();
         for (at_ms, add) in [(10_000, 0), (11_000, 50), (12_500, 30), (15_000, 100)] {
             telemetry.accepted(Source::OtlpGrpc, Signal::Logs, add, 0);
             history.sample(at_ms, &telemetry, &snapshot());
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn the_history_is_bounded_and_handles_a_clock_that_steps_back() {
-        let (history, telemetry) = (History::default(), Telemetry::new());
+        let history = History::default();
+        let telemetry = Telemetry::new();
         for second in 0..2000 {
             history.sample(second * 1000, &telemetry, &snapshot());
         }

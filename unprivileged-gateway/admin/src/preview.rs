@@ -89,7 +89,8 @@ fn invalid_config(why: impl ToString) -> ApiError {
 }
 
 fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<DiffResponse, ApiError> {
-    let ((store, old), status) = (parts.wal.store()?, parts.reloads.status());
+    let (store, old) = parts.wal.store()?;
+    let status = parts.reloads.status();
     let request = Request { overrides: status.overrides.clone(), ..Request::default() };
     let loaded = config::load_with_texts(&request, &candidate.0.files, candidate).map_err(invalid_config)?;
     let new = &loaded.config;
@@ -105,7 +106,8 @@ fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<DiffResponse, 
     let [before, after] = [&*old, new].map(|config| {
         dry_run::jobs(&config.scrape.clone().unwrap_or_default(), &found, &Default::default()).map_err(invalid_config)
     });
-    let (before, after) = (urls(&before?), after?);
+    let before = urls(&before?);
+    let after = after?;
     let changes = changes(&status.active.explain, &loaded.explain(), &needs_restart);
     let is_discovery = |change: &KeyChange| {
         let predicted = ["scrape.static", "scrape.self", "scrape.host"];
@@ -182,17 +184,17 @@ fn dropped_series(parts: &AdminContext, jobs: &Jobs) -> Vec<DroppedShare> {
     let by_target: HashMap<_, _> =
         with_rules.flat_map(|job| job.targets.iter().map(move |target| (identity(&target.labels), job))).collect();
     let mut counts = BTreeMap::<_, (u64, u64)>::new();
-    parts.view.iter().filter(|_| !by_target.is_empty()).for_each(|view| {
+    for view in parts.view.iter().filter(|_| !by_target.is_empty()) {
         view.each_series(|labels| {
             // The synthetic series of a scrape are not relabelled.
             let is_synthetic = labels.get("__name__") == "up" || labels.get("__name__").starts_with("scrape_");
             if let Some(job) = by_target.get(&identity(&labels)).filter(|_| !is_synthetic) {
                 let (dropped, of) = counts.entry(&job.id).or_default();
-                (*dropped, *of) =
-                    (*dropped + u64::from(!job.settings.metric_relabel.apply(&mut labels.edit())), *of + 1);
+                *dropped += u64::from(!job.settings.metric_relabel.apply(&mut labels.edit()));
+                *of += 1;
             }
         });
-    });
+    }
     counts
         .into_iter()
         .map(|(job, (dropped, of))| DroppedShare {
@@ -210,7 +212,8 @@ fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, 
     let stages = store::process::Stages::new(config, &Default::default()).map_err(invalid_config)?;
     let mut shares = Vec::new();
     for signal in model::signal::Signal::ALL {
-        let (shards, mut frames) = (store.shards(signal), Vec::new());
+        let shards = store.shards(signal);
+        let mut frames = Vec::new();
         for shard in shards {
             let bytes = SAMPLE_BYTES / shards.len();
             let from = shard.log.newest(bytes as u64).map_err(|e| ApiError::busy(e.to_string()))?;

@@ -52,7 +52,8 @@ fn request_of(query: &Query) -> Result<ReleaseRequest, ApiError> {
     if [&namespace, &pod, &service, &destination].iter().any(|name| name.len() > NAME_BYTES_MAX) {
         return Err(ApiError::bad(format!("a name in the request has more than {NAME_BYTES_MAX} bytes")));
     }
-    let (from_ms, to_ms): (Option<u64>, Option<u64>) = (query.number("from_ms")?, query.number("to_ms")?);
+    let from_ms: Option<u64> = query.number("from_ms")?;
+    let to_ms: Option<u64> = query.number("to_ms")?;
     if trace_id.is_none() && (pod.is_empty() && service.is_empty() || from_ms.is_none() || to_ms.is_none()) {
         return Err(ApiError::bad("a release needs trace_id, or else pod or service together with from_ms and to_ms"));
     }
@@ -71,7 +72,8 @@ fn request_of(query: &Query) -> Result<ReleaseRequest, ApiError> {
 
 /// Starts the release on each node that does not know it, and returns the progress of all.
 async fn round(app: &App, job: u64, query: &Query) -> Result<ReleaseResponse, ApiError> {
-    let (request, scope) = (request_of(query)?, Scope::of(query, Scope::Cluster)?);
+    let request = request_of(query)?;
+    let scope = Scope::of(query, Scope::Cluster)?;
     let (store, config) = app.parts.wal.store()?;
     let mut progress = store.release(job, config, request);
     // Only these parameters are passed on, because the query may also have the client's token.
@@ -142,7 +144,8 @@ fn failure(response: &ReleaseResponse) -> Option<String> {
 
 /// Responds with 503 if a node has not finished the release of a recent alert, so that Alertmanager retries.
 pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: Bytes) -> Result<Response, ApiError> {
-    let (query, deadline) = (Query::parse(uri.query()), Instant::now() + WAIT_MAX);
+    let query = Query::parse(uri.query());
+    let deadline = Instant::now() + WAIT_MAX;
     let AlertNotification { alerts } = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad(format!("the request body must be a notification of Alertmanager: {error}")))?;
     let window = match query.text("window") {
@@ -188,7 +191,8 @@ pub(super) async fn alertmanager(State(app): State<Arc<App>>, uri: Uri, body: By
 /// An alert about a pod often has the `service` of the exporter that has measured it, so labels are not combined.
 fn selection_of(alert: &Alert, window: Duration) -> Option<(u64, Query)> {
     let start: jiff::Timestamp = alert.starts_at.parse().ok().filter(|_| alert.status == "firing")?;
-    let (start_ms, window_ms) = (u64::try_from(start.as_millisecond()).ok()?, window.as_millis() as u64);
+    let start_ms = u64::try_from(start.as_millisecond()).ok()?;
+    let window_ms = window.as_millis() as u64;
     let label = |name: &str| alert.labels.get(name).map_or("", String::as_str);
     let around = |name: &str| {
         Query::default()

@@ -51,13 +51,15 @@ impl ConfigStatus {
     pub fn set_loaded(&mut self, loaded: &Loaded, listeners: &[LocalAddress]) {
         let files = loaded.files.iter().map(|file| file.display().to_string()).collect();
         self.active = ActiveConfig { yaml: loaded.yaml(), files, explain: loaded.explain() };
-        (self.loaded_ms, self.refused) = (telemetry::unix_ms(), None);
+        self.loaded_ms = telemetry::unix_ms();
+        self.refused = None;
         let logs = loaded.config.logs.as_ref();
         let docker = logs.and_then(|logs| logs.docker.as_ref()).map(|_| Source::Docker);
         let events = logs.and_then(|logs| logs.events.as_ref()).map(|_| Source::Events);
         self.optional_sources = docker.into_iter().chain(events).collect();
         let url = |source| LocalAddress::find(listeners, source).map(|local| local.url());
-        (self.addresses.otlp_grpc, self.addresses.otlp_http) = (url(Source::OtlpGrpc), url(Source::OtlpHttp));
+        self.addresses.otlp_grpc = url(Source::OtlpGrpc);
+        self.addresses.otlp_http = url(Source::OtlpHttp);
         self.addresses.remote_write = url(Source::RemoteWrite).map(|base| base + receive::remote_write::PATH);
         self.addresses.loki = url(Source::Loki).map(|base| base + receive::loki::PATH);
         self.addresses.syslog = receive::syslog::urls(listeners);

@@ -66,7 +66,8 @@ fn paging(query: &Query) -> Result<Paging, ApiError> {
 fn records(app: &App, query: &Query) -> Result<Records, ApiError> {
     let spans = |detail| Ok(Records::Spans { query: trace_query(query)?, trace_ids: query.list("trace_id"), detail });
     let windows = |with_stacks| {
-        let (mut selection, pods) = (profile_query(app, query)?, query.list("service_pods"));
+        let mut selection = profile_query(app, query)?;
+        let pods = query.list("service_pods");
         let pods = pods.iter().filter_map(|pod| pod.split_once('/'));
         selection
             .instances
@@ -85,7 +86,8 @@ fn records(app: &App, query: &Query) -> Result<Records, ApiError> {
 
 /// Returns the merged parts of all nodes in the query's scope.
 async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
-    let (paging, (store, config)) = (paging(query)?, app.parts.wal.store()?);
+    let paging = paging(query)?;
+    let (store, config) = app.parts.wal.store()?;
     let request = Request {
         records: records(app, query)?,
         namespace: query.text("namespace").to_owned(),
@@ -102,7 +104,8 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
         Ok(part.unwrap_or_else(|error| Part::missing(name, error)))
     });
     let own = app.searcher.search(Storage::of(&store, &config), request).boxed();
-    let (mut parts, mut merged) = (stream::select(own.into_stream(), others), Part::default());
+    let mut parts = stream::select(own.into_stream(), others);
+    let mut merged = Part::default();
     while let Some(part) = parts.next().await {
         merged.merge(part?, &paging);
     }
@@ -158,7 +161,8 @@ pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
 
 /// Adds the pages of a search for profiles, newest first, until all are added or the time is up.
 async fn sum(app: &App, query: &Query) -> Result<(ProfileSum, Searched), ApiError> {
-    let (selection, begun) = (profile_query(app, query)?, Instant::now());
+    let selection = profile_query(app, query)?;
+    let begun = Instant::now();
     let wait = Duration::from_millis(query.number("wait_ms")?.unwrap_or(DEFAULT_WAIT_MS));
     let with_summaries = selection.with_timeline || query.text("records") == "processes";
     // A collector has the profiles of a service's pods, but only the gateways that get its spans know which they are.
@@ -168,7 +172,8 @@ async fn sum(app: &App, query: &Query) -> Result<(ProfileSum, Searched), ApiErro
     });
     let query = query.clone().with("service_pods", &pods.take(PODS_MAX).collect::<Vec<_>>().join(","));
     let mut query = query.with("limit", &PAGE_RECORDS_MAX.to_string()).with("order", "").with("cursor", "");
-    let (mut sum, mut before) = (ProfileSum::new(&selection), Searched::default());
+    let mut sum = ProfileSum::new(&selection);
+    let mut before = Searched::default();
     loop {
         let SearchPage { records, next, mut searched } = page(app, &query).await?;
         sum = app
@@ -186,7 +191,8 @@ async fn sum(app: &App, query: &Query) -> Result<(ProfileSum, Searched), ApiErro
         if !searched.has_more || sum.is_full() || begun.elapsed() >= wait {
             return Ok((sum, searched));
         }
-        (query, before) = (query.with("cursor", &next), searched);
+        query = query.with("cursor", &next);
+        before = searched;
     }
 }
 

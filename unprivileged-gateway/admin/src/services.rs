@@ -30,14 +30,16 @@ struct Combined {
 }
 
 async fn own_counts(app: &App, query: &Query, curves_to_ms: u64) -> Result<ServiceCounts, ApiError> {
-    let (view, query) = (view(app)?, query.clone());
+    let view = view(app)?;
+    let query = query.clone();
     let _permit = search_permit(app).await?;
     blocking(move || view.service_counts(query.text("name"), query.text("route"), unix_ms(), curves_to_ms)).await
 }
 
 /// Returns `None` if the request covers no other node.
 async fn combine(app: &App, query: &Query) -> Result<Option<Combined>, ApiError> {
-    let (scope, now_ms) = (Scope::of(query, Scope::Node)?, unix_ms());
+    let scope = Scope::of(query, Scope::Node)?;
+    let now_ms = unix_ms();
     let asked = query.clone().with("counts", COUNTS_VERSION).with("now_ms", &now_ms.to_string());
     let counted = Signals::of(&[Signal::Logs, Signal::Traces]);
     let Some(mut others) = Gathering::begin(app, scope, Some(counted), "/api/v1/services", &asked).await else {
@@ -63,7 +65,8 @@ async fn counts(app: &App, query: &Query) -> Result<Response, ApiError> {
 }
 
 pub(super) async fn list(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let (view, query) = (view(&app)?, Query::parse(uri.query()));
+    let view = view(&app)?;
+    let query = Query::parse(uri.query());
     if !query.text("counts").is_empty() {
         return counts(&app, &query).await;
     }
@@ -88,14 +91,16 @@ pub(super) async fn map(State(app): State<Arc<App>>, uri: Uri) -> Result<Respons
 }
 
 pub(super) async fn one(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
-    let (view, query) = (view(&app)?, Query::parse(uri.query()));
+    let view = view(&app)?;
+    let query = Query::parse(uri.query());
     if query.text("name").is_empty() {
         return Err(ApiError::bad("name is required; /api/v1/services lists the names"));
     }
     let combined = combine(&app, &query).await?;
     let _permit = search_permit(&app).await?;
     blocking(move || {
-        let (name, route) = (query.text("name"), query.text("route"));
+        let name = query.text("name");
+        let route = query.text("route");
         let (page, nodes) = match combined {
             Some(Combined { counts, now_ms, nodes }) => (counts.page(name, route, now_ms), nodes),
             None => (view.service(name, route, unix_ms()), Vec::new()),

@@ -15,7 +15,8 @@ use view::View;
 
 pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusResponse {
     let AdminContext { telemetry, node, .. } = parts;
-    let (reloads, now_ms) = (parts.reloads.status(), unix_ms());
+    let reloads = parts.reloads.status();
+    let now_ms = unix_ms();
     StatusResponse {
         now_ms,
         node: NodeStatus {

@@ -39,7 +39,9 @@ pub(super) fn dropped_by(status: &DestinationStatus) -> Vec<DroppedByRule> {
         let is_loss = |rule: &str| [AT_MOST, MAX_AGE, QUARANTINE_FULL].contains(&rule);
         let own = ledger.dropped.iter().map(|(rule, records)| ((rule, is_loss(rule)), records));
         let stages = ledger.processed.iter().map(|(stage, records)| ((stage, false), records));
-        own.chain(stages).filter(|(_, records)| **records > 0).for_each(|(key, n)| *sums.entry(key).or_default() += n);
+        for (key, n) in own.chain(stages).filter(|(_, records)| **records > 0) {
+            *sums.entry(key).or_default() += n;
+        }
     }
     sums.into_iter().map(|((rule, is_loss), records)| DroppedByRule { rule: rule.clone(), records, is_loss }).collect()
 }
@@ -63,7 +65,8 @@ fn from_source(from: &str) -> String {
 
 fn state(status: &DestinationStatus, now_ms: u64) -> String {
     let totals = status.totals();
-    let (waiting, oldest_s) = (totals.waiting.records, totals.waiting.oldest_age_s);
+    let waiting = totals.waiting.records;
+    let oldest_s = totals.waiting.oldest_age_s;
     let Condition { suspects, limited, failing_since_ms, accepted_at_ms, refusal, .. } = &status.condition;
     let last_error = status.last_error.as_ref().map_or("no response", |error| &error.text);
     let time_since = |since_ms: u64| age(now_ms.saturating_sub(since_ms) as f64 / 1000.0);
@@ -93,7 +96,8 @@ fn state(status: &DestinationStatus, now_ms: u64) -> String {
     }
     if let [FailingTenant { name, records, text, since_ms }, others @ ..] = &status.condition.failing_tenants[..] {
         let others = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
-        let (records, age) = (counted(*records, "record"), time_since(*since_ms));
+        let records = counted(*records, "record");
+        let age = time_since(*since_ms);
         return format!(
             "tenant {name}{others} has failed for {age} while others are accepted, and {records} wait: {}",
             truncate(text)
@@ -300,7 +304,8 @@ mod tests {
     #[test]
     fn a_program_whose_records_are_rejected_is_named_and_the_destination_is_neither_down_nor_new() {
         let rejected = |s: &mut DestinationStatus, ago_ms: u64| {
-            let (text, from) = ("HTTP 500".to_owned(), "shop/cart".to_owned());
+            let text = "HTTP 500".to_owned();
+            let from = "shop/cart".to_owned();
             s.condition.rejections.insert("x".into(), Rejection { records: 1, at_ms: NOW_MS - ago_ms, text, from });
             s.ledgers[0].quarantined.insert("x".into(), RecordsAndBytes { records: 1, bytes: 9 });
             s.ledgers[0].sent = 0;
@@ -323,7 +328,8 @@ mod tests {
         assert_eq!(
             summary_with(|s| {
                 rejected(s, 90_000);
-                (s.state, s.condition.is_quarantine_full) = (DestinationState::Stopped, true);
+                s.state = DestinationState::Stopped;
+                s.condition.is_quarantine_full = true;
             }),
             "stopped because the quarantine is full; rejected records from shop/cart: HTTP 500"
         );

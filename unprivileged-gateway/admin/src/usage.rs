@@ -32,7 +32,8 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
     let mut since_ms = app.parts.telemetry.started_ms();
     let mut rows = app.parts.telemetry.usage().rows(dimension, since_ms, telemetry::unix_ms());
     let mut nodes = Vec::new();
-    let (scope, asked) = (Scope::of(&query, Scope::Node)?, query.clone().with("grouped", ""));
+    let scope = Scope::of(&query, Scope::Node)?;
+    let asked = query.clone().with("grouped", "");
     // A core does not count the frames of its edges, so every node is asked.
     if let Some(mut others) = Gathering::begin(&app, scope, None, "/api/v1/usage", &asked).await {
         let mut sums = BTreeMap::new();
@@ -41,7 +42,8 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
             since_ms = since_ms.min(other.since_ms);
             add_rows(&mut sums, other.rows);
         }
-        (rows, nodes) = (sums.into_values().collect(), others.nodes());
+        rows = sums.into_values().collect();
+        nodes = others.nodes();
         rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
     }
     for row in &mut rows {
@@ -95,7 +97,8 @@ mod tests {
     #[test]
     fn the_programs_of_the_probe_are_one_row_in_the_order_of_its_rate() {
         let row = |(name, signal, bytes): (&str, &str, u64)| {
-            let (name, signal) = (name.into(), signal.into());
+            let name = name.into();
+            let signal = signal.into();
             SenderUsage { name, signal, bytes, bytes_per_s: bytes as f64, ..SenderUsage::default() }
         };
         let rows = [("web", "logs", 9), ("db", "profiles", 5), ("ebpf/sh", "profiles", 4), ("ebpf/ls", "profiles", 3)];

@@ -109,7 +109,8 @@ pub(super) async fn quarantined(State(app): State<Arc<App>>, uri: Uri) -> ApiRes
 }
 
 pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let (kind, name) = (path_segment(&uri, 1), last_segment(&uri));
+    let kind = path_segment(&uri, 1);
+    let name = last_segment(&uri);
     run_blocking(&app, move |service| service.forget(&kind, &name)).await
 }
 
@@ -140,7 +141,8 @@ pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> 
 
 pub(super) async fn purge_quarantine(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
-    let (selection, is_confirmed) = (selection(&query)?, query.text("confirm") == "true");
+    let selection = selection(&query)?;
+    let is_confirmed = query.text("confirm") == "true";
     run_blocking(&app, move |service| service.purge_quarantine(&selection, is_confirmed)).await
 }
 

@@ -62,6 +62,7 @@ pub(super) fn export(store: &Store, log: &str, from: u64) -> Result<Option<Expor
 }
 
 fn storage_info(store: &Store) -> StorageInfo {
-    let (path, node) = (store.directory().path().display().to_string(), store.directory().node().to_string());
+    let path = store.directory().path().display().to_string();
+    let node = store.directory().node().to_string();
     StorageInfo { path, pid: Some(std::process::id()), node: Some(node), problems: None }
 }

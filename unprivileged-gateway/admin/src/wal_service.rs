@@ -105,7 +105,8 @@ impl WalAdmin for StoreAdmin {
         for ledger in ledgers {
             let Some(suspects) = ledger.health().suspects else { continue };
             ledger.set_aside();
-            let (signal, Suspects { records, from, text, .. }) = (ledger.signal, suspects);
+            let signal = ledger.signal;
+            let Suspects { records, from, text, .. } = suspects;
             tracing::warn!(
                 %destination,
                 %signal,

@@ -235,7 +235,8 @@ serializable!(
 
 impl ForgetResponse {
     pub fn new(destination: &str, logs: Vec<DroppedBacklog>) -> ForgetResponse {
-        let (records, bytes) = (logs.iter().map(|log| log.records).sum(), logs.iter().map(|log| log.bytes).sum());
+        let records = logs.iter().map(|log| log.records).sum();
+        let bytes = logs.iter().map(|log| log.bytes).sum();
         ForgetResponse { destination: destination.to_owned(), records, bytes, logs }
     }
 }

@@ -85,7 +85,9 @@ impl Writer {
         self.group.extend_from_slice(&(length as u32).to_le_bytes());
         self.group.extend_from_slice(&crc.to_le_bytes());
         self.group.extend_from_slice(&now.to_le_bytes());
-        parts.iter().for_each(|part| self.group.extend_from_slice(part));
+        for part in parts {
+            self.group.extend_from_slice(part);
+        }
     }
 
     pub(crate) fn pending(&self) -> usize {

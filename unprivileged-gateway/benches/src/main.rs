@@ -32,7 +32,8 @@ fn start() -> Result<(), String> {
     }
     let get = |name: &str| flags.get(name).ok_or(format!("{name} is missing"));
     let address = |name: &str| get(name)?.parse().map_err(|e| format!("{name}: {e}"));
-    let (grpc, sink) = (address("--grpc")?, address("--sink")?);
+    let grpc = address("--grpc")?;
+    let sink = address("--sink")?;
     let (writer, reader) = log::create(get("--data")?.as_ref()).map_err(|e| format!("--data: {e}"))?;
     let push_thread = std::thread::Builder::new().name("push".into()).spawn(move || push::run(reader, sink));
     push_thread.map_err(|e| e.to_string())?;

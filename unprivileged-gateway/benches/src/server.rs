@@ -46,7 +46,9 @@ impl CommitGroup {
             std::process::exit(74);
         }
         self.commits += 1;
-        self.waiters.drain(..).for_each(Waker::wake);
+        for waiter in self.waiters.drain(..) {
+            waiter.wake();
+        }
     }
 
     fn append(&mut self, parts: &[Bytes], length: usize) -> u64 {
@@ -99,7 +101,8 @@ type GrpcResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 async fn handle_request(request: Request<Incoming>) -> Result<GrpcResponse, hyper::Error> {
     let served = request.uri().path() == "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
     let mut body = request.into_body();
-    let (mut parts, mut length) = (Vec::with_capacity(1), 0);
+    let mut parts = Vec::with_capacity(1);
+    let mut length = 0;
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame?.into_data() {
             length += data.len();
@@ -121,7 +124,9 @@ async fn handle_request(request: Request<Incoming>) -> Result<GrpcResponse, hype
 fn unframe(parts: &mut Vec<Bytes>, length: usize) -> Option<usize> {
     if parts.first().is_some_and(|p| p.len() < 5) {
         let mut joined = BytesMut::with_capacity(length);
-        parts.drain(..).for_each(|p| joined.extend_from_slice(&p));
+        for p in parts.drain(..) {
+            joined.extend_from_slice(&p);
+        }
         parts.push(joined.freeze());
     }
     let first = parts.first_mut().filter(|p| p.len() >= 5)?;

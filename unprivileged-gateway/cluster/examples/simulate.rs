@@ -5,11 +5,11 @@
 //!
 //! `--hand-overs N` and `--hand-over S` do the same for members that leave with a backlog.
 
-#[path = "../tests/simulated/hand_over/mod.rs"]
+#[path = "../tests/it/simulated/hand_over/mod.rs"]
 mod hand_over;
-#[path = "../tests/simulated/network.rs"]
+#[path = "../tests/it/simulated/network.rs"]
 mod network;
-#[path = "../tests/simulated/scenarios.rs"]
+#[path = "../tests/it/simulated/scenarios.rs"]
 mod scenarios;
 
 use std::process::ExitCode;
@@ -46,7 +46,8 @@ fn main() -> ExitCode {
     };
     let from = number("--from").unwrap_or(0);
     let started = Instant::now();
-    let (mut reports, mut broken) = (Vec::new(), 0);
+    let mut reports = Vec::new();
+    let mut broken = 0;
     for seed in from..from + seeds {
         match scenarios::run(seed, false) {
             Ok(report) => reports.push(report),
@@ -78,7 +79,8 @@ fn main() -> ExitCode {
     {
         let runs: Vec<_> = (from..from + seeds.min(200)).filter_map(|seed| scenarios::moved(seed, what).ok()).collect();
         let worst = |side: fn(&(Duration, Duration)) -> Duration| runs.iter().map(side).max().unwrap_or_default();
-        let (unowned, shared) = (worst(|run| run.0), worst(|run| run.1));
+        let unowned = worst(|run| run.0);
+        let shared = worst(|run| run.1);
         println!(
             "{what:?}: a target has no owner for up to {unowned:.3?} and two owners for up to {shared:.3?} ({} runs)",
             runs.len()
@@ -98,7 +100,8 @@ fn main() -> ExitCode {
 
 fn hand_overs(from: u64, seeds: u64) -> ExitCode {
     let started = Instant::now();
-    let (mut sum, mut broken) = (hand_over::Report::default(), 0);
+    let mut sum = hand_over::Report::default();
+    let mut broken = 0;
     for seed in from..from + seeds {
         match hand_over::run(seed, hand_over::InjectedBug::None, false) {
             Ok(report) => sum += report,

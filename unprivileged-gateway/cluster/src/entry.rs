@@ -117,7 +117,8 @@ pub(crate) fn write_member(member: &Member<Id>, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn read_member(r: &mut Reader<'_>) -> Option<Member<Id>> {
-    let (id, incarnation) = (Id::read(r)?, r.u16()?);
+    let id = Id::read(r)?;
+    let incarnation = r.u16()?;
     let state = match r.u8()? {
         0 => foca::State::Alive,
         1 => foca::State::Suspect,

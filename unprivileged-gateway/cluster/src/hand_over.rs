@@ -247,7 +247,8 @@ impl LeavePlan {
         if is_unconfirmed {
             // Retry immediately, because broken connections are often transient.
             candidate.retry_at = candidate.retry_at.map(|_| now);
-            (candidate.unconfirmed_since, candidate.is_reachable) = (Some(now), false);
+            candidate.unconfirmed_since = Some(now);
+            candidate.is_reachable = false;
         }
     }
 }
@@ -264,7 +265,9 @@ impl HandOverRecord {
             Some((at.parse().ok()?, name.to_owned()))
         };
         let mut record = HandOverRecord::default();
-        text.lines().filter_map(line).for_each(|(at, name)| record.add(&name, at));
+        for (at, name) in text.lines().filter_map(line) {
+            record.add(&name, at);
+        }
         record
     }
 

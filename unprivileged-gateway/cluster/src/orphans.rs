@@ -55,7 +55,10 @@ impl BacklogReport {
     pub(crate) fn read_all(mut r: Reader<'_>) -> Option<Vec<BacklogReport>> {
         let mut all = Vec::new();
         while !r.is_empty() {
-            let (incarnation, number, records, bytes) = (r.u48()?, r.u64()?, r.u64()?, r.u64()?);
+            let incarnation = r.u48()?;
+            let number = r.u64()?;
+            let records = r.u64()?;
+            let bytes = r.u64()?;
             all.push(BacklogReport { member: r.text(NAME_BYTES_MAX)?.into(), incarnation, number, records, bytes });
         }
         Some(all)
@@ -218,8 +221,10 @@ mod tests {
     /// Sets the members to the node `me` and these others, with their incarnations.
     fn sees(list: &mut OrphanedLogs, others: &[(&str, u64)]) {
         let member = |(name, incarnation): &(&str, u64)| {
-            let (addr, state) = (([127, 0, 0, 1], 1).into(), MemberState::Participant);
-            let (name, incarnation) = (Name::from(*name), *incarnation);
+            let addr = ([127, 0, 0, 1], 1).into();
+            let state = MemberState::Participant;
+            let name = Name::from(*name);
+            let incarnation = *incarnation;
             let is_self = &*name == "me";
             let info = MemberInfo { name, addr, http: addr, hand_over: 0, state, incarnation, config_hash: 0 };
             Member { info, is_self, rtt: None, since: Duration::ZERO }
@@ -272,13 +277,18 @@ mod tests {
 
     #[test]
     fn a_node_that_was_absent_catches_up_through_relayed_reports() {
-        let (mut away, mut stayed) = (OrphanedLogs::default(), OrphanedLogs::default());
+        let mut away = OrphanedLogs::default();
+        let mut stayed = OrphanedLogs::default();
         away.receive(report("handed-over", 40, 1, 7));
         stayed.receive(report("handed-over", 40, 2, 0));
         stayed.receive(report("crashed", 50, 1, 3));
         let mut away = OrphanedLogs::restore(away.known().cloned());
-        away.take_relayed().into_iter().for_each(|report| stayed.receive(report));
-        stayed.take_relayed().into_iter().for_each(|report| away.receive(report));
+        for report in away.take_relayed() {
+            stayed.receive(report);
+        }
+        for report in stayed.take_relayed() {
+            away.receive(report);
+        }
         for list in [&mut away, &mut stayed] {
             assert_eq!((orphans_at(list, 0), orphans_at(list, 300)), (vec![], vec![("crashed".to_owned(), 3)]));
         }
@@ -289,12 +299,17 @@ mod tests {
         let mut list = OrphanedLogs::default();
         let name = |n: usize| format!("{n:0>NAME_BYTES_MAX$}");
         list.receive(report("empty", 1, 1, 0));
-        (0..=ORPHANS_MAX).for_each(|n| list.receive(report(&name(n), 1, 1, 1)));
+        for n in 0..=ORPHANS_MAX {
+            list.receive(report(&name(n), 1, 1, 1));
+        }
         assert_eq!(list.known().map(|known| known.report.records).sum::<u64>(), ORPHANS_MAX as u64);
         let mut relayed_members = BTreeSet::new();
         for _ in 0..ORPHANS_MAX / RELAYED_MAX {
-            let (mut body, reports) = (Vec::new(), [vec![report(&name(0), 1, 1, 1)], list.take_relayed()].concat());
-            reports.iter().for_each(|report| report.write(&mut body));
+            let mut body = Vec::new();
+            let reports = [vec![report(&name(0), 1, 1, 1)], list.take_relayed()].concat();
+            for report in &reports {
+                report.write(&mut body);
+            }
             assert!(body.len() + OVERHEAD <= PACKET_BYTES_MAX);
             assert_eq!(BacklogReport::read_all(Reader(&body)).as_ref(), Some(&reports));
             assert_eq!(BacklogReport::read_all(Reader(&body[..body.len() - 1])), None);

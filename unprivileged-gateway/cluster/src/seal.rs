@@ -253,7 +253,9 @@ impl ReplayWindow {
             if number - self.newest >= SPAN {
                 self.seen = [0; WORDS];
             } else {
-                (self.newest + 1..number).for_each(|skipped| *self.word(skipped) &= !bit(skipped));
+                for skipped in self.newest + 1..number {
+                    *self.word(skipped) &= !bit(skipped);
+                }
             }
             self.newest = number;
         } else if self.newest - number >= SPAN || *self.word(number) & bit(number) != 0 {
@@ -298,7 +300,9 @@ mod tests {
             let kind = MessageKind::of(number(2) as u8).expect("the message kind must be known");
             let head = MessageHeader { kind, from: number(3), number: number(5) };
             let to = Recipient { session: number(4), request: number(6) };
-            let (key, body, sealed) = (seal.session(head.from), bytes(words[7]), bytes(words[8]));
+            let key = seal.session(head.from);
+            let body = bytes(words[7]);
+            let sealed = bytes(words[8]);
             assert_eq!(seal.seal_message(&key, head, to, &body), sealed, "{line}");
             assert!(seal.head(&sealed, to.session).is_ok());
             assert_eq!(seal.open(&key, head, to, &sealed), Ok(body), "{line}");
@@ -309,7 +313,9 @@ mod tests {
     #[test]
     fn a_number_passes_once_whatever_the_order() {
         let mut rng = crate::id::Prng(3);
-        let (mut window, mut seen, mut top) = (ReplayWindow::around(1), BTreeSet::new(), 1);
+        let mut window = ReplayWindow::around(1);
+        let mut seen = BTreeSet::new();
+        let mut top = 1;
         for _ in 0..200_000 {
             let number = match rng.next_u64() % 100 {
                 0 => top + rng.next_u64() % 3000,

@@ -27,7 +27,9 @@ impl Swim {
         out.bytes(&[self.header.dst.start as u8]);
         out.bytes(&self.header.src_incarnation.to_le_bytes());
         write_message(&self.header.message, &mut out);
-        self.updates.iter().for_each(|update| write_member(update, &mut out));
+        for update in &self.updates {
+            write_member(update, &mut out);
+        }
         out
     }
 
@@ -52,7 +54,9 @@ impl Swim {
         if carries_updates(&self.header.message) {
             // `foca` expects a big-endian count.
             out.bytes(&(self.updates.len() as u16).to_be_bytes());
-            self.updates.iter().for_each(|update| write_member(update, &mut out));
+            for update in &self.updates {
+                write_member(update, &mut out);
+            }
         }
         out
     }

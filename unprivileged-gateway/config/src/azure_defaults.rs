@@ -59,7 +59,9 @@ fn prefer_federated_token(azure: &mut Node, variable: Variables<'_>) {
     let is_federated = variable(TOKEN_FILE).is_some() && variable(TENANT_ID).is_some();
     let has_other_keys = matches!(&managed.node.value, Value::Map(keys) if keys.len() > 1);
     if is_same && is_federated && !has_other_keys && !client_id.text.is_empty() {
-        entries(azure).filter(|entry| entry.key == MANAGED).for_each(|entry| entry.key = WORKLOAD.to_owned());
+        for entry in entries(azure).filter(|entry| entry.key == MANAGED) {
+            entry.key = WORKLOAD.to_owned();
+        }
     }
 }
 

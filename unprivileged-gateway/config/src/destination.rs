@@ -402,10 +402,12 @@ impl JsonSchema for DestinationTls {
 
 /// Returns the endpoint as a URL. `host:port` uses `https` unless `tls` is `off`.
 pub fn url_of(destination: &OtlpDestination) -> String {
-    match destination.endpoint.contains("://") {
-        true => destination.endpoint.clone(),
-        false if destination.common.tls == Some(DestinationTls::Off) => format!("http://{}", destination.endpoint),
-        false => format!("https://{}", destination.endpoint),
+    if destination.endpoint.contains("://") {
+        destination.endpoint.clone()
+    } else if destination.common.tls == Some(DestinationTls::Off) {
+        format!("http://{}", destination.endpoint)
+    } else {
+        format!("https://{}", destination.endpoint)
     }
 }
 

@@ -130,7 +130,8 @@ impl<'a> DestinationRef<'a> {
         let mut settings = route_of(&self.common().selector);
         if let Some(TenantChoice { rules, from, default, .. }) = self.tenant_choice() {
             settings.tenant_rules = rules.iter().map(|rule| (conditions(&rule.selector), rule.name.clone())).collect();
-            (settings.tenant_fields, settings.default_tenant) = (from.clone(), default.clone());
+            settings.tenant_fields = from.clone();
+            settings.default_tenant = default.clone();
         }
         (settings != RouteSettings::default()).then_some(settings)
     }

@@ -69,7 +69,8 @@ const UNLIMITED_FROM: u64 = 1 << 60;
 fn cgroup_limit(membership: &str, mount: &Path) -> Option<u64> {
     let line_of = |line: &str| {
         let mut parts = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (parts.next()?, parts.next()?);
+        let controllers = parts.next()?;
+        let path = parts.next()?;
         if controllers.is_empty() {
             Some((mount.to_owned(), path.to_owned(), "memory.max"))
         } else if controllers.split(',').any(|name| name == "memory") {

@@ -15,8 +15,16 @@ pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, size: &mut SizeLimit, findings: &mut Vec<Finding>) {
     let place = node.place;
     match &mut node.value {
-        Value::Map(entries) => entries.iter_mut().for_each(|entry| expand(&mut entry.node, lookup, size, findings)),
-        Value::List(items) => items.iter_mut().for_each(|item| expand(item, lookup, size, findings)),
+        Value::Map(entries) => {
+            for entry in entries.iter_mut() {
+                expand(&mut entry.node, lookup, size, findings);
+            }
+        }
+        Value::List(items) => {
+            for item in items.iter_mut() {
+                expand(item, lookup, size, findings);
+            }
+        }
         Value::Scalar(_) if size.is_exceeded() => node.value = Value::Unusable,
         Value::Scalar(scalar) if scalar.plain => {
             match substitute(&scalar.text, lookup, &mut |bytes| size.charge(bytes, place, findings)) {
@@ -59,9 +67,12 @@ fn substitute(
     if !text.contains("${") {
         return Ok(None);
     }
-    let (mut out, mut rest, mut used) = (String::new(), text, false);
+    let mut out = String::new();
+    let mut rest = text;
+    let mut used = false;
     while let Some(at) = rest.find("${") {
-        let (before, after) = (&rest[..at], &rest[at + 2..]);
+        let before = &rest[..at];
+        let after = &rest[at + 2..];
         if let Some(kept) = before.strip_suffix('$') {
             out.push_str(kept);
             out.push_str("${");
@@ -70,7 +81,8 @@ fn substitute(
         }
         out.push_str(before);
         let Some(end) = after.find('}') else {
-            let (message, help) = ("`${` is not closed", "write `${NAME}`, or `$${` for a literal `${`");
+            let message = "`${` is not closed";
+            let help = "write `${NAME}`, or `$${` for a literal `${`";
             return Err(Failure::Invalid { message: message.to_owned(), help: help.to_owned() });
         };
         match split_reference(&after[..end]) {

@@ -41,7 +41,8 @@ pub struct Finding {
 
 impl Finding {
     pub fn error(path: impl Into<String>, place: Option<Place>, message: impl Into<String>) -> Finding {
-        let (path, message) = (path.into(), message.into());
+        let path = path.into();
+        let message = message.into();
         Finding { severity: Severity::Error, path, place, message, hint: None, help: None }
     }
 
@@ -90,7 +91,9 @@ pub struct Findings {
 impl Findings {
     /// Sorts the findings by source, line and column. Those without a position come last.
     pub fn new(mut all: Vec<Finding>, sources: Sources) -> Findings {
-        all.iter_mut().for_each(|finding| finding.path = safe_key(&finding.path));
+        for finding in &mut all {
+            finding.path = safe_key(&finding.path);
+        }
         all.sort_by_cached_key(|finding| {
             (finding.place.is_none(), finding.place, finding.severity, finding.path.clone())
         });
@@ -242,7 +245,9 @@ mod tests {
         let source = sources.add(Source::new(Layer::File, "gateway.yaml", text));
         sources.mark_parsed(source);
         let place = |(from, to)| Place { source, line: 1, column: from, end_line: 1, end_column: to };
-        hide.iter().for_each(|cut| sources.hide(place(*cut)));
+        for cut in hide {
+            sources.hide(place(*cut));
+        }
         Findings::new(vec![Finding::error("", Some(place(mark)), "no")], sources).render()
     }
 

@@ -16,25 +16,35 @@ impl Config {
     pub fn secret_mask(&self) -> SecretMask {
         let mut mask = SecretMask::default();
         self.clone().each_plain_secret(&mut |setting| mask.add_plain(setting));
-        self.send.all().for_each(|(_, to)| mask.add_common(to.common()));
+        for (_, to) in self.send.all() {
+            mask.add_common(to.common());
+        }
         for access in self.listener_accesses() {
             match access.auth {
                 Auth::Bearer(source) => mask.add_source(source),
                 Auth::Basic(basic) => mask.add_basic(basic),
                 Auth::TenantTokens(directory) => {
                     let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
-                    files.for_each(|file| mask.add_file(Some(&file.path())));
+                    for file in files {
+                        mask.add_file(Some(&file.path()));
+                    }
                 }
                 Auth::Unset | Auth::Open | Auth::Mtls => {}
             }
         }
         for job in self.scrape.iter().flat_map(|scrape| scrape.accesses()) {
             if let Some(auth) = &job.auth {
-                auth.bearer.iter().for_each(|token| mask.add(token.expose()));
+                if let Some(token) = &auth.bearer {
+                    mask.add(token.expose());
+                }
                 mask.add_file(auth.bearer_file.as_deref());
-                auth.basic.iter().for_each(|basic| mask.add_basic(basic));
+                if let Some(basic) = &auth.basic {
+                    mask.add_basic(basic);
+                }
             }
-            job.oauth2.iter().for_each(|oauth2| mask.add_oauth2(oauth2));
+            if let Some(oauth2) = &job.oauth2 {
+                mask.add_oauth2(oauth2);
+            }
             mask.add_file(job.route.proxy_password_file.as_deref());
         }
         mask.add_file(self.fleet.as_ref().and_then(|fleet| fleet.bearer_file.as_deref()));
@@ -66,17 +76,27 @@ impl Config {
         if let Some(scrape) = &mut self.scrape {
             for job in scrape.listed.values_mut() {
                 // The targets of an exporter that probes other hosts are URLs.
-                job.targets.iter_mut().for_each(|target| visit(PlainSecret::Url(target)));
+                for target in &mut job.targets {
+                    visit(PlainSecret::Url(target));
+                }
             }
             for job in scrape.http.values_mut() {
                 visit(PlainSecret::Url(&mut job.url));
                 visit_route(&mut job.discovery.route, visit);
-                job.discovery.oauth2.iter_mut().for_each(|oauth2| visit_oauth2(oauth2, visit));
+                if let Some(oauth2) = &mut job.discovery.oauth2 {
+                    visit_oauth2(oauth2, visit);
+                }
             }
-            scrape.jobs_mut().for_each(|(.., job)| visit_job(job, visit));
+            for (.., job) in scrape.jobs_mut() {
+                visit_job(job, visit);
+            }
         }
-        self.fleet.iter_mut().for_each(|fleet| visit(PlainSecret::Url(&mut fleet.url)));
-        self.kubernetes.iter_mut().for_each(|kubernetes| visit(PlainSecret::Url(&mut kubernetes.api)));
+        if let Some(fleet) = &mut self.fleet {
+            visit(PlainSecret::Url(&mut fleet.url));
+        }
+        if let Some(kubernetes) = &mut self.kubernetes {
+            visit(PlainSecret::Url(&mut kubernetes.api));
+        }
     }
 }
 
@@ -90,7 +110,9 @@ enum PlainSecret<'a> {
 type Visit<'a> = &'a mut dyn FnMut(PlainSecret<'_>);
 
 fn visit_route(route: &mut crate::Route, visit: Visit<'_>) {
-    route.proxy.iter_mut().for_each(|proxy| visit(PlainSecret::Url(proxy)));
+    if let Some(proxy) = &mut route.proxy {
+        visit(PlainSecret::Url(proxy));
+    }
 }
 
 fn visit_common(common: &mut Common, visit: Visit<'_>) {
@@ -99,9 +121,13 @@ fn visit_common(common: &mut Common, visit: Visit<'_>) {
         Credential::None | Credential::Basic(_) | Credential::Bearer(_) => {}
         Credential::OAuth2(oauth2) => visit_oauth2(oauth2, visit),
         Credential::AzureAd(azure) => {
-            azure.authority_host.iter_mut().for_each(|url| visit(PlainSecret::Url(url)));
+            if let Some(url) = &mut azure.authority_host {
+                visit(PlainSecret::Url(url));
+            }
             if let AzureIdentity::Managed(managed) = &mut azure.identity {
-                managed.endpoint.iter_mut().for_each(|url| visit(PlainSecret::Url(url)));
+                if let Some(url) = &mut managed.endpoint {
+                    visit(PlainSecret::Url(url));
+                }
             }
         }
     }
@@ -110,14 +136,20 @@ fn visit_common(common: &mut Common, visit: Visit<'_>) {
 fn visit_oauth2(oauth2: &mut OAuth2, visit: Visit<'_>) {
     visit(PlainSecret::Url(&mut oauth2.token_url));
     visit_route(&mut oauth2.route, visit);
-    oauth2.endpoint_params.iter_mut().for_each(|(name, value)| visit(PlainSecret::Parameter(name, value)));
+    for (name, value) in &mut oauth2.endpoint_params {
+        visit(PlainSecret::Parameter(name, value));
+    }
 }
 
 fn visit_job(job: &mut ScrapeSettings, visit: Visit<'_>) {
     visit_route(&mut job.route, visit);
-    job.oauth2.iter_mut().for_each(|oauth2| visit_oauth2(oauth2, visit));
+    if let Some(oauth2) = &mut job.oauth2 {
+        visit_oauth2(oauth2, visit);
+    }
     for (name, values) in &mut job.params {
-        values.iter_mut().for_each(|value| visit(PlainSecret::Parameter(name, value)));
+        for value in values.iter_mut() {
+            visit(PlainSecret::Parameter(name, value));
+        }
     }
     for Relabel { target_label, replacement, .. } in &mut job.relabel {
         let is_group = |text: &str| text.trim_matches(['$', '{', '}']).parse::<u8>().is_ok() && text.starts_with('$');
@@ -140,7 +172,9 @@ impl SecretMask {
 
     /// Adds the current value of a credential, unless its file is unreadable.
     pub fn add_source(&mut self, source: &SecretSource) {
-        source.read().iter().for_each(|secret| self.add(secret.expose()));
+        if let Ok(secret) = &source.read() {
+            self.add(secret.expose());
+        }
     }
 
     fn add_common(&mut self, common: &Common) {
@@ -156,7 +190,9 @@ impl SecretMask {
         }
         visit_common(&mut common.clone(), &mut |setting| self.add_plain(setting));
         for (name, source) in &common.headers {
-            source.read().iter().for_each(|value| self.add_header(name, value.expose()));
+            if let Ok(value) = &source.read() {
+                self.add_header(name, value.expose());
+            }
         }
     }
 
@@ -168,19 +204,25 @@ impl SecretMask {
     }
 
     fn add_file(&mut self, path: Option<&Path>) {
-        path.and_then(|path| read_file(path).ok()).iter().for_each(|secret| self.add(secret.expose()));
+        if let Some(secret) = &path.and_then(|path| read_file(path).ok()) {
+            self.add(secret.expose());
+        }
     }
 
     fn add_basic(&mut self, basic: &Basic) {
         self.add_source(&basic.password);
-        basic.header().iter().for_each(|header| self.add_header("authorization", header.expose()));
+        if let Ok(header) = &basic.header() {
+            self.add_header("authorization", header.expose());
+        }
     }
 
     fn add_oauth2(&mut self, oauth2: &OAuth2) {
         self.add_source(&oauth2.client_secret);
         self.add_file(oauth2.route.proxy_password_file.as_deref());
         self.add_url(&oauth2.token_url);
-        oauth2.endpoint_params.iter().for_each(|(name, value)| self.add_parameter(name, value));
+        for (name, value) in &oauth2.endpoint_params {
+            self.add_parameter(name, value);
+        }
     }
 }
 

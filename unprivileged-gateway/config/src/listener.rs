@@ -12,7 +12,8 @@ impl Config {
     pub fn receivers(&self) -> Vec<Receiver<'_>> {
         // The pattern names every field, so that a new section does not compile until it is listed.
         let crate::Receive { otlp, remote_write, loki, syslog: _, edge: _ } = &self.receive;
-        let (otlp, loki) = (otlp.iter().map(Otlp::receiver), loki.iter().map(LokiReceiver::receiver));
+        let otlp = otlp.iter().map(Otlp::receiver);
+        let loki = loki.iter().map(LokiReceiver::receiver);
         otlp.chain(remote_write.iter().map(RemoteWriteReceiver::receiver)).chain(loki).collect()
     }
 
@@ -44,7 +45,8 @@ impl Config {
         }
         all.extend(self.receive.syslog.iter().flat_map(|(name, syslog)| syslog.listeners(name)));
         if let Some(edge) = &self.receive.edge {
-            let (section, tls) = ("receive.edge".into(), Some(&edge.tls));
+            let section = "receive.edge".into();
+            let tls = Some(&edge.tls);
             let access = Access { section, auth: &Auth::Mtls, tls, allow_cleartext: false, has_headers: false };
             all.push(Listener { is_tcp: false, is_udp: true, ..tcp("receive.edge.listen", edge.listen, Some(access)) });
         }

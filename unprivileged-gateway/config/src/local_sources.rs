@@ -89,9 +89,15 @@ impl Logs {
 
     /// Returns these settings without those of parsing, which take effect without restarting a component.
     pub fn without_parsers(mut self) -> Logs {
-        self.pods.iter_mut().for_each(|pods| pods.parse = None);
-        self.docker.iter_mut().for_each(|docker| docker.parse = None);
-        self.files.values_mut().for_each(|files| files.parse = None);
+        if let Some(pods) = &mut self.pods {
+            pods.parse = None;
+        }
+        if let Some(docker) = &mut self.docker {
+            docker.parse = None;
+        }
+        for files in self.files.values_mut() {
+            files.parse = None;
+        }
         Logs { parse: None, max_label_values: None, ..self }
     }
 }

@@ -83,7 +83,8 @@ impl LokiReceiver {
     pub fn receiver(&self) -> Receiver<'_> {
         let Self { max_request, max_connection_age, max_connections, allow_cleartext, shutdown_delay, .. } = *self;
         let access = Access::of_http(LokiReceiver::SECTION, &self.auth, self.tls.as_ref(), allow_cleartext);
-        let (addresses, tenant_header) = (vec![("receive.loki.listen", self.listen)], self.tenant_header.as_deref());
+        let addresses = vec![("receive.loki.listen", self.listen)];
+        let tenant_header = self.tenant_header.as_deref();
         Receiver { access, addresses, max_request, max_connection_age, max_connections, shutdown_delay, tenant_header }
     }
 

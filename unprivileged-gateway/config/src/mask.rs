@@ -71,8 +71,14 @@ pub(super) fn unparsed_line_cuts(line: &[char], path: bool) -> Vec<Cut> {
             at = end;
         } else {
             match line[at] {
-                '{' | ',' => (scanner.key, scanner.at_key) = (None, true),
-                '}' | ']' => (scanner.key, scanner.at_key) = (None, false),
+                '{' | ',' => {
+                    scanner.key = None;
+                    scanner.at_key = true;
+                }
+                '}' | ']' => {
+                    scanner.key = None;
+                    scanner.at_key = false;
+                }
                 '#' => {
                     scanner.cuts.push((at, line.len()));
                     break;
@@ -132,7 +138,10 @@ impl LineScanner {
 
 /// Replaces each range with `(secret)`, merging those that overlap. Returns the line and the new position of `column`.
 pub(super) fn mask(chars: &[char], cuts: &[Cut], column: usize) -> (String, usize) {
-    let (mut line, mut width, mut at, mut moved) = (String::new(), 0, 0, None);
+    let mut line = String::new();
+    let mut width = 0;
+    let mut at = 0;
+    let mut moved = None;
     for (from, to) in cuts.iter().copied() {
         if to <= at {
             continue;

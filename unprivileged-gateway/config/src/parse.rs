@@ -45,11 +45,9 @@ impl JsonSchema for ParseWord {
 
     fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
         let mut schema = Format::json_schema(generator);
-        schema
-            .get_mut("enum")
-            .and_then(|words| words.as_array_mut())
-            .into_iter()
-            .for_each(|words| words.push(OFF.into()));
+        if let Some(words) = schema.get_mut("enum").and_then(|words| words.as_array_mut()) {
+            words.push(OFF.into());
+        }
         schema
     }
 }

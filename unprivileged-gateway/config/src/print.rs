@@ -63,7 +63,8 @@ impl Loaded {
     pub fn explained_text(&self) -> String {
         let rows = self.explain();
         let width = |text: fn(&ConfigValue) -> usize| rows.iter().map(text).max().unwrap_or(0).min(48);
-        let (paths, values) = (width(|row| row.path.chars().count()), width(|row| row.value.chars().count()));
+        let paths = width(|row| row.path.chars().count());
+        let values = width(|row| row.value.chars().count());
         let line = |row: &ConfigValue| {
             let text = format!("{:paths$}  {:values$}  {:7}  {}", row.path, row.value, row.layer, row.place);
             format!("{}\n", text.trim_end())

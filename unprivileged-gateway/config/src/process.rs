@@ -220,7 +220,9 @@ impl Stage {
 
     /// Makes `with: hash` use no key.
     pub fn forget_key_file(&mut self) {
-        self.redact.iter_mut().for_each(|redact| _ = redact.remove(KEY_FILE));
+        if let Some(redact) = &mut self.redact {
+            redact.remove(KEY_FILE);
+        }
     }
 
     /// Returns the fraction that `sample` keeps, from 0 to 1.
@@ -256,7 +258,8 @@ impl Stage {
         } else if let Some(rules) = &self.relabel {
             Action::Relabel(rules.iter().map(Relabel::rule).collect())
         } else if let Some(Quota { per, rate, burst, above }) = self.quota.clone() {
-            let (burst_bytes, refuses) = (burst.unwrap_or(rate.saturating_mul(10)), above == AboveQuota::Refuse);
+            let burst_bytes = burst.unwrap_or(rate.saturating_mul(10));
+            let refuses = above == AboveQuota::Refuse;
             Action::Quota(QuotaSettings { per, bytes_per_s: rate, burst_bytes, refuses })
         } else {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))

@@ -74,7 +74,8 @@ mod tests {
     fn credentials_are_kept_with_their_listener_and_max_request_with_the_budget() {
         let old = Config::default();
         let mut requested = old.clone();
-        (requested.http.listen, requested.http.auth) = ("0.0.0.0:1".parse().unwrap(), Auth::Open);
+        requested.http.listen = "0.0.0.0:1".parse().unwrap();
+        requested.http.auth = Auth::Open;
         requested.memory.budget *= 4;
         requested.receive.otlp = Some(Otlp { max_request: old.memory.budget, ..Otlp::default() });
         let (new, pending) = retain_fixed(&old, requested);

@@ -190,12 +190,12 @@ fn struct_of(schema: &Json, properties: &Map<String, Json>) -> Option<Schema> {
         (true, &["password_file", "password"][..]),
         (true, &["client_secret_file", "client_secret"][..]),
         (false, &AzureAd::IDENTITY_KEYS[..]),
-        match fields.contains_key("timeout") {
-            true => (false, &Credential::KEYS[..]),
-            false if fields.contains_key("tenant_tokens") => {
-                (true, &["bearer_file", "bearer", "basic", "tenant_tokens"][..])
-            }
-            false => (true, &["bearer_file", "bearer", "basic"][..]),
+        if fields.contains_key("timeout") {
+            (false, &Credential::KEYS[..])
+        } else if fields.contains_key("tenant_tokens") {
+            (true, &["bearer_file", "bearer", "basic", "tenant_tokens"][..])
+        } else {
+            (true, &["bearer_file", "bearer", "basic"][..])
         },
     ];
     let present = |keys: &[&str]| keys.iter().all(|key| fields.contains_key(*key));
@@ -302,9 +302,9 @@ fn tidy(schema: &mut Json) {
                     && let Json::Object(only) = options.remove(0)
                 {
                     map.remove("anyOf");
-                    only.into_iter().for_each(|(key, value)| {
+                    for (key, value) in only {
                         map.entry(key).or_insert(value);
-                    });
+                    }
                 }
             }
             if map.get("default").is_some_and(|value| value.is_null() || value == "" || value.is_object()) {
@@ -316,12 +316,20 @@ fn tidy(schema: &mut Json) {
             for (key, value) in map {
                 match value {
                     // These keys are the names of settings, one of which is `default`.
-                    Json::Object(settings) if key == "properties" => settings.values_mut().for_each(tidy),
+                    Json::Object(settings) if key == "properties" => {
+                        for setting in settings.values_mut() {
+                            tidy(setting);
+                        }
+                    }
                     value => tidy(value),
                 }
             }
         }
-        Json::Array(items) => items.iter_mut().for_each(tidy),
+        Json::Array(items) => {
+            for item in items.iter_mut() {
+                tidy(item);
+            }
+        }
         _ => {}
     }
 }

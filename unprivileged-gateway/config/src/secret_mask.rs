@@ -70,7 +70,8 @@ impl SecretMask {
             self.insert(value, Match::Word { kept: 0 });
         }
         if !name.is_empty() && !value.is_empty() {
-            let (name, value) = (Unescaped::new(name).bytes, Unescaped::new(value).bytes);
+            let name = Unescaped::new(name).bytes;
+            let value = Unescaped::new(value).bytes;
             self.patterns.insert(([&name[..], b"=", &value].concat(), Match::Word { kept: name.len() + 1 }));
         }
     }
@@ -174,7 +175,9 @@ struct Unescaped {
 
 impl Unescaped {
     fn new(text: &str) -> Unescaped {
-        let (mut bytes, mut shifts, mut at) = (Vec::with_capacity(text.len()), Vec::new(), 0);
+        let mut bytes = Vec::with_capacity(text.len());
+        let mut shifts = Vec::new();
+        let mut at = 0;
         while let Some(&byte) = text.as_bytes().get(at) {
             if let Some(value) = hex(text, at + 1..at + 3).filter(|_| byte == b'%') {
                 bytes.push(value as u8);
@@ -189,7 +192,9 @@ impl Unescaped {
             }
             shifts.push((bytes.len(), at));
         }
-        bytes.iter_mut().filter(|byte| **byte == b'+').for_each(|byte| *byte = b' ');
+        for byte in bytes.iter_mut().filter(|byte| **byte == b'+') {
+            *byte = b' ';
+        }
         Unescaped { bytes, shifts }
     }
 

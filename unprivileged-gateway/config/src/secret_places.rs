@@ -17,13 +17,17 @@ const PARAMETER_KEYS: [&str; 2] = ["params", "endpoint_params"];
 pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut Sources) {
     match (&node.value, shape) {
         (Value::Map(entries), Some(Schema::Struct { fields, .. })) => {
-            entries.iter().for_each(|entry| hide_in_struct(entry, fields, sources));
+            for entry in entries {
+                hide_in_struct(entry, fields, sources);
+            }
             let is_parameter = |entry: &Entry| match &entry.node.value {
                 Value::Scalar(label) => label.text.starts_with(PARAMETER_LABEL_PREFIX),
                 _ => false,
             };
-            if node.entry("target_label").is_some_and(is_parameter) {
-                node.entry("replacement").into_iter().for_each(|entry| hide_values(&entry.node, sources));
+            if node.entry("target_label").is_some_and(is_parameter)
+                && let Some(entry) = node.entry("replacement")
+            {
+                hide_values(&entry.node, sources);
             }
         }
         (Value::Map(entries), Some(Schema::Map(inner))) => {
@@ -35,7 +39,9 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
             }
         }
         (Value::List(items), Some(Schema::List(inner))) => {
-            items.iter().for_each(|item| hide_secrets(item, Some(inner), sources));
+            for item in items {
+                hide_secrets(item, Some(inner), sources);
+            }
         }
         (Value::Map(_), Some(Schema::Either { map, .. })) => hide_secrets(node, Some(map), sources),
         (Value::Scalar(text), Some(Schema::Either { scalar, map })) => match &**scalar {
@@ -60,7 +66,11 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
                 }
             }
         }
-        (Value::List(items), _) => items.iter().for_each(|item| hide_secrets(item, None, sources)),
+        (Value::List(items), _) => {
+            for item in items {
+                hide_secrets(item, None, sources);
+            }
+        }
         (Value::Scalar(scalar), _) if is_quantity(&scalar.text) && !shape.is_some_and(Schema::is_credential) => {}
         (Value::Scalar(_), _) => sources.hide(node.place),
         (Value::Null | Value::Removed | Value::Unusable, _) => {}
@@ -86,11 +96,17 @@ fn hide_in_struct(entry: &Entry, fields: &BTreeMap<String, Field>, sources: &mut
 /// Hides every scalar below a node, whatever its key.
 fn hide_values(node: &Node, sources: &mut Sources) {
     match &node.value {
-        Value::Map(entries) => entries.iter().for_each(|entry| {
-            hide_rest_of_key(entry, sources);
-            hide_values(&entry.node, sources);
-        }),
-        Value::List(items) => items.iter().for_each(|item| hide_values(item, sources)),
+        Value::Map(entries) => {
+            for entry in entries {
+                hide_rest_of_key(entry, sources);
+                hide_values(&entry.node, sources);
+            }
+        }
+        Value::List(items) => {
+            for item in items {
+                hide_values(item, sources);
+            }
+        }
         Value::Scalar(_) => sources.hide(node.place),
         Value::Null | Value::Removed | Value::Unusable => {}
     }

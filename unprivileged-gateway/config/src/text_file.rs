@@ -27,12 +27,10 @@ pub fn read_pem(path: &Path, max: u64) -> io::Result<Vec<u8>> {
 /// Limits the number of bytes that are read, because a pipe or a device has no length.
 pub(crate) fn read_bytes(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    match std::fs::File::open(path)?.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
-        true => Err(io::Error::new(
-            ErrorKind::FileTooLarge,
-            format!("it is larger than {}; check the path", print_size(max)),
-        )),
-        false => Ok(bytes),
+    if std::fs::File::open(path)?.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
+        Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {}; check the path", print_size(max))))
+    } else {
+        Ok(bytes)
     }
 }
 

@@ -72,7 +72,8 @@ fn user_info_bytes(rest: &str) -> Option<usize> {
 /// Returns the secret parts of every URL that occurs in a text, as ranges of its bytes.
 pub(super) fn ranges_in(text: &str) -> Vec<Range<usize>> {
     let is_end = |c: char| c.is_whitespace() || matches!(c, '"' | '<' | '>' | '`');
-    let (mut ranges, mut from) = (Vec::new(), 0);
+    let mut ranges = Vec::new();
+    let mut from = 0;
     while let Some(at) = text[from..].find("://").map(|at| from + at) {
         let word = text[at..].split(is_end).next().unwrap_or_default();
         // In a list such as `http://a,http://b` the next URL begins before this one has a query.
@@ -90,7 +91,8 @@ pub(super) fn ranges_in(text: &str) -> Vec<Range<usize>> {
 pub(super) fn replace_ranges(text: &str, mut ranges: Vec<Range<usize>>) -> String {
     ranges.extend(text.match_indices(MASK).map(|(at, _)| at..at + MASK.len()));
     ranges.sort_unstable_by_key(|range| range.start);
-    let (mut masked, mut end) = (String::with_capacity(text.len()), 0);
+    let mut masked = String::with_capacity(text.len());
+    let mut end = 0;
     for range in ranges {
         let start = text.floor_char_boundary(range.start);
         if start > end || masked.is_empty() {

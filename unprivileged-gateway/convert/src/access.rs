@@ -66,7 +66,8 @@ pub(crate) fn put_bare_url(
 const PLACEHOLDER_FIRST: u32 = 0xf_0000;
 
 fn fold(text: &Text) -> (String, Vec<Piece>) {
-    let (mut out, mut variables) = (String::new(), Vec::new());
+    let mut out = String::new();
+    let mut variables = Vec::new();
     for piece in &text.0 {
         match piece {
             Piece::Words(words) => out.extend(words.chars().filter(|c| u32::from(*c) < PLACEHOLDER_FIRST)),
@@ -131,9 +132,10 @@ pub(crate) fn oauth2(conversion: &mut Conversion, oauth2: SourceSection<'_>) -> 
 /// Writes the token of the Collector's `bearertokenauth`.
 pub(crate) fn put_bearer(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     conversion.put_text(part, "filename", out, "bearer_file");
-    match out.has("bearer_file") {
-        true => _ = part.body.take("token"),
-        false => conversion.put_secret(part, "token", out, "bearer"),
+    if out.has("bearer_file") {
+        let _ = part.body.take("token");
+    } else {
+        conversion.put_secret(part, "token", out, "bearer");
     }
     if let Some(entry) = part.body.take("scheme").filter(|entry| entry.value != Value::Text(Text::from("Bearer"))) {
         conversion.lost(

@@ -74,7 +74,8 @@ pub(crate) fn convert(conversion: &mut Conversion, start: Position, values: Body
     let whole = SourceSection { id: "values", at: start, body: &values };
     let empty = Body::default();
     let section = |name: &str| whole.below(name).unwrap_or(SourceSection { body: &empty, ..whole });
-    let (alloy, controller) = (whole.below("alloy").unwrap_or_else(|| section("agent")), section("controller"));
+    let alloy = whole.below("alloy").unwrap_or_else(|| section("agent"));
+    let controller = section("controller");
     let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
     let is_collector = kind == "daemonset" && !only_reads_events(&conversion.out);
     if kind == "daemonset" && !is_collector {
@@ -164,7 +165,9 @@ fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, 
             ("targetCPUUtilizationPercentage", "cpu"),
             ("targetMemoryUtilizationPercentage", "memory"),
         ];
-        keys.iter().for_each(|(name, ours)| conversion.put_number(chosen, name, &mut auto, ours));
+        for (name, ours) in &keys {
+            conversion.put_number(chosen, name, &mut auto, ours);
+        }
         report_unread(conversion, chosen);
     }
     out.put("autoscaling", auto);
@@ -300,7 +303,9 @@ fn pods(
     if let Some(from) =
         alloy.body.take("envFrom").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
     {
-        alloy.each("envFrom").for_each(|inner| inner.body.mark_all_read());
+        for inner in alloy.each("envFrom") {
+            inner.body.mark_all_read();
+        }
         conversion.lost(alloy, from.at, "`envFrom` is not supported", "list each variable below `extraEnv`");
     }
 }
@@ -342,7 +347,8 @@ fn rest(
     for part in [alloy, controller, whole] {
         let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
         for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
-            let (name, fix) = (entry.name.as_str(), "set what is still needed in the new values");
+            let name = entry.name.as_str();
+            let fix = "set what is still needed in the new values";
             let (status, what, fix) = match () {
                 () if UNNEEDED.contains(&name) => (ItemStatus::NotNeeded, "is replaced by the new chart's own", ""),
                 () if OF_THE_POD.contains(&name) => (ItemStatus::Changed, "is not converted", fix),
@@ -361,7 +367,8 @@ fn rest(
 fn report_unread(conversion: &mut Conversion, part: SourceSection<'_>) {
     let unread: BTreeSet<_> = part.body.unused_settings().into_iter().map(|(path, _)| path).collect();
     for entry in part.body.0.iter().filter(|entry| unread.contains(&entry.name) && !is_unset(&entry.value)) {
-        let (what, fix) = (format!("`{}` is not converted", entry.name), "set what is still needed in the new values");
+        let what = format!("`{}` is not converted", entry.name);
+        let fix = "set what is still needed in the new values";
         conversion.report.add(ItemStatus::Changed, entry.at, part.id, what, fix);
     }
     part.body.mark_all_read();
@@ -370,7 +377,9 @@ fn report_unread(conversion: &mut Conversion, part: SourceSection<'_>) {
 /// Copies a setting, keeping its types.
 fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some(value) = part.body.take(name).map(|entry| entry.value.clone()) else { return };
-    part.each(name).for_each(|inner| inner.body.mark_all_read());
+    for inner in part.each(name) {
+        inner.body.mark_all_read();
+    }
     let is_empty = match &value {
         Value::Null => true,
         Value::Text(text) => text.is_empty(),
@@ -391,7 +400,9 @@ fn as_yaml(value: &Value) -> Yaml {
         Value::List(items) => Yaml::List(items.iter().map(|item| as_yaml(&item.value)).collect()),
         Value::Map(body) => {
             let mut out = Map::default();
-            body.0.iter().for_each(|entry| out.put(&entry.name, as_yaml(&entry.value)));
+            for entry in &body.0 {
+                out.put(&entry.name, as_yaml(&entry.value));
+            }
             out.into()
         }
         _ => Yaml::word("null"),

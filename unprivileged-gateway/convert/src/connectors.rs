@@ -161,9 +161,11 @@ fn put_dimensions(
     out: &mut Map,
     ours: &str,
 ) {
-    let (first, mut defaults) = (taken.len(), Map::default());
+    let first = taken.len();
+    let mut defaults = Map::default();
     for dimension in lists.iter().flat_map(|(list, key)| list.each(key)) {
-        let (name, default) = (conversion.plain(dimension, "name"), conversion.text(dimension, "default"));
+        let name = conversion.plain(dimension, "name");
+        let default = conversion.text(dimension, "default");
         let Some(name) = name.filter(|name| !taken.contains(&Text::from(name.as_str()))) else { continue };
         defaults.put_if_set(&name, default.filter(|default| !default.is_empty()).map(Yaml::Text));
         taken.push(name.into());

@@ -172,11 +172,10 @@ impl Conversion {
         let mut reported = self.report.parts();
         reported.extend(self.routes.filter_ids());
         for part in parts {
-            match reported.contains(part.id) {
-                true => self.finish(part, &WITHOUT_EFFECT),
-                false => {
-                    self.lose(part, "nothing in the new configuration does its work", "check whether it is needed")
-                }
+            if reported.contains(part.id) {
+                self.finish(part, &WITHOUT_EFFECT);
+            } else {
+                self.lose(part, "nothing in the new configuration does its work", "check whether it is needed");
             }
         }
     }

@@ -63,7 +63,8 @@ pub(crate) fn sections(conversion: &mut Conversion) {
         !set.map().is_some_and(|set| set.map(&["labels"]).is_some_and(|all| all.has("hostname")))
     };
     if conversion.out.map(&["logs", "files"]).is_some_and(|sets| sets.entries().any(lacks_hostname)) {
-        let (what, fix) = ("lines of files also get the label `hostname`", "check queries that compare whole streams");
+        let what = "lines of files also get the label `hostname`";
+        let fix = "check queries that compare whole streams";
         conversion.report.add(crate::report::ItemStatus::Changed, Default::default(), "logs.files", what, fix);
     }
     conversion.pod_metadata.write(&mut conversion.out);
@@ -103,10 +104,13 @@ pub(crate) fn sections(conversion: &mut Conversion) {
 /// Adds the commands that start the converted configuration to the report.
 fn commands(conversion: &mut Conversion) {
     let mut variables = BTreeSet::new();
-    conversion.out.entries().for_each(|(_, value)| required_variables(value, &mut variables));
+    for (_, value) in conversion.out.entries() {
+        required_variables(value, &mut variables);
+    }
     // The gateway knows the host name without the variable.
     variables.remove("HOSTNAME");
-    let (is_in_chart, flags) = (conversion.is_in_chart(), conversion.probe_flags.join(" "));
+    let is_in_chart = conversion.is_in_chart();
+    let flags = conversion.probe_flags.join(" ");
     let report = &mut conversion.report;
     if !variables.is_empty() {
         let about = "Give the gateway these variables, with the values that the old program had:";
@@ -142,7 +146,15 @@ fn required_variables<'y>(value: &'y Yaml, found: &mut BTreeSet<&'y str>) {
             Piece::Variable { name, default: None } => Some(name.as_str()),
             _ => None,
         })),
-        Yaml::List(items) => items.iter().for_each(|item| required_variables(item, found)),
-        Yaml::Map(map) => map.entries().for_each(|(_, value)| required_variables(value, found)),
+        Yaml::List(items) => {
+            for item in items {
+                required_variables(item, found);
+            }
+        }
+        Yaml::Map(map) => {
+            for (_, value) in map.entries() {
+                required_variables(value, found);
+            }
+        }
     }
 }

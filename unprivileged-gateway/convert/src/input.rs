@@ -83,7 +83,9 @@ pub(crate) fn documents(conversion: &mut Conversion, parts: Vec<Found>, dir: &Pa
             Program::Prometheus => yaml_input::bare,
             _ => yaml_input::of_promtail,
         };
-        body.0.iter_mut().for_each(|entry| yaml_input::reread(&mut entry.value, scalar));
+        for entry in &mut body.0 {
+            yaml_input::reread(&mut entry.value, scalar);
+        }
         if program == Program::Prometheus {
             let own = if wrapper.is_some() { Path::new("").into() } else { dir.join(&name).with_file_name("") };
             prometheus::resolve(&mut body, &own);
@@ -96,8 +98,8 @@ pub(crate) fn documents(conversion: &mut Conversion, parts: Vec<Found>, dir: &Pa
             // This is one of the `scrape_config_files`, whose jobs get the defaults of the main file.
             (Some((_, first)), [only]) if program == Program::Prometheus && only.name == "scrape_configs" => {
                 if let Some(files) = wrapped::remove(first, "scrape_config_files") {
-                    let (what, fix) =
-                        ("the jobs of the other input files were added", "check that you passed all files");
+                    let what = "the jobs of the other input files were added";
+                    let fix = "check that you passed all files";
                     conversion.report.add(ItemStatus::Changed, files.at, &files.name, what, fix);
                 }
                 first.0.append(&mut body.0);

@@ -127,7 +127,9 @@ fn convert_files(
             let flat =
                 flat.map_err(|all| all.into_iter().map(|it| wrapped::with_hint(files, it)).collect::<Vec<_>>())?;
             let mut conversion = alloy::convert(flat, conversion);
-            chosen.values.into_iter().for_each(|(at, values)| chart::convert(&mut conversion, at, values));
+            if let Some((at, values)) = chosen.values {
+                chart::convert(&mut conversion, at, values);
+            }
             return Ok(conversion);
         }
     };

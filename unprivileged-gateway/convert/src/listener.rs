@@ -33,7 +33,9 @@ pub(crate) fn alloy(conversion: &mut Conversion, part: SourceSection<'_>) -> Map
         if conversion.plain(http, "conn_limit").is_some_and(|limit| limit != "0") {
             conversion.put_number(http, "conn_limit", &mut out, "max_connections");
         }
-        http.below("tls").into_iter().for_each(|tls| access::put_server_tls(conversion, tls, &mut out));
+        if let Some(tls) = http.below("tls") {
+            access::put_server_tls(conversion, tls, &mut out);
+        }
     }
     out
 }
@@ -68,9 +70,13 @@ pub(crate) fn collector(
     if let Some(bytes) = conversion.plain(part, "max_request_body_size").filter(|bytes| bytes != "0") {
         out.put("max_request", Yaml::word(format!("{bytes}B")));
     }
-    part.below("tls").into_iter().for_each(|tls| access::put_server_tls(conversion, tls, &mut out));
+    if let Some(tls) = part.below("tls") {
+        access::put_server_tls(conversion, tls, &mut out);
+    }
     if let Some(auth) = part.body.take("auth") {
-        auth.body().iter().for_each(|body| body.mark_all_read());
+        if let Some(body) = &auth.body() {
+            body.mark_all_read();
+        }
         let at = SourceSection { at: auth.at, ..part };
         out.put("auth", otlp::server_auth(conversion, at, section, find(&auth.value)));
     }

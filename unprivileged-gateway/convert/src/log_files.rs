@@ -90,11 +90,9 @@ pub(crate) fn add(
     stem: &str,
     reader: Reader,
 ) -> Sources {
-    selection
-        .exclude
-        .iter_mut()
-        .filter(|pattern| pattern.starts_with("**/"))
-        .for_each(|pattern| pattern.insert(0, '/'));
+    for pattern in selection.exclude.iter_mut().filter(|pattern| pattern.starts_with("**/")) {
+        pattern.insert(0, '/');
+    }
     for pattern in selection.include.iter().chain(&selection.exclude).filter(|pattern| !pattern.starts_with('/')) {
         let what = format!("the pattern `{pattern}` is not an absolute path");
         conversion.lost(part, at, what, "prefix it with the old program's working directory in the probe's flag");
@@ -102,7 +100,8 @@ pub(crate) fn add(
     let split = |patterns: &[String]| -> (Vec<String>, Vec<String>) {
         patterns.iter().cloned().partition(|pattern| POD_LOGS.iter().any(|dir| pattern.starts_with(dir)))
     };
-    let ((of_pods, include), (_, exclude)) = (split(&selection.include), split(&selection.exclude));
+    let (of_pods, include) = split(&selection.include);
+    let (_, exclude) = split(&selection.exclude);
     let mut sources = Sources::default();
     if !of_pods.is_empty() {
         pods(conversion, part, at, Selection { include: of_pods, ..selection.clone() }, &labels);
@@ -133,7 +132,8 @@ pub(crate) fn add(
 }
 
 fn pods(conversion: &mut Conversion, part: SourceSection<'_>, at: Position, mut selection: Selection, labels: &Map) {
-    let (mut included, mut excluded) = (Vec::new(), Vec::new());
+    let mut included = Vec::new();
+    let mut excluded = Vec::new();
     for pattern in std::mem::take(&mut selection.include) {
         included.extend(pod_selection::of_pattern(&pattern).unwrap_or_else(|| {
             let what = format!("`{pattern}` selects some containers, but the logs of all are read");

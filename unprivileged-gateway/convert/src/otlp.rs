@@ -53,7 +53,9 @@ pub(crate) fn receiver(
             access::put_server_tls(conversion, tls, &mut security);
         }
         if let Some(auth) = entry.body().and_then(|listener| listener.take("auth")) {
-            auth.body().iter().for_each(|body| body.mark_all_read());
+            if let Some(body) = &auth.body() {
+                body.mark_all_read();
+            }
             security.put(
                 "auth",
                 server_auth(conversion, SourceSection { at: auth.at, ..part }, "receive.otlp", find(&auth.value)),
@@ -64,7 +66,9 @@ pub(crate) fn receiver(
         if let Some(age) = listener.below("keepalive").and_then(|keepalive| keepalive.below("server_parameters")) {
             conversion.put_duration(age, "max_connection_age", &mut out, "max_connection_age");
         }
-        listener.below("cors").into_iter().for_each(|settings| cors(conversion, settings));
+        if let Some(settings) = listener.below("cors") {
+            cors(conversion, settings);
+        }
         conversion.finish(listener, &IRRELEVANT);
     }
     if out.is_empty() {
@@ -129,7 +133,9 @@ pub(crate) fn server_auth(
             basic.put("password_file", conversion.new_secret(part, "password"));
         }
         if part.body.take("htpasswd").is_some() {
-            part.each("htpasswd").for_each(|users| users.body.mark_all_read());
+            for users in part.each("htpasswd") {
+                users.body.mark_all_read();
+            }
             let fix = format!("set one user and password in `{section}.auth.basic`; until then no client may send");
             conversion.lost(listener, listener.at, "the users of `htpasswd` are not read", fix);
         }
@@ -137,7 +143,9 @@ pub(crate) fn server_auth(
         access::put_bearer(conversion, part, &mut out);
     }
     if out.is_empty() {
-        found.iter().for_each(|(_, part)| part.body.mark_all_read());
+        if let Some((_, part)) = &found {
+            part.body.mark_all_read();
+        }
         out.put("bearer_file", conversion.new_secret(part, "token"));
         let fix = format!(
             "write a token to `{section}.auth.bearer_file` and give it to the senders; until then no client may send"
@@ -156,7 +164,8 @@ fn put_endpoint(conversion: &mut Conversion, part: SourceSection<'_>, client: So
     access::put_address(conversion, client, "endpoint", &mut common, "endpoint");
     let mut addresses = Map::default();
     for signal in OTLP_SIGNALS {
-        let (name, mut own) = (format!("{signal}_endpoint"), Map::default());
+        let name = format!("{signal}_endpoint");
+        let mut own = Map::default();
         if !matches!(out.get("signals"), Some(Yaml::List(signals)) if signals.contains(&Yaml::word(signal))) {
             conversion.skip(part, &[(&name, "is not needed, because no such records reach it")]);
             continue;
@@ -189,12 +198,15 @@ pub(crate) fn split_by_address(conversion: &mut Conversion) {
         let Some(Yaml::Map(addresses)) = section.remove(ADDRESSES) else { continue };
         let section = section.clone();
         for (index, (signal, address)) in addresses.entries().enumerate() {
-            let (all, mut out) = (conversion.out.at(&["send", kind]), section.clone());
+            let all = conversion.out.at(&["send", kind]);
+            let mut out = section.clone();
             // Credentials in the first URL must not be sent to the other addresses.
             if addresses.entries().next().is_some_and(|(_, first)| first.map().is_some_and(|it| it.has("basic"))) {
                 out.remove("basic");
             }
-            address.map().into_iter().for_each(|address| out.add(address));
+            if let Some(address) = address.map() {
+                out.add(address);
+            }
             out.put("signals", Yaml::List(vec![Yaml::word(signal)]));
             if signal != "metrics" {
                 out.remove("series");
@@ -278,11 +290,11 @@ pub(crate) fn client(
     let tls = client.below("tls");
     let clear = tls.and_then(|tls| conversion.flag(tls, "insecure")) == Some(true);
     let files = tls.map(|tls| access::tls(conversion, tls)).unwrap_or_default();
-    match has_scheme {
-        true if files.is_empty() || is_http => {}
-        // If a CA is set, the Collector uses TLS despite `insecure`.
-        false if clear && !files.has("ca_file") => out.put("tls", Yaml::text("off")),
-        _ => out.put("tls", files),
+    // If a CA is set, the Collector uses TLS despite `insecure`.
+    if !has_scheme && clear && !files.has("ca_file") {
+        out.put("tls", Yaml::text("off"));
+    } else if !has_scheme || !(files.is_empty() || is_http) {
+        out.put("tls", files);
     }
     if let Some(compression) = conversion.plain(client, "compression") {
         match compression.as_str() {

@@ -15,7 +15,9 @@ use std::path::Path;
 const INTERVAL: &str = "1m";
 
 pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
-    documents.iter().for_each(|(at, body)| whole(conversion, SourceSection { id: "prometheus.yml", at: *at, body }));
+    for (at, body) in documents {
+        whole(conversion, SourceSection { id: "prometheus.yml", at: *at, body });
+    }
 }
 
 /// Resolves paths relative to the file's directory, and parses variables in external labels, as Prometheus does.
@@ -47,7 +49,8 @@ pub(crate) fn resolve(body: &mut Body, dir: &Path) {
 fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     let empty = Body::default();
     let global = part.below("global").unwrap_or(SourceSection { body: &empty, ..part });
-    let (mut common, mut external) = (job_defaults(conversion, global), Map::default());
+    let mut common = job_defaults(conversion, global);
+    let mut external = Map::default();
     let is_set = |key| global.body.peek(key).is_some();
     if !is_set("metric_name_validation_scheme") && !is_set("metric_name_escaping_scheme") {
         common.put("names", Yaml::word("utf8"));
@@ -82,7 +85,9 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         ("remote_read", "remote read is not supported", "query that backend directly"),
     ] {
         if let Some(entry) = part.body.take(name).filter(|entry| !crate::wrapped::is_unset(&entry.value)) {
-            part.each(name).for_each(|inner| inner.body.mark_all_read());
+            for inner in part.each(name) {
+                inner.body.mark_all_read();
+            }
             conversion.lost(part, entry.at, what, fix);
         }
     }
@@ -146,7 +151,9 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
     let no_labels = Map::default();
     for group in part.each("static_configs") {
         let targets = conversion.texts(group, "targets");
-        let (mut given, mut labels, mut settings) = (Map::default(), Map::default(), settings.clone());
+        let mut given = Map::default();
+        let mut labels = Map::default();
+        let mut settings = settings.clone();
         conversion.put_labels(group, "labels", &mut given, "labels");
         for (name, value) in given.at(&["labels"]).entries() {
             scrape_job::target_label(
@@ -187,7 +194,9 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
         .collect();
     for entry in others {
         entry.mark_used();
-        part.each(&entry.name).chain(relabel.iter().chain(&metric).copied()).for_each(|it| it.body.mark_all_read());
+        for it in part.each(&entry.name).chain(relabel.iter().chain(&metric).copied()) {
+            it.body.mark_all_read();
+        }
         let fix = "write the targets to a file with another program, and list that file below `scrape.files`";
         conversion.lost(part, entry.at, format!("discovery with `{}` is not supported", entry.name), fix);
     }

@@ -31,9 +31,12 @@ pub(crate) fn clients(part: SourceSection<'_>) -> impl Iterator<Item = SourceSec
 /// Converts whole configurations of Promtail, of which Grafana Agent has several in one file. One that has no clients
 /// uses those of `global`, or else those of the others.
 pub(crate) fn instances(conversion: &mut Conversion, all: &[SourceSection<'_>], global: Option<SourceSection<'_>>) {
-    global.iter().chain(all).flat_map(|part| clients(*part)).for_each(|client| send(conversion, client));
+    for client in global.iter().chain(all).flat_map(|part| clients(*part)) {
+        send(conversion, client);
+    }
     let has_other_sources = !conversion.log_sources.is_empty();
-    let (mut jobs, mut others) = (Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut others = Vec::new();
     for part in all {
         let to = destinations(*part, all, global);
         for config in part.each("scrape_configs") {
@@ -173,9 +176,15 @@ fn job<'a>(conversion: &mut Conversion, config: SourceSection<'a>, to: BTreeSet<
         sources.add(&docker::convert(conversion, found, found, &rules, &[]));
     }
     let stem = slug(&name);
-    part.each("journal").for_each(|inner| sources.add(&journal::loki(conversion, inner, &rules, &stem, None)));
-    part.each("syslog").for_each(|inner| sources.add(&syslog::loki(conversion, inner, &rules, &stem)));
-    part.each("loki_push_api").for_each(|inner| sources.add(&push::promtail(conversion, inner, &rules)));
+    for inner in part.each("journal") {
+        sources.add(&journal::loki(conversion, inner, &rules, &stem, None));
+    }
+    for inner in part.each("syslog") {
+        sources.add(&syslog::loki(conversion, inner, &rules, &stem));
+    }
+    for inner in part.each("loki_push_api") {
+        sources.add(&push::promtail(conversion, inner, &rules));
+    }
     conversion.routes.add_logs(part, &sources, &to);
     let _pods = part.body.take("pod_path");
     Job { name, id, config, sources, to }

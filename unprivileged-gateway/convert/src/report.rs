@@ -107,7 +107,9 @@ impl Report {
             &list(ItemStatus::Secret, "", "Secrets were not copied. Create these files, readable only by their users.");
         for (about, lines) in &self.commands {
             let _ = writeln!(out, "\n{}\n", clean(about));
-            lines.iter().for_each(|line| out += &format!("{}\n", format!("    {}", clean(line)).trim_end()));
+            for line in lines {
+                out += &format!("{}\n", format!("    {}", clean(line)).trim_end());
+            }
         }
         out + "\n## All parts\n\n| part | line | result | details |\n|---|---|---|---|\n" + &self.rows(files)
     }
@@ -115,7 +117,9 @@ impl Report {
     /// Returns one row for each part, in the order of the input. Its details omit what the lists above have.
     fn rows(&self, files: &Files) -> String {
         let mut parts: BTreeMap<&str, Vec<&Item>> = BTreeMap::new();
-        self.items.iter().for_each(|item| parts.entry(&item.part).or_default().push(item));
+        for item in &self.items {
+            parts.entry(&item.part).or_default().push(item);
+        }
         let mut rows = BTreeSet::new();
         for (part, items) in parts {
             let has = |status| items.iter().any(|item| item.status == status);

@@ -118,7 +118,9 @@ impl Routes {
             },
             _ => return false,
         };
-        let (id, signal, branch) = (part.id.to_owned(), signal.to_owned(), branch.clone());
+        let id = part.id.to_owned();
+        let signal = signal.to_owned();
+        let branch = branch.clone();
         self.filters.push(Filter { id, at: part.at, signal, branch, kept });
         true
     }
@@ -250,7 +252,8 @@ fn limit(conversion: &mut Conversion, flows: &[Flow], filters: &[Filter], destin
         groups.push((filtered(conversion, destination, tests, []), signals.clone()));
     }
     for (at, (selection, own)) in groups.iter().enumerate() {
-        let (all, mut out) = (conversion.out.at(&["send", kind]), section.clone());
+        let all = conversion.out.at(&["send", kind]);
+        let mut out = section.clone();
         if groups.len() > 1 {
             out.put("signals", Yaml::List(own.iter().map(Yaml::word).collect()));
             if !own.contains(&"metrics") {
@@ -273,7 +276,8 @@ fn filtered<'f>(
     mut tests: Tests,
     filters: impl IntoIterator<Item = &'f Filter>,
 ) -> Map {
-    let (body, path) = (Body::default(), format!("send.{}.where", destination.path.join(".")));
+    let body = Body::default();
+    let path = format!("send.{}.where", destination.path.join("."));
     let fix = format!("select the wanted records in `{path}`");
     let mut percent = None;
     for filter in filters {
@@ -291,9 +295,10 @@ fn filtered<'f>(
                 fits
             }
         };
-        match is_converted {
-            true => conversion.kept(part, &path),
-            false => conversion.lose(part, "a later stage or another filter uses the same field", &fix),
+        if is_converted {
+            conversion.kept(part, &path);
+        } else {
+            conversion.lose(part, "a later stage or another filter uses the same field", &fix);
         }
     }
     let mut out = conditions(&tests).unwrap_or_else(|| {
@@ -301,7 +306,9 @@ fn filtered<'f>(
         conversion.lose(part, "its sources need several conditions on one field, so it gets all records", &fix);
         Map::default()
     });
-    percent.into_iter().for_each(|share| out.at(&["trace_percent"]).put("lt", Yaml::word(share)));
+    if let Some(share) = percent {
+        out.at(&["trace_percent"]).put("lt", Yaml::word(share));
+    }
     out
 }
 

@@ -80,7 +80,9 @@ pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, com
         ("label_limit", "labels"),
         ("native_histogram_bucket_limit", "buckets"),
     ];
-    counts.iter().for_each(|(name, ours)| conversion.put_number(part, name, &mut limits, ours));
+    for (name, ours) in &counts {
+        conversion.put_number(part, name, &mut limits, ours);
+    }
     for (name, ours) in [("label_name_length_limit", "label_name"), ("label_value_length_limit", "label_value")] {
         conversion.put_size(part, name, &mut limits, ours);
     }
@@ -161,7 +163,8 @@ pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, name
 
 /// Returns the keys of a job below `scrape.http` that define the source of its targets.
 pub(crate) fn http_discovery(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Map> {
-    let (mut out, mut request) = (Map::default(), Map::default());
+    let mut out = Map::default();
+    let mut request = Map::default();
     access::put_address(conversion, part, "url", &mut out, "url");
     if !out.has("url") {
         part.body.mark_all_read();

@@ -106,7 +106,8 @@ impl Files {
     pub(crate) fn show(&self, error: &SyntaxError) -> String {
         let Some((name, line, column, text)) = self.line(error.at) else { return error.message.clone() };
         let (shown, mark) = redacted(text, column - 1);
-        let (number, pad) = (line.to_string(), " ".repeat(line.to_string().len()));
+        let number = line.to_string();
+        let pad = " ".repeat(line.to_string().len());
         let help = &error.help;
         let text = format!(
             "error: {}\n  --> {name}:{line}:{column}\n{number} | {shown}\n{pad} | {}^\n{pad} = help: {help}\n",
@@ -123,7 +124,10 @@ const EXCERPT_CHARS_MAX: usize = 120;
 
 /// Returns the line with its quoted strings masked, and the new position of `column`.
 fn redacted(line: &str, column: usize) -> (String, usize) {
-    let (mut shown, mut mark, mut quote, mut hidden) = (String::new(), 0, None, false);
+    let mut shown = String::new();
+    let mut mark = 0;
+    let mut quote = None;
+    let mut hidden = false;
     let mut count = 0;
     for (at, c) in line.chars().enumerate() {
         if at <= column {

@@ -60,7 +60,9 @@ pub(crate) struct Tenants {
 impl Tenants {
     /// Sets the routes of the choices that have none yet.
     pub(crate) fn bind(&mut self, routes: &BTreeSet<(Position, Position)>) {
-        self.choices.iter_mut().for_each(|choice| _ = choice.routes.get_or_insert_with(|| routes.clone()));
+        for choice in &mut self.choices {
+            choice.routes.get_or_insert_with(|| routes.clone());
+        }
     }
 }
 
@@ -90,7 +92,8 @@ pub(crate) fn of_rule(
         }
         _ => return conversion.lost(part, part.at, "the tenant is neither a constant nor a label of the lines", FIX),
     };
-    let (id, stage) = (part.id.to_owned(), conversion.stage_count());
+    let id = part.id.to_owned();
+    let stage = conversion.stage_count();
     conversion.kept(part, "tenant");
     conversion.tenants.choices.push(Choice { id, at: part.at, value, chosen, scope, stage, routes: None });
 }
@@ -130,8 +133,8 @@ type Plan = (Vec<(Tests, Option<Text>)>, Vec<String>);
 
 /// Writes the `tenant` of the destinations that follow a choice. Call it after all stages.
 pub(crate) fn write(conversion: &mut Conversion, flows: &[Flow], destinations: &[Destination]) {
-    let (choices, of_senders) =
-        (std::mem::take(&mut conversion.tenants.choices), conversion.tenants.of_senders.clone());
+    let choices = std::mem::take(&mut conversion.tenants.choices);
+    let of_senders = conversion.tenants.of_senders.clone();
     let destinations: Vec<&Destination> = destinations.iter().filter(|to| to.path[0] == "loki").collect();
     let is_direct = choices.len() <= RULES_MAX && choices.iter().all(|choice| !is_changed_later(conversion, choice));
     let direct = |to: &&Destination| direct_plan(&choices, flows, to.at, &of_senders).filter(|_| is_direct);
@@ -149,7 +152,8 @@ pub(crate) fn write(conversion: &mut Conversion, flows: &[Flow], destinations: &
         let path = ["send", "loki", &destination.path[1]];
         let mut default = conversion.out.at(&path).get("tenant").cloned();
         if let Some((_, name)) = rules.pop_if(|(tests, _)| tests.is_empty()) {
-            (default, from) = (name.map(Yaml::Text).or(default), Vec::new());
+            default = name.map(Yaml::Text).or(default);
+            from = Vec::new();
         }
         let part = SourceSection { id: &path.join("."), at: destination.at, body: &Body::default() };
         let default = default.unwrap_or_else(|| single_tenant(conversion, part));
@@ -205,7 +209,8 @@ fn direct_plan(
     let mut from: Option<(String, bool)> = None;
     let mut of_flows = Vec::new();
     for flow in &flows {
-        let (mut rules, mut reads) = (Vec::new(), None);
+        let mut rules = Vec::new();
+        let mut reads = None;
         let applies = |choice: &&Choice| choice.routes.as_ref().is_some_and(|routes| routes.contains(&(flow.at, to)));
         for choice in choices.iter().rev().filter(applies) {
             match &choice.value {

@@ -31,7 +31,8 @@ pub(crate) fn print(mut total: u128) -> String {
 }
 
 pub(crate) fn nanoseconds(text: &str) -> Option<u128> {
-    let (mut total, mut rest) = (0_u128, text.trim());
+    let mut total = 0_u128;
+    let mut rest = text.trim();
     if rest == "0" {
         return Some(0);
     }
@@ -90,12 +91,16 @@ mod tests {
             ("100ms", "100ms"),
             ("1h0m0s", "1h"),
         ];
-        all.iter().for_each(|(from, to)| assert_eq!(duration(from).as_deref(), Some(*to)));
+        for (from, to) in &all {
+            assert_eq!(duration(from).as_deref(), Some(*to));
+        }
         for wrong in ["", "5", "1x", "s", "-1s", ".s", "1s5", "99999999999999999h"] {
             assert_eq!(duration(wrong), None, "{wrong}");
         }
         let all = [("10MB", "10MB"), ("512KiB", "512KiB"), ("4 MiB", "4MiB"), ("1048576", "1048576B"), ("0", "0B")];
-        all.iter().for_each(|(from, to)| assert_eq!(size(from).as_deref(), Some(*to)));
+        for (from, to) in &all {
+            assert_eq!(size(from).as_deref(), Some(*to));
+        }
         assert_eq!(size("1.5MB"), None);
     }
 }

@@ -181,7 +181,9 @@ impl Body {
                 _ if !entry.used.get() => found.push((path, entry.at)),
                 Value::Map(body) => body.collect(&path, found),
                 Value::List(items) => {
-                    items.iter().filter_map(|item| item.value.body()).for_each(|body| body.collect(&path, found))
+                    for body in items.iter().filter_map(|item| item.value.body()) {
+                        body.collect(&path, found);
+                    }
                 }
                 _ => {}
             }
@@ -194,7 +196,11 @@ impl Body {
             entry.mark_used();
             match &entry.value {
                 Value::Map(body) => body.mark_all_read(),
-                Value::List(items) => items.iter().filter_map(|item| item.value.body()).for_each(Body::mark_all_read),
+                Value::List(items) => {
+                    for item in items.iter().filter_map(|item| item.value.body()) {
+                        item.mark_all_read();
+                    }
+                }
                 _ => {}
             }
         }

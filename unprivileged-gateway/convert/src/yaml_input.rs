@@ -72,8 +72,16 @@ pub(crate) fn documents(text: &str, file: usize, scalar: Scalar) -> Result<Vec<N
 /// Reads every scalar below `value` again with `scalar`, which finds the variables of one program.
 pub(crate) fn reread(value: &mut Value, scalar: Scalar) {
     match value {
-        Value::Map(body) => body.0.iter_mut().for_each(|entry| reread(&mut entry.value, scalar)),
-        Value::List(items) => items.iter_mut().for_each(|item| reread(&mut item.value, scalar)),
+        Value::Map(body) => {
+            for entry in &mut body.0 {
+                reread(&mut entry.value, scalar);
+            }
+        }
+        Value::List(items) => {
+            for item in items.iter_mut() {
+                reread(&mut item.value, scalar);
+            }
+        }
         _ => *value = crate::conversion::as_text(value).map_or(Value::Null, |text| scalar(text.opening(), false)),
     }
 }
@@ -259,7 +267,8 @@ fn variables(text: &str, read: fn(&str) -> VariableReference<'_>) -> Value {
 }
 
 fn unescaped(text: &str, read: fn(&str) -> VariableReference<'_>) -> Text {
-    let (mut out, mut rest) = (Text::default(), text);
+    let mut out = Text::default();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {
         let found = after.split_once('}').map(|(inner, after)| (read(inner), after));
         let is_variable_name = |name: &str| {

@@ -129,10 +129,12 @@ impl Map {
 
     /// Inserts all entries of another map, and merges the maps that both have.
     pub(crate) fn add(&mut self, other: &Map) {
-        other.lines.iter().for_each(|line| match &line.value {
-            Yaml::Map(inner) if self.has(&line.key) => self.at(&[&line.key]).add(inner),
-            value => self.put(&line.key, value.clone()),
-        });
+        for line in &other.lines {
+            match &line.value {
+                Yaml::Map(inner) if self.has(&line.key) => self.at(&[&line.key]).add(inner),
+                value => self.put(&line.key, value.clone()),
+            }
+        }
     }
 
     pub(crate) fn extend(&mut self, key: &str, items: Vec<Yaml>) {

@@ -112,7 +112,8 @@ impl Checkpoints {
 
     fn write(&self, seq: u64, checkpoint: &[u8]) -> io::Result<()> {
         fs::create_dir_all(&self.directory)?;
-        let (path, new) = (self.path(seq), self.directory.join("new"));
+        let path = self.path(seq);
+        let new = self.directory.join("new");
         let mut file = File::create(&new)?;
         file.write_all(checkpoint)?;
         file.sync_all()?;
@@ -136,7 +137,8 @@ mod tests {
     fn two_segments() -> (Log, u64, u64) {
         let disk = Arc::new(SimulatedDisk::new(1));
         let start = |counter| {
-            let (epoch, space) = (Epoch { counter, random: 1 }, Space::new(256 << 20, &["metrics"]));
+            let epoch = Epoch { counter, random: 1 };
+            let space = Space::new(256 << 20, &["metrics"]);
             let mut nonces = fastrand::Rng::with_seed(counter);
             let options = LogOptions::new("metrics", NodeId([1; 16]), epoch, space, Box::new(move || nonces.u64(..)));
             let (log, _) = Log::open(disk.clone(), options, 1).unwrap();
@@ -163,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_checkpoint_that_two_runs_have_written_is_kept() {
-        let ((log, first, second), directory) = (two_segments(), tempfile::tempdir().unwrap());
+        let (log, first, second) = two_segments();
+        let directory = tempfile::tempdir().unwrap();
         for synced_cursor in [first, second] {
             let mut checkpoints = open(directory.path(), &log, first);
             checkpoints.begin_record(second, || vec![1; EMPTY_CHECKPOINT_BYTES + 1]);
@@ -174,7 +177,8 @@ mod tests {
 
     #[test]
     fn a_cursor_at_the_beginning_of_a_segment_without_a_checkpoint_reads_the_segment_before() {
-        let ((log, first, second), directory) = (two_segments(), tempfile::tempdir().unwrap());
+        let (log, first, second) = two_segments();
+        let directory = tempfile::tempdir().unwrap();
         assert_eq!(open(directory.path(), &log, second).resumes_at(), first);
     }
 }

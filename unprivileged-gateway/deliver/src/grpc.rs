@@ -42,7 +42,9 @@ impl GrpcMethod {
             Compression::Gzip => Some("gzip"),
             Compression::Zstd => Some("zstd"),
         };
-        encoding.into_iter().for_each(|name| _ = headers.insert("grpc-encoding", HeaderValue::from_static(name)));
+        if let Some(name) = encoding {
+            headers.insert("grpc-encoding", HeaderValue::from_static(name));
+        }
         let message = otlp::compress(self.compression, message).map_err(NoReply::not_sent)?;
         let length = u32::try_from(message.len()).map_err(NoReply::not_sent)?.to_be_bytes();
         let body = [&[u8::from(encoding.is_some())], &length[..], &message].concat();
@@ -88,7 +90,8 @@ fn interpret(reply: &Reply, backend: &Backend) -> Response {
 const TOO_LONG: &str = "the response is longer than 4 MiB";
 
 fn read_message(reply: &Reply) -> Result<Vec<u8>, &'static str> {
-    let (missing, damaged) = ("the response contains no message", "the response cannot be decompressed");
+    let missing = "the response contains no message";
+    let damaged = "the response cannot be decompressed";
     let ([is_compressed, length @ ..], rest) = reply.body.split_first_chunk::<5>().ok_or(missing)?;
     let message = rest.get(..u32::from_be_bytes(*length) as usize).ok_or(missing)?;
     let reader: Box<dyn Read> = match (is_compressed, reply.headers.get("grpc-encoding").map(HeaderValue::as_bytes)) {
@@ -132,7 +135,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_response_confirms_nothing() {
-        let (ok, gzip) = (("grpc-status", "0"), ("grpc-encoding", "gzip"));
+        let ok = ("grpc-status", "0");
+        let gzip = ("grpc-encoding", "gzip");
         for (response, expected) in [
             (respond(200, &[], framed(Compression::None, b"")), "no gRPC status"),
             (respond(200, &[ok], Vec::new()), "no message"),

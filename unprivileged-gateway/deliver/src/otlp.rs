@@ -84,7 +84,8 @@ struct PartialSuccess {
 /// Adds the number of rejected records to a success. A body that is not OTLP, such as a short text, rejects none.
 pub(crate) fn read_partial_success(response: &mut Response, body: &[u8]) {
     if let Some(partial) = ExportResponse::decode(body).ok().and_then(|body| body.partial_success) {
-        (response.rejected, response.message) = (partial.rejected.max(0) as u64, partial.error_message);
+        response.rejected = partial.rejected.max(0) as u64;
+        response.message = partial.error_message;
     }
 }
 

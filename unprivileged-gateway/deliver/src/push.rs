@@ -88,7 +88,8 @@ pub(crate) fn source_of(labels: &str) -> u64 {
 impl Push {
     fn new(form: Form, body: Bytes, items: u64, seqs: Range<u64>) -> Push {
         let (streams, queues, unconfirmed, original) = Default::default();
-        let (content, bytes) = (Content::Records, body.len());
+        let content = Content::Records;
+        let bytes = body.len();
         Push { form, content, bytes, body, items, streams, queues, unconfirmed, original, seqs, batch: 0 }
     }
 
@@ -121,8 +122,8 @@ impl Push {
         let items = parts.iter().map(|target| u64::from(target.part.tally.items())).sum();
         let queues_of =
             |target: &TargetPart| target.line.map_or_else(|| vec![target.queue], |line| line.queues().collect());
-        let (bytes, queues) =
-            (parts.iter().map(|target| target.part.bytes()).sum(), parts.iter().flat_map(queues_of).collect());
+        let bytes = parts.iter().map(|target| target.part.bytes()).sum();
+        let queues = parts.iter().flat_map(queues_of).collect();
         Push { bytes, queues, ..Push::new(Form::Series(protocol, parts.into()), Bytes::new(), items, seqs) }
     }
 
@@ -140,7 +141,9 @@ impl Push {
 
     pub(crate) fn tally(&self) -> ItemCounts {
         let mut tally = ItemCounts::default();
-        self.target_parts().iter().for_each(|target| tally += target.part.tally);
+        for target in self.target_parts() {
+            tally += target.part.tally;
+        }
         tally
     }
 
@@ -223,7 +226,8 @@ impl Request for Push {
                 divide::partition(*kind, &self.body, part_of)?.into_iter().map(push).collect()
             }
             Form::Series(protocol, whole) => {
-                let (mut split, mut numbers) = (vec![Vec::new(); parts], part_of.iter().copied());
+                let mut split = vec![Vec::new(); parts];
+                let mut numbers = part_of.iter().copied();
                 for &TargetPart { queue, line, seq, received_at_ns, ref part } in whole.iter() {
                     for (number, part) in part.partition(*protocol, &mut numbers) {
                         let part = TargetPart { queue, line, seq, received_at_ns, part };
@@ -268,7 +272,9 @@ mod tests {
             lead_bytes: 1 << 20,
             patience: Duration::from_secs(60),
         };
-        let (mut engine, now, mut sent) = (Engine::new(options, 1), Instant::now(), Vec::new());
+        let mut engine = Engine::new(options, 1);
+        let now = Instant::now();
+        let mut sent = Vec::new();
         engine.push(Push { unconfirmed, ..Push::loki(encoded, false, 0..1) }, now);
         while let Next::Send(ticket) = engine.next(now) {
             sent.push(ticket.request().streams.join(" "));

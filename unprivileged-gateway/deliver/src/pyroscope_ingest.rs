@@ -24,13 +24,16 @@ pub(super) struct IngestBody {
 /// Prepends the query and content type from `enrichment` to `body`.
 pub(super) fn encode(enrichment: &[(String, String)], body: &[u8]) -> Vec<u8> {
     let of = |name: &str| enrichment.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.as_str());
-    let (query, kind) = (of(QUERY), of(CONTENT_TYPE));
+    let query = of(QUERY);
+    let kind = of(CONTENT_TYPE);
     let mut out = Vec::with_capacity(HEAD_BYTES + query.len() + kind.len() + body.len());
     out.push(MARK);
     // The intake metadata is at most 64 KiB.
     out.extend_from_slice(&(query.len() as u32).to_le_bytes());
     out.extend_from_slice(&(kind.len() as u32).to_le_bytes());
-    [query.as_bytes(), kind.as_bytes(), body].into_iter().for_each(|part| out.extend_from_slice(part));
+    for part in [query.as_bytes(), kind.as_bytes(), body] {
+        out.extend_from_slice(part);
+    }
     out
 }
 

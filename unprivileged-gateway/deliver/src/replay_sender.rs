@@ -76,8 +76,8 @@ impl ReplaySender {
     pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<ReplaySender, SetupError> {
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
         let to = config.send.find(id.as_str()).ok_or_else(|| failed("it is not in the configuration".into()))?;
-        let (router, mut series) =
-            (Router::new(config, id, to, signal).map_err(|error| failed(error.to_string()))?, None);
+        let router = Router::new(config, id, to, signal).map_err(|error| failed(error.to_string()))?;
+        let mut series = None;
         let sender = match to {
             // The quarantine holds requests of protocol 1, which every receiver supports.
             DestinationRef::RemoteWrite(to) => {
@@ -88,7 +88,8 @@ impl ReplaySender {
             }
             _ => Sender::new(id.as_str(), to, signal)?,
         };
-        let (encoding, files) = (Encoding::stateless(config, store, to, signal), file_lines::labels(config));
+        let encoding = Encoding::stateless(config, store, to, signal);
+        let files = file_lines::labels(config);
         Ok(ReplaySender {
             id: id.clone(),
             signal,
@@ -263,7 +264,9 @@ async fn retry_for(
     timeout: Duration,
     is_retried: fn(Failure) -> bool,
 ) -> Outcome {
-    let (begun, mut backoff, mut retries) = (Instant::now(), Backoff::default(), 0);
+    let begun = Instant::now();
+    let mut backoff = Backoff::default();
+    let mut retries = 0;
     loop {
         let (response, _) = sender.send(request.clone().into(), tenant, Attempt { items: 0, retries }).await;
         retries += 1;

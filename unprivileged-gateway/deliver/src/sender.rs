@@ -52,7 +52,8 @@ impl Sender {
         let mut headers = HeaderMap::new();
         let mut set = |name: HeaderName, value| drop(headers.insert(name, HeaderValue::from_static(value)));
         set(CONTENT_TYPE, "application/x-protobuf");
-        let (mut url, mut grpc) = (to.url(), None);
+        let mut url = to.url();
+        let mut grpc = None;
         let backend = match to {
             DestinationRef::Loki(_) => {
                 set(CONTENT_ENCODING, "snappy");
@@ -77,7 +78,8 @@ impl Sender {
                 Backend::Pyroscope(pyroscope.url.clone(), pyroscope.external_labels.clone())
             }
             DestinationRef::RemoteWrite(receiver) => {
-                let (protocol, version) = (remote_write::protocol(receiver), "x-prometheus-remote-write-version");
+                let protocol = remote_write::protocol(receiver);
+                let version = "x-prometheus-remote-write-version";
                 set(CONTENT_ENCODING, "snappy");
                 set(HeaderName::from_static(version), if protocol == Protocol::Two { "2.0.0" } else { "0.1.0" });
                 if protocol == Protocol::Two {
@@ -158,7 +160,8 @@ impl Sender {
             headers.extend(tenant);
             return method.call(&self.client, headers, given, &self.backend).await;
         }
-        let (mut headers, mut body) = (self.headers.clone(), given.bytes().clone());
+        let mut headers = self.headers.clone();
+        let mut body = given.bytes().clone();
         match &self.backend {
             Backend::Otlp(compression) => body = otlp::compress(*compression, given).map_err(NoReply::not_sent)?,
             Backend::Pyroscope(base, labels) => {

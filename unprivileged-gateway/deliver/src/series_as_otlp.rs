@@ -4,7 +4,7 @@
 
 use crate::checkpoints::Checkpoints;
 use crate::otlp::REQUEST_BYTES;
-use metrics::translate::to_otlp::{Origin, Round, SeriesTranslator};
+use metrics::translate::to_otlp::{Round, SeriesSource, SeriesTranslator};
 use model::Malformed;
 use model::envelope::{FrameKind, IntakeMetadata};
 use std::path::PathBuf;
@@ -38,8 +38,9 @@ impl SeriesAsOtlp {
 
     /// Translates as many points of a frame as fit into one request, starting at index `from`.
     pub(crate) fn round(&mut self, intake_meta: &IntakeMetadata, raw: &[u8], from: usize) -> Result<Round, Malformed> {
-        let origin = if intake_meta.is_pushed() { Origin::RemoteWrite } else { Origin::Scrape };
-        self.translator.round(raw, (origin, (intake_meta.received_at / 1_000_000) as i64), from, REQUEST_BYTES)
+        let origin = if intake_meta.is_pushed() { SeriesSource::RemoteWrite } else { SeriesSource::Scrape };
+        let received_ms = (intake_meta.received_at / 1_000_000) as i64;
+        self.translator.round(raw, origin, received_ms, from, REQUEST_BYTES)
     }
 
     /// Updates the start times from frames that are not sent.

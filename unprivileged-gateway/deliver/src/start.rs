@@ -32,7 +32,8 @@ pub fn start(config: &Config, store: &Store, stop: &CancellationToken) -> Result
         let id = DestinationId::new(to.kind().name(), name);
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
         for shard in store.logs().filter(|shard| to.signals().contains(&shard.signal)) {
-            let (signal, log) = (shard.signal, shard.log.clone());
+            let signal = shard.signal;
+            let log = shard.log.clone();
             let ledger = shard.ledger(&id).ok_or_else(|| failed("it is not registered in the WAL".into()))?;
             let directory = state_directory(config, name, to, signal);
             let stateful = stateful_encodings(config, to, log.clone(), ledger.clone());

@@ -110,7 +110,8 @@ impl ProfiledPods {
 
     /// Returns the jobs `profiles/TYPE`. An unchanged job is the same `Arc` as in the last round.
     pub fn jobs(&mut self, pods: &ObjectCache<Pod>) -> Jobs {
-        let (rules, settings) = (&self.rules, &self.settings);
+        let rules = &self.rules;
+        let settings = &self.settings;
         let mut jobs = Jobs::new();
         for ProfileJob { profile, defaults, cache, job } in &mut self.types {
             let found = pods.iter().flat_map(|pod| profile_ports(pod, *profile));

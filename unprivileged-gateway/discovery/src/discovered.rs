@@ -40,7 +40,9 @@ pub trait Source: Debug + Send + Sync {
 
 impl Source for Labels {
     fn describe(&self, labels: &mut LabelsBuilder) {
-        self.iter().for_each(|(name, value)| labels.set(name, value));
+        for (name, value) in self.iter() {
+            labels.set(name, value);
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::monitor::{Cluster, Secrets};
 use crate::object_cache::Caches;
 use crate::provider::Inputs;
 use crate::role::RoleQuery;
+use crate::secrets::SecretLookupError;
 use crate::{Job, Jobs, file_sd, http_list, http_sd, static_targets, synthetic_pods};
 use config::{Scrape, Secret};
 use metrics::relabel::RuleError;
@@ -20,11 +21,11 @@ use std::sync::Arc;
 struct AnySecret;
 
 impl Secrets for AnySecret {
-    fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, String> {
+    fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, SecretLookupError> {
         Ok(Secret::new("x"))
     }
 
-    fn config_map(&self, _: &str, _: &str, _: &str) -> Result<String, String> {
+    fn config_map(&self, _: &str, _: &str, _: &str) -> Result<String, SecretLookupError> {
         Ok("x".to_owned())
     }
 }
@@ -54,7 +55,8 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
         jobs.insert(template.id(), template.build_job(targets.cloned().collect(), None));
     }
     for (name, job) in &scrape.kubernetes {
-        let (mut template, query) = (JobTemplate::new("kubernetes", name, &job.requested)?, RoleQuery::of_job(job));
+        let mut template = JobTemplate::new("kubernetes", name, &job.requested)?;
+        let query = RoleQuery::of_job(job);
         let targets = found.iter().filter(|labels| query.as_ref().is_ok_and(|query| query.would_find(labels)));
         jobs.insert(template.id(), template.build_job(targets.map(without_defaults).collect(), query.err()));
     }

@@ -30,7 +30,8 @@ pub(crate) fn configured(scrape: &Scrape, pull: Option<&Pull>) -> Result<Vec<Box
         providers.push(Box::new(AnnotatedPods::new(settings, pods.exclude_apps.clone())));
     }
     if let Some(pull) = pull {
-        let (settings, types) = (annotated_profiles::settings(pull), annotated_profiles::types(pull));
+        let settings = annotated_profiles::settings(pull);
+        let types = annotated_profiles::types(pull);
         providers.push(Box::new(ProfiledPods::new(settings, &types)));
     }
     Ok(providers)

@@ -128,7 +128,10 @@ impl TargetFile {
         }
         self.version = version;
         match read(path) {
-            Ok(found) => (self.found, self.problem) = (found, None),
+            Ok(found) => {
+                self.found = found;
+                self.problem = None;
+            }
             Err(why) => {
                 let text = format!("{}: {why}; keeping its previous targets", path.display());
                 if self.problem.as_ref() != Some(&text) {
@@ -150,18 +153,18 @@ fn matching(path: &Path) -> Result<Vec<PathBuf>, String> {
         std::fs::read_dir(directory).map_err(|e| format!("cannot read the directory {}: {e}", directory.display()))?;
     let files = listed.filter_map(Result::ok).map(|entry| entry.path()).filter(|file| is_named(path, file));
     let files: Vec<PathBuf> = files.take(FILES_MAX + 1).collect();
-    match files.len() > FILES_MAX {
-        true => {
-            Err(format!("{} matches more than {FILES_MAX} files; merge them, or use more patterns", path.display()))
-        }
-        false => Ok(files),
+    if files.len() > FILES_MAX {
+        Err(format!("{} matches more than {FILES_MAX} files; merge them, or use more patterns", path.display()))
+    } else {
+        Ok(files)
     }
 }
 
 /// Whether `file` matches `path`, which may have a `*` in its last component.
 pub(super) fn is_named(path: &Path, file: &Path) -> bool {
     let last = |path: &'_ Path| path.file_name().and_then(|name| name.to_str()).map(str::to_owned).unwrap_or_default();
-    let (pattern, name) = (last(path), last(file));
+    let pattern = last(path);
+    let name = last(file);
     let name_matches = match pattern.split_once('*') {
         Some((start, end)) => name.len() >= start.len() + end.len() && name.starts_with(start) && name.ends_with(end),
         None => name == pattern,

@@ -24,7 +24,8 @@ pub type ListBody = Box<dyn AsRef<[u8]> + Send>;
 /// Requests lists of targets. The scrape client implements it.
 pub trait ListClient: Send + Sync {
     /// Returns the body of a response with status 200. The error is for users and holds no secret.
-    fn get_list<'a>(&'a self, server: &'a Target, settings: &'a Settings) -> BoxFuture<'a, Result<ListBody, String>>;
+    fn get_list<'a>(&'a self, server: &'a Target, settings: &'a Settings)
+    -> BoxFuture<'a, Result<ListBody, ListError>>;
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -45,7 +46,9 @@ impl HttpList {
             ..Settings::default()
         };
         let fetch = async {
-            let (body, url) = (client.get_list(&self.server(&settings, refresh)?, &settings).await?, self.url.clone());
+            let body =
+                client.get_list(&self.server(&settings, refresh)?, &settings).await.map_err(|e| e.to_string())?;
+            let url = self.url.clone();
             let parsed = tokio::task::spawn_blocking(move || parse((*body).as_ref(), &url)).await;
             parsed.unwrap_or_else(|_| Err("parsing the response panicked".to_owned()))
         };
@@ -86,6 +89,16 @@ fn parse(body: &[u8], url: &str) -> Result<Vec<Labels>, String> {
         return Err(format!("the list has more than {STRINGS_MAX} strings; split it into several jobs"));
     }
     target_groups::read(&String::from_utf8_lossy(body), Syntax::Json, (URL_LABEL, url)).map(|listed| listed.targets)
+}
+
+/// Why a server's list of targets was not received.
+#[derive(Debug, thiserror::Error)]
+pub enum ListError {
+    #[error("the response is larger than the limit of {limit} bytes or than `memory.budget`")]
+    TooLarge { limit: u64 },
+    /// `why` is the client's description of the request, with its secrets masked.
+    #[error("{why}")]
+    Failed { why: String },
 }
 
 #[cfg(test)]

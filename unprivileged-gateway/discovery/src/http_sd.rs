@@ -2,7 +2,7 @@
 //!
 //! After an error the previous list stays in use, also across a reload. The list is not stored on disk.
 
-pub use crate::http_list::{ListBody, ListClient};
+pub use crate::http_list::{ListBody, ListClient, ListError};
 
 use crate::http_list::{HttpList, URL_LABEL};
 use crate::job_template::JobTemplate;

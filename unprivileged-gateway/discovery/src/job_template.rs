@@ -60,7 +60,8 @@ impl JobTemplate {
         {
             return job.clone();
         }
-        let (settings, defaults) = ((*self.settings).clone(), (*self.defaults).clone());
+        let settings = (*self.settings).clone();
+        let defaults = (*self.defaults).clone();
         let job =
             Arc::new(relabel::job(&self.id, settings, defaults, &self.rules, found.clone()).with_problem(problem));
         self.last = Some((found, job.clone()));

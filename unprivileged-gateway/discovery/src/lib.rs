@@ -28,7 +28,7 @@ mod provider;
 pub mod relabel;
 mod relabel_cache;
 mod role;
-mod secrets;
+pub mod secrets;
 pub mod static_targets;
 mod synthetic_pods;
 mod target_groups;

@@ -135,11 +135,13 @@ fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget, rules: &Rul
     labels.retain(|name| !name.starts_with("__"));
     defaults.names.escape_all(labels);
     // The limits are half of those of a series, which leaves room for the series' own labels.
-    let (count_max, bytes_max) = (SERIES_LABELS_MAX / 2, SERIES_BYTES_MAX / 2);
+    let count_max = SERIES_LABELS_MAX / 2;
+    let bytes_max = SERIES_BYTES_MAX / 2;
     if labels.len() > count_max || labels.bytes() > bytes_max {
         return Err(format!("it has more than {count_max} labels or {} MiB of them; remove some", bytes_max >> 20));
     }
-    let (labels, discovered) = (labels.finish(), discovered.clone());
+    let labels = labels.finish();
+    let discovered = discovered.clone();
     Ok(Target {
         labels,
         discovered,
@@ -339,7 +341,8 @@ mod tests {
             action: metrics::relabel::Action::Drop,
             ..Rule::default()
         };
-        let (settings, rules) = (Settings::default(), Rules::new(&[drop]).expect("the rule is valid"));
+        let settings = Settings::default();
+        let rules = Rules::new(&[drop]).expect("the rule is valid");
         let defaults = TargetDefaults::new("node", &settings);
         let job = job("static/node", settings, defaults, &rules, found);
         assert_eq!((job.targets.len(), job.dropped_total), (1, 1));

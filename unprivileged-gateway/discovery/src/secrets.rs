@@ -3,12 +3,25 @@
 use config::Secret;
 use std::path::PathBuf;
 
-/// Looks up Secrets and ConfigMaps. It is called in each round, so results come from a cache. Errors are for users.
+/// Why a monitor cannot have a value. `object` names the Secret or ConfigMap, as in `the Secret shop/token`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SecretLookupError {
+    #[error("cannot read {object}: {why}")]
+    Unreadable { object: String, why: String },
+    #[error("{object} has no key `{key}` with a UTF-8 value")]
+    NoKey { object: String, key: String },
+    #[error("{object} has not been read yet")]
+    NotReadYet { object: String },
+    #[error("monitors may not read the gateway's files (`{section}.files: false`); use a Secret")]
+    FilesClosed { section: &'static str },
+}
+
+/// Looks up Secrets and ConfigMaps. It is called in each round, so results come from a cache.
 pub trait Secrets {
-    fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String>;
-    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String>;
+    fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, SecretLookupError>;
+    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, SecretLookupError>;
     /// Whether a monitor may use this local file. The author of the monitor decides where its content is sent.
-    fn file(&self, path: &str) -> Result<PathBuf, String> {
+    fn file(&self, path: &str) -> Result<PathBuf, SecretLookupError> {
         Ok(PathBuf::from(path))
     }
 }

@@ -67,7 +67,8 @@ impl StaticProvider {
         let results: HashMap<_, _> = wanted.into_iter().zip(results).collect();
         let mut jobs = Jobs::new();
         for (template, targets) in &mut self.jobs {
-            let (mut found, mut problem) = (Vec::new(), None);
+            let mut found = Vec::new();
+            let mut problem = None;
             for target in targets.iter() {
                 if !is_name(target) {
                     found.push(Labels::new([("__address__", target.as_str())]));

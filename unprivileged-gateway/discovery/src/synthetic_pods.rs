@@ -14,14 +14,17 @@ pub(super) fn pods(found: &[Labels]) -> ObjectCache<Pod> {
     let mut pods: BTreeMap<(&str, &str), Pod> = BTreeMap::new();
     for labels in found {
         let meta = |name: &str| labels.get(&format!("{PREFIX}{name}"));
-        let (namespace, name) = (meta("namespace"), meta("pod_name"));
+        let namespace = meta("namespace");
+        let name = meta("pod_name");
         if !name.is_empty() {
             let pod = pods.entry((namespace, name)).or_insert_with(|| pod_from_labels(labels, namespace, name));
             add_container(pod, &meta);
         }
     }
     let mut cache = ObjectCache::default();
-    pods.into_values().for_each(|pod| drop(cache.put(pod.into())));
+    for pod in pods.into_values() {
+        drop(cache.put(pod.into()));
+    }
     cache
 }
 

@@ -42,7 +42,8 @@ pub(crate) struct Listed {
 pub(crate) fn read(text: &str, syntax: Syntax, origin: (&str, &str)) -> Result<Listed, String> {
     let groups: Option<Vec<Option<TargetGroup>>> =
         parse(text, syntax).map_err(|error| explain(text, syntax, &error))?;
-    let (mut listed, mut bytes) = (Listed::default(), 0);
+    let mut listed = Listed::default();
+    let mut bytes = 0;
     for (number, group) in (1..).zip(groups.unwrap_or_default()) {
         // A YAML file that is being written may end with a dash.
         let group = group.ok_or_else(|| format!("group {number} is empty; remove it, or write `targets: []`"))?;

@@ -38,7 +38,7 @@ pub(crate) fn streams(data: &[u8]) {
             member.receive();
             let Some((to, request)) = member.requested.pop() else { return };
             let bytes = member.envelope(kind, request, body);
-            member.node.exchanged(member.now, to, Ok(&bytes));
+            member.node.exchanged(member.now, to, Some(&bytes));
         }
     });
 }
@@ -62,7 +62,9 @@ fn at(n: u8) -> SocketAddr {
 
 fn node(n: u8, session: u64) -> Node {
     let name = format!("node-{n}").into();
-    let (addr, http, state) = (at(n), at(n), MemberState::Participant);
+    let addr = at(n);
+    let http = at(n);
+    let state = MemberState::Participant;
     let info = MemberInfo { name, addr, http, hand_over: 0, state, incarnation: 1000, config_hash: 0 };
     let settings = Settings { name: CLUSTER.into(), members_max: MEMBERS_MAX, ..Settings::default() };
     // The first number it draws is its session.
@@ -72,13 +74,14 @@ fn node(n: u8, session: u64) -> Node {
 }
 
 fn exchange(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
-    let (mut other, node) = (node(1, OTHER), node(2, ME));
+    let mut other = node(1, OTHER);
+    let node = node(2, ME);
     let mut member = Member { node, now: NOW, number: FIRST_NUMBER, requested: Vec::new() };
     other.join(NOW, &[at(2)]);
     while let Some(effect) = other.poll() {
         if let Effect::Exchange { to, request } = effect {
             let response = member.node.exchange(NOW, at(1), &request).map_err(|why| why.to_string());
-            other.exchanged(NOW, to, response.as_deref().map_err(String::clone));
+            other.exchanged(NOW, to, response.as_deref().ok());
         }
     }
     assert_eq!(member.node.members().len(), 2, "the peer has joined");
@@ -90,7 +93,8 @@ fn exchange(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
         member.receive();
         member.now += Duration::from_millis(100);
         member.node.tick(member.now);
-        let (members, held) = (member.node.members().len(), member.node.tracked_count());
+        let members = member.node.members().len();
+        let held = member.node.tracked_count();
         assert!((1..=MEMBERS_MAX).contains(&members) && held < 40 * MEMBERS_MAX, "{members} members, {held} held");
         assert_eq!(member.node.counters().faults, 0);
     }
@@ -105,7 +109,7 @@ impl Member {
             self.requested.push((to, number.expect("an envelope has a number")));
             if self.requested.len() > 2 {
                 let (silent, _) = self.requested.remove(0);
-                self.node.exchanged(self.now, silent, Err("connection refused".into()));
+                self.node.exchanged(self.now, silent, None);
             }
         }
     }

@@ -8,7 +8,8 @@ const GROWTH_MAX: usize = 4096;
 
 pub(crate) fn request(data: &[u8]) {
     for kind in [RequestKind::Logs, RequestKind::Traces, RequestKind::Metrics] {
-        let (original, mut repair) = (check(kind, data), Repair::default());
+        let original = check(kind, data);
+        let mut repair = Repair::default();
         let Some(copy) = repaired(kind, data, GROWTH_MAX, &mut repair) else { continue };
         let Ok(counts) = check(kind, &copy) else {
             assert!(original.is_err(), "the repair damaged a valid request");

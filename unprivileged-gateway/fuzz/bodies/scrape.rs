@@ -6,11 +6,13 @@ use model::labels::Labels;
 
 /// A form feed separates the responses of consecutive scrapes, so that the series cache is exercised too.
 pub(crate) fn responses(data: &[u8]) {
-    let (options, target) = (ScrapeOptions::default(), Labels::new([("instance", "a:80"), ("job", "j")]));
+    let options = ScrapeOptions::default();
+    let target = Labels::new([("instance", "a:80"), ("job", "j")]);
     for format in [Format::Text, Format::OpenMetrics, Format::Protobuf] {
         let mut cache = TargetCache::new(1);
         for (body, at_ms) in data.split(|byte| *byte == b'\x0c').zip([1_000, 2_000, 3_000]) {
-            let (time, mut record) = (ScrapeTime { at_ms, ..ScrapeTime::default() }, Vec::new());
+            let time = ScrapeTime { at_ms, ..ScrapeTime::default() };
+            let mut record = Vec::new();
             let counts = cache.scraped(&options, &target, body, format, time, &mut record).unwrap_or_else(|_| {
                 assert!(record.is_empty(), "a failed scrape wrote samples");
                 cache.failed(&options, &target, time, &mut record)

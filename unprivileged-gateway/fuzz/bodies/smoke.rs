@@ -15,7 +15,9 @@ pub(crate) fn seeds(target: &str) -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn run_case(seeds: &[Vec<u8>], body: impl Fn(&[u8])) {
-    seeds.iter().for_each(|seed| body(seed));
+    for seed in seeds {
+        body(seed);
+    }
     let mut state = 1;
     let mut below = |n: usize| {
         // SplitMix64.
@@ -32,7 +34,11 @@ pub(crate) fn run_case(seeds: &[Vec<u8>], body: impl Fn(&[u8])) {
                 0 => input.truncate(at),
                 1 => input.extend_from_within(at..),
                 2 => input.extend_from_slice(&seeds[below(seeds.len())]),
-                _ => input.iter_mut().skip(at).take(1).for_each(|byte| *byte = below(256) as u8),
+                _ => {
+                    for byte in input.iter_mut().skip(at).take(1) {
+                        *byte = below(256) as u8;
+                    }
+                }
             }
         }
         body(&input);

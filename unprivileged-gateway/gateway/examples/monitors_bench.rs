@@ -11,6 +11,7 @@ use config::Secret;
 use discovery::Settings;
 use discovery::monitor::{Cluster, Monitors, Secrets, ServiceMonitor};
 use discovery::objects::{Endpoint, EndpointSet, Port, Service, Subset};
+use discovery::secrets::SecretLookupError;
 use pods::object::{Container, ContainerPort, Map, Meta, ObjectKey, Pod};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -22,11 +23,11 @@ const MONITORS: usize = 300;
 struct NoSecrets;
 
 impl Secrets for NoSecrets {
-    fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, String> {
-        Err("none".to_owned())
+    fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, SecretLookupError> {
+        Err(SecretLookupError::NotReadYet { object: "the object".to_owned() })
     }
-    fn config_map(&self, _: &str, _: &str, _: &str) -> Result<String, String> {
-        Err("none".to_owned())
+    fn config_map(&self, _: &str, _: &str, _: &str) -> Result<String, SecretLookupError> {
+        Err(SecretLookupError::NotReadYet { object: "the object".to_owned() })
     }
 }
 
@@ -39,7 +40,8 @@ fn meta(namespace: &str, name: &str, labels: usize, app: &str) -> Meta {
 }
 
 fn pod(service: usize, at: usize) -> Pod {
-    let (namespace, app) = (format!("team-{service}"), format!("app-{service}"));
+    let namespace = format!("team-{service}");
+    let app = format!("app-{service}");
     let port = ContainerPort { name: "metrics".to_owned(), number: 9090, protocol: "TCP".to_owned() };
     Pod {
         meta: meta(&namespace, &format!("{app}-{at}"), 11, &app),
@@ -54,7 +56,8 @@ fn pod(service: usize, at: usize) -> Pod {
 fn cluster() -> Cluster {
     let mut cluster = Cluster::default();
     for service in 0..SERVICES {
-        let (namespace, app) = (format!("team-{service}"), format!("app-{service}"));
+        let namespace = format!("team-{service}");
+        let app = format!("app-{service}");
         let pods: Vec<Pod> = (0..PODS).map(|at| pod(service, at)).collect();
         let endpoint = |pod: &Pod| Endpoint {
             addresses: pod.ips.iter().map(ToString::to_string).collect(),
@@ -71,7 +74,9 @@ fn cluster() -> Cluster {
         };
         cluster.slices.put(slice.into());
         cluster.services.put(Service { meta: meta(&namespace, &app, 2, &app), ..Service::default() }.into());
-        pods.into_iter().for_each(|pod| drop(cluster.pods.put(pod.into())));
+        for pod in pods {
+            drop(cluster.pods.put(pod.into()));
+        }
         if service < MONITORS {
             let spec = json!({"selector": {"matchLabels": {"app": app}}, "endpoints": [{"port": "metrics"}]});
             cluster.service_monitors.put(ServiceMonitor::new(meta(&namespace, &app, 0, &app), spec).into());

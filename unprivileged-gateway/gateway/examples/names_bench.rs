@@ -38,10 +38,12 @@ const REQUESTS: usize = 4;
 
 fn main() {
     let rounds = std::env::args().nth(1).and_then(|n| n.parse().ok()).unwrap_or(401);
-    let (bare, cluster) = (Attributor::new(PodIndex::default(), 0), Attributor::new(cluster(), 0));
+    let bare = Attributor::new(PodIndex::default(), 0);
+    let cluster = Attributor::new(cluster(), 0);
     println!("{rounds} rounds of {REQUESTS} x {RECORDS} records, {PODS} pods known");
     for senders in [1, 40] {
-        let (logs, spans) = (logs(senders), spans(senders));
+        let logs = logs(senders);
+        let spans = spans(senders);
         compare(&format!("OTLP -> OTLP, {senders} pods per request"), rounds, |enriched| {
             let pods = if enriched { &cluster } else { &bare };
             otlp(pods, &spans)

@@ -93,7 +93,9 @@ mod tests {
     #[test]
     fn realloc_across_the_size_threshold_preserves_contents() {
         let mut block: Vec<u32> = Vec::new();
-        (0..100_000).for_each(|n| block.push(n));
+        for n in 0..100_000 {
+            block.push(n);
+        }
         assert!(block.iter().copied().eq(0..100_000));
         block.truncate(100);
         block.shrink_to_fit();

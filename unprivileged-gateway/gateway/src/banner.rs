@@ -9,10 +9,8 @@ use telemetry::source::Source;
 /// Prints the startup summary on stdout. It is meant for people; programs should read `/api/v1/status`.
 pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[LocalAddress]) {
     let config: &Config = &loaded.config;
-    let state = match loaded.built_in() {
-        true => "running without a configuration; no data leaves this machine",
-        false => "running",
-    };
+    let state =
+        if loaded.built_in() { "running without a configuration; no data leaves this machine" } else { "running" };
     let listener_of = |source| LocalAddress::find(listeners, source);
     let address_of = |source| listener_of(source).map_or("off".to_owned(), |local| local.address.to_string());
     println!("gateway {}  {state}", env!("CARGO_PKG_VERSION"));

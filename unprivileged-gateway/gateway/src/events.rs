@@ -42,11 +42,13 @@ struct WalSink {
 
 impl WalSink {
     async fn append_and_sync(&self, entries: &[Entry], positions: &[(String, u64)]) -> Result<(), Refusal> {
-        let (received_at, name) = (now_ns(), Source::Events.name());
+        let received_at = now_ns();
+        let name = Source::Events.name();
         let intake_meta = IntakeMetadata { received_at, peer: name.into(), source: name.into(), ..Default::default() };
         let mut by_namespace: BTreeMap<&str, Vec<Record<'_>>> = BTreeMap::new();
         for Entry { namespace, at, level, line } in entries {
-            let (at, text) = (at.unwrap_or(received_at), line.as_bytes().into());
+            let at = at.unwrap_or(received_at);
+            let text = line.as_bytes().into();
             let record = Record { at, text, parsed_level: Some(level), ..Record::default() };
             by_namespace.entry(namespace).or_default().push(record);
         }
@@ -82,14 +84,17 @@ impl WalSink {
 }
 
 impl EventSink for WalSink {
-    async fn store(&self, entries: &[Entry], positions: &[(String, u64)]) -> Result<(), String> {
-        let (count, bytes) = (entries.len() as u64, entries.iter().map(|entry| entry.line.len() as u64).sum());
+    type Error = Refusal;
+
+    async fn store(&self, entries: &[Entry], positions: &[(String, u64)]) -> Result<(), Refusal> {
+        let count = entries.len() as u64;
+        let bytes = entries.iter().map(|entry| entry.line.len() as u64).sum();
         let stored = self.append_and_sync(entries, positions).await;
         match &stored {
             Ok(()) => self.telemetry.accepted(Source::Events, Signal::Logs, count, bytes),
             Err(refusal) => self.telemetry.refused(Source::Events, Signal::Logs, refusal.reason.name(), count),
         }
-        stored.map_err(|refusal| refusal.to_string())
+        stored
     }
 
     fn stored_position(&self, key: &str) -> Option<u64> {

@@ -74,7 +74,8 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     if let Some(auth) = &opened.cluster_auth {
         leave::reconcile_after_restart(&loaded.config, &opened.services.store, auth).await;
     }
-    let (mut terminate, mut interrupt) = (listen_for(SignalKind::terminate())?, listen_for(SignalKind::interrupt())?);
+    let mut terminate = listen_for(SignalKind::terminate())?;
+    let mut interrupt = listen_for(SignalKind::interrupt())?;
     let running = start(opened, &loaded, request, hang_up)?;
     let is_leave_requested = tokio::select! {
         _ = terminate.recv() => false,
@@ -219,7 +220,8 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
         tasks.spawn(listener.serve(stopped.clone()));
     }
     let admin = web_ui.admin.clone();
-    let (mut membership_tasks, departed) = (tokio::task::JoinSet::new(), CancellationToken::new());
+    let mut membership_tasks = tokio::task::JoinSet::new();
+    let departed = CancellationToken::new();
     let depart = departed.clone().drop_guard();
     // With `transport: http` the other members reach this one on the admin port.
     let (group, until) = if cluster.over_http() { (&mut membership_tasks, &departed) } else { (&mut tasks, &stopped) };
@@ -367,10 +369,7 @@ impl AdminListener {
         };
         let token = admin::token(&loaded.config.storage.path).map_err(|e| Failure(Exit::Storage, e.to_string()))?;
         let base = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
-        let url = match http.auth.is_unset() {
-            true => format!("{base}/?token={}", token.expose()),
-            false => format!("{base}/"),
-        };
+        let url = if http.auth.is_unset() { format!("{base}/?token={}", token.expose()) } else { format!("{base}/") };
         reloads.change(|config_status| config_status.addresses.ui = Some(base.clone()));
         let role = if cluster.is_alone() { "node" } else { "cluster" };
         let parts = admin::AdminContext {

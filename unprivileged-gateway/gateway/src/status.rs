@@ -163,7 +163,9 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
             }
             let mut health = health_among_shards(ledger, store);
             if !*configured {
-                (health.state, health.refusal, health.is_quarantine_full) = (DestinationState::Removed, None, false);
+                health.state = DestinationState::Removed;
+                health.refusal = None;
+                health.is_quarantine_full = false;
             }
             if rank(health.state) > rank(row.state) {
                 row.state = health.state;
@@ -267,8 +269,11 @@ mod tests {
         let request = Request { files: vec![file], ..Request::default() };
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
-        let (intake_meta, body) = (IntakeMetadata::default(), vec![vec![7_u8; 100].into()]);
-        let (signal, kind, source) = (Signal::Logs, FrameKind::OtlpLogs, Source::OtlpHttp);
+        let intake_meta = IntakeMetadata::default();
+        let body = vec![vec![7_u8; 100].into()];
+        let signal = Signal::Logs;
+        let kind = FrameKind::OtlpLogs;
+        let source = Source::OtlpHttp;
         let frame = IncomingFrame { signal, kind, items: 1, intake_meta, body, source, origin: None };
         store.accept(frame).await.expect("there is space");
         let ledger = |shard: usize| {

@@ -92,7 +92,9 @@ type DelayQueue = BinaryHeap<Reverse<(Instant, u64, Vec<u8>)>>;
 
 fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &AtomicBool) -> io::Result<Report> {
     let mut delayed = DelayQueue::new();
-    let (mut report, mut rng, mut number) = (Report::default(), Rng::with_seed(conditions.seed), 0);
+    let mut report = Report::default();
+    let mut rng = Rng::with_seed(conditions.seed);
+    let mut number = 0;
     let mut late = Histogram::<u64>::new(3).map_err(io::Error::other)?;
     let mut link_free_at = Instant::now();
     let mut buffer = [0; FRAME_MAX + 1];
@@ -153,7 +155,8 @@ fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &Atom
     }
     let spent = getrusage(UsageWho::RUSAGE_THREAD)?;
     let spent = (spent.user_time() + spent.system_time()).num_microseconds().max(1) as f64 / 1e6;
-    (report.late_p99_us, report.late_max_us) = (late.value_at_quantile(0.99), late.max());
+    report.late_p99_us = late.value_at_quantile(0.99);
+    report.late_max_us = late.max();
     report.ceiling = (report.carried as f64 / spent) as u64;
     Ok(report)
 }
@@ -162,7 +165,8 @@ fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &Atom
 fn write_checksum(frame: &mut [u8]) {
     const ETHERNET: usize = 14;
     let Some(packet) = frame.get_mut(ETHERNET..).filter(|p| p.len() >= 20) else { return };
-    let (head, total) = (usize::from(packet[0] & 15) * 4, usize::from(u16::from_be_bytes([packet[2], packet[3]])));
+    let head = usize::from(packet[0] & 15) * 4;
+    let total = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
     let checksum_offset = match packet[9] {
         6 => 16,
         17 => 6,

@@ -108,9 +108,11 @@ impl Template {
             Signal::Traces => traces(shape, variant).encode_to_vec(),
         };
         let found = |pattern: &[u8]| -> Vec<usize> { memchr::memmem::find_iter(&bytes, pattern).collect() };
-        let (ids, starts, ends) =
-            (found(BLANK_ID.as_bytes()), found(&BLANK_START.to_le_bytes()), found(&BLANK_END.to_le_bytes()));
-        let (traces, spans) = (found(&BLANK_TRACE), found(&BLANK_SPAN));
+        let ids = found(BLANK_ID.as_bytes());
+        let starts = found(&BLANK_START.to_le_bytes());
+        let ends = found(&BLANK_END.to_le_bytes());
+        let traces = found(&BLANK_TRACE);
+        let spans = found(&BLANK_SPAN);
         let mut parents = found(&BLANK_PARENT).into_iter();
         assert!(
             ids.len() == shape.batch && starts.len() == shape.batch,

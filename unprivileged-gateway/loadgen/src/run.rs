@@ -243,7 +243,8 @@ impl RunContext {
         }
         match outcome {
             Outcome::Acked => {
-                (s.acked, s.calls_acked) = (s.acked + count, s.calls_acked + 1);
+                s.acked += count;
+                s.calls_acked += 1;
                 s.seconds[row].acked += count;
                 acked.saturating_record(us);
                 if let Some(live) = &self.options.live {
@@ -251,14 +252,16 @@ impl RunContext {
                 }
             }
             Outcome::Refused(refusal) => {
-                (s.refused, s.calls_refused) = (s.refused + count, s.calls_refused + 1);
+                s.refused += count;
+                s.calls_refused += 1;
                 s.seconds[row].refused += count;
                 s.refused_with_retry += u64::from(refusal.retry_after_ms.is_some());
                 *s.refusals_by_code.entry(refusal.code).or_default() += 1;
                 refused.saturating_record(us);
             }
             Outcome::Unanswered(why) => {
-                (s.broken, s.calls_broken) = (s.broken + count, s.calls_broken + 1);
+                s.broken += count;
+                s.calls_broken += 1;
                 s.seconds[row].broken += count;
                 let known = s.broken_by_reason.len() < REASONS_MAX || s.broken_by_reason.contains_key(why);
                 *s.broken_by_reason.entry(if known { why.clone() } else { "other".into() }).or_default() += 1;
@@ -286,7 +289,8 @@ impl RunContext {
     fn finish(&self) -> io::Result<Summary> {
         let mut stats = self.stats.lock();
         let elapsed = self.start.elapsed().as_secs_f64();
-        let (acked, refused) = (Latency::of(&stats.acked), Latency::of(&stats.refused));
+        let acked = Latency::of(&stats.acked);
+        let refused = Latency::of(&stats.refused);
         let s = &mut stats.summary;
         s.elapsed_s = elapsed;
         s.sent_rate = (s.acked + s.refused + s.broken) as f64 / elapsed.max(1e-9);
@@ -295,7 +299,8 @@ impl RunContext {
             let calls = s.calls_acked + s.calls_refused + s.calls_broken;
             s.late = self.batches_max.saturating_sub(calls);
         }
-        (s.acked_latency_us, s.refused_latency_us) = (acked, refused);
+        s.acked_latency_us = acked;
+        s.refused_latency_us = refused;
         let summary = s.clone();
         let mut ledger = std::mem::replace(&mut stats.ledger, Writer::create(None)?);
         ledger.flush();

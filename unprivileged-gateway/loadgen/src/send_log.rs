@@ -132,7 +132,9 @@ impl SendLog {
             }
         }
         for runs in [&mut ledger.acked, &mut ledger.refused, &mut ledger.broken] {
-            runs.values_mut().for_each(|r| *r = normalise_ranges(std::mem::take(r)));
+            for r in runs.values_mut() {
+                *r = normalise_ranges(std::mem::take(r));
+            }
         }
         Ok(ledger)
     }

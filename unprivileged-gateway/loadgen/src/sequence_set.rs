@@ -48,7 +48,8 @@ impl SequenceSet {
                 empty.insert(Box::new([0; PAGE_WORDS]))
             }
         };
-        let (word, bit) = ((seq % PAGE_BITS / 64) as usize, 1u64 << (seq % 64));
+        let word = (seq % PAGE_BITS / 64) as usize;
+        let bit = 1u64 << (seq % 64);
         if page[word] & bit != 0 {
             self.duplicates += 1;
         } else {
@@ -73,7 +74,8 @@ impl SequenceSet {
                 while rest != 0 {
                     let start = rest.trailing_zeros();
                     let length = (rest >> start).trailing_ones();
-                    let (from, upto) = (base + u64::from(start), base + u64::from(start + length));
+                    let from = base + u64::from(start);
+                    let upto = base + u64::from(start + length);
                     match runs.last_mut() {
                         Some(last) if last.1 == from => last.1 = upto,
                         _ => runs.push((from, upto)),
@@ -145,9 +147,12 @@ mod tests {
 
     #[test]
     fn inserted_numbers_form_runs_and_duplicates_are_counted() {
-        let (mut p, mut budget) = (SequenceSet::default(), Budget::default());
+        let mut p = SequenceSet::default();
+        let mut budget = Budget::default();
         let numbers: Vec<u64> = (0..130).chain(200..201).chain(65_530..65_545).chain(1_000_000..1_000_064).collect();
-        numbers.iter().for_each(|n| p.insert(*n, &mut budget));
+        for n in &numbers {
+            p.insert(*n, &mut budget);
+        }
         p.insert(64, &mut budget);
         assert_eq!(p.runs(), [(0, 130), (200, 201), (65_530, 65_545), (1_000_000, 1_000_064)]);
         assert_eq!((p.unique, p.duplicates, p.untracked), (numbers.len() as u64, 1, 0));
@@ -157,7 +162,8 @@ mod tests {
 
     #[test]
     fn numbers_beyond_the_budget_are_counted_as_untracked() {
-        let (mut p, mut budget) = (SequenceSet::default(), Budget(1));
+        let mut p = SequenceSet::default();
+        let mut budget = Budget(1);
         p.insert(1, &mut budget);
         p.insert(PAGE_BITS, &mut budget);
         p.insert(u64::MAX, &mut budget);
@@ -173,7 +179,8 @@ mod tests {
                     (0..rng.u64(..6)).map(|_| rng.u64(..60)).map(|f| (f, f + 1 + f % 7)).collect::<Vec<_>>(),
                 )
             };
-            let (a, b) = (runs(), runs());
+            let a = runs();
+            let b = runs();
             let has = |r: &[(u64, u64)], n: u64| r.iter().any(|r| r.0 <= n && n < r.1);
             for n in 0..70 {
                 assert_eq!(has(&without(&a, &b), n), has(&a, n) && !has(&b, n), "{a:?} - {b:?} at {n}");

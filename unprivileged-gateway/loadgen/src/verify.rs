@@ -84,7 +84,8 @@ pub fn verify_until_idle(
     max_wait: Duration,
     mut report: impl FnMut() -> anyhow::Result<Report>,
 ) -> anyhow::Result<Verification> {
-    let (mut seen, mut since) = (None, Instant::now());
+    let mut seen = None;
+    let mut since = Instant::now();
     loop {
         let now = report()?;
         let verdict = evaluate(ledger, &now, lane_of(ledger.signal.unwrap_or(Signal::Logs), &now))?;
@@ -92,7 +93,8 @@ pub fn verify_until_idle(
             return Ok(verdict);
         }
         if seen != Some(now.unique) {
-            (seen, since) = (Some(now.unique), Instant::now());
+            seen = Some(now.unique);
+            since = Instant::now();
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -89,7 +89,8 @@ pub fn time_ns(text: &[u8]) -> Option<u64> {
     let (b'-', b'-', b'T' | b't', b':', b':') = (head[4], head[7], head[10], head[13], head[16]) else { return None };
     let mut is_valid = true;
     let [century, year, month, day, hour, minute, second] = [0, 2, 5, 8, 11, 14, 17].map(|at| {
-        let (tens, ones) = (head[at].wrapping_sub(b'0'), head[at + 1].wrapping_sub(b'0'));
+        let tens = head[at].wrapping_sub(b'0');
+        let ones = head[at + 1].wrapping_sub(b'0');
         is_valid &= (tens < 10) & (ones < 10);
         i64::from(tens) * 10 + i64::from(ones)
     });
@@ -102,7 +103,8 @@ pub fn time_ns(text: &[u8]) -> Option<u64> {
     if let Some(fraction) = rest.strip_prefix(b".") {
         let mut digits = 0;
         while let Some(digit @ b'0'..=b'9') = fraction.get(digits).filter(|_| digits < 9) {
-            (nanoseconds, digits) = (nanoseconds * 10 + u64::from(digit - b'0'), digits + 1);
+            nanoseconds = nanoseconds * 10 + u64::from(digit - b'0');
+            digits += 1;
         }
         nanoseconds *= 10_u64.pow(9 - digits as u32);
         rest = fraction.get(digits..).filter(|_| digits > 0)?;
@@ -130,7 +132,8 @@ pub fn time_text(at: u64) -> impl std::fmt::Display {
 #[inline]
 pub(crate) fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let of_era = year.rem_euclid(400);
     let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
 }
@@ -191,44 +194,47 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(4096))]
+            #![proptest_config(ProptestConfig::with_cases(4096))]
 
-        #[test]
-        fn reading_anything_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
-            let _ = (parse(&bytes), time_ns(&bytes));
-        }
-
-        #[test]
-        fn malformed_records_never_panic(line in "[0-9TZ:.+-]{0,40} ?(stdout|stderr|x)? ?[PF:]{0,3} ?.{0,10}") {
-            let _ = (parse(line.as_bytes()), time_ns(line.as_bytes()));
-        }
-
-        #[test]
-        fn records_round_trip(
-            seconds in 0_u64..4_000_000_000, nanoseconds in 0_u64..1_000_000_000,
-            partial in any::<bool>(), content in prop::collection::vec(any::<u8>(), 0..40),
-        ) {
-            let (day, of_day) = (seconds / 86_400, seconds % 86_400);
-            // The reference counts forward day by day.
-            let (mut year, mut month, mut left) = (1970, 1, day);
-            let length = |year: u64, month: u64| match month {
-                2 if year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)) => 29,
-                2 => 28,
-                4 | 6 | 9 | 11 => 30,
-                _ => 31,
-            };
-            while left >= length(year, month) {
-                left -= length(year, month);
-                (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
+            #[test]
+            fn reading_anything_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+                let _ = (parse(&bytes), time_ns(&bytes));
             }
-            let time = format!(
-                "{year:04}-{month:02}-{:02}T{:02}:{:02}:{:02}.{nanoseconds:09}Z",
-                left + 1, of_day / 3600, of_day / 60 % 60, of_day % 60
-            );
-            let mut line = format!("{time} stdout {} ", if partial { "P" } else { "F" }).into_bytes();
-            line.extend_from_slice(&content);
-            let at = Some(seconds * 1_000_000_000 + nanoseconds);
-            prop_assert_eq!(parse(&line), Some(Record { at, stream: Stream::Stdout, partial, content: &content }));
+
+            #[test]
+            fn malformed_records_never_panic(line in "[0-9TZ:.+-]{0,40} ?(stdout|stderr|x)? ?[PF:]{0,3} ?.{0,10}") {
+                let _ = (parse(line.as_bytes()), time_ns(line.as_bytes()));
+            }
+
+            #[test]
+            fn records_round_trip(
+                seconds in 0_u64..4_000_000_000, nanoseconds in 0_u64..1_000_000_000,
+                partial in any::<bool>(), content in prop::collection::vec(any::<u8>(), 0..40),
+            ) {
+                let day = seconds / 86_400;
+    let of_day = seconds % 86_400;
+                // The reference counts forward day by day.
+                let mut year = 1970;
+    let mut month = 1;
+    let mut left = day;
+                let length = |year: u64, month: u64| match month {
+                    2 if year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)) => 29,
+                    2 => 28,
+                    4 | 6 | 9 | 11 => 30,
+                    _ => 31,
+                };
+                while left >= length(year, month) {
+                    left -= length(year, month);
+                    (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
+                }
+                let time = format!(
+                    "{year:04}-{month:02}-{:02}T{:02}:{:02}:{:02}.{nanoseconds:09}Z",
+                    left + 1, of_day / 3600, of_day / 60 % 60, of_day % 60
+                );
+                let mut line = format!("{time} stdout {} ", if partial { "P" } else { "F" }).into_bytes();
+                line.extend_from_slice(&content);
+                let at = Some(seconds * 1_000_000_000 + nanoseconds);
+                prop_assert_eq!(parse(&line), Some(Record { at, stream: Stream::Stdout, partial, content: &content }));
+            }
         }
-    }
 }

@@ -97,7 +97,8 @@ impl LogFileInfo {
                 false
             });
         }
-        let (root, path) = (file.root.clone(), file.path.clone());
+        let root = file.root.clone();
+        let path = file.path.clone();
         let written = file.labels.clone();
         LogFileInfo { root, path, id: file.id, generation: file.generation, pod, enrichment, written }
     }

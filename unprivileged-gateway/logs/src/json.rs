@@ -66,7 +66,8 @@ impl<'a> Value<'a> {
         if self.kind == Kind::Object {
             members(self.raw, visit);
         } else if self.kind == Kind::Array {
-            let (mut rest, mut index) = (&self.raw[1..], 0_usize);
+            let mut rest = &self.raw[1..];
+            let mut index = 0_usize;
             while let Some(element) = value(&mut rest) {
                 visit(itoa::Buffer::new().format(index).as_bytes(), element);
                 index += 1;
@@ -151,14 +152,17 @@ fn value<'a>(rest: &mut &'a [u8]) -> Option<Value<'a>> {
 /// Reads a string whose opening quote has been removed.
 #[inline(always)]
 pub(crate) fn string<'a>(rest: &mut &'a [u8]) -> Option<Value<'a>> {
-    let (text, mut at, mut kind) = (*rest, 0, Kind::String);
+    let text = *rest;
+    let mut at = 0;
+    let mut kind = Kind::String;
     loop {
         at += quote_or_backslash(text.get(at..)?)?;
         if text[at] == b'"' {
             *rest = &text[at + 1..];
             return Some(Value { raw: &text[..at], kind });
         }
-        (at, kind) = (at + 2, Kind::EscapedString);
+        at += 2;
+        kind = Kind::EscapedString;
     }
 }
 
@@ -182,7 +186,8 @@ fn quote_or_backslash(text: &[u8]) -> Option<usize> {
 
 /// Returns the length of the object or array at the start of `text`.
 fn nested_len(text: &[u8]) -> Option<usize> {
-    let (mut rest, mut depth) = (text, 0_usize);
+    let mut rest = text;
+    let mut depth = 0_usize;
     loop {
         match next(&mut rest)? {
             b'"' => _ = string(&mut rest)?,

@@ -104,7 +104,9 @@ fn may_name_level(line: &[u8]) -> bool {
     let ([Some(first), Some(second), Some(capitals)], Some(lower)) = (&*SEARCHERS, buffer.get_mut(..line.len())) else {
         return true;
     };
-    lower.iter_mut().zip(line).for_each(|(lower, byte)| *lower = byte | 0x20);
+    for (lower, byte) in lower.iter_mut().zip(line) {
+        *lower = byte | 0x20;
+    }
     first.find(&lower).or_else(|| second.find(&lower)).or_else(|| capitals.find(line)).is_some()
 }
 
@@ -176,9 +178,13 @@ pub fn severity_number(level: &str) -> u64 {
 }
 
 fn scan(line: &[u8]) -> Option<&'static str> {
-    let (mut at, mut depth, mut brackets, mut words) = (0, 0_u32, 0_u32, 0);
+    let mut at = 0;
+    let mut depth = 0_u32;
+    let mut brackets = 0_u32;
+    let mut words = 0;
     while let Some(&byte) = line.get(at) {
-        let (before, mut end) = (at.checked_sub(1).map(|at| line[at]), at + 1);
+        let before = at.checked_sub(1).map(|at| line[at]);
+        let mut end = at + 1;
         let mut found = None;
         match byte {
             // Elastic's schema has the level in an object `log`.
@@ -195,7 +201,8 @@ fn scan(line: &[u8]) -> Option<&'static str> {
             }
             _ if byte.is_ascii_alphabetic() => {
                 end += line[end..].iter().take_while(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.')).count();
-                let (token, rest) = (&line[at..end], &line[end..]);
+                let token = &line[at..end];
+                let rest = &line[end..];
                 if depth <= 1 && matches!(before, None | Some(b' ' | b'\t' | b',' | b'|' | b'[' | b'{')) {
                     found = keyed(token, rest);
                 }

@@ -133,7 +133,9 @@ fn main() {
         }
         let mut ratios: Vec<f64> = times[1].iter().zip(&times[0]).map(|(baseline, ours)| baseline / ours).collect();
         ratios.sort_by(f64::total_cmp);
-        times.iter_mut().for_each(|times| times.sort_by(f64::total_cmp));
+        for times in &mut times {
+            times.sort_by(f64::total_cmp);
+        }
         let [ours, baseline] = times.map(|times| (times[0], times[times.len() / 2]));
         println!(
             "{name}, {} rules: best {:.0} ns, median {:.0} ns; baseline {:.0} ns, {:.0} ns",

@@ -32,20 +32,25 @@ const BOUNDS: [f64; 15] =
 fn main() {
     let rounds: usize = std::env::args().nth(1).and_then(|n| n.parse().ok()).unwrap_or(101);
     let mut translator = Translator::default();
-    let (mut ours, mut baseline, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut bytes, mut series) = ([0; 2], 0);
+    let mut ours = Vec::new();
+    let mut baseline = Vec::new();
+    let mut ratios = Vec::new();
+    let mut bytes = [0; 2];
+    let mut series = 0;
     for round in 0..rounds + 5 {
         let payload = payload(round as u64 + 1);
         let intake_meta =
             IntakeMetadata { received_at: (round as u64 + 1) * 1_000_000_000, ..IntakeMetadata::default() };
         let start = Instant::now();
-        let (mut from, mut out) = (Some(ResumePoint::default()), Vec::new());
+        let mut from = Some(ResumePoint::default());
+        let mut out = Vec::new();
         series = 0;
         while let Some(resume_point) = from {
             let summary = translator
                 .request(black_box(&payload), &intake_meta, resume_point, &mut out)
                 .expect("the payload is valid");
-            (from, series) = (summary.next, series + summary.items);
+            from = summary.next;
+            series += summary.items;
         }
         let translator_ns = start.elapsed().as_nanos() as f64;
         let start = Instant::now();
@@ -167,7 +172,8 @@ fn conventional(payload: &[u8]) -> Vec<u8> {
                         let name = metric(&one.name, &one.unit, Shape::Other);
                         let [bucket, count, total] = ["bucket", "count", "sum"].map(|end| format!("{name}_{end}"));
                         for point in histogram.data_points {
-                            let (labels, mut below) = (labels(point.attributes), 0);
+                            let labels = labels(point.attributes);
+                            let mut below = 0;
                             for (bound, count) in point.explicit_bounds.iter().zip(&point.bucket_counts) {
                                 below += count;
                                 emit(&bucket, &labels, Some(bound.to_string()), below as f64, point.time_unix_nano);

@@ -78,7 +78,8 @@ impl<'a> Any<'a> {
 /// Returns the key and the encoded value of a `KeyValue`.
 #[inline]
 pub fn key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), EncodeError> {
-    let (mut key, mut value): (&[u8], Option<&[u8]>) = (&[], None);
+    let mut key: &[u8] = &[];
+    let mut value: Option<&[u8]> = None;
     for field in Fields(kv) {
         match field? {
             (key_value::KEY, Value::Bytes(b)) => key = b,

@@ -26,8 +26,8 @@ pub fn put(out: &mut Vec<u8>, name: &str, value: &str) {
 pub fn pairs(attributes: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     Fields(attributes).filter_map(|field| {
         let Ok((resource::ATTRIBUTES, Value::Bytes(pair))) = field else { return None };
-        let (name, value) =
-            (bytes_of(pair, key_value::KEY)?, bytes_of(bytes_of(pair, key_value::VALUE)?, any_value::STRING_VALUE)?);
+        let name = bytes_of(pair, key_value::KEY)?;
+        let value = bytes_of(bytes_of(pair, key_value::VALUE)?, any_value::STRING_VALUE)?;
         Some((str::from_utf8(name).ok()?, str::from_utf8(value).ok()?))
     })
 }
@@ -177,7 +177,8 @@ pub fn splice(
             [] => out.extend_from_slice(whole),
             extra => add_attributes(content, extra, out)?,
         }
-        (at, resource) = (end, resource + 1);
+        at = end;
+        resource += 1;
     }
     Ok(None)
 }
@@ -195,7 +196,8 @@ fn add_attributes(content: &[u8], extra: &[u8], out: &mut Vec<u8>) -> Result<(),
             Some(_) => before = content.len() - fields.0.len(),
         }
     };
-    let (before, after) = (&content[..before], &content[after..]);
+    let before = &content[..before];
+    let after = &content[after..];
     let merged_len = resource.len() + extra.len();
     out.push(len_key(request::RESOURCE_GROUPS));
     put_varint(out, (before.len() + field_len(merged_len) + after.len()) as u64);
@@ -226,9 +228,12 @@ mod tests {
     #[test]
     fn table_returns_the_attributes_of_each_resource() {
         let mut writer = ResourceAttributesBuilder::default();
-        let (a, b) = (writer.add(b"a".to_vec()), writer.add(b"b".to_vec()));
+        let a = writer.add(b"a".to_vec());
+        let b = writer.add(b"b".to_vec());
         assert_eq!(writer.add(Vec::new()), 0);
-        [0, a, a, b, 0, a, a].into_iter().for_each(|set| writer.next(set));
+        for set in [0, a, a, b, 0, a, a] {
+            writer.next(set);
+        }
         let table = writer.finish();
         let of: Vec<&[u8]> = (0..7).map(|resource| table.of(resource)).collect();
         assert_eq!(of, [&b""[..], b"a", b"a", b"b", b"", b"a", b"a"]);
@@ -239,9 +244,12 @@ mod tests {
     #[test]
     fn full_table_has_no_attributes_for_further_resources() {
         let mut writer = ResourceAttributesBuilder::default();
-        let (a, b) = (writer.add(vec![1; TABLE_BYTES_MAX / 2]), writer.add(vec![2; TABLE_BYTES_MAX / 4]));
+        let a = writer.add(vec![1; TABLE_BYTES_MAX / 2]);
+        let b = writer.add(vec![2; TABLE_BYTES_MAX / 4]);
         assert_eq!(writer.add(vec![3; TABLE_BYTES_MAX / 2]), 0);
-        (0..200_000).for_each(|i| writer.next(if i % 2 == 0 { a } else { b }));
+        for i in 0..200_000 {
+            writer.next(if i % 2 == 0 { a } else { b });
+        }
         let table = writer.finish();
         assert!(table.written_max() < 2 * TABLE_BYTES_MAX, "{}", table.written_max());
         let known = (0..200_000).take_while(|i| !table.of(*i).is_empty()).count();
@@ -254,7 +262,9 @@ mod tests {
         let long = "é".repeat(200);
         let mut out = Vec::new();
         let all = [("k8s.pod.name", "cart"), ("", ""), ("x", &long)];
-        all.iter().for_each(|(name, value)| put(&mut out, name, value));
+        for (name, value) in &all {
+            put(&mut out, name, value);
+        }
         assert_eq!(pairs(&out).collect::<Vec<_>>(), all);
         assert_eq!(pairs(&out[1..]).count(), 0);
     }

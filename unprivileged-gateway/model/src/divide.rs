@@ -114,7 +114,9 @@ fn split(
     let Some((numbers, below)) = path.split_first() else {
         return Ok([(part_of.next().unwrap_or_default(), message.to_vec())].into());
     };
-    let (mut fields, mut shared, mut parts) = (Fields(message), Vec::new(), BTreeMap::<usize, Vec<u8>>::new());
+    let mut fields = Fields(message);
+    let mut shared = Vec::new();
+    let mut parts = BTreeMap::<usize, Vec<u8>>::new();
     loop {
         let before = fields.0;
         match fields.next().transpose()? {
@@ -129,7 +131,9 @@ fn split(
             }
             Some(_) => {
                 let whole = &before[..before.len() - fields.0.len()];
-                parts.values_mut().chain([&mut shared]).for_each(|out| out.extend_from_slice(whole));
+                for out in parts.values_mut().chain([&mut shared]) {
+                    out.extend_from_slice(whole);
+                }
             }
         }
     }
@@ -178,7 +182,8 @@ mod tests {
     #[test]
     fn splitting_into_single_records_loses_and_duplicates_nothing() {
         let whole = logs(&[&[1, 2, 3], &[4], &[5, 6, 7, 8, 9]]);
-        let (mut open, mut single) = (vec![whole.encode_to_vec()], Vec::new());
+        let mut open = vec![whole.encode_to_vec()];
+        let mut single = Vec::new();
         while let Some(body) = open.pop() {
             match halves(RequestKind::Logs, &body) {
                 Some([first, second]) => open.extend([second.body, first.body]),

@@ -53,7 +53,8 @@ pub fn edit<'a>(
     mut visit: impl FnMut(u32, &'a [u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<Option<Vec<u8>>, EditError> {
     let mut fields = Fields(message);
-    let (mut out, mut copied): (Option<Vec<u8>>, usize) = (None, 0);
+    let mut out: Option<Vec<u8>> = None;
+    let mut copied: usize = 0;
     loop {
         let from = message.len() - fields.0.len();
         let Some(field) = fields.next() else { break };

@@ -255,9 +255,10 @@ pub fn header(kind: FrameKind, intake_meta: &IntakeMetadata) -> Vec<u8> {
         len <= if wide { INTAKE_META_WIDE_BYTES_MAX } else { INTAKE_META_BYTES_MAX },
         "the metadata fits into the reserved size"
     );
-    match wide {
-        true => out[FIXED_BYTES..fixed].copy_from_slice(&(len as u32).to_le_bytes()),
-        false => out[2..FIXED_BYTES].copy_from_slice(&(len as u16).to_le_bytes()),
+    if wide {
+        out[FIXED_BYTES..fixed].copy_from_slice(&(len as u32).to_le_bytes());
+    } else {
+        out[2..FIXED_BYTES].copy_from_slice(&(len as u16).to_le_bytes());
     }
     out
 }
@@ -426,7 +427,9 @@ mod tests {
         (sets, prop::collection::vec(0..5u32, 0..9)).prop_map(|(sets, of)| {
             let mut writer = ResourceAttributesBuilder::default();
             let numbers: Vec<u32> = sets.into_iter().map(|set| writer.add(set)).collect();
-            of.into_iter().for_each(|n| writer.next(numbers.get(n as usize).copied().unwrap_or_default()));
+            for n in of {
+                writer.next(numbers.get(n as usize).copied().unwrap_or_default());
+            }
             writer.finish()
         })
     }

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn spans_without_an_id_are_dropped_and_counted() {
-        let (good, span_id_bytes) = (span(&ID, &ID[..8]), &ID[..8]);
+        let good = span(&ID, &ID[..8]);
+        let span_id_bytes = &ID[..8];
         let invalid = [
             span(&ID[..8], span_id_bytes),
             span(&[7; 20], span_id_bytes),

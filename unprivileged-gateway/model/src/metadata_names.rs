@@ -6,7 +6,8 @@
 /// Every byte outside `[A-Za-z0-9_]` becomes `_`. The loop is branch-free, so that the compiler vectorises it.
 #[inline]
 pub fn clean(name: &mut [u8]) -> bool {
-    let (mut all, mut has_alphanumeric) = (0, false);
+    let mut all = 0;
+    let mut has_alphanumeric = false;
     for b in name {
         all |= *b;
         let keep = b.is_ascii_alphanumeric();

@@ -68,7 +68,9 @@ pub fn metric(name: &str, unit: &str, shape: Shape) -> String {
     let (main, per) = unit_words(unit);
     let main = if tokens_of(name).any(|token| token == main) { "" } else { &main };
     let main = if per.is_empty() { main } else { main.trim_end_matches('_') };
-    tokens_of(name).chain([main, &per]).filter(|token| *token != suffix).for_each(|token| join(&mut out, token));
+    for token in tokens_of(name).chain([main, &per]).filter(|token| *token != suffix) {
+        join(&mut out, token);
+    }
     join(&mut out, suffix);
     match out.as_bytes().first() {
         None => out.push('_'),
@@ -138,7 +140,9 @@ fn unit_word<'a>(unit: &'a str, known: &[(&str, &'static str)]) -> Cow<'a, str> 
         return Cow::Borrowed(word);
     }
     let mut word = String::new();
-    tokens_of(unit).for_each(|token| join(&mut word, token));
+    for token in tokens_of(unit) {
+        join(&mut word, token);
+    }
     // Prometheus keeps the underscore that replaces a trailing invalid character, so `[degF]` becomes `degF_`.
     if !word.is_empty() && unit.ends_with(is_invalid) {
         word.push('_');

@@ -47,7 +47,7 @@ impl Names {
         for (at, c) in name.char_indices() {
             match (self, c) {
                 (Names::Dots | Names::Values, '_') => escaped.push_str("__"),
-                _ if is_legacy_char((at, c), is_metric) => escaped.push(c),
+                _ if is_legacy_char(at, c, is_metric) => escaped.push(c),
                 (Names::Dots, '.') => escaped.push_str("_dot_"),
                 (Names::Dots, _) => escaped.push_str("__"),
                 (Names::Values, _) => _ = write!(escaped, "_{:x}_", u32::from(c)),
@@ -59,14 +59,15 @@ impl Names {
 
     /// Escapes all names of a series or target. The values of labels that get the same name are joined by `;`.
     pub fn escape_all(self, labels: &mut LabelsBuilder) {
-        if self == Names::Utf8 || labels.iter().all(is_legacy_pair) {
+        if self == Names::Utf8 || labels.iter().all(|(name, value)| is_legacy_pair(name, value)) {
             return;
         }
         let before = std::mem::take(labels);
         let mut escaped: Vec<_> = before.iter().map(|(name, value)| (self.label(name), value)).collect();
         escaped.sort_by(|a, b| a.0.cmp(&b.0));
         for same in escaped.chunk_by(|a, b| a.0 == b.0) {
-            let (name, value) = (&same[0].0, same.iter().map(|(_, value)| *value).collect::<Vec<_>>().join(";"));
+            let name = &same[0].0;
+            let value = same.iter().map(|(_, value)| *value).collect::<Vec<_>>().join(";");
             labels.set(name, &if name == NAME { self.metric(&value) } else { Cow::Borrowed(&*value) });
         }
     }

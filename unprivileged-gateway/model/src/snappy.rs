@@ -50,22 +50,24 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
+            #![proptest_config(ProptestConfig::with_cases(64))]
 
-        #[test]
-        fn concatenated_blocks_are_one_message(
-            parts in prop::collection::vec((any::<u8>(), 0usize..200_000, any::<bool>()), 0..5)
-        ) {
-            let (mut snappy, mut raw, mut body) = (Snappy::default(), Vec::new(), Vec::new());
-            for (byte, len, literal) in parts {
-                let part: Vec<u8> = (0..len).map(|i| byte.wrapping_mul((i / 7) as u8)).collect();
-                if literal { Snappy::literal(&part, &mut body) } else { snappy.blocks(&part, &mut body) }
-                raw.extend_from_slice(&part);
+            #[test]
+            fn concatenated_blocks_are_one_message(
+                parts in prop::collection::vec((any::<u8>(), 0usize..200_000, any::<bool>()), 0..5)
+            ) {
+                let mut snappy = Snappy::default();
+    let mut raw = Vec::new();
+    let mut body = Vec::new();
+                for (byte, len, literal) in parts {
+                    let part: Vec<u8> = (0..len).map(|i| byte.wrapping_mul((i / 7) as u8)).collect();
+                    if literal { Snappy::literal(&part, &mut body) } else { snappy.blocks(&part, &mut body) }
+                    raw.extend_from_slice(&part);
+                }
+                let mut message = Vec::new();
+                put_varint(&mut message, raw.len() as u64);
+                message.extend_from_slice(&body);
+                prop_assert_eq!(snap::raw::Decoder::new().decompress_vec(&message).unwrap(), raw);
             }
-            let mut message = Vec::new();
-            put_varint(&mut message, raw.len() as u64);
-            message.extend_from_slice(&body);
-            prop_assert_eq!(snap::raw::Decoder::new().decompress_vec(&message).unwrap(), raw);
         }
-    }
 }

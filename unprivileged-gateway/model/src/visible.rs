@@ -16,7 +16,8 @@ pub fn is_hidden(c: char) -> bool {
 pub fn escape(text: &[u8]) -> Cow<'_, [u8]> {
     // Every hidden character starts with one of these bytes, so other characters need not be decoded.
     let is_candidate = |byte: &u8| matches!(byte, 0..=8 | 0x0b..=0x1f | 0x7f | 0xc2 | 0xd8 | 0xe2);
-    let (mut escaped, mut copied) = (Vec::new(), 0);
+    let mut escaped = Vec::new();
+    let mut copied = 0;
     for (at, _) in text.iter().enumerate().filter(|(_, byte)| is_candidate(byte)) {
         let first = text[at..text.len().min(at + 3)].utf8_chunks().next().and_then(|part| part.valid().chars().next());
         if let Some(c) = first.filter(|c| is_hidden(*c)) {

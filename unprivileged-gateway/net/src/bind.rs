@@ -121,7 +121,9 @@ fn listening_inodes(table: &str, listening: &str, port: u16) -> Vec<String> {
         .skip(1)
         .filter_map(|line| {
             let columns: Vec<&str> = line.split_ascii_whitespace().collect();
-            let (local, state, inode) = (columns.get(1)?, columns.get(3)?, columns.get(9)?);
+            let local = columns.get(1)?;
+            let state = columns.get(3)?;
+            let inode = columns.get(9)?;
             (local.ends_with(&wanted) && *state == listening).then(|| (*inode).to_owned())
         })
         .collect()

@@ -71,7 +71,8 @@ impl Reporter {
     /// Reports to the current addresses, and keeps a connection for queries to each of them. It never returns.
     async fn follow(&self, fleet: Option<&Fleet>) {
         let Some(fleet) = fleet else { return std::future::pending().await };
-        let (resolver, mut is_failing) = (DnsResolver::system(), false);
+        let resolver = DnsResolver::system();
+        let mut is_failing = false;
         let mut links: BTreeMap<IpAddr, JoinSet<()>> = BTreeMap::new();
         sleep(FIRST_REPORT_AFTER).await;
         loop {
@@ -129,14 +130,16 @@ impl Reporter {
 
     /// Serves the queries of one gateway, and reconnects until it is dropped.
     async fn answer(self, fleet: Fleet, address: IpAddr) {
-        let (mut pause, mut has_warned) = (RECONNECT_MIN, false);
+        let mut pause = RECONNECT_MIN;
+        let mut has_warned = false;
         loop {
             match timeout(TIMEOUT, self.upgrade(&fleet, address)).await.unwrap_or(Err("timed out".to_owned())) {
                 Ok(connection) => {
                     tracing::debug!(%address, "serving the queries of a gateway");
                     let end = http2::serve(self.queries.clone(), connection).await;
                     tracing::debug!(%address, ?end, "the connection for queries has ended");
-                    (pause, has_warned) = (RECONNECT_MIN, false);
+                    pause = RECONNECT_MIN;
+                    has_warned = false;
                 }
                 // A gateway that restarts is back before the pause has reached its maximum.
                 Err(error) if pause == NODE_REPORT_INTERVAL && !has_warned => {
@@ -154,7 +157,8 @@ impl Reporter {
     async fn upgrade(&self, fleet: &Fleet, address: IpAddr) -> Result<Upgraded, String> {
         let failed = |error: hyper::Error| net::http::chain(&error);
         let gateways = Gateways::of(fleet, self.node)?;
-        let (url, (mut headers, body)) = (gateways.at(address)?, self.report(fleet)?);
+        let url = gateways.at(address)?;
+        let (mut headers, body) = self.report(fleet)?;
         let (origin, port) = ServerOrigin::of(&url).zip(url.port_or_known_default()).ok_or("fleet.url has no host")?;
         let connector = Connector::new(gateways.settings, DnsResolver::system());
         let dialer = connector.dialer(&origin, Alpn::Http1).map_err(|e| e.to_string())?;

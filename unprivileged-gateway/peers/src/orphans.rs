@@ -44,7 +44,9 @@ impl From<StoredBacklog> for KnownBacklog {
 
 impl From<&KnownBacklog> for StoredBacklog {
     fn from(KnownBacklog { report, since_ms, is_orphaned }: &KnownBacklog) -> StoredBacklog {
-        let (node, records, bytes) = (report.member.to_string(), report.records, report.bytes);
+        let node = report.member.to_string();
+        let records = report.records;
+        let bytes = report.bytes;
         let backlog = OrphanedLog { node, records, bytes, since_ms: *since_ms };
         StoredBacklog { backlog, life: report.incarnation, number: Some(report.number), is_orphaned: *is_orphaned }
     }
@@ -96,7 +98,9 @@ impl OrphanedLogs {
 
     pub(crate) fn receive(&self, reports: Vec<BacklogReport>) {
         let mut state = self.0.state.lock();
-        reports.into_iter().for_each(|report| state.list.receive(report));
+        for report in reports {
+            state.list.receive(report);
+        }
     }
 
     pub(crate) fn set_members(&self, members: &[Member]) {
@@ -139,9 +143,11 @@ impl OrphanedLogs {
         if state.list.known().eq(&state.saved) {
             return;
         }
-        (state.saved, state.saved_at) = (state.list.known().cloned().collect(), Instant::now());
+        state.saved = state.list.known().cloned().collect();
+        state.saved_at = Instant::now();
         let text = serde_json::to_vec_pretty(&state.saved.iter().map(StoredBacklog::from).collect::<Vec<_>>());
-        let (file, fresh) = (&self.0.file, self.0.file.with_extension("new"));
+        let file = &self.0.file;
+        let fresh = self.0.file.with_extension("new");
         match std::fs::write(&fresh, text.unwrap_or_default()).and_then(|()| std::fs::rename(&fresh, file)) {
             // The old file's entries are now in the new file.
             Ok(()) => drop(std::fs::remove_file(file.with_file_name(DECLARED_FILE))),

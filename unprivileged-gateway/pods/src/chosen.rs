@@ -69,7 +69,9 @@ impl ChosenMetadata {
         let objects = state.objects(object);
         let listed: HashMap<_, _> = all.iter().map(|meta| (meta.key.name.clone(), (meta.clone(), None))).collect();
         let missing: Vec<_> = objects.by_name.keys().filter(|name| !listed.contains_key(*name)).cloned().collect();
-        missing.iter().for_each(|name| objects.remove(name, Instant::now()));
+        for name in &missing {
+            objects.remove(name, Instant::now());
+        }
         objects.by_name.extend(listed);
     }
 
@@ -242,7 +244,8 @@ mod tests {
 
     #[test]
     fn a_deleted_namespace_is_kept_for_a_while() {
-        let (mut objects, now) = (Objects::default(), Instant::now());
+        let mut objects = Objects::default();
+        let now = Instant::now();
         let mut churn = |name: String, at| {
             objects.by_name.insert(name.as_str().into(), (Arc::default(), None));
             objects.remove(&name.into(), at);

@@ -57,7 +57,9 @@ impl PodIndex {
     /// Adds or updates a pod.
     pub fn put(&self, pod: Arc<Pod>) {
         // Earlier waits for these addresses timed out before this update, so they must not prevent the next one.
-        pod.ips.iter().filter(|_| !pod.host_network).for_each(|address| self.end_wait(*address));
+        for address in pod.ips.iter().filter(|_| !pod.host_network) {
+            self.end_wait(*address);
+        }
         self.change(|index, now| index.put(pod, now));
     }
 

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn an_address_waits_twice_at_most_however_many_pods_start() {
-        let (mut waits, start) = (Waits::default(), Instant::now());
+        let mut waits = Waits::default();
+        let start = Instant::now();
         let mut begin = |starts, seconds| {
             waits.begin(address(1), starts, start + Duration::from_secs(seconds)).map(|until| (until - start).as_secs())
         };
@@ -87,7 +88,8 @@ mod tests {
 
     #[test]
     fn the_table_is_bounded_and_idle_addresses_are_evicted() {
-        let (mut waits, now) = (Waits::default(), Instant::now());
+        let mut waits = Waits::default();
+        let now = Instant::now();
         let waiting = (0..2 * ADDRESSES_MAX).filter(|n| waits.begin(address(*n), 1, now).is_some()).count();
         assert_eq!((waiting, waits.by_address.len()), (ADDRESSES_MAX, ADDRESSES_MAX));
         assert!(waits.begin(address(3 * ADDRESSES_MAX), 1, now + REMEMBER_FOR).is_some());

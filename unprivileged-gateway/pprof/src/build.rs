@@ -185,9 +185,10 @@ impl<'a> ProfileBuilder<'a> {
             scratch: Vec::new(),
         };
         builder.put_string("");
-        let (cpu, nanoseconds) =
-            (builder.put_string(if header.off_cpu { OFF_CPU } else { "cpu" }), builder.put_string("nanoseconds"));
-        (builder.pid, builder.end) = (builder.put_string(PID), builder.put_string(END));
+        let cpu = builder.put_string(if header.off_cpu { OFF_CPU } else { "cpu" });
+        let nanoseconds = builder.put_string("nanoseconds");
+        builder.pid = builder.put_string(PID);
+        builder.end = builder.put_string(END);
         let mut value_type = Vec::new();
         number(&mut value_type, value_type::TYPE, cpu);
         number(&mut value_type, value_type::UNIT, nanoseconds);
@@ -320,7 +321,8 @@ impl<'a> ProfileBuilder<'a> {
         let mapping = *self.mapping(location, at)?;
         let i = location.mapping as usize - 1;
         if self.mapping_ids[i] == 0 {
-            let (file, build_id) = (self.string(mapping.file, at)?, self.string(mapping.build_id, at)?);
+            let file = self.string(mapping.file, at)?;
+            let build_id = self.string(mapping.build_id, at)?;
             self.mapping_ids[i] = self.put_mapping(mapping, file, build_id);
         }
         Ok(self.mapping_ids[i])
@@ -354,7 +356,8 @@ impl<'a> ProfileBuilder<'a> {
 
     fn string(&mut self, i: u32, at: usize) -> Result<u64, Malformed> {
         let strings = self.tables.strings;
-        let (i, missing) = (i as usize, malformed("a string index is out of range", at));
+        let i = i as usize;
+        let missing = malformed("a string index is out of range", at);
         let text = *strings.get(i).ok_or(missing)?;
         if text.is_empty() {
             return Ok(0);

@@ -38,12 +38,16 @@ impl PreviousProfile {
             return Err(malformed("the profile lacks a requested sample type"));
         }
         let locations = profile.location_hashes()?;
-        let (mut current, mut hashes, mut sample_values) = (Vec::new(), Vec::new(), Vec::new());
+        let mut current = Vec::new();
+        let mut hashes = Vec::new();
+        let mut sample_values = Vec::new();
         for sample in 0..profile.samples() {
             profile.values(sample, &mut sample_values)?;
             let hash = profile.stack_hash(sample, &locations)?;
             let mut values = Values::default();
-            indices.iter().zip(&mut values).for_each(|(index, value)| *value = sample_values[*index]);
+            for (index, value) in indices.iter().zip(&mut values) {
+                *value = sample_values[*index];
+            }
             hashes.push(hash);
             current.push((hash, values));
         }
@@ -52,7 +56,9 @@ impl PreviousProfile {
         current.dedup_by(|next, kept| {
             let same = next.0 == kept.0;
             if same {
-                kept.1.iter_mut().zip(next.1).for_each(|(sum, value)| *sum = sum.saturating_add(value));
+                for (sum, value) in kept.1.iter_mut().zip(next.1) {
+                    *sum = sum.saturating_add(value);
+                }
             }
             same
         });
@@ -61,7 +67,9 @@ impl PreviousProfile {
             // The first of several equal stacks gets the whole delta.
             let at = deltas.binary_search_by_key(&hashes[sample], |(hash, _)| *hash);
             let difference = at.map_or(Values::default(), |at| std::mem::take(&mut deltas[at].1));
-            indices.iter().zip(difference).for_each(|(index, value)| values[*index] = value);
+            for (index, value) in indices.iter().zip(difference) {
+                values[*index] = value;
+            }
             Ok(())
         })?;
         current.truncate(STACKS_MAX);

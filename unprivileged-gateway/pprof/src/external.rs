@@ -133,7 +133,8 @@ impl<'a> ExternalProfile<'a> {
 
     /// Hashes a stack with its labels. `locations` is the result of [`ExternalProfile::location_hashes`].
     pub(crate) fn stack_hash(&self, sample: usize, locations: &[u64]) -> Result<u64, Malformed> {
-        let (mut ids, mut words) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut words = Vec::new();
         for field in Fields(self.samples.get(sample).copied().unwrap_or_default()) {
             match field.map_err(wire_error)? {
                 (sample::LOCATION_ID, value) => repeated(value, &mut ids)?,
@@ -183,7 +184,9 @@ impl<'a> ExternalProfile<'a> {
 
 fn hash_of(words: &[u64]) -> u64 {
     let mut hash = Xxh3::new();
-    words.iter().for_each(|word| hash.update(&word.to_le_bytes()));
+    for word in words {
+        hash.update(&word.to_le_bytes());
+    }
     hash.digest()
 }
 
@@ -382,7 +385,8 @@ impl<'f, 'a> PartWriter<'f, 'a> {
     }
 
     fn sample(&mut self, sample: &[u8], values: &[i64]) -> Result<(), Malformed> {
-        let (mut ids, mut labels) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut labels = Vec::new();
         for field in Fields(sample) {
             match field.map_err(wire_error)? {
                 (sample::LOCATION_ID, value) => repeated(value, &mut ids)?,
@@ -393,12 +397,15 @@ impl<'f, 'a> PartWriter<'f, 'a> {
                 _ => {}
             }
         }
-        let (mut location_ids, mut counts) = (Vec::with_capacity(ids.len() * 2), Vec::with_capacity(values.len() * 4));
+        let mut location_ids = Vec::with_capacity(ids.len() * 2);
+        let mut counts = Vec::with_capacity(values.len() * 4);
         for id in ids {
             let location = self.location(id)?;
             put_varint(&mut location_ids, location);
         }
-        values.iter().for_each(|value| put_varint(&mut counts, *value as u64));
+        for value in values {
+            put_varint(&mut counts, *value as u64);
+        }
         let mut out = Vec::with_capacity(location_ids.len() + counts.len() + labels.len() + 16);
         put_bytes(&mut out, sample::LOCATION_ID, &location_ids);
         put_bytes(&mut out, sample::VALUE, &counts);
@@ -475,7 +482,9 @@ impl<'f, 'a> PartWriter<'f, 'a> {
     fn close(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.bytes());
         out.extend_from_slice(&self.head);
-        self.sections.iter().for_each(|section| out.extend_from_slice(section));
+        for section in &self.sections {
+            out.extend_from_slice(section);
+        }
         out
     }
 }

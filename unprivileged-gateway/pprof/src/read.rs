@@ -82,7 +82,7 @@ pub fn read(bytes: &[u8]) -> Result<Profile<'_>, Malformed> {
     // Go writes the sample count first, then the time.
     let value = raw.types.iter().position(|name| *name == raw.period_type).unwrap_or(0);
     for sample in raw.samples {
-        out.samples.push(read_sample(sample, &frame_indices, keys, (value, raw.period))?);
+        out.samples.push(read_sample(sample, &frame_indices, keys, value, raw.period)?);
     }
     Ok(out)
 }
@@ -213,11 +213,14 @@ type Keys = (Option<u64>, Option<u64>);
 fn read_sample(
     b: &[u8],
     frame_indices: &HashMap<u64, u32>,
-    (pid, end): Keys,
-    (value, period): (usize, u64),
+    keys: Keys,
+    value: usize,
+    period: u64,
 ) -> Result<Sample, Malformed> {
+    let (pid, end) = keys;
     let mut out = Sample::default();
-    let (mut ids, mut values) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut values = Vec::new();
     for field in Fields(b) {
         match field.map_err(wire_error)? {
             (sample::LOCATION_ID, value) => repeated_up_to(DEPTH_MAX, value, &mut ids)?,

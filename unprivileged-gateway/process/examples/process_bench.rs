@@ -18,14 +18,19 @@ const MAX: usize = 64 << 20;
 
 /// Builds a request with 1,000 lines of one service. Every tenth line is a health check.
 fn request() -> Vec<u8> {
-    let (mut scope, mut resource, mut request, mut attributes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut scope = Vec::new();
+    let mut resource = Vec::new();
+    let mut request = Vec::new();
+    let mut attributes = Vec::new();
     for at in 0..RECORDS {
         let path = if at % 10 == 0 { "/healthz" } else { "/cart/checkout" };
         let line = format!(
             "10.0.3.{} - - [17/Dec/2026:12:00:00 +0000] \"GET {path} HTTP/1.1\" 200 {at} \"-\" \"curl/8\"",
             at % 250
         );
-        let (mut body, mut record, mut method) = (Vec::new(), Vec::new(), Vec::new());
+        let mut body = Vec::new();
+        let mut record = Vec::new();
+        let mut method = Vec::new();
         put_bytes(&mut body, 1, line.as_bytes());
         put(&mut method, "http.method", "GET");
         put_bytes(&mut record, 5, &body);

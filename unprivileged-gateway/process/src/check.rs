@@ -5,7 +5,7 @@ use crate::field::{Conditions, Field};
 use crate::name::Name;
 use crate::{Action, FieldConditions, Pairs, Stage, StageSignal};
 use logs::parse::{Parser, Settings};
-use model::pattern::Budget;
+use model::pattern::{Budget, PatternError};
 
 /// The maximum total size of the names and values that one stage writes.
 const WRITTEN_BYTES_MAX: usize = 4096;
@@ -91,13 +91,16 @@ impl<'a> StageValidator<'a> {
             Ok(parser) => return Some(parser),
             Err(errors) => errors,
         };
-        errors.into_iter().for_each(|error| self.error(&format!("parse.{}", error.path), error.why, error.help));
+        for error in errors {
+            self.error(&format!("parse.{}", error.path), error.why, error.help);
+        }
         None
     }
 
     /// Parses a field name. Records an error and returns `None` if the stage's signal has no such field.
     pub(crate) fn field(&mut self, path: &str, name: &str) -> Option<Field> {
-        let (field, signal) = (Field::new(name), self.signal());
+        let field = Field::new(name);
+        let signal = self.signal();
         if field.is_of(signal) {
             return Some(field);
         }
@@ -110,7 +113,7 @@ impl<'a> StageValidator<'a> {
         None
     }
 
-    pub(crate) fn invalid_regex(&mut self, path: &str, expression: &str, why: &str) {
+    pub(crate) fn invalid_regex(&mut self, path: &str, expression: &str, why: &PatternError) {
         let (why, help) = invalid_regex(expression, why);
         self.error(path, why, help);
     }

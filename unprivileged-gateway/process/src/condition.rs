@@ -1,6 +1,6 @@
 //! A condition on the value of one field: an expression that it matches or does not match, or bounds for its number.
 
-use model::pattern::{Budget, Pattern, Search};
+use model::pattern::{Budget, Pattern, PatternError, Search};
 
 /// A condition as it is configured. All its parts must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,11 +90,12 @@ impl Test {
         Ok(tests)
     }
 
-    /// Compiles an expression. The error is phrased to follow the expression, as in `has ...`.
-    pub(crate) fn expression(expression: &str, is_anywhere: bool, budget: &mut Budget) -> Result<Test, String> {
-        match is_anywhere {
-            true => Search::new(expression, budget).map(Test::Within),
-            false => Pattern::new(expression, budget).map(Test::Whole),
+    /// Compiles an expression.
+    pub(crate) fn expression(expression: &str, is_anywhere: bool, budget: &mut Budget) -> Result<Test, PatternError> {
+        if is_anywhere {
+            Search::new(expression, budget).map(Test::Within)
+        } else {
+            Pattern::new(expression, budget).map(Test::Whole)
         }
     }
 
@@ -118,7 +119,7 @@ impl Test {
 }
 
 /// Returns the message and the hint for an expression that cannot be compiled.
-pub(crate) fn invalid_regex(expression: &str, why: &str) -> (String, &'static str) {
+pub(crate) fn invalid_regex(expression: &str, why: &PatternError) -> (String, &'static str) {
     let help = "write an RE2 expression in single quotes, such as '\\b\\d{16}\\b'";
     (format!("cannot be used: the regex `{expression:.60}` {why}"), help)
 }

@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// The resource and scope that a group of records shares.
 #[derive(Clone, Copy)]
-pub(crate) struct Shared<'a> {
+pub(crate) struct GroupContext<'a> {
     pub(crate) resource: &'a [u8],
     /// The attributes added to the resource at receipt.
     pub(crate) enrichment: &'a [u8],
@@ -35,7 +35,7 @@ pub(crate) struct RecordView<'a> {
     pub(crate) metric: &'a [u8],
     /// `false` if a later oneof variant of the metric replaces this point, so that no receiver will see it.
     pub(crate) is_effective: bool,
-    pub(crate) shared: Shared<'a>,
+    pub(crate) shared: GroupContext<'a>,
 }
 
 /// The result of walking a message.
@@ -77,7 +77,7 @@ impl<'a> RecordView<'a> {
 
     /// Looks up an attribute in the record, its scope, its resource and the enrichment, in that order.
     fn attribute(&self, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
-        let Shared { resource, enrichment, scope } = self.shared;
+        let GroupContext { resource, enrichment, scope } = self.shared;
         for (message, number) in [
             (self.content, self.attributes),
             (scope, instrumentation_scope::ATTRIBUTES),
@@ -131,7 +131,8 @@ fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
 
 /// Returns the record's level, or an empty string if it has no severity.
 fn severity(record: &[u8]) -> Result<&'static str, EditError> {
-    let (mut number, mut text): (i32, &[u8]) = (0, &[]);
+    let mut number: i32 = 0;
+    let mut text: &[u8] = &[];
     for field in Fields(record) {
         match field? {
             (log_record::SEVERITY_NUMBER, Value::Varint(value)) => number = value as i32,
@@ -151,9 +152,9 @@ pub(crate) fn walk(
     enrichment: &[u8],
     visit: Visitor<'_>,
 ) -> Result<EditResult, EditError> {
-    let shared = Shared::of(content, enrichment);
+    let shared = GroupContext::of(content, enrichment);
     walk_children(content, resource_group::SCOPE_GROUPS, &mut |scope| {
-        let shared = Shared { scope: last(scope, scope_group::SCOPE), ..shared };
+        let shared = GroupContext { scope: last(scope, scope_group::SCOPE), ..shared };
         walk_children(scope, scope_group::ITEMS, &mut |record| {
             if signal == StageSignal::Metrics {
                 return metric(record, shared, visit);
@@ -179,14 +180,16 @@ fn walk_children(
     wanted: u32,
     visit: &mut dyn FnMut(&[u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<EditResult, EditError> {
-    let (mut kept, mut dropped) = (false, false);
+    let mut kept = false;
+    let mut dropped = false;
     let new = edit(message, |number, part| {
         if number != wanted {
             return Ok(FieldEdit::Keep);
         }
         let change = visit(part)?;
         let is_dropped = matches!(change, FieldEdit::Drop);
-        (kept, dropped) = (kept | !is_dropped, dropped | is_dropped);
+        kept |= !is_dropped;
+        dropped |= is_dropped;
         Ok(change)
     })?;
     Ok(match new {
@@ -206,9 +209,10 @@ fn point_attributes(number: u32) -> Option<u32> {
     }
 }
 
-fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
+fn metric(metric: &[u8], shared: GroupContext<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
     // The last variant determines the metric's type. It is merged with occurrences of that variant directly before it.
-    let (mut chosen, mut run) = (0, 0);
+    let mut chosen = 0;
+    let mut run = 0;
     let fields = Fields(metric).filter_map(|field| match field {
         Ok((number @ 1..16, Value::Bytes(data))) => Some((number, data)),
         _ => None,
@@ -218,10 +222,13 @@ fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<Field
             && number != chosen
             && all(data, metric_data::DATA_POINTS).next().is_some()
         {
-            (chosen, run) = (number, at);
+            chosen = number;
+            run = at;
         }
     }
-    let (mut at, mut kept, mut dropped) = (0, false, false);
+    let mut at = 0;
+    let mut kept = false;
+    let mut dropped = false;
     let mut moved: Vec<(u32, String, Vec<u8>)> = Vec::new();
     let new = edit(metric, |number, data| {
         let is_effective = number == chosen && at >= run;
@@ -239,7 +246,8 @@ fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<Field
                 }
                 change => {
                     let is_dropped = matches!(change, FieldEdit::Drop);
-                    (kept, dropped) = (kept | is_effective & !is_dropped, dropped | is_effective & is_dropped);
+                    kept |= is_effective & !is_dropped;
+                    dropped |= is_effective & is_dropped;
                     change
                 }
             })
@@ -259,13 +267,17 @@ fn renamed(
     mut moved: Vec<(u32, String, Vec<u8>)>,
 ) -> Result<FieldEdit, EditError> {
     let mut out = Vec::with_capacity(2 * metric.len());
-    remainder.iter().for_each(|remainder| put_bytes(&mut out, scope_metrics::METRICS, remainder));
+    if let Some(remainder) = &remainder {
+        put_bytes(&mut out, scope_metrics::METRICS, remainder);
+    }
     moved.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     for same in moved.chunk_by(|a, b| (a.0, &a.1) == (b.0, &b.1)) {
         let [(number, name, _), ..] = same else { continue };
         let data = all(metric, *number).last().unwrap_or_default();
         let mut data = edit_each(data, metric_data::DATA_POINTS, |_| Ok(FieldEdit::Drop))?.unwrap_or_default();
-        same.iter().for_each(|(.., point)| put_bytes(&mut data, metric_data::DATA_POINTS, point));
+        for (.., point) in same {
+            put_bytes(&mut data, metric_data::DATA_POINTS, point);
+        }
         let mut new_metric = Vec::with_capacity(metric.len());
         put_bytes(&mut new_metric, metric::NAME, name.as_bytes());
         let rest = edit(metric, |n, _| {

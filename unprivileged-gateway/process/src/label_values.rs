@@ -75,7 +75,9 @@ impl Seen {
     fn sweep(&mut self, now: u64) {
         self.values.retain(|_, (_, used_at)| now.saturating_sub(*used_at) < UNUSED_NS);
         self.counts.clear();
-        self.values.values().for_each(|(label, _)| *self.counts.entry(*label).or_default() += 1);
+        for (label, _) in self.values.values() {
+            *self.counts.entry(*label).or_default() += 1;
+        }
         self.swept_at = now;
     }
 }

@@ -39,7 +39,8 @@ pub(crate) fn finish(
     // This maps each set of labels to its `ScopeLogs` fields.
     let mut resources: BTreeMap<Pairs, Vec<u8>> = BTreeMap::new();
     for scope in all(content, resource_logs::SCOPE_LOGS) {
-        let (header, mut scopes) = (only_header(scope)?, BTreeMap::<Pairs, Vec<u8>>::new());
+        let header = only_header(scope)?;
+        let mut scopes = BTreeMap::<Pairs, Vec<u8>>::new();
         for record in all(scope, scope_logs::LOG_RECORDS) {
             let (labels, record) = without_labels(record, values, tally)?;
             let records = match scopes.entry(labels) {
@@ -48,9 +49,9 @@ pub(crate) fn finish(
             };
             put_bytes(records, scope_logs::LOG_RECORDS, &record);
         }
-        scopes.into_iter().for_each(|(labels, scope)| {
-            put_bytes(resources.entry(labels).or_default(), resource_logs::SCOPE_LOGS, &scope)
-        });
+        for (labels, scope) in scopes {
+            put_bytes(resources.entry(labels).or_default(), resource_logs::SCOPE_LOGS, &scope);
+        }
     }
     let rest = edit(content, |number, _| {
         Ok(if number <= resource_logs::SCOPE_LOGS { FieldEdit::Drop } else { FieldEdit::Keep })
@@ -81,9 +82,10 @@ fn without_labels(record: &[u8], values: &LabelValues, tally: &mut Tally) -> Res
     for name in all(record, log_record::LABEL_NAME).map(String::from_utf8_lossy) {
         let Some(value) = attributes::get(record, log_record::ATTRIBUTES, &name)? else { continue };
         let value = String::from_utf8_lossy(&value);
-        match values.admit(0, name.as_bytes(), value.as_bytes(), tally.now) {
-            true => labels.push((name.into_owned(), value.into_owned())),
-            false => tally.fail(values.name(), Failure::LabelValues),
+        if values.admit(0, name.as_bytes(), value.as_bytes(), tally.now) {
+            labels.push((name.into_owned(), value.into_owned()));
+        } else {
+            tally.fail(values.name(), Failure::LabelValues);
         }
     }
     labels.sort();

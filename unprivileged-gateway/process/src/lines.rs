@@ -95,7 +95,9 @@ impl<'a> Draft<'a> {
     #[inline]
     pub(crate) fn merge(&mut self, parser: &Parser, parsed: Parsed, tally: &mut Tally) {
         let record = &mut self.record;
-        parsed.failure.into_iter().for_each(|failure| tally.fail(parser.name(), failure));
+        if let Some(failure) = parsed.failure {
+            tally.fail(parser.name(), failure);
+        }
         record.parsed_level = parsed.level.or(record.parsed_level);
         record.trace_id = parsed.trace_id.or(record.trace_id);
         record.span_id = parsed.span_id.or(record.span_id);
@@ -115,8 +117,10 @@ impl<'a> Draft<'a> {
 impl StagePipeline {
     /// Prepares the stages for logs for one file.
     pub fn for_file<'a>(&'a self, source: FileSource<'a>) -> FileRules<'a> {
-        let (mut current, mut written) = (source.known.to_vec(), Pairs::new());
-        let (mut stages, mut has_fields) = (Vec::new(), source.parser.is_some());
+        let mut current = source.known.to_vec();
+        let mut written = Pairs::new();
+        let mut stages = Vec::new();
+        let mut has_fields = source.parser.is_some();
         let mut joining = None;
         for stage in self.stages(StageSignal::Logs) {
             let value = |field: &Field| file_label(&current, field).map(|(_, value)| value);
@@ -228,7 +232,8 @@ impl<'a> FileRules<'a> {
 
     /// Turns a label into metadata if it has too many values.
     fn limit_label_values(&self, draft: &mut Draft<'_>, tally: &mut Tally) {
-        let (record, values) = (&mut draft.record, &self.pipeline.label_values);
+        let record = &mut draft.record;
+        let values = &self.pipeline.label_values;
         let is_refused = |(name, value): &(&[u8], &[u8])| !values.admit(self.scope, name, value, tally.now);
         if !record.labels.pairs().any(|pair| is_refused(&pair)) {
             return;
@@ -255,7 +260,8 @@ fn write_labels(record: &mut Record<'_>, changes: Pairs, shared: &[(String, Stri
     for (name, value) in &changes {
         let shared = shared.iter().find(|(found, _)| found == name).map_or("", |(_, value)| value);
         let is_shared = shared == value;
-        let (name, value) = (name.as_bytes(), value.as_bytes());
+        let name = name.as_bytes();
+        let value = value.as_bytes();
         let is_metadata = record.metadata.get(name).is_some() || renamed.iter().any(|old| old == value);
         record.labels.remove(name);
         record.metadata.remove(name);

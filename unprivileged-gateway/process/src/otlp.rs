@@ -4,7 +4,7 @@
 //! resource, the resource is split first, and the order between the two halves is lost. The pod metadata in the
 //! [`ResourceAttributes`] follows its resource.
 
-use crate::items::{EditResult, RecordView, Shared, walk};
+use crate::items::{EditResult, GroupContext, RecordView, walk};
 use crate::{CompiledStage, StagePipeline, StageSignal, Tally, lifted};
 use model::attributes::{ResourceAttributes, ResourceAttributesBuilder};
 use model::edit::{EditError, FieldEdit, edit, edit_each, last};
@@ -42,9 +42,12 @@ impl StagePipeline {
         intake_meta: &IntakeMetadata,
         max: usize,
     ) -> Result<ProcessedRequest, EditError> {
-        let (mut result, enrichment) = (ProcessedRequest::default(), &intake_meta.resources);
+        let mut result = ProcessedRequest::default();
+        let enrichment = &intake_meta.resources;
         result.tally = Tally::of(intake_meta);
-        let (mut fields, mut copied, mut resource) = (Fields(request), 0, 0);
+        let mut fields = Fields(request);
+        let mut copied = 0;
+        let mut resource = 0;
         let mut out: Option<Vec<u8>> = None;
         // This collects the enrichment of each remaining resource.
         let mut sets: Vec<Cow<'_, [u8]>> = Vec::new();
@@ -109,7 +112,8 @@ impl StagePipeline {
             return Ok(current);
         }
         let Some(groups) = current else { return Ok(None) };
-        let (mut finished, mut space) = (Vec::new(), max);
+        let mut finished = Vec::new();
+        let mut space = max;
         for group in groups {
             let Some(split) = lifted::finish(&group.content, &self.label_values, tally, promoted, &mut space)? else {
                 finished.push(group);
@@ -125,7 +129,8 @@ impl StagePipeline {
 
 /// Builds the enrichment table of the resources, storing each attribute set once.
 pub(crate) fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
-    let (mut writer, mut numbers) = (ResourceAttributesBuilder::default(), HashMap::new());
+    let mut writer = ResourceAttributesBuilder::default();
+    let mut numbers = HashMap::new();
     for set in sets {
         let number = *numbers.entry(&**set).or_insert_with(|| writer.add(set.to_vec()));
         writer.next(number);
@@ -185,7 +190,8 @@ impl<'a> GroupPass<'_, 'a> {
         edit: &mut dyn FnMut(&RecordView<'_>, &mut Tally) -> Result<FieldEdit, EditError>,
     ) -> Result<bool, EditError> {
         let GroupPass { stage, group, tally, out, max } = self;
-        let (mut dropped, mut written) = (0, 0);
+        let mut dropped = 0;
+        let mut written = 0;
         let result = walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
             let change =
                 if stage.selector.pass(|field| record.get(field))? { edit(record, tally)? } else { FieldEdit::Keep };
@@ -208,10 +214,12 @@ impl<'a> GroupPass<'_, 'a> {
     /// Rewrites attributes that records share. The resource is split first if only some of its records are selected.
     pub(crate) fn rewrite(self, rewrite: &dyn AttributeRewrite) -> Result<bool, EditError> {
         let GroupPass { stage, group, .. } = self;
-        let (mut has_selected, mut has_others) = (false, false);
+        let mut has_selected = false;
+        let mut has_others = false;
         walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
             let is_selected = stage.selector.pass(|field| record.get(field))?;
-            (has_selected, has_others) = (has_selected | is_selected, has_others | !is_selected);
+            has_selected |= is_selected;
+            has_others |= !is_selected;
             Ok(FieldEdit::Keep)
         })?;
         if !has_selected {
@@ -242,7 +250,8 @@ impl<'a> GroupPass<'_, 'a> {
         let mut has_changed = false;
         let mut replace = |new: Option<Vec<u8>>, bytes: &mut Cow<'a, [u8]>| {
             if let Some(new) = new {
-                (*bytes, has_changed) = (new.into(), true);
+                *bytes = new.into();
+                has_changed = true;
             }
         };
         let ResourceGroup { content, enrichment } = group;
@@ -292,8 +301,8 @@ fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Op
     Ok(changed)
 }
 
-impl<'a> Shared<'a> {
-    pub(crate) fn of(content: &'a [u8], enrichment: &'a [u8]) -> Shared<'a> {
-        Shared { resource: last(content, resource_group::RESOURCE), enrichment, scope: &[] }
+impl<'a> GroupContext<'a> {
+    pub(crate) fn of(content: &'a [u8], enrichment: &'a [u8]) -> GroupContext<'a> {
+        GroupContext { resource: last(content, resource_group::RESOURCE), enrichment, scope: &[] }
     }
 }

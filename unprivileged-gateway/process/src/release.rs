@@ -106,7 +106,8 @@ impl Matcher {
     /// `labels` are the labels and the metadata of the line's file.
     pub fn matches_line(&self, line: &Line<'_>, labels: &[(String, String)]) -> bool {
         let Selection { trace_id, service, time, .. } = &self.selection;
-        let (texts, no_fields) = ([&*line.text, line.metadata.as_bytes()], record::Fields::default());
+        let texts = [&*line.text, line.metadata.as_bytes()];
+        let no_fields = record::Fields::default();
         let job = || labels.iter().find(|(name, _)| name == "job").map(|(_, value)| value.as_str());
         time.contains(&line.at)
             && (line.trace_id == *trace_id || texts.into_iter().any(|text| self.has_trace(text)))
@@ -119,12 +120,16 @@ impl Matcher {
         &self,
         signal: StageSignal,
         frame: FrameFields<'_>,
-        (request, intake_meta): (&[u8], &IntakeMetadata),
+        request: &[u8],
+        intake_meta: &IntakeMetadata,
         keep: &mut dyn FnMut(&Candidate<'_>) -> bool,
     ) -> Result<Part, EditError> {
-        let (mut part, mut sets, received_at) = (Part::default(), Vec::new(), intake_meta.received_at);
+        let mut part = Part::default();
+        let mut sets = Vec::new();
+        let received_at = intake_meta.received_at;
         for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
-            let (enrichment, items_before) = (intake_meta.resources.of(at), part.items);
+            let enrichment = intake_meta.resources.of(at);
+            let items_before = part.items;
             let edited = walk(signal, content, enrichment, &mut |record| {
                 let is_kept = self.matches_record(record, received_at)?
                     && keep(&Candidate { frame, received_at, form: Form::Otlp(record) });
@@ -197,16 +202,22 @@ impl<'a> Candidate<'a> {
         };
         match self.form {
             Form::Otlp(RecordView { content, shared, .. }) => {
-                [&self.received_at.to_le_bytes(), shared.resource, shared.scope, content].into_iter().for_each(add);
+                for part in [&self.received_at.to_le_bytes(), shared.resource, shared.scope, content] {
+                    add(part);
+                }
             }
             Form::Line(Line { source, record }, _) => {
                 // A line of a file may be closed by any later frame, so that frame's time does not identify it.
                 let received_at = if source.is_file() { 0 } else { self.received_at };
-                [received_at, record.at].into_iter().for_each(|time| add(&time.to_le_bytes()));
-                source.written.iter().for_each(|(_, value)| add(value.as_bytes()));
-                [&source.id, &*record.text, record.labels.as_bytes(), record.metadata.as_bytes()]
-                    .into_iter()
-                    .for_each(add);
+                for time in [received_at, record.at] {
+                    add(&time.to_le_bytes());
+                }
+                for (_, value) in &source.written {
+                    add(value.as_bytes());
+                }
+                for part in [&source.id, &*record.text, record.labels.as_bytes(), record.metadata.as_bytes()] {
+                    add(part);
+                }
             }
         }
         hash.digest()

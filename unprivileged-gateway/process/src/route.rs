@@ -123,7 +123,8 @@ pub fn has_field(signal: Signal, name: &str) -> bool {
 impl Route {
     /// Compiles the settings, or returns all their errors.
     pub fn new(settings: &RouteSettings, signal: Signal) -> Result<Route, Vec<RouteError>> {
-        let (mut errors, mut budget) = (Vec::new(), Budget::default());
+        let mut errors = Vec::new();
+        let mut budget = Budget::default();
         let mut compile = |key: &str, conditions: &FieldConditions| {
             let mut tests = Vec::new();
             for (name, condition) in conditions.iter().filter(|(name, _)| has_field(signal, name)) {
@@ -254,7 +255,9 @@ impl Route {
         }
         let mut parts: BTreeMap<&Target, (Part, Vec<_>)> = BTreeMap::new();
         for ((content, enrichment), runs) in groups().zip(&runs) {
-            runs.iter().for_each(|run| parts.entry(&run.target).or_default().0.items += run.items);
+            for run in runs {
+                parts.entry(&run.target).or_default().0.items += run.items;
+            }
             let wanted = runs.iter().map(|run| &run.target).filter(|target| **target != Target::Unwanted);
             for target in wanted.collect::<BTreeSet<_>>() {
                 let (part, sets) = parts.entry(target).or_default();
@@ -292,7 +295,8 @@ impl Route {
                 runs.push(Run { target, len: 0, items: 0 });
             }
             if let Some(run) = runs.last_mut() {
-                (run.len, run.items) = (run.len + 1, run.items + u32::from(record.is_effective));
+                run.len += 1;
+                run.items += u32::from(record.is_effective);
             }
             Ok(FieldEdit::Keep)
         })?;

@@ -29,7 +29,8 @@ impl StagePipeline {
     ) -> Result<ProcessedSeries, EditError> {
         let mut result = ProcessedSeries { body: None, tally: Tally::of(intake_meta) };
         let mut labels = LabelsBuilder::default();
-        let (mut kept, mut written) = (false, 0);
+        let mut kept = false;
+        let mut written = 0;
         let body = edit(request, |number, series| {
             if number != write_request::TIMESERIES {
                 return Ok(FieldEdit::Keep);
@@ -51,7 +52,8 @@ impl StagePipeline {
     ) -> Result<FieldEdit, EditError> {
         labels.clear();
         for label in all(series, time_series::LABELS) {
-            let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
+            let mut name: &[u8] = &[];
+            let mut value: &[u8] = &[];
             for field in Fields(label) {
                 match field? {
                     (label::NAME, Value::Bytes(bytes)) => name = bytes,
@@ -79,7 +81,9 @@ impl StagePipeline {
             return Ok(FieldEdit::Keep);
         }
         let mut out = Vec::with_capacity(series.len() + 64);
-        labels.iter().for_each(|(name, value)| put_label(&mut out, name, value));
+        for (name, value) in labels.iter() {
+            put_label(&mut out, name, value);
+        }
         // All fields except the labels are copied unchanged.
         let rest = edit(series, |number, _| {
             Ok(if number == time_series::LABELS { FieldEdit::Drop } else { FieldEdit::Keep })

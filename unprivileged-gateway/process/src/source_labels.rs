@@ -21,7 +21,9 @@ impl SourceLabels {
     /// Returns the labels, sorted by name, or `None` if a rule drops the record.
     pub fn of(&self, fields: &[(&str, &str)]) -> Option<Pairs> {
         let mut labels = LabelsBuilder::default();
-        self.fixed.iter().for_each(|(name, value)| labels.set(name, value));
+        for (name, value) in &self.fixed {
+            labels.set(name, value);
+        }
         for (label, field) in &self.copied {
             if let Some((_, value)) = fields.iter().find(|(name, value)| name == field && !value.is_empty()) {
                 labels.set(label, value);
@@ -50,7 +52,8 @@ mod tests {
         let rule = |field: &str| Rule { source_labels: vec![format!("__x_{field}")], ..Rule::default() };
         let drop = Rule { action: Action::Drop, regex: "cron".into(), ..rule("app_name") };
         let rules = Rules::new(&[drop, Rule { target_label: "app".into(), ..rule("app_name") }]).unwrap();
-        let (fixed, copied) = (pairs(&[("job", "a"), ("host", "unknown")]), pairs(&[("host", "hostname")]));
+        let fixed = pairs(&[("job", "a"), ("host", "unknown")]);
+        let copied = pairs(&[("host", "hostname")]);
         let labels = SourceLabels { fixed, copied, rules, prefix: "__x_" };
         let expected = pairs(&[("app", "su"), ("host", "sw1"), ("job", "a")]);
         assert_eq!(labels.of(&[("hostname", "sw1"), ("app.name", "su")]), Some(expected));

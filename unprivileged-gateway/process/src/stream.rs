@@ -143,8 +143,11 @@ impl RecordStream {
             return None;
         }
         let later = output.stored.split_off(len);
-        let (stored, is_parsed) = (std::mem::replace(&mut output.stored, later), output.is_parsed);
-        (output.ready, output.taken, output.records) = ((end, 0, 0), end, output.records - records);
+        let stored = std::mem::replace(&mut output.stored, later);
+        let is_parsed = output.is_parsed;
+        output.ready = (end, 0, 0);
+        output.taken = end;
+        output.records -= records;
         output.is_parsed &= output.records > 0;
         Some(Batch { end, records, tally: output.tally.take(), stored, is_parsed })
     }
@@ -169,12 +172,13 @@ impl<'s, 'r> Sink<'s, 'r> {
     /// Writes a record in parts that are within the limits. `before` is the number of its earlier parts. Returns the
     /// number of parts so far.
     #[cold]
-    fn write_parts(&mut self, record: &Record<'_>, before: usize, (max_lines, max_bytes): (usize, usize)) -> usize {
+    fn write_parts(&mut self, record: &Record<'_>, before: usize, max_lines: usize, max_bytes: usize) -> usize {
         let lines = memchr::memchr_iter(b'\n', &record.text).count() + 1;
         let max_lines = max_lines.max(lines.div_ceil(PARTS_MAX));
         let max_bytes = max_bytes.max(record.text.len().div_ceil(PARTS_MAX));
         let mut part = Record { text: Cow::Borrowed(&[]), parsed_level: record.level(), cut: false, ..record.clone() };
-        let (mut rest, mut number) = (&record.text[..], before);
+        let mut rest = &record.text[..];
+        let mut number = before;
         loop {
             let window = &rest[..rest.len().min(max_bytes + 1)];
             let line_end = memchr::memchr_iter(b'\n', window).nth(max_lines - 1);
@@ -189,7 +193,8 @@ impl<'s, 'r> Sink<'s, 'r> {
             if rest.is_empty() {
                 return number;
             }
-            (part.at, part.metadata) = (part.at.saturating_add(1), Fields::default());
+            part.at = part.at.saturating_add(1);
+            part.metadata = Fields::default();
         }
     }
 }
@@ -197,7 +202,8 @@ impl<'s, 'r> Sink<'s, 'r> {
 impl RecordSink for Sink<'_, '_> {
     #[inline]
     fn record(&mut self, Assembled { record, start, is_continued }: Assembled<'_>) {
-        let (output, index) = (&mut *self.output, stream_index(record.stream));
+        let output = &mut *self.output;
+        let index = stream_index(record.stream);
         let mut draft = Draft::new(record, start, output.tally.now);
         let before = output.continued[index].take().map(|earlier| {
             let (parts, Record { parsed_level, trace_id, span_id, labels, .. }) = *earlier;
@@ -206,16 +212,18 @@ impl RecordSink for Sink<'_, '_> {
         });
         let level = is_continued.then(|| draft.record.level()).flatten();
         let is_kept = self.rules.apply(&mut draft, &mut output.tally);
-        let (mut parts, written) = (before.unwrap_or(0), output.stored.len());
+        let mut parts = before.unwrap_or(0);
+        let written = output.stored.len();
         if is_kept {
             output.is_parsed |= self.has_parser;
             if draft.wants_time {
                 draft.record.at = output.timeline.place(draft.own_time, draft.reference);
             }
             let limits = |multiline: &Multiline| (multiline.max_lines, multiline.max_bytes);
-            let limits = self.rules.multiline().map_or((usize::MAX, MAX_BYTES as usize), limits);
+            let (max_lines, max_bytes) = self.rules.multiline().map_or((usize::MAX, MAX_BYTES as usize), limits);
             let is_over = |text: &[u8]| {
-                text.len() > limits.1 || text.len() >= limits.0 && memchr::memchr_iter(b'\n', text).count() >= limits.0
+                text.len() > max_bytes
+                    || text.len() >= max_lines && memchr::memchr_iter(b'\n', text).count() >= max_lines
             };
             match self.rules.joining().filter(|_| before.is_some() || is_continued || is_over(&draft.record.text)) {
                 None => self.write(&draft.record),
@@ -223,7 +231,7 @@ impl RecordSink for Sink<'_, '_> {
                     if before.is_none() {
                         output.tally.fail(parser.name(), Failure::Limit);
                     }
-                    parts = self.write_parts(&draft.record, parts, limits);
+                    parts = self.write_parts(&draft.record, parts, max_lines, max_bytes);
                 }
             }
         }

@@ -59,7 +59,8 @@ impl Tally {
     }
 
     pub(crate) fn exceed(&mut self, stage: &Arc<str>, value: &[u8], records: u32, retry_after: Option<Duration>) {
-        let (value, is_full) = (&value[..value.len().min(VALUE_BYTES_MAX)], self.exceeded.len() >= EXCEEDED_MAX);
+        let value = &value[..value.len().min(VALUE_BYTES_MAX)];
+        let is_full = self.exceeded.len() >= EXCEEDED_MAX;
         match self.exceeded.iter_mut().rfind(|one| one.stage == *stage && (one.value == value || is_full)) {
             Some(one) => one.records = one.records.saturating_add(records),
             None => self.exceeded.push(Exceeded { stage: stage.clone(), value: value.to_vec(), records, retry_after }),

@@ -139,7 +139,8 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
     summary.update(view);
     let start = quarantine_start(view);
     let mut end = before.unwrap_or(u64::MAX).min(view.next_seq);
-    let (mut rows, mut width) = (Vec::new(), limit as u64);
+    let mut rows = Vec::new();
+    let mut width = limit as u64;
     // Sequence numbers are mostly consecutive, so a range of the wanted length usually suffices.
     while rows.len() < limit && end > start {
         let from = end.saturating_sub(width).max(start);
@@ -148,7 +149,8 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
             items.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame, summary)).collect();
         older.reverse();
         rows.append(&mut older);
-        (end, width) = (from, width.saturating_mul(2));
+        end = from;
+        width = width.saturating_mul(2);
     }
     rows.truncate(limit);
     let total = summary.total();

@@ -120,9 +120,10 @@ impl<R: Request> Backlog<R> {
         let bytes = entry.request.bytes();
         match entry.group.and_then(|id| self.groups.get_mut(&id)) {
             Some(group) => {
-                (group.requests, group.bytes) = (group.requests + 1, group.bytes + bytes);
-                (self.isolated_requests, self.isolated_bytes) =
-                    (self.isolated_requests + 1, self.isolated_bytes + bytes);
+                group.requests += 1;
+                group.bytes += bytes;
+                self.isolated_requests += 1;
+                self.isolated_bytes += bytes;
             }
             None => self.bytes += bytes,
         }
@@ -135,9 +136,10 @@ impl<R: Request> Backlog<R> {
         let bytes = entry.request.bytes();
         match entry.group.and_then(|id| self.groups.get_mut(&id)) {
             Some(group) => {
-                (group.requests, group.bytes) = (group.requests - 1, group.bytes - bytes);
-                (self.isolated_requests, self.isolated_bytes) =
-                    (self.isolated_requests - 1, self.isolated_bytes - bytes);
+                group.requests -= 1;
+                group.bytes -= bytes;
+                self.isolated_requests -= 1;
+                self.isolated_bytes -= bytes;
             }
             None => self.bytes -= bytes,
         }

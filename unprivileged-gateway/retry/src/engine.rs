@@ -204,7 +204,9 @@ impl<R: Request> Engine<R> {
     /// by the others, and any records that could show that the destination works come after them.
     pub fn withdraw_failing(&mut self) -> Vec<Settled<R>> {
         let is_stuck = self.control.is_none() && !self.has_capacity();
-        self.backlog.entries.values_mut().for_each(|entry| entry.is_withdrawn = is_stuck || entry.failed_at.is_some());
+        for entry in self.backlog.entries.values_mut() {
+            entry.is_withdrawn = is_stuck || entry.failed_at.is_some();
+        }
         self.withdraw_entries(|_, entry| entry.is_withdrawn)
     }
 
@@ -248,7 +250,8 @@ impl<R: Request> Engine<R> {
         while let Some((key, slot)) = self.choose(now, &mut wake) {
             if !self.backlog.route(key, now) && !self.backlog.separate(key) && !self.split_if_large(key) {
                 let entry = &self.backlog.entries[&key];
-                let (request, retries) = (entry.request.clone(), entry.failures.count);
+                let request = entry.request.clone();
+                let retries = entry.failures.count;
                 return self.send(request, Purpose::Entry(key), slot, retries, now);
             }
         }
@@ -268,8 +271,11 @@ impl<R: Request> Engine<R> {
             return None;
         }
         // The queues of earlier places, and those of the current place, whose entries do not wait for each other.
-        let (mut blocked, mut current, mut place) = (HashSet::new(), Vec::new(), (0, 0));
-        let (mut waiting, mut chosen) = (0, None);
+        let mut blocked = HashSet::new();
+        let mut current = Vec::new();
+        let mut place = (0, 0);
+        let mut waiting = 0;
+        let mut chosen = None;
         for (key, entry) in &self.backlog.entries {
             if std::mem::replace(&mut place, (key.offset, key.place)) != place {
                 blocked.extend(current.drain(..));
@@ -369,14 +375,16 @@ impl<R: Request> Engine<R> {
         let Health { is_down, trials, last_failure, .. } = self.health;
         // A repeated record may be stored twice, so that is the last resort unless the destination ignores duplicates.
         let may_repeat = self.options.is_idempotent || !self.has_capacity();
-        let is_turn = match is_down {
-            true if last_failure == Failure::Unreachable => false,
-            true if self.relies_on_control && trials == 0 => true,
-            true if last_failure.is_transient() && !self.knows_failing_source(now) => {
-                (trials + 1).is_multiple_of(CONTROL_EVERY_TRANSIENT)
-            }
-            true => (trials + 1).is_multiple_of(CONTROL_EVERY),
-            false => trials % 2 == 0,
+        let is_turn = if !is_down {
+            trials % 2 == 0
+        } else if last_failure == Failure::Unreachable {
+            false
+        } else if self.relies_on_control && trials == 0 {
+            true
+        } else if last_failure.is_transient() && !self.knows_failing_source(now) {
+            (trials + 1).is_multiple_of(CONTROL_EVERY_TRANSIENT)
+        } else {
+            (trials + 1).is_multiple_of(CONTROL_EVERY)
         };
         if let Some(control) = self.control.take_if(|_| may_repeat && is_turn) {
             let (request, _) = take_record(&control, control.records().len().saturating_sub(1));

@@ -120,16 +120,21 @@ impl IsolatedGroup {
         self.budget = (self.budget - cost).max(0.0);
         let singles = if failure.is_none() { &mut self.invalid_singles } else { &mut self.failed_singles };
         *singles += usize::from(is_single);
-        (self.last_failure, self.failed_at) = (failure, now);
+        self.last_failure = failure;
+        self.failed_at = now;
     }
 
     pub(crate) fn accepted(&mut self, bytes: usize, is_overdue: bool, now: Instant) {
-        (self.failures, self.accepted_at) = (Failures::default(), Some(now));
-        (self.invalid_singles, self.failed_singles, self.failed_records) = (0, 0, 0);
+        self.failures = Failures::default();
+        self.accepted_at = Some(now);
+        self.invalid_singles = 0;
+        self.failed_singles = 0;
+        self.failed_records = 0;
         self.budget = (self.budget + if is_overdue { 0.0 } else { BUDGET_PER_ACCEPTED }).clamp(1.0, BUDGET_MAX);
         if let Some(pace) = &mut self.pace {
             let pause = pace.bytes_per_s.map_or(0.0, |rate| bytes as f64 / rate.max(1) as f64);
-            (pace.due, pace.refusals) = (now + Duration::from_secs_f64(pause), 0);
+            pace.due = now + Duration::from_secs_f64(pause);
+            pace.refusals = 0;
         }
     }
 

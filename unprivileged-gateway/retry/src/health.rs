@@ -78,9 +78,13 @@ impl Health {
     /// Records a response that shows that the destination reads the records.
     pub(crate) fn works(&mut self, now: Instant) {
         if std::mem::take(&mut self.is_down) {
-            (self.concurrency, self.recovered_at) = (1, Some(now));
+            self.concurrency = 1;
+            self.recovered_at = Some(now);
         }
-        (self.trial_at, self.trials, self.run.0, self.succeeded_at) = (None, 0, 0, Some(now));
+        self.trial_at = None;
+        self.trials = 0;
+        self.run.0 = 0;
+        self.succeeded_at = Some(now);
         self.awaits_proof = false;
     }
 

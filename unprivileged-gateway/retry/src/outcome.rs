@@ -78,7 +78,8 @@ impl<R: Request> Engine<R> {
             self.backlog.insert(key, Entry { request: rest, ..entry });
             entry = record;
         }
-        let (group, took) = (entry.group, now.saturating_duration_since(sent_at));
+        let group = entry.group;
+        let took = now.saturating_duration_since(sent_at);
         let failures = entry.failures.count.max(failed_trials);
         let response = |failed| Response { failed, took, is_overdue };
         let mut settled = Vec::new();
@@ -89,9 +90,10 @@ impl<R: Request> Engine<R> {
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::PartlyStored { is_any_stored, again } => {
-                match is_any_stored {
-                    true => self.accepted(&entry, serial, failures, is_overdue, now),
-                    false => self.health.works(now),
+                if is_any_stored {
+                    self.accepted(&entry, serial, failures, is_overdue, now);
+                } else {
+                    self.health.works(now);
                 }
                 for (request, throttle) in again {
                     let part = Entry { span: entry.span, ..Entry::new(request, entry.waiting_since) };
@@ -105,9 +107,10 @@ impl<R: Request> Engine<R> {
             Verdict::Invalid => {
                 // After a crash, refused repeats may fill the memory behind a failing record. Nothing can be accepted
                 // then, so a response that rejects other records for a known reason has to serve as the proof.
-                match is_trial && self.control.is_none() && was_full {
-                    true => self.health.accepted(serial, failures, now),
-                    false => self.health.works(now),
+                if is_trial && self.control.is_none() && was_full {
+                    self.health.accepted(serial, failures, now);
+                } else {
+                    self.health.works(now);
                 }
                 settled.extend(self.failed(key, entry, response(None), now));
             }
@@ -130,7 +133,8 @@ impl<R: Request> Engine<R> {
         if group.is_some() {
             self.backlog.prune(group, now);
         }
-        let (last, is_done) = (settled.len().saturating_sub(1), !self.backlog.holds(key.offset));
+        let last = settled.len().saturating_sub(1);
+        let is_done = !self.backlog.holds(key.offset);
         let settle = |(i, (request, fate))| Settled { request, fate, is_last: is_done && i == last };
         settled.into_iter().enumerate().map(settle).collect()
     }
@@ -181,7 +185,8 @@ impl<R: Request> Engine<R> {
         let parts = (sources.len() > 1).then(|| entry.request.partition(&part_of, sources.len())).flatten();
         let parts = parts.unwrap_or_else(|| vec![entry.request.clone()]);
         for (request, source) in parts.into_iter().zip(sources.into_iter().chain([0])) {
-            let (bytes, mut part) = (request.bytes(), entry.part(request));
+            let bytes = request.bytes();
+            let mut part = entry.part(request);
             self.backlog.isolate(&mut part, GroupId::Source(source), now).throttle(throttle, bytes, now, &mut self.rng);
             self.backlog.insert(key, part);
         }
@@ -283,7 +288,9 @@ impl<R: Request> Engine<R> {
 
     fn decide(&self, entry: &Entry<R>, records: &[Record], response: Response, now: Instant) -> Step {
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return Step::Split };
-        let (noise, failure, is_overdue) = (&self.health.noise, response.failure(), response.is_overdue);
+        let noise = &self.health.noise;
+        let failure = response.failure();
+        let is_overdue = response.is_overdue;
         let source = records.first().map_or(0, |record| record.source);
         let has_precedent = self.precedents.contains(source, response.hash(), now);
         let fails_entirely = group.fails_entirely(noise, now) && (is_overdue || failure.is_none());
@@ -352,9 +359,10 @@ impl<R: Request> Engine<R> {
         {
             return None;
         }
-        let soon = match is_limited || beyond_proof > 0 {
-            true => backoff(FIRST_PAUSE, beyond_proof, &mut self.rng),
-            false => QUICK_PAUSE.mul_f64(2.0 * self.rng.f64()),
+        let soon = if is_limited || beyond_proof > 0 {
+            backoff(FIRST_PAUSE, beyond_proof, &mut self.rng)
+        } else {
+            QUICK_PAUSE.mul_f64(2.0 * self.rng.f64())
         };
         Some((now + soon, now + due.max(soon)))
     }

@@ -9,7 +9,8 @@ use std::time::Instant;
 
 /// Numbers the distinct values in the order of their first occurrence. Returns each item's number, and the values.
 pub(crate) fn number<T: Copy + Eq + Hash>(items: impl Iterator<Item = T>) -> (Vec<usize>, Vec<T>) {
-    let (mut known, mut values) = (HashMap::new(), Vec::new());
+    let mut known = HashMap::new();
+    let mut values = Vec::new();
     let mut number_of = |value: T| {
         *known.entry(value).or_insert_with(|| {
             values.push(value);
@@ -60,7 +61,11 @@ impl<R: Request> Backlog<R> {
             _ => SAMPLES,
         };
         match entry.request.partition(&numbers.iter().map(part).collect::<Vec<_>>(), SAMPLES + 1) {
-            Some(parts) => parts.into_iter().for_each(|part| self.insert(key, entry.part(part))),
+            Some(parts) => {
+                for part in parts {
+                    self.insert(key, entry.part(part));
+                }
+            }
             None => self.insert_halves(key, entry, records),
         }
     }
@@ -71,7 +76,8 @@ impl<R: Request> Backlog<R> {
         let current = entry.group;
         // A record passes through its source's group first, because earlier records of its series may be waiting there.
         let group_of = |record: &Record| {
-            let (source, streams) = (GroupId::Source(record.source), GroupId::Streams(record.source));
+            let source = GroupId::Source(record.source);
+            let streams = GroupId::Streams(record.source);
             if current.is_none() && self.groups.contains_key(&source) {
                 return Some(source);
             }
@@ -90,7 +96,11 @@ impl<R: Request> Backlog<R> {
             match group.filter(|_| group != current) {
                 Some(id) => drop(self.isolate(&mut part, id, now)),
                 // The records that were removed are the likely cause of its failures.
-                None => (part.is_suspect, part.is_explained, part.failed_at) = (false, false, None),
+                None => {
+                    part.is_suspect = false;
+                    part.is_explained = false;
+                    part.failed_at = None;
+                }
             }
             self.insert(key, part);
         }
@@ -111,7 +121,9 @@ impl<R: Request> Backlog<R> {
         let (part_of, parts) = number(sources.map(|source| solitary.contains(&source).then_some(source)));
         let parts = (parts.len() > 1).then(|| request.partition(&part_of, parts.len())).flatten();
         let Some((parts, entry)) = parts.and_then(|parts| Some((parts, self.remove(key)?))) else { return false };
-        parts.into_iter().for_each(|part| self.insert(key, entry.part(part)));
+        for part in parts {
+            self.insert(key, entry.part(part));
+        }
         true
     }
 

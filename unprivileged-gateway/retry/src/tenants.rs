@@ -282,11 +282,15 @@ impl<R: Placed, S: Encoder> Tenants<R, S> {
 
     /// Returns the next request of any tenant, in turns, or the time at which something may change.
     pub fn next(&mut self, now: Instant) -> Result<(TenantName, Ticket<R>), Option<Instant>> {
-        let (limit, is_shared) = (self.options.concurrency.max(CONCURRENCY_MIN), self.patience.is_some());
+        let limit = self.options.concurrency.max(CONCURRENCY_MIN);
+        let is_shared = self.patience.is_some();
         let mut in_flight = [0, 0];
-        self.all.values().for_each(|tenant| in_flight[usize::from(tenant.is_troubled(now))] += tenant.in_flight);
+        for tenant in self.all.values() {
+            in_flight[usize::from(tenant.is_troubled(now))] += tenant.in_flight;
+        }
         let has_slot = [in_flight[0] < limit, in_flight[1] < limit / 2].map(|has_slot| has_slot || !is_shared);
-        let (turn, mut wake) = (self.turn.clone(), None);
+        let turn = self.turn.clone();
+        let mut wake = None;
         let mut wake_at = |at: Option<Instant>| wake = wake.into_iter().chain(at).min();
         for range in [(Bound::Excluded(&*turn), Bound::Unbounded), (Bound::Unbounded, Bound::Included(&*turn))] {
             for (name, tenant) in self.all.range_mut::<str, _>(range) {
@@ -318,14 +322,16 @@ impl<R: Placed, S: Encoder> Tenants<R, S> {
         let Some(tenant) = self.all.get_mut(name) else { return Vec::new() };
         let has_failed = matches!(verdict, Verdict::Failed(_));
         tenant.in_flight -= 1;
-        (tenant.waiting_since, tenant.active_at) = ((tenant.in_flight > 0).then_some(now), now);
+        tenant.waiting_since = (tenant.in_flight > 0).then_some(now);
+        tenant.active_at = now;
         if has_failed {
             tenant.failing_since.get_or_insert(now);
         } else {
             if tenant.has_failed && self.accepted_at.is_none_or(|at| now >= at + OUTAGE_FROM) {
                 self.recovered_at = Some(now);
             }
-            (self.accepted_at, tenant.accepted_at) = (Some(now), Some(now));
+            self.accepted_at = Some(now);
+            tenant.accepted_at = Some(now);
             tenant.failing_since = tenant.failing_since.filter(|_| tenant.behind.is_some());
         }
         tenant.has_failed = has_failed;
@@ -359,7 +365,9 @@ impl<R: Placed, S: Encoder> Tenants<R, S> {
     pub fn progress(&self) -> Progress {
         let upto = self.read_upto.max(self.restored.upto);
         let mut behind = self.restored.behind.clone();
-        behind.values_mut().for_each(|position| *position = self.read_upto.max(*position));
+        for position in behind.values_mut() {
+            *position = self.read_upto.max(*position);
+        }
         for (name, tenant) in &self.all {
             behind
                 .insert(name.to_string(), tenant.first_unsettled().unwrap_or(self.read_upto).max(tenant.settled_upto));

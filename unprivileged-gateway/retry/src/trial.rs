@@ -34,7 +34,8 @@ pub(crate) fn take_record<R: Request>(request: &R, index: usize) -> (R, Option<R
 impl<R: Request> Backlog<R> {
     /// Chooses the record for trial number `trial`, counted from 0. `failure` is the kind of the last failure.
     pub(crate) fn choose_trial(&self, trial: u32, failure: Failure, order: Order, rng: &mut Rng) -> Option<Candidate> {
-        let (mut sources, mut numbers) = (Vec::<Candidates>::new(), HashMap::new());
+        let mut sources = Vec::<Candidates>::new();
+        let mut numbers = HashMap::new();
         // For each stream this holds the time of its first record, and how many records were too late for it.
         let mut streams: HashMap<u64, (u64, u32)> = HashMap::new();
         for (key, entry) in &self.entries {

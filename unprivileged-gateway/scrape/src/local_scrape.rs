@@ -27,7 +27,7 @@ pub trait LocalTarget: Send + Sync + 'static {
     fn job(&self) -> &'static str;
     fn source(&self) -> Source;
     /// Writes all samples with the timestamp `at_ms` (Unix milliseconds). It may block. If it fails, `up` is 0.
-    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String>;
+    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError>;
 }
 
 /// A local target and the intake that receives its scrapes.
@@ -51,7 +51,8 @@ impl<I: Intake> LocalScrape<I> {
     pub(super) async fn run(self, interval: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (mut last, unsynced) = (PreviousScrape::default(), Unsynced::default());
+        let mut last = PreviousScrape::default();
+        let unsynced = Unsynced::default();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -67,13 +68,16 @@ impl<I: Intake> LocalScrape<I> {
 
     async fn once(&self, last: PreviousScrape, unsynced: &Unsynced, interval: Duration) -> PreviousScrape {
         let deadline = unsynced::deadline(tokio::time::Instant::now(), interval);
-        let (target, instance) = (self.target.clone(), self.instance.clone());
+        let target = self.target.clone();
+        let instance = self.instance.clone();
         let read = tokio::task::spawn_blocking(move || scrape(&*target, &instance, last, now_ns())).await;
         let Ok(scraped) = read else {
             tracing::error!(job = self.target.job(), "a scrape panicked; resetting the target's state");
             return PreviousScrape::default();
         };
-        let (source, items, length) = (self.target.source(), scraped.items, scraped.last.raw.len() as u64);
+        let source = self.target.source();
+        let items = scraped.items;
+        let length = scraped.last.raw.len() as u64;
         if scraped.cut > 0 {
             self.telemetry.dropped(Signal::Metrics, "scrape_limits", u64::from(scraped.cut));
         }
@@ -86,7 +90,9 @@ impl<I: Intake> LocalScrape<I> {
             source,
             origin: None,
         };
-        let (intake, telemetry, job) = (self.intake.clone(), self.telemetry.clone(), self.target.job());
+        let intake = self.intake.clone();
+        let telemetry = self.telemetry.clone();
+        let job = self.target.job();
         let append = async move {
             intake.accept(frame).await.inspect_err(|refusal| {
                 telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason.name()), u64::from(items));
@@ -122,7 +128,8 @@ fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_n
         // A scrape succeeds or fails as a whole.
         writer = new();
     }
-    let (samples, cut) = (writer.samples(), writer.cut());
+    let samples = writer.samples();
+    let cut = writer.cut();
     let hashes = hashes_of(&writer);
     let added = hashes.difference(&before.hashes).count();
     stale(&mut writer, &before, &hashes, at_ms);
@@ -173,6 +180,17 @@ fn hash_of(series: &series::Series<'_>) -> u64 {
     hash.digest()
 }
 
+/// Why a [`LocalTarget`] has no samples.
+#[derive(Debug, thiserror::Error)]
+pub enum LocalReadError {
+    #[error("cannot read any file in /proc")]
+    NoProcFiles,
+    #[error("cannot encode the gateway's metrics: {0}")]
+    Encode(#[from] std::fmt::Error),
+    #[error("cannot parse the gateway's metrics: {why}")]
+    Parse { why: String },
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -191,11 +209,13 @@ mod tests {
         fn source(&self) -> Source {
             Source::Host
         }
-        fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
+        fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError> {
             let round = self.0.fetch_add(1, Ordering::SeqCst);
             let rows = self.1.get(round.min(self.1.len() - 1)).cloned().unwrap_or_default();
-            rows.iter().for_each(|(device, value)| writer.sample("m", &[("device", device)], *value, at_ms));
-            if rows.is_empty() { Err("scripted failure".to_owned()) } else { Ok(()) }
+            for (device, value) in &rows {
+                writer.sample("m", &[("device", device)], *value, at_ms);
+            }
+            if rows.is_empty() { Err(LocalReadError::NoProcFiles) } else { Ok(()) }
         }
     }
 

@@ -66,7 +66,8 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
     type Memory = ScrapeState;
 
     async fn fetch(&self, scrape: &ScheduledScrape, state: &mut ScrapeState) -> Result<(), ScrapeFailure> {
-        let (target, settings) = (&scrape.watched.target, &scrape.watched.settings);
+        let target = &scrape.watched.target;
+        let settings = &scrape.watched.settings;
         let counters = self.telemetry.scrapes();
         if let Some(since) = scrape.since {
             counters.interval(target.interval, since);
@@ -172,7 +173,9 @@ impl<I: Intake> MetricsScraper<I> {
         if page.sums.items == 0 {
             return Ok(());
         }
-        let (body, mut left, target) = (Bytes::from(page.body), page.sums.items, &scrape.watched.target);
+        let body = Bytes::from(page.body);
+        let mut left = page.sums.items;
+        let target = &scrape.watched.target;
         for frame in frames(&body, left, &target.labels) {
             let appended = match frame.request {
                 Cow::Borrowed(whole) => {
@@ -210,7 +213,8 @@ impl<I: Intake> MetricsScraper<I> {
             source: Source::Scrape,
             origin: None,
         };
-        let (intake, telemetry) = (self.intake.clone(), self.telemetry.clone());
+        let intake = self.intake.clone();
+        let telemetry = self.telemetry.clone();
         async move {
             let begun = Instant::now();
             intake.accept(frame).await.inspect_err(|refusal| {
@@ -273,7 +277,9 @@ async fn read(
     if response.body.len() <= INLINE_BYTES {
         return parse(how, target, &response, format, stamp, series);
     }
-    let (how, target, mut moved) = (how.clone(), target.clone(), std::mem::replace(series, empty_cache()));
+    let how = how.clone();
+    let target = target.clone();
+    let mut moved = std::mem::replace(series, empty_cache());
     let work = tokio::task::spawn_blocking(move || {
         let page = parse(&how, &target, &response, format, stamp, &mut moved);
         (page, moved)

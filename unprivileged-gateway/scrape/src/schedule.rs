@@ -36,7 +36,8 @@ const CATCH_UP_MS: i64 = 300_000;
 /// may have been missed during a restart or a hand-over. The target is then due at once, at the risk of a duplicate
 /// scrape.
 pub fn first_slot(key: u64, interval: Duration, now_ms: i64) -> i64 {
-    let (next, length) = (next_slot(key, interval, now_ms + 1), millis(interval));
+    let next = next_slot(key, interval, now_ms + 1);
+    let length = millis(interval);
     let has_just_passed = now_ms - (next - length) <= CATCH_UP_MS.min(length / 100);
     if length > LONG_INTERVAL_MS && has_just_passed { now_ms + 1 } else { next }
 }
@@ -126,8 +127,9 @@ mod tests {
     fn targets_are_spread_evenly_over_few_ticks() {
         for (seconds, ticks) in [(10, 200), (60, 600)] {
             let mut targets = std::collections::BTreeMap::<i64, u64>::new();
-            (0..60_000)
-                .for_each(|key| *targets.entry(next_slot(key, Duration::from_secs(seconds), 0)).or_default() += 1);
+            for key in 0..60_000 {
+                *targets.entry(next_slot(key, Duration::from_secs(seconds), 0)).or_default() += 1;
+            }
             assert_eq!(targets.into_values().collect::<Vec<_>>(), vec![60_000 / ticks; ticks as usize]);
         }
     }
@@ -159,7 +161,9 @@ mod tests {
     #[test]
     fn the_earliest_entry_comes_first_and_none_before_its_time() {
         let mut queue = DueQueue::default();
-        [(30, 'c'), (10, 'a'), (20, 'b')].into_iter().for_each(|(at, what)| queue.put(at, what));
+        for (at, what) in [(30, 'c'), (10, 'a'), (20, 'b')] {
+            queue.put(at, what);
+        }
         assert_eq!((queue.next_ms(), queue.due(9)), (Some(10), None));
         assert_eq!([20, 20, 20].map(|now| queue.due(now)), [Some((10, 'a')), Some((20, 'b')), None]);
     }

@@ -3,6 +3,7 @@
 //! It prints and parses the whole exposition of a few hundred KiB, so the result cannot differ from an external scrape.
 
 use crate::LocalTarget;
+use crate::local_scrape::LocalReadError;
 use metrics::exposition::ParseError;
 use metrics::exposition::text::{Line, Lines};
 use metrics::series::SeriesWriter;
@@ -31,11 +32,9 @@ impl LocalTarget for SelfMetrics {
         Source::SelfMetrics
     }
 
-    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
-        let body = self.telemetry.exposition(Format::Classic, &self.status.snapshot());
-        let body = body.map_err(|e| format!("cannot encode the gateway's metrics: {e}"))?;
-        copy(&body, writer, at_ms)
-            .map_err(|fault| format!("cannot parse the gateway's metrics: {}", fault.in_text(&body)))
+    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError> {
+        let body = self.telemetry.exposition(Format::Classic, &self.status.snapshot())?;
+        copy(&body, writer, at_ms).map_err(|fault| LocalReadError::Parse { why: fault.in_text(&body).to_string() })
     }
 }
 

@@ -50,7 +50,8 @@ impl Targets {
     /// Returns the response, and the secrets that must be masked in it before it is shown.
     pub async fn fetch_text(&self, active: &ActiveTarget) -> Result<(ScrapeResponse, SecretMask), FetchTextError> {
         let client = self.client.get().ok_or(FetchTextError::NotRunning)?;
-        let (target, settings) = (&active.target, &active.settings);
+        let target = &active.target;
+        let settings = &active.settings;
         let response = client.get(target, settings, "text/plain", &mut Default::default()).await?;
         let secrets = secrets_of(target, settings, response.authorization.as_ref());
         Ok((response, secrets))

@@ -49,7 +49,9 @@ pub struct LastScrape {
 impl ActiveTarget {
     /// Creates a target without a loop, for tests.
     pub fn fake(job: &Job, at: usize, last: LastScrape) -> Arc<ActiveTarget> {
-        let (id, settings, target) = (job.id.clone(), job.settings.clone(), job.targets[at].clone());
+        let id = job.id.clone();
+        let settings = job.settings.clone();
+        let target = job.targets[at].clone();
         Arc::new(ActiveTarget { job: id, settings, target, forbidden: None, last: Arc::new(Mutex::new(last)) })
     }
 
@@ -162,7 +164,9 @@ impl<M: Default> TargetSet<M> {
         // Removals come before additions, because a target may move from one job to another.
         for id in removed {
             let members = self.by_job.remove(&id).map(|job_targets| job_targets.members).unwrap_or_default();
-            members.into_values().for_each(|entry| self.mark_removed(entry, now_ms));
+            for entry in members.into_values() {
+                self.mark_removed(entry, now_ms);
+            }
         }
         let ours = |job: &Job, target: &Target| !job.settings.clustered || owner.owns(target.key);
         for job in &changed_jobs {
@@ -171,13 +175,12 @@ impl<M: Default> TargetSet<M> {
             let stays: HashSet<u64> = job.targets.iter().filter(|t| ours(job, t)).map(|target| target.key).collect();
             let out: Vec<(u64, u64)> = job_targets.members.extract_if(|key, _| !stays.contains(key)).collect();
             for (key, entry) in out {
-                match listed.contains(&key) {
+                if listed.contains(&key) {
                     // Another node scrapes the target now and continues its series.
-                    true => {
-                        self.by_id.remove(&entry);
-                        self.tally.moved += 1;
-                    }
-                    false => self.mark_removed(entry, now_ms),
+                    self.by_id.remove(&entry);
+                    self.tally.moved += 1;
+                } else {
+                    self.mark_removed(entry, now_ms);
                 }
             }
         }
@@ -286,7 +289,8 @@ impl<M: Default> TargetSet<M> {
     pub(super) fn due(&mut self, now_ms: i64) -> Option<DueAction<M>> {
         while let Some((at_ms, id)) = self.queue.due(now_ms) {
             let Some(entry) = self.by_id.get_mut(&id).filter(|entry| entry.due_ms == at_ms) else { continue };
-            let (watched, state) = (entry.watched.clone(), entry.state.clone());
+            let watched = entry.watched.clone();
+            let state = entry.state.clone();
             if let Some(end_ms) = entry.removed_at {
                 self.by_id.remove(&id);
                 if self.leaving.get(&watched.target.labels) == Some(&id) {

@@ -52,10 +52,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_sync_delays_no_scrape_until_too_many_wait() {
-        let (unsynced, events) = (Unsynced::default(), Arc::new(Mutex::new(Vec::new())));
+        let unsynced = Unsynced::default();
+        let events = Arc::new(Mutex::new(Vec::new()));
         let (sync, synced) = watch::channel(false);
         let scrape = |number: usize| {
-            let (events, mut synced) = (events.clone(), synced.clone());
+            let events = events.clone();
+            let mut synced = synced.clone();
             unsynced.wait(Instant::now(), async move {
                 events.lock().unwrap().push(number);
                 synced.wait_for(|synced| *synced).await.unwrap();

@@ -98,7 +98,9 @@ impl Store {
         let incoming = processed.modified.as_ref().unwrap_or(incoming);
         let Some(signal_log) = signal_log.filter(|_| !processed.is_all_dropped || incoming.origin.is_some()) else {
             count();
-            spans.into_iter().for_each(|spans| self.count_without_storing(spans, incoming.items));
+            if let Some(spans) = spans {
+                self.count_without_storing(spans, incoming.items);
+            }
             return Ok(AppendResult::Dropped);
         };
         let header = if spans.is_some() {
@@ -137,7 +139,9 @@ impl Store {
         };
         signal_log.committer.wake(signal_log.log.pending().bytes, incoming.source.expects_ack());
         if let AppendResult::New(Receipt { shard, seq, .. }) = appended {
-            spans.into_iter().for_each(|spans| self.0.spans.hold(spans, shard, seq));
+            if let Some(spans) = spans {
+                self.0.spans.hold(spans, shard, seq);
+            }
             crate::usage::count(incoming, self.0.telemetry.usage());
             count();
         }
@@ -169,7 +173,8 @@ impl Store {
     }
 
     async fn submit(&self, incoming: IncomingFrame, original: Option<Bytes>) -> Result<SubmitResult, Refusal> {
-        let (signal, appended) = (incoming.signal, self.append_compressed(&incoming, original.as_deref(), None)?);
+        let signal = incoming.signal;
+        let appended = self.append_compressed(&incoming, original.as_deref(), None)?;
         // The bytes are in the group's buffer, so the request can be freed before the sync.
         drop((incoming, original));
         let (receipt, result) = match appended {
@@ -361,8 +366,8 @@ mod tests {
 
     #[tokio::test]
     async fn compression_can_be_switched_between_starts() {
-        let (dir, lines) =
-            (tempfile::tempdir().expect("failed to create a temporary directory"), &*"a line\n".repeat(1000).leak());
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+        let lines = &*"a line\n".repeat(1000).leak();
         let mut frames = Vec::new();
         for (offset, compress) in [(0, false), (7000, true), (14_000, false)] {
             let store = store(dir.path(), compress);

@@ -156,8 +156,10 @@ impl Inner {
         let mut blocked = [false; BudgetShare::ALL.len()];
         let mut at = 0;
         while let Some(request) = state.queue.get(at) {
-            let (share, permit, bytes, granted) =
-                (request.share, request.permit, request.bytes, request.granted.clone());
+            let share = request.share;
+            let permit = request.permit;
+            let bytes = request.bytes;
+            let granted = request.granted.clone();
             if !blocked[share as usize] && self.charge(state, share, permit, bytes) {
                 state.queue.remove(at);
                 granted.notify_one();
@@ -179,7 +181,9 @@ impl Inner {
         self.serve_queue(&mut state);
         let woken = std::mem::take(&mut state.capacity_wakers);
         drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        for waker in woken {
+            waker.wake();
+        }
     }
 }
 
@@ -455,9 +459,8 @@ mod tests {
         let budget = Budget::new(8 * MIB);
         let mut reader = budget.permit(BudgetShare::Ingest);
         let holder = budget.take(BudgetShare::ReadAhead, 8 * MIB, SHORT).await?;
-        let mut capacity = pin!(std::future::poll_fn(|context| match reader.poll_capacity(context) {
-            true => std::task::Poll::Ready(()),
-            false => std::task::Poll::Pending,
+        let mut capacity = pin!(std::future::poll_fn(|context| {
+            if reader.poll_capacity(context) { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
         }));
         assert!(timeout(SHORT, capacity.as_mut()).await.is_err());
         drop(holder);

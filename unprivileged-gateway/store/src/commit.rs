@@ -127,7 +127,8 @@ impl Committer {
     pub fn wake(&self, pending_bytes: usize, urgent: bool) {
         if urgent {
             let mut window_state = self.shared.window_state.lock();
-            (window_state.requests, window_state.last_request) = (window_state.requests + 1, Instant::now());
+            window_state.requests += 1;
+            window_state.last_request = Instant::now();
         }
         let is_first_urgent = urgent && !self.shared.urgent.swap(true, SeqCst);
         let phase = self.shared.phase.load(SeqCst);
@@ -185,8 +186,10 @@ struct Worker {
 impl Worker {
     fn run(self) {
         let mut last = Instant::now().checked_sub(self.window).unwrap_or_else(Instant::now);
-        let (mut reopen, mut damage) = (Reopen::default(), BTreeMap::new());
-        let (mut checked_at, mut had_reader) = (last, false);
+        let mut reopen = Reopen::default();
+        let mut damage = BTreeMap::new();
+        let mut checked_at = last;
+        let mut had_reader = false;
         loop {
             let ended = Instant::now();
             let stopping = self.wait(last, had_reader);
@@ -227,7 +230,8 @@ impl Worker {
     }
 
     fn commit(&self, started: Instant) {
-        let (had_frames, was_writable) = (self.log.pending().frames > 0, self.log.is_writable());
+        let had_frames = self.log.pending().frames > 0;
+        let was_writable = self.log.is_writable();
         match self.log.commit(now_ns()) {
             Ok(synced) if had_frames => {
                 let seconds = started.elapsed().as_secs_f64();
@@ -272,7 +276,8 @@ impl Worker {
         // A pausing reader starts the commit itself, so this thread only needs to wake if it is late.
         let grace = window.read_pause().filter(|_| had_reader && window.is_steady()).unwrap_or_default();
         while !*stop && !self.shared.window_state.lock().is_read {
-            let (pending, now) = (self.log.pending(), Instant::now());
+            let pending = self.log.pending();
+            let now = Instant::now();
             let due = if pending.bytes >= FULL_GROUP_BYTES {
                 let may_wait = pending.bytes < WAITING_GROUP_BYTES_MAX && self.log.is_outrunning();
                 if may_wait { (last + self.window).min(now + CATCH_UP_CHECK) } else { now }
@@ -294,10 +299,13 @@ impl Worker {
 
     /// Begins the next window. `ended` is the end of the last commit. Returns whether a receiving thread has paused.
     fn adapt_window(&self, ended: Instant) -> bool {
-        let (bytes, mut state) = (self.log.pending().bytes, self.shared.window_state.lock());
-        let (requests, silence) = (std::mem::take(&mut state.requests), state.last_request.elapsed());
+        let bytes = self.log.pending().bytes;
+        let mut state = self.shared.window_state.lock();
+        let requests = std::mem::take(&mut state.requests);
+        let silence = state.last_request.elapsed();
         state.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
-        (state.committed, state.is_read) = (Instant::now(), false);
+        state.committed = Instant::now();
+        state.is_read = false;
         let pause = state.window.read_pause().map_or(NO_READ_PAUSE, |pause| pause.as_nanos() as u64);
         self.shared.read_pause_ns.store(pause, Relaxed);
         std::mem::take(&mut state.has_reader)

@@ -70,7 +70,8 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
         DestinationRef::RemoteWrite(_) => ExportProtocol::RemoteWrite,
         DestinationRef::Edge(_) => ExportProtocol::Edge,
     };
-    let (url, tenant) = (mask_url(&to.url()), to.tenant().unwrap_or_default().to_owned());
+    let url = mask_url(&to.url());
+    let tenant = to.tenant().unwrap_or_default().to_owned();
     DestinationInfo { wire, signals: to.signals().to_vec(), host: host(&url), url, tenant, ..orphan }
 }
 

@@ -35,7 +35,9 @@ impl Indexer {
         let thread_state = shared.clone();
         let thread = std::thread::Builder::new().name("wal-index".into()).spawn(move || {
             let index = Index::open(&storage.join(INDEX_DIRECTORY));
-            logs.iter().for_each(|log| index.attach(log));
+            for log in &logs {
+                index.attach(log);
+            }
             loop {
                 let left: usize = logs.iter().map(|log| index.update(log)).sum();
                 // Each update reads one old segment, so that catching up does not saturate the disk.
@@ -47,7 +49,9 @@ impl Indexer {
                 }
                 let new = std::mem::take(&mut state.new);
                 drop(state);
-                new.iter().for_each(|log| index.attach(log));
+                for log in &new {
+                    index.attach(log);
+                }
                 logs.extend(new);
             }
         })?;

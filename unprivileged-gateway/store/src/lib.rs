@@ -131,7 +131,8 @@ impl Store {
         names.push(QUARANTINE);
         let later: Vec<&str> = later.iter().map(|s| s.name()).collect();
         let space = Space::with_later(config.storage.max, &names, &later);
-        let (intake_shards, commit_ended) = (config.storage.shards.into(), Arc::default());
+        let intake_shards = config.storage.shards.into();
+        let commit_ended = Arc::default();
         let location = LogLocation {
             path: &shown,
             directory: &directory,
@@ -192,7 +193,9 @@ impl Store {
                         commit_ended: &self.0.commit_ended,
                     };
                     let shards = location.signal(*signal, config)?;
-                    shards.iter().for_each(|shard| indexer_thread.add(shard.log.clone()));
+                    for shard in &shards {
+                        indexer_thread.add(shard.log.clone());
+                    }
                     let _ = slot.set(shards);
                 }
                 None => {}
@@ -266,7 +269,9 @@ impl Store {
     pub fn close(&self) {
         self.0.releases.close();
         self.0.indexer_thread.stop();
-        self.logs().for_each(|l| l.committer.stop());
+        for l in self.logs() {
+            l.committer.stop();
+        }
         self.0.quarantine.stop();
     }
 }
@@ -326,7 +331,8 @@ impl LogLocation<'_> {
     ) -> Result<SignalLog, StoreError> {
         let log = self.open(signal.name(), shard, retain(config, signal))?;
         log.inherit(absent, now_ns());
-        let (window, ended) = (config.storage.commit_window, self.commit_ended.clone());
+        let window = config.storage.commit_window;
+        let ended = self.commit_ended.clone();
         let committer = Committer::start(signal.name(), log.clone(), window, self.telemetry.clone(), ended)
             .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let (ledgers, draining) = Default::default();
@@ -359,7 +365,8 @@ impl SignalLog {
 
     /// Nothing is acknowledged for a new destination before its registration is synced.
     fn register(&self, config: &Config, telemetry: &Telemetry) -> Result<(), StoreError> {
-        let (signal, wanted) = (self.signal, destinations_of(config, self.signal));
+        let signal = self.signal;
+        let wanted = destinations_of(config, self.signal);
         let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
         let registration = self
             .log
@@ -396,7 +403,8 @@ impl SignalLog {
         let log = self.log.name();
         // The local view only displays records, so nothing is lost when it is switched off.
         for (destination, backlog) in registration.discarded.iter().filter(|(id, _)| id.kind() != VIEW.0) {
-            let (records, bytes) = (backlog.items, backlog.bytes);
+            let records = backlog.items;
+            let bytes = backlog.bytes;
             tracing::warn!(
                 %destination, log, records, bytes,
                 "destination removed with `on_remove: discard`; its backlog was deleted"

@@ -78,7 +78,9 @@ impl Store {
 
     /// Drops a destination's backlog from every WAL for which it is no longer configured, and syncs the change.
     pub fn forget(&self, destination: &DestinationId, config: &Config) -> Result<Vec<DroppedBacklog>, ForgetError> {
-        let (mut known, mut is_still_configured, mut done) = (BTreeSet::new(), false, Vec::new());
+        let mut known = BTreeSet::new();
+        let mut is_still_configured = false;
+        let mut done = Vec::new();
         for log in self.open_logs() {
             for d in log.stats().destinations {
                 known.insert(d.id.to_string());
@@ -119,8 +121,5 @@ impl Store {
 
 /// Joins names for an error message.
 pub fn listed(names: &BTreeSet<String>) -> String {
-    match names.is_empty() {
-        true => "none".to_owned(),
-        false => names.iter().map(String::as_str).collect::<Vec<_>>().join(", "),
-    }
+    if names.is_empty() { "none".to_owned() } else { names.iter().map(String::as_str).collect::<Vec<_>>().join(", ") }
 }

@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn only_a_steady_wal_lets_the_reader_sleep_until_its_commit() {
-        let (start, mut window) = (Instant::now(), CommitWindow::new(Duration::from_millis(20)));
+        let start = Instant::now();
+        let mut window = CommitWindow::new(Duration::from_millis(20));
         let at = |ms| start + Duration::from_millis(ms);
         assert_eq!(NextRead::of(&window, start, start, at(39)), NextRead::Soon);
         assert_eq!(NextRead::of(&window, start, start, at(40)), NextRead::AnyTime);

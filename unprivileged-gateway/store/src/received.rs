@@ -37,7 +37,8 @@ pub struct ReceivedLogs {
 impl ReceivedLogs {
     /// `intake_meta` has the time of receipt, the peer, the name of the source and the sender's tenant.
     pub fn new(store: &Store, source: Source, intake_meta: IntakeMetadata) -> ReceivedLogs {
-        let (stages, tally) = (store.stages(), Tally::of(&intake_meta));
+        let stages = store.stages();
+        let tally = Tally::of(&intake_meta);
         ReceivedLogs { stages, source, intake_meta, frames: VecDeque::new(), tally, records: 0, last: None }
     }
 
@@ -45,7 +46,9 @@ impl ReceivedLogs {
     pub fn add<'a>(&mut self, labels: Pairs, records: impl IntoIterator<Item = Record<'a>>) {
         let source = FileSource { is_pods: false, known: &labels, parser: None, is_annotated: false };
         let rules = self.stages.pipeline.for_file(source);
-        let (mut body, mut items, mut timeline) = (Vec::new(), 0, Timeline::default());
+        let mut body = Vec::new();
+        let mut items = 0;
+        let mut timeline = Timeline::default();
         for record in records {
             self.records += 1;
             let mut draft = Draft::received(record, self.intake_meta.received_at);

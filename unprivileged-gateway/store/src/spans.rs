@@ -210,7 +210,9 @@ impl Store {
             queue.pop_front().inspect(|held| *bytes -= held.spans.bytes())
         };
         let synced = std::iter::from_fn(take_decided).filter(|held| matches!(outcome(held), Outcome::Synced));
-        synced.for_each(|held| self.0.spans.count(&held.spans));
+        for held in synced {
+            self.0.spans.count(&held.spans);
+        }
     }
 
     /// Counts a request of which nothing is stored. `kept` spans have passed `process`, but have no destination.
@@ -245,7 +247,8 @@ impl Store {
         self.count_synced_spans();
         let exports = {
             let SpanAnalysis { analyzer, schedules, ended, has_changed, .. } = &mut *self.0.spans.state.lock();
-            let (mut exports, now) = (std::mem::take(ended), now_ns());
+            let mut exports = std::mem::take(ended);
+            let now = now_ns();
             let is_forced = is_last && std::mem::take(has_changed);
             if is_last {
                 analyzer.expire_all(now)
@@ -269,9 +272,12 @@ impl Store {
     }
 
     async fn append_export(&self, Export { tenant, request, points }: Export) {
-        let (signal, source, bytes) = (Signal::Metrics, Source::SpanMetrics, request.len() as u64);
+        let signal = Signal::Metrics;
+        let source = Source::SpanMetrics;
+        let bytes = request.len() as u64;
         let intake_meta = IntakeMetadata { received_at: now_ns(), source: SOURCE.into(), tenant, ..Default::default() };
-        let (kind, body) = (FrameKind::OtlpMetrics, vec![request.into()]);
+        let kind = FrameKind::OtlpMetrics;
+        let body = vec![request.into()];
         match self.accept(IncomingFrame { signal, kind, items: points, intake_meta, body, source, origin: None }).await
         {
             Ok(()) => self.telemetry().accepted(source, signal, points.into(), bytes),
@@ -302,7 +308,8 @@ impl Subscription {
 
     /// Returns a new analyzer for the frames before [`Subscription::since`], which recognises calls in the same way.
     pub fn analyzer(&self) -> Analyzer {
-        let (mut analyzer, calls) = (Analyzer::for_view(fastrand::u64(..)), self.spans.state.lock().calls.clone());
+        let mut analyzer = Analyzer::for_view(fastrand::u64(..));
+        let calls = self.spans.state.lock().calls.clone();
         analyzer.configure(Settings { calls, ..Settings::default() }, now_ns());
         analyzer
     }
@@ -386,7 +393,9 @@ mod tests {
         }
 
         fn receive(&self, spans: u32) {
-            let (signal, kind, source) = (Signal::Traces, FrameKind::OtlpTraces, Source::OtlpGrpc);
+            let signal = Signal::Traces;
+            let kind = FrameKind::OtlpTraces;
+            let source = Source::OtlpGrpc;
             let intake_meta = IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() };
             let body = vec![request(spans).into()];
             let frame = IncomingFrame { signal, kind, items: spans, intake_meta, body, source, origin: None };
@@ -395,7 +404,9 @@ mod tests {
 
         /// Appends another gateway's frame, and returns whether it is new.
         fn relay(&self, source: Source, seq: u64, payload: &[u8]) -> bool {
-            let ((node, epoch), codec, raw_len) = (SENDER, Codec::Raw, payload.len() as u32);
+            let (node, epoch) = SENDER;
+            let codec = Codec::Raw;
+            let raw_len = payload.len() as u32;
             let frame = Relayed { node, epoch, seq, items: 1, codec, raw_len, hops: 1, done: &[], payload };
             self.store.relay(Signal::Traces, source, &frame).unwrap()
         }
@@ -458,7 +469,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_backlog_that_is_handed_over_is_counted_only_by_the_leaving_member() {
-        let (leaving, staying) = (Member::new(), Member::new());
+        let leaving = Member::new();
+        let staying = Member::new();
         leaving.receive(1);
         assert!(leaving.relay(Source::Edge, 0, &of_edge(10)));
         leaving.sync();

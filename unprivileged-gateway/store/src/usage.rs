@@ -53,7 +53,9 @@ pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
                 amount.records += (children(series, time_series::SAMPLES).count()
                     + children(series, time_series::HISTOGRAMS).count()) as u64;
             }
-            senders.into_iter().for_each(|(names, amount)| add(names, amount));
+            for (names, amount) in senders {
+                add(names, amount);
+            }
         }
         (FrameKind::Series, _) => {
             // All series of a scrape come from one target.

@@ -26,7 +26,8 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, stopped: Cancella
     let mut refusing = [false; Signal::ALL.len()];
     while !stopped.is_cancelled() {
         report_intake(&store, &mut refusing);
-        let (store, config) = (store.clone(), config.load_full());
+        let store = store.clone();
+        let config = config.load_full();
         // Finding a position in an old segment may read from disk.
         let round = tokio::task::spawn_blocking(move || {
             check_destinations(&store, &config, Instant::now());
@@ -44,7 +45,8 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
     /// The margin prevents repeated log lines, because a WAL at its limit crosses the threshold constantly.
     const MARGIN: f64 = 0.05;
     for signal in Signal::ALL.into_iter().filter(|signal| store.log(*signal).is_some()) {
-        let (fill, refusing) = (store.space().pressure(signal.name()).fraction, &mut refusing[signal as usize]);
+        let fill = store.space().pressure(signal.name()).fraction;
+        let refusing = &mut refusing[signal as usize];
         if !*refusing && fill >= PUSH_REFUSED_FROM {
             tracing::warn!(
                 %signal,
@@ -64,7 +66,8 @@ fn report_intake(store: &Store, refusing: &mut [bool]) {
 fn check_disk(store: &Store, config: &Config) {
     let config::Storage { path, max, retain, .. } = &config.storage;
     let Some(disk) = (!retain.is_empty()).then(|| nix::sys::statvfs::statvfs(path).ok()).flatten() else { return };
-    let (free, size) = (disk.blocks_available() * disk.fragment_size(), disk.blocks() * disk.fragment_size());
+    let free = disk.blocks_available() * disk.fragment_size();
+    let size = disk.blocks() * disk.fragment_size();
     let limit_bytes = retention_limit(free, size);
     if store.space().limit_retention(limit_bytes) >= *max && limit_bytes < *max {
         tracing::info!(free_bytes = free, limit_bytes, "the disk is short of space, which limits storage.retain");
@@ -78,7 +81,9 @@ fn retention_limit(free: u64, size: u64) -> u64 {
 fn check_destinations(store: &Store, config: &Config, now: Instant) {
     limit_backlogs(store, config);
     for log in store.logs() {
-        log.ledgers().values().for_each(|ledger| ledger.announce(now));
+        for ledger in log.ledgers().values() {
+            ledger.announce(now);
+        }
     }
     // This handles renames at startup, and those that could not be written during a reload.
     store.quarantine().follow_renames(config);
@@ -155,7 +160,8 @@ mod tests {
 
     /// A configuration with the destinations `otlp/unlimited` and, if it has `settings`, `otlp/limited`.
     fn configured(dir: &Path, settings: Option<&str>) -> Config {
-        let (file, endpoint) = (dir.join("c.yaml"), "endpoint: 'http://127.0.0.1:1'");
+        let file = dir.join("c.yaml");
+        let endpoint = "endpoint: 'http://127.0.0.1:1'";
         let limited = settings.map(|settings| format!(", limited: {{ {endpoint}, {settings} }}")).unwrap_or_default();
         let storage = format!("storage: {{ path: '{}/s', max: 1GiB }}", dir.display());
         let text = format!("{storage}\nsend: {{ otlp: {{ unlimited: {{ {endpoint} }}{limited} }} }}\n");
@@ -229,7 +235,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_backlog_that_on_remove_discards_is_counted_once() {
-        let (dir, telemetry) = (tempfile::tempdir().expect("failed to create a temporary directory"), Telemetry::new());
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+        let telemetry = Telemetry::new();
         let mut config = configured(dir.path(), Some("on_remove: discard"));
         config.local_view = Some(config::LocalView::default());
         let store = Store::open(&config, telemetry.clone()).expect("failed to open the store");

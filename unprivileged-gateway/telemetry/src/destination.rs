@@ -193,7 +193,9 @@ impl Destination {
     /// Returns the throughput and latency at `now`, or `None` if there were no recent requests.
     pub fn pace(&self, now: Instant) -> Option<Pace> {
         // The window is at least one second, so that a single fast request does not yield a huge rate.
-        let (mut span_s, mut sent, mut times) = (1.0_f64, 0, Vec::new());
+        let mut span_s = 1.0_f64;
+        let mut sent = 0;
+        let mut times = Vec::new();
         for (at, event) in self.recent.lock().iter() {
             let age = now.saturating_duration_since(*at);
             match *event {

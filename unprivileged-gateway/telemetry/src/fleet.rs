@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn nodes_are_listed_by_urgency_and_removed_after_an_hour() {
-        let (fleet, start) = (Fleet::default(), Instant::now());
+        let fleet = Fleet::default();
+        let start = Instant::now();
         let now = start + Duration::from_secs(40);
         let error = |error_age_ms| NodeReport { last_error: "503".into(), error_age_ms, ..NodeReport::default() };
         fleet.record("a".into(), error(60_000), now);
@@ -106,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_full_list_evicts_the_oldest_report_and_texts_are_truncated() {
-        let (fleet, start) = (Fleet::default(), Instant::now());
+        let fleet = Fleet::default();
+        let start = Instant::now();
         for node in 0..=NODES_MAX as u64 {
             let report = NodeReport { name: "é".repeat(TEXT_BYTES_MAX), ..NodeReport::default() };
             fleet.record(node.to_string(), report, start + Duration::from_millis(node));

@@ -237,7 +237,8 @@ impl Telemetry {
     pub fn quota_exceeded(&self, rule: &str, value: &str, records: u64) {
         /// Senders choose the values, so further ones are counted together.
         const VALUES_MAX: usize = 1_000;
-        let (mut counts, mut key) = (self.0.quota_exceeded.lock(), (rule.to_owned(), value.to_owned()));
+        let mut counts = self.0.quota_exceeded.lock();
+        let mut key = (rule.to_owned(), value.to_owned());
         if counts.len() >= VALUES_MAX && !counts.contains_key(&key) {
             key.1 = "(others)".into();
         }
@@ -319,7 +320,8 @@ impl Telemetry {
     /// Records a successful configuration load. `sha256` is a hexadecimal hash of the configuration.
     pub fn config_loaded(&self, sha256: &str) {
         let mut config = self.0.config.lock();
-        (config.sha256, config.ok) = (sha256.to_owned(), true);
+        config.sha256 = sha256.to_owned();
+        config.ok = true;
         config.ok_at_s = unix_ms() as f64 / 1000.0;
     }
 
@@ -442,7 +444,8 @@ impl Telemetry {
 
     pub fn commit_times(&self) -> CommitTimes {
         let commits = self.0.commits.lock();
-        let (count, mut recent) = (commits.count, commits.recent_s.iter().copied().collect::<Vec<f64>>());
+        let count = commits.count;
+        let mut recent = commits.recent_s.iter().copied().collect::<Vec<f64>>();
         drop(commits);
         recent.sort_by(f64::total_cmp);
         let at = |share: f64| {

@@ -54,7 +54,8 @@ impl Listeners {
         let source = Source::RemoteWrite;
         repeated.count(vec![("source", source.name().to_owned())], all.entry(source).or_default().repeated);
         for &source in Source::ALL.iter().filter(|source| source.is_listener()) {
-            let (counts, label) = (all.entry(source).or_default(), ("source", source.name().to_owned()));
+            let counts = all.entry(source).or_default();
+            let label = ("source", source.name().to_owned());
             open.count(vec![label.clone()], counts.open);
             repaired.count(vec![label.clone()], counts.repaired);
             for reason in ["over_limit", "too_many", "handshake"] {

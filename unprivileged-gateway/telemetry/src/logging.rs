@@ -92,7 +92,8 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), FilterError
         filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
     let text = requested.unwrap_or_else(|| "info".to_owned());
     let json = json.unwrap_or_else(|| !io::stderr().is_terminal());
-    let (builder, filter) = (tracing_subscriber::fmt().with_writer(|| TeeWriter), parse_filter(&text)?);
+    let builder = tracing_subscriber::fmt().with_writer(|| TeeWriter);
+    let filter = parse_filter(&text)?;
     let reload: ReloadFilter = if json {
         let builder = builder.json().with_env_filter(filter).with_filter_reloading();
         let handle = builder.reload_handle();
@@ -240,7 +241,9 @@ mod tests {
     #[test]
     fn only_the_newest_lines_are_kept() {
         let mut recent = RecentLines { lines: VecDeque::new(), bytes: 0 };
-        (0..3_000).for_each(|number| recent.keep(format!("{number} {}\n", "x".repeat(90)).as_bytes()));
+        for number in 0..3_000 {
+            recent.keep(format!("{number} {}\n", "x".repeat(90)).as_bytes());
+        }
         let lines = recent.text();
         assert!(lines.len() <= KEPT_BYTES_MAX && lines.len() > KEPT_BYTES_MAX - 200);
         assert!(lines.ends_with(&format!("2999 {}\n", "x".repeat(90))));

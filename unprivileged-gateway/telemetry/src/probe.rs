@@ -96,7 +96,8 @@ pub struct Probe(Mutex<ProbeCounters>);
 impl Probe {
     pub fn connected(&self, connected: bool) {
         let mut state = self.0.lock();
-        (state.connected, state.sampling_error) = (connected, None);
+        state.connected = connected;
+        state.sampling_error = None;
     }
 
     /// Records why the connected probe cannot sample.
@@ -140,7 +141,9 @@ impl Probe {
     pub fn status(&self, start: [u8; 16], status: &Status) {
         let mut state = self.0.lock();
         if state.start.replace(start).is_some_and(|before| before != start) {
-            state.counters.values_mut().for_each(|counter| counter.seen = 0);
+            for counter in state.counters.values_mut() {
+                counter.seen = 0;
+            }
         }
         for cpu in &status.cpus {
             state.update(CounterKind::Samples, &cpu.cpu.to_string(), cpu.samples);
@@ -153,7 +156,9 @@ impl Probe {
             (CounterKind::FilesRefused, &status.files_refused),
         ];
         for (kind, list) in lists {
-            list.iter().for_each(|count| state.update(kind, &count.name, count.value));
+            for count in list {
+                state.update(kind, &count.name, count.value);
+            }
         }
         state.update(CounterKind::Lost, RING, status.stacks_dropped);
         let log = &status.log;
@@ -166,7 +171,9 @@ impl Probe {
         }
         state.update(CounterKind::CpuNs, "", status.cpu_ns);
         state.update(CounterKind::BpfNs, "", status.bpf_ns);
-        (state.caps, state.rss_bytes, state.hz_now) = (status.caps, status.rss_bytes, status.hz_now);
+        state.caps = status.caps;
+        state.rss_bytes = status.rss_bytes;
+        state.hz_now = status.hz_now;
     }
 
     /// Returns the samples that were taken and lost, across all runs of the probe.
@@ -242,7 +249,8 @@ impl ProbeCounters {
         };
         // A value that decreased within one run was reset to zero.
         let increase = value.checked_sub(counter.seen).unwrap_or(value);
-        (counter.seen, counter.total) = (value, counter.total.saturating_add(increase));
+        counter.seen = value;
+        counter.total = counter.total.saturating_add(increase);
     }
 
     fn sum(&self, kind: CounterKind) -> u64 {

@@ -180,7 +180,9 @@ fn ledger<'a>(destination: &Destination, snapshot: &'a StatusSnapshot) -> Option
 fn gauges(remote_writes: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f64) -> Vec<Family> {
     let gauge = |name: &'static str, help: &'static str, value: &dyn Fn(&RemoteStorage) -> f64| {
         let mut family = Family::gauge(name, help);
-        remote_writes.iter().for_each(|(d, _, labels)| family.real(labels.clone(), value(&d.remote)));
+        for (d, _, labels) in remote_writes {
+            family.real(labels.clone(), value(&d.remote));
+        }
         family
     };
     let read = |counter: &AtomicU64| counter.load(Relaxed) as f64;
@@ -220,7 +222,9 @@ fn gauges(remote_writes: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f6
         "prometheus_remote_storage_highest_timestamp_in_seconds",
         "Unix time of the newest record in the WAL.",
     );
-    remote_writes.iter().for_each(|(_, component, _)| newest.real(component.clone(), newest_in_s));
+    for (_, component, _) in remote_writes {
+        newest.real(component.clone(), newest_in_s);
+    }
     let mut bytes =
         Family::counter("prometheus_remote_storage_bytes", "Compressed bytes of requests that the receiver accepted.");
     let mut metadata = Family::counter(
@@ -244,9 +248,9 @@ fn gauges(remote_writes: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f6
         "Cumulative sums of OTLP deltas that were evicted because too many were tracked. Receivers see a counter \
          reset.",
     );
-    remote_writes.iter().for_each(|(d, ..)| {
+    for (d, ..) in remote_writes {
         restarted.count(vec![("destination", d.info().label())], d.remote.restarted.load(Relaxed));
-    });
+    }
     all.extend([newest, bytes, metadata, enqueue, duration, restarted]);
     all
 }

@@ -62,7 +62,9 @@ impl SpanMetrics {
             ("full", statistics.dropped),
             ("peer_timeout", self.lost.load(Ordering::Relaxed)),
         ];
-        reasons.into_iter().for_each(|(reason, count)| skipped.count(vec![("reason", reason.to_owned())], count));
+        for (reason, count) in reasons {
+            skipped.count(vec![("reason", reason.to_owned())], count);
+        }
         let mut waiting =
             Family::gauge("bulkhead_service_graph_waiting_spans", "Spans that wait for the other half of their call.");
         waiting.count(Vec::new(), statistics.waiting);

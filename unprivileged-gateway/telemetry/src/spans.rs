@@ -177,7 +177,8 @@ impl SpanBuffer {
     fn should_sample(&mut self, name: &str, notable: bool, now_ns: u64) -> bool {
         let second = now_ns / 1_000_000_000;
         if second != self.second {
-            (self.second, self.notable) = (second, 0);
+            self.second = second;
+            self.notable = 0;
             self.names.clear();
         }
         if self.waiting.len() >= WAITING_MAX {
@@ -299,12 +300,20 @@ mod tests {
     #[test]
     fn each_second_samples_one_span_per_name_and_a_few_slow_or_failed_ones() {
         let spans = on();
-        (0..1000).for_each(|i| spans.commit(&commit(0.001, 10 + i), NOW));
-        (0..1000).for_each(|i| spans.commit(&Commit { log: "traces", ..commit(0.001, 10 + i) }, NOW));
+        for i in 0..1000 {
+            spans.commit(&commit(0.001, 10 + i), NOW);
+        }
+        for i in 0..1000 {
+            spans.commit(&Commit { log: "traces", ..commit(0.001, 10 + i) }, NOW);
+        }
         assert_eq!(taken(&spans).len(), 2, "one span per WAL");
-        (0..1000).for_each(|i| spans.commit(&commit(0.5, 10 + i), NOW));
+        for i in 0..1000 {
+            spans.commit(&commit(0.5, 10 + i), NOW);
+        }
         assert_eq!(taken(&spans).len(), 4);
-        (0..1000).for_each(|_| spans.push(&loki(), &request(503, 0), NOW));
+        for _ in 0..1000 {
+            spans.push(&loki(), &request(503, 0), NOW);
+        }
         let failed = taken(&spans);
         assert_eq!(failed.len(), 1, "the first push is sampled although the limit for failures is reached");
         assert!(
@@ -320,7 +329,9 @@ mod tests {
         spans.commit(&commit(0.001, 10), NOW);
         assert!(spans.take("n1").is_none());
         spans.turn_on();
-        (0..10_000).for_each(|second| spans.commit(&commit(0.001, 10), NOW + second * 1_000_000_000));
+        for second in 0..10_000 {
+            spans.commit(&commit(0.001, 10), NOW + second * 1_000_000_000);
+        }
         assert_eq!(taken(&spans).len(), WAITING_MAX);
         assert_eq!(spans.buffer.lock().parents.len(), PARENTS_MAX);
     }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::kubernetes::{KubernetesSnapshot, WatchedKind};
-use metrics::scrape::{self, ScrapeOptions, ScrapeTime, TargetCache};
+use metrics::scrape::{Format as ScrapeFormat, ScrapeOptions, ScrapeTime, TargetCache};
 use metrics::series::{Part, parts};
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -195,7 +195,9 @@ fn a_ledger_adds_up_during_concurrent_updates() {
     let log = Arc::new(Mutex::new((0_u64, 0_u64)));
     let stop = Arc::new(AtomicBool::new(false));
     let mover = std::thread::spawn({
-        let (destination, log, stop) = (destination.clone(), log.clone(), stop.clone());
+        let destination = destination.clone();
+        let log = log.clone();
+        let stop = stop.clone();
         move || {
             while !stop.load(Ordering::Relaxed) {
                 log.lock().0 += 3;
@@ -226,7 +228,8 @@ fn moving_the_cursor_and_counting_records_is_atomic() {
     let (go, started) = mpsc::channel();
     let (notify, seen) = mpsc::channel();
     let reader = std::thread::spawn({
-        let (destination, finished) = (destination.clone(), finished.clone());
+        let destination = destination.clone();
+        let finished = finished.clone();
         move || {
             started.recv().unwrap();
             let ledger = destination.read(Signal::Logs, || {
@@ -325,7 +328,7 @@ fn the_classic_text_names_counters_in_full_and_has_no_end_mark() {
 }
 
 /// Returns the types and the samples that a scrape of `body` stores.
-fn scraped(body: &[u8], format: scrape::Format) -> BTreeSet<String> {
+fn stored_by_scrape(body: &[u8], format: ScrapeFormat) -> BTreeSet<String> {
     let target = model::labels::Labels::new([("job", "gateway")]);
     let time = ScrapeTime { at_ms: 1_700_000_000_000, duration: Duration::ZERO };
     let mut stored = Vec::new();
@@ -344,8 +347,8 @@ fn protobuf_has_the_families_and_samples_of_the_classic_text() {
     families.extend(alloy::parity(&telemetry, &snapshot));
     let protobuf = exposition::encode(families.clone(), Format::Protobuf).unwrap();
     let classic = exposition::encode(families, Format::Classic).unwrap();
-    let from_protobuf = scraped(&protobuf, scrape::Format::Protobuf);
-    let from_text = scraped(&classic, scrape::Format::Text);
+    let from_protobuf = stored_by_scrape(&protobuf, ScrapeFormat::Protobuf);
+    let from_text = stored_by_scrape(&classic, ScrapeFormat::Text);
     assert!(from_text.iter().any(|series| series.contains("_bucket")), "the test should cover a histogram");
     let differences: Vec<_> = from_protobuf.symmetric_difference(&from_text).collect();
     assert!(differences.is_empty(), "{differences:#?}");
@@ -476,11 +479,14 @@ fn throughput_covers_recent_seconds_and_counts_only_sent_records() {
         shard: 0,
         last_seq: 0,
     };
-    (0..50).for_each(|_| destination.request(request));
+    for _ in 0..50 {
+        destination.request(request);
+    }
     let rate = destination.pace(Instant::now()).map(|pace| pace.records_per_s);
     assert_eq!(rate, Some(0.0), "a response with status 204 may still report that nothing was written");
     destination.record_finished(Signal::Logs, &FinishedRecords { sent: 50_000, ..FinishedRecords::default() }, || ());
-    (request.status, request.seconds) = (500, 0.4);
+    request.status = 500;
+    request.seconds = 0.4;
     destination.request(request);
     let pace = destination.pace(Instant::now()).expect("a request was recorded");
     assert_eq!((pace.records_per_s, pace.p99_ms), (50_000.0, 400.0));

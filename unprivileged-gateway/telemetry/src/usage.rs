@@ -46,10 +46,9 @@ struct Sender {
 impl Sender {
     fn recent(&self, now_ms: u64) -> Amount {
         let mut sum = Amount::default();
-        self.minutes
-            .iter()
-            .filter(|(minute, _)| minute + 1 >= now_ms / MINUTE_MS)
-            .for_each(|(_, amount)| sum += *amount);
+        for (_, amount) in self.minutes.iter().filter(|(minute, _)| minute + 1 >= now_ms / MINUTE_MS) {
+            sum += *amount;
+        }
         sum
     }
 }
@@ -72,13 +71,15 @@ impl Usage {
     /// `names` are in the order of [`DIMENSIONS`].
     pub fn add(&self, signal: Signal, names: [&str; 3], amount: Amount, now_ms: u64) {
         let mut names = names.map(|name| &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
-        let (mut hash, minute) = (self.hasher.hash_one((signal, names)), now_ms / MINUTE_MS);
+        let mut hash = self.hasher.hash_one((signal, names));
+        let minute = now_ms / MINUTE_MS;
         let Senders { by_hash, unexposed, swept_minute } = &mut *self.senders.lock();
         if by_hash.len() >= SENDERS_MAX && !by_hash.contains_key(&hash) {
             if std::mem::replace(swept_minute, minute) != minute {
                 by_hash.retain(|_, sender| sender.minutes[0].0 + SILENT_MINUTES > minute);
             }
-            (names, hash) = (OTHER, self.hasher.hash_one((signal, OTHER)));
+            names = OTHER;
+            hash = self.hasher.hash_one((signal, OTHER));
         }
         let exposed = (by_hash.len() < EXPOSED_MAX && names != OTHER).then(Amount::default);
         let sender = by_hash.entry(hash).or_insert_with(|| {
@@ -96,9 +97,12 @@ impl Usage {
     /// Returns the totals by signal and one of the [`DIMENSIONS`], highest rate first.
     pub fn rows(&self, dimension: usize, started_ms: u64, now_ms: u64) -> Vec<SenderUsage> {
         let seconds = now_ms.saturating_sub(started_ms).clamp(1000, MINUTE_MS + now_ms % MINUTE_MS) as f64 / 1000.0;
-        let (senders, mut rows) = (self.senders.lock(), BTreeMap::new());
+        let senders = self.senders.lock();
+        let mut rows = BTreeMap::new();
         for sender in senders.by_hash.values() {
-            let (name, signal, recent) = (&sender.names[dimension], sender.signal.name(), sender.recent(now_ms));
+            let name = &sender.names[dimension];
+            let signal = sender.signal.name();
+            let recent = sender.recent(now_ms);
             let row = rows.entry((name, signal)).or_insert_with(|| SenderUsage {
                 name: name.clone(),
                 signal: signal.to_owned(),
@@ -121,7 +125,9 @@ impl Usage {
         let Senders { by_hash, unexposed, .. } = &mut *self.senders.lock();
         let mut senders: Vec<&mut Sender> = by_hash.values_mut().filter(|sender| sender.names != OTHER).collect();
         senders.sort_by_key(|sender| std::cmp::Reverse((sender.total.bytes, sender.exposed.is_some())));
-        senders.iter_mut().skip(EXPOSED_MAX).for_each(|sender| sender.exposed = None);
+        for sender in senders.iter_mut().skip(EXPOSED_MAX) {
+            sender.exposed = None;
+        }
         let largest = senders
             .into_iter()
             .take(EXPOSED_MAX)
@@ -160,7 +166,9 @@ mod tests {
         let usage = Usage::default();
         let add =
             |service: &str, bytes| usage.add(Signal::Logs, [service, "shop", ""], Amount { bytes, records: 1 }, 90_000);
-        (0..5000).for_each(|number| add(&number.to_string(), 9));
+        for number in 0..5000 {
+            add(&number.to_string(), 9);
+        }
         let rows: Vec<_> =
             usage.rows(1, 0, 90_000).into_iter().map(|row| (row.name, row.records, row.bytes_per_s.round())).collect();
         assert_eq!(rows, [("shop".into(), 4096, 410.0), ("other".into(), 904, 90.0)]);

@@ -26,7 +26,9 @@ fn deployed(name: &str, sink: &Sink) -> String {
     let path = workspace().join("unprivileged-gateway/convert/tests/alloy").join(name);
     let open =
         |listener: Option<std::net::SocketAddr>| listener.expect("the sink should have this listener").to_string();
-    let (loki, series, profiles) = (open(sink.loki), open(sink.remote_write), open(sink.pyroscope));
+    let loki = open(sink.loki);
+    let series = open(sink.remote_write);
+    let profiles = open(sink.pyroscope);
     fs::read_to_string(path)
         .expect("read the file")
         .replace("loki-gateway.monitoring.svc", &loki)
@@ -93,7 +95,8 @@ fn alloy_command_line(setup: &Setup, file: &Path) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
     let _guard = shared().await;
-    let (sink, setup) = (sink().await, Setup::default());
+    let sink = sink().await;
+    let setup = Setup::default();
     let alloy = deployed("gateway.alloy", &sink)
         .replace("0.0.0.0:4317", &setup.grpc.to_string())
         .replace("0.0.0.0:4318", &setup.otlp_http.to_string())
@@ -147,7 +150,9 @@ async fn alloys_gateway_is_converted_and_two_replicas_share_the_targets() {
         Member { gateway: setup.spawn(&line), setup }
     };
     let mut members = [start(0), start(1)];
-    members.iter_mut().for_each(Member::wait);
+    for member in &mut members {
+        member.wait();
+    }
     let all = names(&members);
     eventually("both members see each other", TIMEOUT, || members.iter().all(|member| member.sees() == all));
     let wanted: BTreeSet<String> = fixture.generated().map(|at| format!("http://{at}/metrics")).collect();
@@ -173,7 +178,9 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
         return skip("a converted collector", &why);
     }
     let _guard = shared().await;
-    let (sink, setup, mut probe) = (sink().await, Setup::default(), ProbeSetup::default());
+    let sink = sink().await;
+    let setup = Setup::default();
+    let mut probe = ProbeSetup::default();
     probe.arguments = vec!["--window".into(), "1s".into()];
     let _probe = probe.start();
     // The conversion exits with code 4, because it reports Alloy's profiling of interpreted code as not converted.

@@ -32,7 +32,8 @@ impl Server {
             Server { address: listener.local_addr().expect("get the listener's address"), requests: Arc::default() };
         let requests = server.requests.clone();
         let serve = move |socket: TcpStream| {
-            let (mut reader, mut head) = (BufReader::new(&socket), String::new());
+            let mut reader = BufReader::new(&socket);
+            let mut head = String::new();
             while reader.read_line(&mut head)? > 2 {}
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             let mut body = vec![0; length.unwrap_or(0)];
@@ -43,7 +44,11 @@ impl Server {
             let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", text.len());
             (&socket).write_all(format!("{head}{text}").as_bytes())
         };
-        std::thread::spawn(move || listener.incoming().for_each(|socket| drop(socket.and_then(&serve))));
+        std::thread::spawn(move || {
+            for socket in listener.incoming() {
+                drop(socket.and_then(&serve));
+            }
+        });
         server
     }
 
@@ -116,7 +121,8 @@ fn identities() -> [(&'static str, Value); 3] {
 async fn every_kind_of_destination_sends_the_token_of_every_identity() {
     let _guard = shared().await;
     for (name, azuread) in identities() {
-        let (server, token) = (Server::start(), format!("{SECRET}-{name}-token"));
+        let server = Server::start();
+        let token = format!("{SECRET}-{name}-token");
         // A second gateway is the gRPC backend. It accepts only this token.
         let backend = Setup {
             otlp_more: format!("auth: {{ bearer: {token} }}"),
@@ -191,7 +197,8 @@ async fn a_failure_includes_a_fix_and_shows_no_secret() {
 #[tokio::test]
 async fn only_the_login_host_is_reached_through_the_proxy() {
     let _guard = shared().await;
-    let (server, proxy) = (Server::start(), Server::start());
+    let server = Server::start();
+    let proxy = Server::start();
     // This address also reaches the test server, but does not count as loopback, which would bypass the proxy.
     let mapped = format!("http://[::ffff:127.0.0.1]:{}", server.address.port());
     if TcpStream::connect(mapped.trim_start_matches("http://")).is_err() {

@@ -39,7 +39,8 @@ fn get(at: SocketAddr, path: &str) -> Value {
 
 /// Configures a gateway that gossips at `gossip`, contacts every address in `join`, and reads its targets from `file`.
 fn setup(name: &str, gossip: SocketAddr, join: &[SocketAddr], key: &Path, file: &Path) -> Setup {
-    let (seconds, join) = (INTERVAL.as_secs(), join.iter().map(|at| format!("'{at}'")).collect::<Vec<_>>().join(", "));
+    let seconds = INTERVAL.as_secs();
+    let join = join.iter().map(|at| format!("'{at}'")).collect::<Vec<_>>().join(", ");
     let extra = format!(
         "cluster: {{ name: c1, listen: '{gossip}', join: [ {join} ], key_file: {} }}\n\
          scrape: {{ files: {{ web: {{ paths: [ '{}' ], interval: {seconds}s, timeout: 1s }} }} }}\nlocal_view: {{}}\n",
@@ -103,7 +104,9 @@ fn agree(members: &[Member]) {
     let mut last = 0;
     eventually("each target has one owner", TIMEOUT, || {
         let mut requested = BTreeMap::<String, usize>::new();
-        members.iter().flat_map(Member::scraped_urls).for_each(|url| *requested.entry(url).or_default() += 1);
+        for url in members.iter().flat_map(Member::scraped_urls) {
+            *requested.entry(url).or_default() += 1;
+        }
         last = requested.len();
         requested.len() == TARGETS && requested.values().all(|times| *times == 1)
     });
@@ -131,7 +134,8 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let options = targets::Options { count: TARGETS, series: 1, ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("start the test server");
     let stored = e2e::Scratch::default();
-    let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
+    let key = stored.path().join("key");
+    let file = stored.path().join("targets.json");
     std::fs::write(&key, "a key that all six of them know").expect("write the file");
     std::fs::write(&file, fixture.file_sd().to_string()).expect("write the file");
     let listeners: Vec<SocketAddr> = (0..MEMBERS).map(|_| free_address()).collect();
@@ -141,7 +145,9 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     };
     let mut members: Vec<Member> =
         (0..MEMBERS).map(of).map(|setup| Member { gateway: setup.spawn(&setup.command()), setup }).collect();
-    members.iter_mut().for_each(Member::wait);
+    for member in &mut members {
+        member.wait();
+    }
     agree(&members);
     each_scraped_by_one(&fixture);
     let peer_views = get(members[0].setup.http, "/api/v1/cluster/compare");
@@ -154,14 +160,16 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     );
 
     let killed = members.remove(3);
-    let (name, at_ms) = (killed.setup.name.clone(), now_ms());
+    let name = killed.setup.name.clone();
+    let at_ms = now_ms();
     killed.gateway.kill();
     let missed = known_after(&members, &name, "lost", at_ms);
     assert!(missed <= KILLED_KNOWN, "{missed:?}");
     agree(&members);
 
     let leaving_node = members.remove(1);
-    let (name, at_ms) = (leaving_node.setup.name.clone(), now_ms());
+    let name = leaving_node.setup.name.clone();
+    let at_ms = now_ms();
     leaving_node.gateway.signal(Signal::SIGTERM);
     let left = known_after(&members, &name, "left", at_ms);
     assert!(left <= LEFT_KNOWN, "{left:?}");
@@ -201,7 +209,8 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
 async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone() {
     let _guard = shared().await;
     let stored = e2e::Scratch::default();
-    let (key, other) = (stored.path().join("key"), stored.path().join("other"));
+    let key = stored.path().join("key");
+    let other = stored.path().join("other");
     std::fs::write(&key, "a key that two of them know").expect("write the file");
     std::fs::write(&other, "a key that only the third knows").expect("write the file");
     let first = free_port();
@@ -238,7 +247,8 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
         Ok(dns) => dns,
         Err(why) => return skip("members_are_found_by_every_kind_of_name", &why),
     };
-    let (port, at) = (free_port(), |n: u8| IpAddr::from([127, 0, 7, n]));
+    let port = free_port();
+    let at = |n: u8| IpAddr::from([127, 0, 7, n]);
     let start = |n: u8, join: &str| {
         let gossip = SocketAddr::new(at(n), port);
         let extra = format!("cluster: {{ name: c1, listen: '{gossip}', join: [ {join} ] }}\nlocal_view: {{}}\n");
@@ -254,14 +264,17 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
         start(4, &format!("'{}:{port}'", names[2])),
         start(5, &format!("'{}'", names[3])),
     ];
-    members.iter_mut().for_each(Member::wait);
+    for member in &mut members {
+        member.wait();
+    }
     eventually("all names were queried", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)));
     assert!(
         members.iter().all(|member| member.sees().len() <= 1),
         "no member should have joined before DNS has records"
     );
     // Each name has several addresses, and nothing listens on the first.
-    let (unreachable_address, first) = (at(99), at(1));
+    let unreachable_address = at(99);
+    let first = at(1);
     dns.addresses(names[0], &[unreachable_address, first]);
     dns.addresses(names[2], &[unreachable_address, first]);
     dns.addresses("a.town.test", &[unreachable_address]);
@@ -306,7 +319,8 @@ impl NetworkNamespaces {
         ip(&format!("addr add 10.78.0.254/24 dev {id}w"))?;
         ip(&format!("link set {id}w up"))?;
         for n in 0..count {
-            let (namespace, bridge) = (format!("{id}r{n}"), if n < count / 2 { "left" } else { "right" });
+            let namespace = format!("{id}r{n}");
+            let bridge = if n < count / 2 { "left" } else { "right" };
             ip(&format!("netns add {namespace}"))?;
             ip(&format!("-n {namespace} link set lo up"))?;
             ip(&format!("link add name {id}g{n} netns {id}x type veth peer name gossip netns {namespace}"))?;
@@ -347,7 +361,8 @@ async fn partition_heal_each_side_works_alone_and_both_sides_merge_again() {
         Err(why) => return skip("partition_heal", &format!("it needs network namespaces, and {why}")),
     };
     let stored = e2e::Scratch::default();
-    let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
+    let key = stored.path().join("key");
+    let file = stored.path().join("targets.json");
     std::fs::write(&key, "a key that all six of them know").expect("write the file");
     // Nothing listens on these ports, because only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"127.0.0.1:{port}\"")).collect();
@@ -362,7 +377,9 @@ async fn partition_heal_each_side_works_alone_and_both_sides_merge_again() {
         Member { setup, gateway }
     };
     let mut members: Vec<Member> = (0..MEMBERS).map(start).collect();
-    members.iter_mut().for_each(Member::wait);
+    for member in &mut members {
+        member.wait();
+    }
     agree(&members);
 
     network.set_link("down");

@@ -34,7 +34,8 @@ impl ReceiveRate {
     fn start(sink: &Arc<Sink>) -> ReceiveRate {
         let samples = Arc::new(Mutex::new(Vec::new()));
         let task = tokio::spawn({
-            let (sink, samples) = (sink.clone(), samples.clone());
+            let sink = sink.clone();
+            let samples = samples.clone();
             async move {
                 loop {
                     samples.lock().push((Instant::now(), received(&sink)));
@@ -94,7 +95,9 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
     // Segments then have 2 MiB, so some kills happen while a segment is rolled.
     setup.storage_max = "128MiB".into();
     let meter = ReceiveRate::start(&sink);
-    let (mut sent, mut allowed, mut slowest) = (Vec::new(), 0, Duration::ZERO);
+    let mut sent = Vec::new();
+    let mut allowed = 0;
+    let mut slowest = Duration::ZERO;
     let kills = rounds("BULKHEAD_KILLS", 10);
     let mut gateway = setup.start();
     for round in 0..kills {

@@ -59,7 +59,9 @@ async fn traces_reach_an_otlp_backend_complete_and_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_destination_gets_every_record_of_its_signals() {
     let _guard = shared().await;
-    let (one, two, three) = (sink().await, sink().await, sink().await);
+    let one = sink().await;
+    let two = sink().await;
+    let three = sink().await;
     let setup = Setup::default().loki("one", one.loki, "").loki("two", two.loki, "").otlp(
         "both",
         three.otlp_grpc,

@@ -59,7 +59,8 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     let begin_ms = now_ms();
     let acked = Arc::new(AtomicU64::new(0));
     let sender = {
-        let (listener, acked) = (setup.otlp_http, acked.clone());
+        let listener = setup.otlp_http;
+        let acked = acked.clone();
         std::thread::spawn(move || send_all(listener, begin_ms, &acked))
     };
     for kill in 1..=KILLS {
@@ -89,7 +90,8 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
 
 /// Starts Prometheus, and configures a gateway that writes to it.
 fn with_prometheus(scenario: &str, config: &str) -> Option<(Setup, Prometheus)> {
-    let (binary, at) = (binary(scenario)?, free_address());
+    let binary = binary(scenario)?;
+    let at = free_address();
     let send = format!("remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }}");
     let setup = Setup { send, ..Setup::default() };
     let prometheus = Prometheus::start(&binary, &setup.scratch.path().join("prometheus"), config, at);

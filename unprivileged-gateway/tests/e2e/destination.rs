@@ -11,7 +11,8 @@ use std::time::Duration;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_destination_commented_out_with_a_backlog_gets_it_when_put_back() {
     let _guard = shared().await;
-    let (a, b) = (sink().await, sink().await);
+    let a = sink().await;
+    let b = sink().await;
     let mut setup = Setup::default().loki("a", a.loki, "").loki("b", b.loki, "");
     let gateway = setup.start();
     a.fault(Fault { status: Some(503), ..Fault::default() });
@@ -66,7 +67,9 @@ async fn a_renamed_destination_continues_where_the_old_one_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_destination_starts_now_or_at_the_oldest_record_as_configured() {
     let _guard = shared().await;
-    let (old, now, oldest) = (sink().await, sink().await, sink().await);
+    let old = sink().await;
+    let now = sink().await;
+    let oldest = sink().await;
     let setup = Setup::default().loki("old", old.loki, "");
     old.fault(Fault { status: Some(503), ..Fault::default() });
     let gateway = setup.start();

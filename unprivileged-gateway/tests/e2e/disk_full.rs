@@ -73,7 +73,8 @@ impl SmallDisk {
         if !nix::unistd::geteuid().is_root() {
             return Err("mounting a small file system needs root".into());
         }
-        let (image, at) = (dir.join("disk.img"), dir.join("disk"));
+        let image = dir.join("disk.img");
+        let at = dir.join("disk");
         fs::create_dir_all(&at).map_err(|e| e.to_string())?;
         fs::File::create(&image).and_then(|f| f.set_len(mib << 20)).map_err(|e| e.to_string())?;
         for command in [
@@ -109,7 +110,13 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     sink.fault(Fault { stall: true, ..Fault::default() });
     let mut gateway = setup.start();
     let load = Load::new(&setup, Protocol::Grpc, Signal::Logs).rate(60_000.0, 12.0);
-    let sent = load.with(|o| (o.batch, o.connections) = (500, 4)).send().await;
+    let sent = load
+        .with(|o| {
+            o.batch = 500;
+            o.connections = 4;
+        })
+        .send()
+        .await;
     let s = &sent.summary;
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refused_with_retry, s.calls_refused, "{s:?}");
@@ -143,7 +150,8 @@ async fn a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_lat
         Ok(disk) => disk,
         Err(why) => return skip("a_gateway_starts_without_a_free_block_delivers_and_opens_its_intake_later", &why),
     };
-    (setup.storage, setup.storage_max) = (disk.at.join("wal"), "256MiB".into());
+    setup.storage = disk.at.join("wal");
+    setup.storage_max = "256MiB".into();
     sink.fault(Fault { stall: true, ..Fault::default() });
     let gateway = setup.start();
     let sent = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;

@@ -33,8 +33,11 @@ impl Certificates {
     /// overwrites the files with new keys.
     pub(super) fn tls(&self, name: &str) -> String {
         let pair = self.0.issue(name, &[&format!("{name}.example"), "cores", "127.0.0.1"]);
-        let (pair, ca) = (pair.expect("issue a certificate"), self.0.ca());
-        let (cert, key, ca) = (pair.cert.display(), pair.key.display(), ca.display());
+        let pair = pair.expect("issue a certificate");
+        let ca = self.0.ca();
+        let cert = pair.cert.display();
+        let key = pair.key.display();
+        let ca = ca.display();
         let trust = if name.starts_with("core") { "client_ca_file" } else { "ca_file" };
         format!("tls: {{ cert_file: {cert}, key_file: {key}, {trust}: {ca} }}")
     }
@@ -81,7 +84,8 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
     );
     let mut edge = edge(&certificates.expect("the core should have created a CA"), &at);
     edge.extra = "scrape: { self: { interval: 1s }, host: { interval: 1s } }\n".into();
-    let (there, here) = (core.start(), edge.start());
+    let there = core.start();
+    let here = edge.start();
     let headers = [("content-type", "application/octet-stream")];
     let path = "/ingest?name=shop&from=1700000000&until=1700000010&format=jfr";
     assert_eq!(
@@ -154,8 +158,10 @@ async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records(
     let edge = edge(&certificates, &bridge.at.to_string());
     // The backend is down until the end, so any duplicate at the sink was stored twice at the core.
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let (mut there, mut here) = (core.start(), edge.start());
-    let (cuts, begun) = (rounds("BULKHEAD_CUTS", 8), Instant::now());
+    let mut there = core.start();
+    let mut here = edge.start();
+    let cuts = rounds("BULKHEAD_CUTS", 8);
+    let begun = Instant::now();
     let mut sent = Vec::new();
     for round in 0..cuts {
         let cut = CUTS[round as usize % CUTS.len()];
@@ -200,10 +206,14 @@ async fn interruptions_between_edge_and_core_neither_lose_nor_duplicate_records(
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
         eventually("the core's backlog is empty", TIMEOUT, || there.destination(kind, name).waiting == 0);
     }
-    let (mut acked, mut lost, mut twice) = (0, 0, 0);
+    let mut acked = 0;
+    let mut lost = 0;
+    let mut twice = 0;
     for one in &sent {
         let v = one.verdict(&sink);
-        (acked, lost, twice) = (acked + v.acked, lost + v.lost, twice + v.duplicated);
+        acked += v.acked;
+        lost += v.lost;
+        twice += v.duplicated;
     }
     e2e::print_line(&format!(
         "edge-core-cut: {cuts} interruptions in {took} s, {acked} records, {lost} lost, {twice} stored twice"
@@ -254,7 +264,8 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_lists_its_edge_and_a_node_that_reports_over_http() {
     let _guard = shared().await;
-    let (sink, at) = (sink().await, free_address());
+    let sink = sink().await;
+    let at = free_address();
     let (core, certificates) = core(&sink, None, "core", at);
     let edge = Setup { name: "edge".into(), ..edge(&certificates.unwrap(), &at.to_string()) };
     let extra = format!("fleet: {{ url: \"http://localhost:{}\" }}\nscrape: null\n", core.http.port());

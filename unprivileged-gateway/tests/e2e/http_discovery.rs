@@ -30,7 +30,8 @@ impl Server {
         let shared = server.clone();
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
-                let (mut socket, mut head) = (BufReader::new(socket), String::new());
+                let mut socket = BufReader::new(socket);
+                let mut head = String::new();
                 while socket.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
                 shared.requests.lock().expect("the lock should not be poisoned").push(head.to_lowercase());
                 let (status, body) = shared.response.lock().expect("the lock should not be poisoned").clone();
@@ -66,7 +67,8 @@ async fn the_last_good_list_survives_errors_and_a_reload() {
         format!("local_view: {{}}\nscrape: {{ http: {{ fleet: {job} }} }}\n")
     };
     let mut setup = Setup { extra: extra("1s"), ..Setup::default() };
-    let (gateway, admin) = (setup.start(), setup.http);
+    let gateway = setup.start();
+    let admin = setup.http;
     let targets = || http::get(admin, "/api/v1/targets").expect("send the HTTP request").json()["data"].take();
     let wait = |what: &str, holds: &dyn Fn(&Value) -> bool| {
         tokio::task::block_in_place(|| {
@@ -75,7 +77,8 @@ async fn the_last_good_list_survives_errors_and_a_reload() {
     };
     let data = wait("both targets are scraped", &|job| job["up"] == 1 && job["down"] == 1);
     assert_eq!(data["activeTargets"][0]["labels"]["zone"], "z1");
-    let (to_list, to_target) = (&list.requests()[0], &open.requests()[0]);
+    let to_list = &list.requests()[0];
+    let to_target = &open.requests()[0];
     assert!(
         to_list.contains("bearer for-the-list") && to_target.contains("bearer for-targets"),
         "{to_list}{to_target}"

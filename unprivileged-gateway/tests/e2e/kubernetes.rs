@@ -24,7 +24,8 @@ async fn ten_thousand_pods_need_less_than_100_mib() {
     for at in 0..PODS {
         api.apply(generate::pod(at)).expect("apply the Kubernetes object");
     }
-    let (without, with) = (setup("off"), setup(&api.url()));
+    let without = setup("off");
+    let with = setup(&api.url());
     let (floor, _) = without.start().data_memory();
     let gateway = with.start();
     let objects = || gateway.status()["kubernetes"]["kinds"]["pods"]["objects"].as_u64();

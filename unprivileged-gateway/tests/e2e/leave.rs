@@ -64,7 +64,9 @@ async fn a_gateway_that_leaves_hands_over_its_backlog() {
     let successor = stays.start();
     let megabytes: u64 = std::env::var("BULKHEAD_LEAVE_MB").ok().and_then(|n| n.parse().ok()).unwrap_or(4);
     let records = (megabytes << 20) / RECORD_BYTES;
-    let (mut killed, mut slowest, mut handed) = (0, Duration::ZERO, 0);
+    let mut killed = 0;
+    let mut slowest = Duration::ZERO;
+    let mut handed = 0;
     let all = rounds("BULKHEAD_LEAVES", 3);
     for round in 0..all {
         let leaving_node = goes.start();
@@ -128,7 +130,8 @@ async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {
     }
     let [stays, goes] = &replicas;
     want(2);
-    let (successor, restarted) = (start(stays), start(goes));
+    let successor = start(stays);
+    let restarted = start(goes);
     let sent = Load::new(goes, Protocol::Grpc, Records::Logs).records(1_000).send().await;
     let (status, took) = restarted.terminate();
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
@@ -179,7 +182,8 @@ async fn quarantined_records_outlive_an_ephemeral_disk() {
         Some(leaving_node.destination("loki", "logs")).filter(|ledger| ledger.quarantined == refused)
     });
     eventually("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
-    let (held, before) = (quarantine(&goes), quarantine(&stays));
+    let held = quarantine(&goes);
+    let before = quarantine(&stays);
     assert_eq!((records(&held), records(&before)), (refused, 0), "{held:#?}");
     let (status, _) = leaving_node.terminate();
     let log = std::fs::read_to_string(goes.stderr_path()).expect("read the process log");

@@ -35,11 +35,12 @@ async fn records_that_never_arrive_are_lost() {
     let _guard = crate::shared().await;
     let options = sink::Options { otlp_grpc: Some(([127, 0, 0, 1], 0).into()), ..sink::Options::default() };
     let receiver = Sink::start(options).await.expect("start the test server");
-    let (at, pid) = (receiver.otlp_grpc.expect("the sink should have this listener"), std::process::id());
+    let at = receiver.otlp_grpc.expect("the sink should have this listener");
+    let pid = std::process::id();
     let (code, [json, .., page]) =
         report(&format!("--tiers=300 --drain=1 --endpoint=grpc://{at} --pid={pid} --sink=127.0.0.1:0"));
-    let (run, taken): (Value, _) =
-        (serde_json::from_str(&json).expect("parse the JSON output"), receiver.report(false).unique);
+    let run: Value = serde_json::from_str(&json).expect("parse the JSON output");
+    let taken = receiver.report(false).unique;
     assert_eq!((code, run["rounds"][0]["lost"].as_u64()), (Some(3), Some(taken)));
     assert!(page.contains(&format!("No rate sustained, {taken} lost")));
 }

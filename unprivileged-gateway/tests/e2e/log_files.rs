@@ -28,7 +28,8 @@ const TRACES_PER_SECOND: u32 = 1_500;
 const DOWNTIME: Duration = Duration::from_millis(3_200);
 
 pub(crate) fn setups(sink: &Sink, logs: &str) -> (Setup, ProbeSetup) {
-    let (mut setup, mut probe) = (Setup::default().loki("logs", sink.loki, ""), ProbeSetup::default());
+    let mut setup = Setup::default().loki("logs", sink.loki, "");
+    let mut probe = ProbeSetup::default();
     probe.arguments = vec!["--no-cpu".into()];
     setup.extra = format!("probe: {{ socket: {} }}\nlogs: {logs}\n", probe.socket().display());
     (setup, probe)
@@ -38,8 +39,10 @@ pub(crate) fn setups(sink: &Sink, logs: &str) -> (Setup, ProbeSetup) {
 async fn unlimited_sink(keep: usize) -> Sink {
     let mut options = Options { loki: Some(([127, 0, 0, 1], 0).into()), keep, ..Options::default() };
     let limits = &mut options.settings.loki;
-    (limits.ingestion_rate_mb, limits.ingestion_burst_size_mb) = (1_000.0, 1_000.0);
-    (limits.per_stream_rate_limit, limits.per_stream_rate_limit_burst) = (1 << 30, 1 << 30);
+    limits.ingestion_rate_mb = 1_000.0;
+    limits.ingestion_burst_size_mb = 1_000.0;
+    limits.per_stream_rate_limit = 1 << 30;
+    limits.per_stream_rate_limit_burst = 1 << 30;
     Sink::start(options).await.expect("start the test server")
 }
 
@@ -53,8 +56,10 @@ fn campaign(
     signal: Signal,
     check: impl Fn(),
 ) -> Written {
-    let (mut probe, mut gateway) = (probe_setup.start(), setup.start());
-    let (begun, what) = (Instant::now(), if options.traces { "records of several lines" } else { "lines" });
+    let mut probe = probe_setup.start();
+    let mut gateway = setup.start();
+    let begun = Instant::now();
+    let what = if options.traces { "records of several lines" } else { "lines" };
     let kubelet = Kubelet::start(options);
     let ends = 2 * u64::from(rounds("BULKHEAD_ROTATION_ROUNDS", 1));
     for round in 0..ends {
@@ -73,7 +78,8 @@ fn campaign(
             gateway = setup.start();
         }
     }
-    let (written, seconds) = (kubelet.stop(), begun.elapsed().as_secs_f64());
+    let written = kubelet.stop();
+    let seconds = begun.elapsed().as_secs_f64();
     eventually("every line at the backend", TIMEOUT, || missing_lines(sink, &written) == 0);
     check();
     let duplicates = sink.report(false).duplicates;

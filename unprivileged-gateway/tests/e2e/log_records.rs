@@ -44,12 +44,14 @@ async fn records_of_a_file_arrive_whole_with_their_time_level_ids_and_fields() {
     let parse = "{ labels: { region: ctx.region }, metadata: { user: user }, multiline: { wait: 200ms } }";
     let (mut setup, mut probe) = setups(&sink, &format!("{{ files: {{ app: {{ parse: {parse} }} }} }}"));
     setup.extra.push_str("process: [ { name: fast, signal: logs, drop: { took: { lt: 10ms } } } ]\n");
-    let (file, second) = (probe.dir.join("app.log"), now_ns() / 1_000_000_000 - 3_600);
+    let file = probe.dir.join("app.log");
+    let second = now_ns() / 1_000_000_000 - 3_600;
     probe.arguments.extend(["--files".into(), format!("app={}", file.display())]);
     let json =
         json!({ "time": second * 1_000, "level": 50, "trace_id": TRACE, "user": "ann", "ctx": { "region": "eu" } });
     let trace = "WARN order 18 failed\njava.lang.IllegalStateException: no stock\n\tat shop.Stock.take(Stock.java:42)";
-    let (json, logfmt) = (json.to_string(), format!("ts={} level=info took=1.5s", second + 1));
+    let json = json.to_string();
+    let logfmt = format!("ts={} level=info took=1.5s", second + 1);
     fs::write(&file, format!("{json}\ntook=2ms\n{logfmt}\n{trace}\n")).expect("write the file");
 
     block_in_place(|| {
@@ -79,7 +81,8 @@ async fn otlp_records_with_impossible_times_arrive_with_the_time_of_receipt() {
         times.map(|time| json!({ "timeUnixNano": time, "severityText": "SEVERE", "body": { "stringValue": time } }));
     let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }).to_string();
     block_in_place(|| {
-        let (_gateway, before) = (setup.start(), now_ns());
+        let _gateway = setup.start();
+        let before = now_ns();
         let headers = [("content-type", "application/json")];
         let response = http::request(setup.otlp_http, "POST", "/v1/logs", &headers, body.as_bytes()).expect("send");
         assert_eq!((response.status, response.text().contains("rejected")), (200, false));

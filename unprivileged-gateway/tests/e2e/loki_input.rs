@@ -47,7 +47,8 @@ fn raw_deflate(text: &[u8]) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_pushes_survive_a_kill_with_their_labels_times_metadata_and_tenant() {
     let _guard = shared().await;
-    let (sink, listener) = (sink().await, free_address());
+    let sink = sink().await;
+    let listener = free_address();
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     setup.receive = format!("loki: {{ listen: '{listener}', labels: {{ via: edge }}, tenant_header: X-Scope-OrgID }}");
@@ -87,7 +88,8 @@ async fn acknowledged_pushes_survive_a_kill_with_their_labels_times_metadata_and
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sender_learns_what_is_wrong_and_its_valid_entries_pass_the_stages() {
     let _guard = shared().await;
-    let (sink, listener) = (sink().await, free_address());
+    let sink = sink().await;
+    let listener = free_address();
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     setup.extra = "local_view: {}
 process:
@@ -103,8 +105,11 @@ process:
         assert_eq!(gateway.status()["addresses"]["loki"], format!("http://{listener}/loki/api/v1/push"));
         assert_eq!(http::get(listener, "/ready").expect("send the HTTP request").status, 200);
 
-        let (now, second) = (now_ns() | 1, now_ns() / 1_000_000_000);
-        let (kept, sent_at, now) = (format!("ts={} msg=kept", now / 1_000_000_000), now, now.to_string());
+        let now = now_ns() | 1;
+        let second = now_ns() / 1_000_000_000;
+        let kept = format!("ts={} msg=kept", now / 1_000_000_000);
+        let sent_at = now;
+        let now = now.to_string();
         let partly_valid = json_push(&json!([[now, kept], [now], [now, "noise"]]));
         let large = protobuf_push("{}", 1, &"x".repeat(5_000));
         let table: [(Headers<'_>, &[u8], u16, &str); 6] = [

@@ -25,7 +25,8 @@ const HANDED_OVER: Duration = Duration::from_secs(1);
 
 /// Configures a member that gossips over its admin port and joins through two others.
 fn member(n: usize, admin_addresses: &[SocketAddr], more: &str) -> Setup {
-    let (one, two) = (admin_addresses[(n + 1) % admin_addresses.len()], admin_addresses[0]);
+    let one = admin_addresses[(n + 1) % admin_addresses.len()];
+    let two = admin_addresses[0];
     let extra =
         format!("cluster: {{ name: c1, transport: http, join: [ '{one}', '{two}' ] }}\nlocal_view: {{}}\n{more}");
     Setup { name: format!("n{}", n + 1), http: admin_addresses[n], extra, ..Setup::default() }
@@ -43,7 +44,9 @@ fn met(members: &[Member]) {
 /// Returns the numbers of targets without an owner and with several owners.
 fn misassigned(members: &[Member], targets: usize) -> (usize, usize) {
     let mut owners = BTreeMap::<String, usize>::new();
-    members.iter().flat_map(Member::scraped_urls).for_each(|url| *owners.entry(url).or_default() += 1);
+    for url in members.iter().flat_map(Member::scraped_urls) {
+        *owners.entry(url).or_default() += 1;
+    }
     (targets - owners.len(), owners.values().filter(|owners| **owners > 1).count())
 }
 
@@ -57,12 +60,18 @@ async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
     let scrape = format!("scrape: {{ static: {{ web: {{ targets: [ {} ], interval: 60s }} }} }}\n", list.join(", "));
     let mut members: Vec<Member> = (0..MEMBERS).map(|n| start(member(n, &admin_addresses, &scrape))).collect();
     met(&members);
-    let (mut killed, mut left, mut unowned, mut two, mut checks) = (Vec::new(), Vec::new(), 0, 0, 0);
+    let mut killed = Vec::new();
+    let mut left = Vec::new();
+    let mut unowned = 0;
+    let mut two = 0;
+    let mut checks = 0;
     let mut check = |members: &[Member]| {
         // The guarantee is a deadline, so check only once it has passed.
         std::thread::sleep(HANDED_OVER);
         let (none, several) = misassigned(members, TARGETS);
-        (unowned, two, checks) = (unowned + none, two + several, checks + 1);
+        unowned += none;
+        two += several;
+        checks += 1;
     };
     // Each round makes two changes: a member is killed or leaves, and then rejoins.
     for round in 0..rounds("BULKHEAD_CHANGES", 4) / 2 {
@@ -115,7 +124,8 @@ type Phases = Vec<(i64, &'static str)>;
 
 impl Tally {
     fn of(receiver: &Prometheus, interval: Duration, phases: &Phases) -> Tally {
-        let (every, mut tally) = (interval.as_millis() as i64, Tally::default());
+        let every = interval.as_millis() as i64;
+        let mut tally = Tally::default();
         for (_, samples) in receiver.stored("job", "web").iter().filter(|(labels, _)| labels["__name__"] == "up") {
             let times: Vec<i64> = samples.keys().copied().collect();
             let steps = || times.windows(2).map(|pair| pair[1] - pair[0]);
@@ -199,7 +209,9 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     met(&members);
     phase("two again");
     rest();
-    members.iter().for_each(&mut count_missed);
+    for member in &members {
+        count_missed(member);
+    }
     print_line(&format!(
         "2-6-2 members, {count} targets: scrapes that the gateways skipped {missed:?}; the targets saw {:?}",
         fixture.report(INTERVAL)

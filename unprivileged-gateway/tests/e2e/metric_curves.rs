@@ -48,7 +48,8 @@ async fn sums_and_quantiles_of_workers_that_export_at_different_moments_equal_th
     let begin_ms = now_ms() - (EXPORTS + 1) * INTERVAL_MS;
     for n in 1..=EXPORTS {
         let workers: Vec<Value> = (0..WORKERS).map(|worker| export(begin_ms, worker, n)).collect();
-        let (headers, body) = ([("content-type", "application/json")], json!({ "resourceMetrics": workers }));
+        let headers = [("content-type", "application/json")];
+        let body = json!({ "resourceMetrics": workers });
         let response = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, body.to_string().as_bytes());
         assert_eq!(response.expect("the gateway should respond").status, 200);
     }

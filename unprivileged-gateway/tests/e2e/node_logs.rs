@@ -61,7 +61,8 @@ async fn containers_that_only_root_can_read_arrive_with_their_labels_and_without
     let drop = "{ source_labels: [ __meta_docker_container_name ], regex: /noisy, action: drop }";
     let logs = format!("{{ docker: {{ labels: {{ hostname: box1 }}, relabel: [ {drop} ] }} }}");
     let (setup, probe) = setups(&sink, &logs);
-    let (docker, podman) = (probe.dir.join("containers"), probe.dir.join("overlay-containers"));
+    let docker = probe.dir.join("containers");
+    let podman = probe.dir.join("overlay-containers");
     let [web, noisy, unnamed, db] = ["a", "b", "c", "d"].map(|digit| digit.repeat(64));
     let time = now_text();
     let describe = |id: &str, name: &str| {
@@ -171,12 +172,15 @@ fn saved_position(api: &Api) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_arrive_once_although_their_reader_is_killed_and_replaced() {
     let _guard = shared().await;
-    let (sink, api) = (sink().await, Api::start(Options::default()).await.expect("start the test server"));
+    let sink = sink().await;
+    let api = Api::start(Options::default()).await.expect("start the test server");
     let member = |name: &str| {
         let extra = format!("kubernetes: {{ api: \"{}\" }}\nlogs: {{ events: {{ lease: own/e }} }}\n", api.url());
         Setup { name: name.into(), extra, ..Setup::default() }.loki("logs", sink.loki, "")
     };
-    let (first, second, time) = (member("first"), member("second"), now_text());
+    let first = member("first");
+    let second = member("second");
+    let time = now_text();
     let mut expected = BTreeSet::new();
     let mut emit = || {
         let count = expected.len() + 1;
@@ -206,7 +210,8 @@ async fn events_arrive_once_although_their_reader_is_killed_and_replaced() {
         emit();
         reader.kill();
         api.fault(Default::default());
-        let (mut reader, _other) = (first.start(), second.start());
+        let mut reader = first.start();
+        let _other = second.start();
         emit();
         assert_eq!(stored(&first), 1.0);
         reader.signal(Signal::SIGTERM);

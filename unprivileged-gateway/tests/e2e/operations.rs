@@ -75,7 +75,8 @@ async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source()
         path.display().to_string()
     };
     let mut setup = Setup::default();
-    let (token, header) = (file(&setup, "token"), file(&setup, "header"));
+    let token = file(&setup, "token");
+    let header = file(&setup, "header");
     setup = setup
         .loki("file", sink.loki, &format!("bearer_file: \"{token}\", headers: {{ X-Key: {{ file: \"{header}\" }} }}"))
         .loki("inline", sink.loki, "basic: { user: u, password: hunter2-inline }");
@@ -155,7 +156,8 @@ async fn rates_are_printed_for_scripts_and_a_terminal_is_restored() {
     // Close our copies of the terminal's slave side. Otherwise the read below would never reach the end.
     drop((command, slave));
     let mut terminal = fs::File::from(master);
-    let (mut seen, mut piece) = (String::new(), [0; 4096]);
+    let mut seen = String::new();
+    let mut piece = [0; 4096];
     // Wait for two tables, so that one was drawn over another, then press q. The read ends when the program exits.
     while let Ok(length @ 1..) = terminal.read(&mut piece) {
         let before = seen.matches("\x1b[H").count();

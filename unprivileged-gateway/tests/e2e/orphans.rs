@@ -47,13 +47,16 @@ async fn send(to: &Setup, records: u64) {
 async fn a_backlog_is_reported_as_orphaned_until_its_member_returns() {
     let _guard = shared().await;
     let (_sink, [stays, stopped, killed, newcomer]) = cluster(["stays", "stopped", "killed", "newcomer"]).await;
-    let (observer, to_stop) = (stays.start(), stopped.start());
+    let observer = stays.start();
+    let to_stop = stopped.start();
     // This member starts with a backlog, which it reports to each member that it meets.
     let first_run = killed.start();
     send(&killed, 300).await;
     assert!(first_run.terminate().0.success());
     let to_kill = killed.start();
-    [&stays, &stopped, &killed].into_iter().for_each(|member| wait_for_members(member, 3));
+    for member in [&stays, &stopped, &killed] {
+        wait_for_members(member, 3);
+    }
     // Only the report that the member sends at its departure can include the second load.
     send(&stopped, 100).await;
     send(&stopped, 100).await;
@@ -82,8 +85,11 @@ async fn a_member_that_has_handed_over_is_not_reported_by_one_that_was_down_mean
     let (_sink, [stays, away, leaves]) = cluster(["stays", "away", "leaves"]).await;
     let mut leaving = leaves.start();
     send(&leaves, 100).await;
-    let (_successor, restarting) = (stays.start(), away.start());
-    [&stays, &away, &leaves].into_iter().for_each(|member| wait_for_members(member, 3));
+    let _successor = stays.start();
+    let restarting = away.start();
+    for member in [&stays, &away, &leaves] {
+        wait_for_members(member, 3);
+    }
     assert!(restarting.terminate().0.success());
     let remembered = || {
         let lines: Value = serde_json::from_slice(&std::fs::read(away.storage.join("backlogs.json")).ok()?).ok()?;

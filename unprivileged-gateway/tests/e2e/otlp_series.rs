@@ -66,7 +66,9 @@ async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
     };
     // The scraper sends its series to the relay twice: as OTLP over gRPC, and by remote write in requests so small that
     // they split every histogram. The relay sends both to Prometheus as OTLP over HTTP.
-    let (at, pushed_at, page) = (free_address(), free_address(), target.at);
+    let at = free_address();
+    let pushed_at = free_address();
+    let page = target.at;
     let relay = Setup {
         receive: format!("remote_write: {{ listen: '{pushed_at}' }}"),
         send: format!(
@@ -115,12 +117,15 @@ async fn series_that_travel_as_otlp_equal_those_that_prometheus_scrapes() {
     };
     for via in ["scraped", "pushed"] {
         let ours = first_samples(&stored, via);
-        direct.iter().for_each(|(labels, samples)| assert_eq!(ours.get(labels), Some(samples), "{via}: {labels:?}"));
+        for (labels, samples) in &direct {
+            assert_eq!(ours.get(labels), Some(samples), "{via}: {labels:?}");
+        }
         assert_eq!(ours.len(), direct.len(), "{via}: {:?}", ours.keys());
     }
     assert!(exemplars("direct").len() > SCRAPES);
     // The gateway's scraper keeps only one exemplar per millisecond for a native histogram.
-    let (ours, theirs) = (exemplars("scraped"), exemplars("direct"));
+    let ours = exemplars("scraped");
+    let theirs = exemplars("direct");
     let is_native = |(labels, _): &(Labels, String)| labels["__name__"] == "go_app_both_seconds";
     assert!(ours.is_subset(&theirs) && ours.iter().any(is_native), "{ours:?}");
     assert_eq!(theirs.difference(&ours).find(|exemplar| !is_native(exemplar)), None);
@@ -151,7 +156,11 @@ impl Backend {
         let backend = Arc::new(Backend { at, requests: Mutex::default(), rejects_histogram: true.into() });
         let served = backend.clone();
         // A gateway that is killed leaves a request unfinished.
-        std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(served.respond(stream))));
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                drop(served.respond(stream));
+            }
+        });
         backend
     }
 
@@ -215,14 +224,16 @@ fn points(request: &[u8], name: &str, data: u32) -> Vec<(u64, u64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn translated_series_keep_their_start_times_through_kills_and_can_be_quarantined_and_replayed() {
     let _guard = shared().await;
-    let (backend, unasked) = (Backend::start(), Backend::start());
+    let backend = Backend::start();
+    let unasked = Backend::start();
     let extra = format!("scrape: {{ static: {{ app: {{ targets: ['{}'], interval: 1s }} }} }}\n", backend.at);
     let keys = "protocol: http, compression: none, signals: [metrics]";
     let mut setup = Setup { extra, ..Setup::default() }
         .otlp("backend", Some(backend.at), &format!("{keys}, series: true"))
         .otlp("unasked", Some(unasked.at), keys);
     let run = |setup: &Setup| {
-        let (gateway, before) = (setup.start(), backend.points("hits_total", 7).len());
+        let gateway = setup.start();
+        let before = backend.points("hits_total", 7).len();
         let has_more = || backend.points("hits_total", 7).len() >= before + 2;
         eventually("two more scrapes arrive", TIMEOUT, has_more);
         gateway
@@ -278,10 +289,9 @@ async fn a_first_increase_is_visible_and_a_rejected_zero_costs_no_sample() {
         Ok(program) => program,
         Err(why) => return skip("zeros at start times in Prometheus 3", &why),
     };
-    let (at, now_ms) = (
-        free_address(),
-        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as i64,
-    );
+    let at = free_address();
+    let now_ms =
+        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970").as_millis() as i64;
     let new_setup = || Setup {
         send: format!("remote_write: {{ out: {{ url: 'http://{at}/api/v1/write', otlp: {{ start_zeros: all }} }} }}"),
         ..Setup::default()

@@ -90,7 +90,8 @@ fn objects(gateway: &Gateway) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
+    let api = Api::start(Options::default()).await.expect("start the test server");
+    let sink = sink().await;
     for pod in [pod(0, "127.0.0.1"), pod(1, "10.0.0.2"), pod(2, "10.0.0.3")] {
         api.apply(pod).expect("apply the Kubernetes object");
     }
@@ -100,7 +101,8 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let containers = format!("{:064x}", 2);
     tokio::task::block_in_place(|| {
-        let (by_uid, missing) = (uid(1), uid(3));
+        let by_uid = uid(1);
+        let missing = uid(3);
         let resources: [&[(&str, &str)]; 6] = [
             &[("service.name", "x"), ("host.name", &name(0))],
             &[("k8s.pod.uid", &by_uid)],
@@ -110,11 +112,11 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down
             &[],
         ];
         send(&setup, "traces", &resources);
-        (0..3).for_each(|at| {
+        for at in 0..3 {
             let pod = generate::pod(at);
             let namespace = pod["metadata"]["namespace"].as_str().expect("the value should be a string");
             api.delete("pods", namespace, &name(at)).expect("delete the pod");
-        });
+        }
         eventually("the gateway sees the deleted pods", TIMEOUT, || objects(&gateway).filter(|n| *n == 0));
         gateway.kill();
         let gateway = setup.start();
@@ -137,7 +139,8 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_down
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_get_labels_from_the_pod_once_it_is_known() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
+    let api = Api::start(Options::default()).await.expect("start the test server");
+    let sink = sink().await;
     let mut setup = Setup::default().loki("body", sink.loki, "");
     setup.extra = format!("kubernetes: {{ api: \"{}\" }}\n", api.url());
     let gateway = setup.start();
@@ -172,7 +175,8 @@ fn attributions(setup: &Setup, result: &str) -> Option<f64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_an_ingress_passes_on_do_not_get_its_names() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
+    let api = Api::start(Options::default()).await.expect("start the test server");
+    let sink = sink().await;
     let mut client = pod(1, "10.0.0.2");
     client["spec"]["hostname"] = "client".into();
     client["status"]["containerStatuses"][0]["lastState"] =
@@ -184,7 +188,8 @@ async fn records_that_an_ingress_passes_on_do_not_get_its_names() {
     setup.extra = format!("kubernetes: {{ api: \"{}\" }}\n", api.url());
     let _gateway = setup.start();
     tokio::task::block_in_place(|| {
-        let (forwarded, anonymous) = ([("x-forwarded-for", "192.0.2.17")], r#"{exporter="OTLP"}"#);
+        let forwarded = [("x-forwarded-for", "192.0.2.17")];
+        let anonymous = r#"{exporter="OTLP"}"#;
         send_with(&setup, "logs", &forwarded, &[&[]]);
         assert_eq!(stream(&sink, 1), anonymous);
         send(&setup, "logs", &[&[("host.name", "vm-1")]]);
@@ -201,8 +206,10 @@ async fn records_that_an_ingress_passes_on_do_not_get_its_names() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_line_of_a_pod_with_a_reused_address_has_its_own_names() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
-    let (mut first, mut second) = (pod(0, "127.0.0.1"), generate::pod(1));
+    let api = Api::start(Options::default()).await.expect("start the test server");
+    let sink = sink().await;
+    let mut first = pod(0, "127.0.0.1");
+    let mut second = generate::pod(1);
     first["status"]["phase"] = "Succeeded".into();
     second["status"] = json!({ "phase": "Pending" });
     for pod in [first, second] {
@@ -264,7 +271,8 @@ async fn serve_sample(at_ms: i64) -> u16 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
+    let api = Api::start(Options::default()).await.expect("start the test server");
+    let sink = sink().await;
     for object in [pod(0, "127.0.0.1"), namespace("sales"), node("z1", "a")] {
         api.apply(object).expect("apply the Kubernetes object");
     }
@@ -332,9 +340,11 @@ async fn chosen_values_reach_every_backend_as_they_were_at_receipt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scraped_series_follow_the_chosen_values_of_their_pod() {
     let _guard = shared().await;
-    let (api, sink) = (Api::start(Options::default()).await.expect("start the test server"), sink().await);
+    let api = Api::start(Options::default()).await.expect("start the test server");
+    let sink = sink().await;
     let mut setup = Setup::default();
-    let (mut target, at_ms) = (pod(0, "127.0.0.1"), now_ms() as i64);
+    let mut target = pod(0, "127.0.0.1");
+    let at_ms = now_ms() as i64;
     target["metadata"]["annotations"]["prometheus.io/port"] = serve_sample(at_ms).await.to_string().into();
     for object in [target, namespace("sales")] {
         api.apply(object).expect("apply the Kubernetes object");

@@ -191,7 +191,8 @@ async fn a_node_whose_probe_cannot_sample_is_listed_with_the_reason() {
         let mut probe = ProbeSetup::default();
         probe.capabilities = "-all,+bpf,+sys_ptrace";
         probe.arguments = arguments.iter().map(|argument| argument.to_string()).collect();
-        let (socket, port) = (probe.socket().display().to_string(), core.http.port());
+        let socket = probe.socket().display().to_string();
+        let port = core.http.port();
         let extra = format!(
             "probe: {{ socket: {socket} }}\nprofiles: {{ cpu: {{}} }}\nfleet: {{ url: \"http://localhost:{port}\" }}\n"
         );

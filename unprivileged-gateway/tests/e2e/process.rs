@@ -49,8 +49,12 @@ impl FakeProbe {
         for _ in StreamId::ALL {
             container.durable();
         }
-        let (path, id) = (POD.into(), [3; 16]);
-        let (root, device, inode, length) = (Root::Pods, 1, 2, 0);
+        let path = POD.into();
+        let id = [3; 16];
+        let root = Root::Pods;
+        let device = 1;
+        let inode = 2;
+        let length = 0;
         let opened = Opened {
             file: 1,
             root,
@@ -164,9 +168,10 @@ fn spans(sink: &Sink) -> BTreeMap<String, u64> {
 /// Returns whether any file below a directory contains this text.
 fn holds(dir: &Path, text: &str) -> bool {
     let entries = std::fs::read_dir(dir).expect("list the directory");
-    entries.map(|entry| entry.expect("read the directory entry").path()).any(|path| match path.is_dir() {
-        true => holds(&path, text),
-        false => {
+    entries.map(|entry| entry.expect("read the directory entry").path()).any(|path| {
+        if path.is_dir() {
+            holds(&path, text)
+        } else {
             std::fs::read(&path).is_ok_and(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
         }
     })

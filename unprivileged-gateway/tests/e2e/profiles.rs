@@ -65,8 +65,8 @@ impl FakeConnection {
 
     /// Sends windows that each ended `age_s(seq)` seconds ago, and waits for their acknowledgement.
     pub(crate) fn windows_of_age(&mut self, seqs: std::ops::RangeInclusive<u64>, age_s: impl Fn(u64) -> u64) {
-        let (last, now) =
-            (*seqs.end(), SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970"));
+        let last = *seqs.end();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock should be after 1970");
         for seq in seqs {
             let (head, table) = window(seq, now.as_nanos() as u64 - age_s(seq) * SECOND_NS);
             ipc::write_frame(&mut self.stream, seq, &Message::Stacks(head), &table.encode())

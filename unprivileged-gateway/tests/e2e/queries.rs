@@ -72,20 +72,26 @@ fn expect_nodes(at: &Setup, expected: &[(&str, &str)]) {
 #[tokio::test]
 async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
     let _guard = shared().await;
-    let (first, edges_at) = (free_address(), free_address());
-    let (asked, mut core) = (member("a", first, first, "k"), member("b", free_address(), first, "k"));
+    let first = free_address();
+    let edges_at = free_address();
+    let asked = member("a", first, first, "k");
+    let mut core = member("b", free_address(), first, "k");
     let certificates = Certificates::new(&core);
     core.receive = format!("edge: {{ listen: '{edges_at}', {} }}", certificates.tls("core"));
     let edge = |name: &str, more: &str| {
         let send = format!("edge: {{ core: {{ endpoint: '{edges_at}', {}, {more} }} }}", certificates.tls(name));
         Setup { send, shards: 2, ..node(name, "") }
     };
-    let (open, closed) = (edge("edge", "allow_queries: true, signals: [ logs ]"), edge("edge-closed", ""));
+    let open = edge("edge", "allow_queries: true, signals: [ logs ]");
+    let closed = edge("edge-closed", "");
     let fleet = |allowed: bool| format!("fleet: {{ url: 'http://{}', allow_queries: {allowed} }}", core.http);
-    let (mut collector, reporter) = (node("node", &fleet(true)), node("node-closed", &fleet(false)));
+    let mut collector = node("node", &fleet(true));
+    let reporter = node("node-closed", &fleet(false));
     let setups = [&asked, &core, &collector, &reporter, &open, &closed];
     let [_asked, _core, running_collector, _reporter, running_edge, _closed] = setups.map(Setup::start);
-    setups.into_iter().enumerate().for_each(|(trace, to)| send(to, trace));
+    for (trace, to) in setups.into_iter().enumerate() {
+        send(to, trace);
+    }
     let mut nodes = [
         ("b", ""),
         ("edge", ""),
@@ -98,7 +104,8 @@ async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
     // Forwarded records count once. Services have those of `edge-closed` from its core, and Usage lacks them.
     for at in [&asked, &core] {
         eventually("all records are counted", TIMEOUT, || {
-            let (usage, page) = (get(at, "usage?scope=cluster"), get(at, "service?name=shop&scope=cluster"));
+            let usage = get(at, "usage?scope=cluster");
+            let page = get(at, "service?name=shop&scope=cluster");
             let rows = usage["rows"].as_array().into_iter().flatten().filter(|row| row["name"] == "shop");
             let failed = page["summary"]["error_trend"].as_array().into_iter().flatten().filter_map(Value::as_u64);
             let counts = json!([rows.map(|row| &row["records"]).collect::<Vec<_>>(), failed.sum::<u64>()]);
@@ -130,7 +137,8 @@ async fn a_member_covers_the_other_members_and_their_collectors_and_edges() {
     collector.extra = collector.extra.replace("allow_queries: true", "allow_queries: false");
     collector.write();
     running_collector.signal(Signal::SIGHUP);
-    (nodes[1].1, nodes[3].1) = ("it has disconnected", "`fleet.allow_queries: true`");
+    nodes[1].1 = "it has disconnected";
+    nodes[3].1 = "`fleet.allow_queries: true`";
     expect_nodes(&asked, &nodes);
 }
 

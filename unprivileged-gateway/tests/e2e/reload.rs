@@ -42,7 +42,8 @@ fn more_at(sink: &Sink) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchanged_destination() {
     let _guard = shared().await;
-    let (steady, moving) = (sink().await, sink().await);
+    let steady = sink().await;
+    let moving = sink().await;
     let mut setup = Setup::default().loki("steady", steady.loki, "");
     let gateway = setup.start();
     let early = Load::new(&setup, Protocol::Grpc, Kind::Logs).rate(1_000.0, 120.0).begin();
@@ -59,7 +60,8 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
             // An invalid file is rejected with the message of `gateway check`, which the status shows too.
             setup.extra = "memory: { budgte: 1MiB }\n".into();
             setup.write();
-            let (refused, (code, reported)) = (post(&setup), check(&setup));
+            let refused = post(&setup);
+            let (code, reported) = check(&setup);
             assert_eq!((refused.status, code), (400, Some(78)));
             assert_eq!(refused.text(), reported);
             assert!(reported.contains("gateway.yaml:") && reported.contains("`budget`"), "{reported}");
@@ -100,7 +102,8 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
         }
     });
 
-    let (early, late) = (early.stop().await, late.stop().await);
+    let early = early.stop().await;
+    let late = late.stop().await;
     for sent in [&early, &late] {
         sent.assert_complete_and_once(&steady);
     }

@@ -40,7 +40,8 @@ fn gateway_before(sink: &Sink) -> (Setup, SocketAddr) {
 fn write(to: SocketAddr, series: Range<u32>, times: Range<u64>) -> Response {
     let mut request = Vec::new();
     for (at_ms, number) in times.flat_map(|at_ms| series.clone().map(move |number| (at_ms, number))) {
-        let (mut entry, mut sample) = (Vec::new(), Vec::new());
+        let mut entry = Vec::new();
+        let mut sample = Vec::new();
         for (name, value) in [("__name__", "queue_length"), ("job", "shop"), ("number", &number.to_string())] {
             let mut label = Vec::new();
             put_bytes(&mut label, 1, name.as_bytes());
@@ -108,7 +109,8 @@ async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
     let Some(prometheus) = std::env::var_os("BULKHEAD_PROMETHEUS_3").map(PathBuf::from) else {
         return skip("a Prometheus agent writes into the gateway", "BULKHEAD_PROMETHEUS_3 is not set");
     };
-    let (scratch, agent_at) = (Scratch::default(), free_address());
+    let scratch = Scratch::default();
+    let agent_at = free_address();
     let far = Prometheus::start(&prometheus, &scratch.path().join("far"), "", free_address());
     // Each protocol goes in through one gateway and out as the other, and also directly for comparison.
     let mut config = agent_job(agent_at) + "remote_write:\n";
@@ -127,12 +129,16 @@ async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
     let begin_ms = now_ms() as i64;
     for _ in 0..3 {
         wait_for_a_later_scrape();
-        gateways.into_iter().for_each(Gateway::kill);
+        for gateway in gateways {
+            gateway.kill();
+        }
         gateways = setups.each_ref().map(Setup::start);
     }
     let end_ms = now_ms() as i64 + 500;
     // The second wait is for the agent's other shards, which send up to one deadline later.
-    (0..2).for_each(|_| wait_for_a_later_scrape());
+    for _ in 0..2 {
+        wait_for_a_later_scrape();
+    }
 
     let stored = |way: &str| -> Stored {
         let mut all = Stored::new();
@@ -169,7 +175,9 @@ async fn a_request_that_is_repeated_after_a_kill_is_delivered_once() {
     let gateway = setup.start();
     assert_eq!(write(at, 0..50, 1..4).status, 204);
     // Other shards keep writing, so the request is not the last in the WAL.
-    (0..100).for_each(|time| assert_eq!(write(at, 50..51, time..time + 1).status, 204));
+    for time in 0..100 {
+        assert_eq!(write(at, 50..51, time..time + 1).status, 204);
+    }
     gateway.kill();
     let gateway = setup.start();
     assert_eq!([write(at, 0..50, 1..4).status, write(at, 0..50, 4..5).status], [204, 204]);
@@ -184,7 +192,8 @@ async fn parallel_shards_stay_in_order_over_the_edge_hop_while_its_listener_is_r
     let sink = sink().await;
     // A third of the requests fail, so that any request that is allowed to overtake another does.
     sink.fault(Fault { status: Some(503), ratio: Some(0.3), ..Fault::default() });
-    let (core_at, at) = (free_address(), free_address());
+    let core_at = free_address();
+    let at = free_address();
     let mut core = Setup {
         send: destination(sink.remote_write.expect("the sink should have this listener"), 1),
         ..Setup::default()
@@ -194,13 +203,17 @@ async fn parallel_shards_stay_in_order_over_the_edge_hop_while_its_listener_is_r
     core.receive = format!("edge: {{ listen: '{core_at}', {tls} }}");
     let send = format!("edge: {{ core: {{ endpoint: '{core_at}', {} }} }}", certificates.tls("edge"));
     let edge = Setup { receive: listener(at), send, shards: 4, ..Setup::default() };
-    let (there, _here) = (core.start(), edge.start());
+    let there = core.start();
+    let _here = edge.start();
     let write_shards = |times: Range<u64>| {
         std::thread::scope(|scope| {
             for first in [0, 100, 200, 300] {
                 let times = times.clone().step_by(2);
-                scope
-                    .spawn(move || times.for_each(|t| assert_eq!(write(at, first..first + 100, t..t + 2).status, 204)));
+                scope.spawn(move || {
+                    for t in times {
+                        assert_eq!(write(at, first..first + 100, t..t + 2).status, 204);
+                    }
+                });
             }
         });
     };
@@ -219,11 +232,15 @@ async fn a_sender_that_moves_on_from_a_leaving_member_waits_for_the_hand_over() 
     let _guard = shared().await;
     let sink = sink().await;
     backend_is_down(&sink);
-    let ((mut stays, new), (mut goes, old)) = (gateway_before(&sink), gateway_before(&sink));
-    let (key, gossip) = (stays.scratch.path().join("key"), [free_address(), free_address()]);
+    let (mut stays, new) = gateway_before(&sink);
+    let (mut goes, old) = gateway_before(&sink);
+    let key = stays.scratch.path().join("key");
+    let gossip = [free_address(), free_address()];
     std::fs::write(&key, "a key that both of them know").expect("write the file");
     for (number, member) in [&mut stays, &mut goes].into_iter().enumerate() {
-        let (own, other, key) = (gossip[number], gossip[1 - number], key.display());
+        let own = gossip[number];
+        let other = gossip[1 - number];
+        let key = key.display();
         member.name = format!("member-{number}");
         member.extra = format!(
             "cluster: {{ name: c, listen: '{own}', join: [ '{other}' ], key_file: {key}, hand_over_port: 0, \
@@ -262,7 +279,8 @@ async fn a_reload_opens_and_closes_the_listener_and_its_series_appear_everywhere
 
     // A port that is in use fails the whole reload.
     let holder = TcpListener::bind(at).expect("bind the socket");
-    (setup.receive, setup.otlp_more) = (listener(at), "max_connections: 9".into());
+    setup.receive = listener(at);
+    setup.otlp_more = "max_connections: 9".into();
     let refused = reload(&setup);
     assert!(refused.status == 400 && refused.text().contains("receive.remote_write.listen"), "{}", refused.text());
     drop(holder);

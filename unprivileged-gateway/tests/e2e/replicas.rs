@@ -100,7 +100,9 @@ async fn a_replica_is_not_ready_until_it_has_met_a_running_one() {
     let _guard = shared().await;
     let replicas = Replicas::new().await;
     let setups = [0, 1, 2].map(|n| replicas.setup(n, "", PATIENT));
-    (0..3).for_each(|n| replicas.apply(pod(n)));
+    for n in 0..3 {
+        replicas.apply(pod(n));
+    }
     let mut first = spawn(&setups[0]);
     eventually("the replica has listed the pods three times", TIMEOUT, || replicas.lookups() >= 3);
     let response = http::get(setups[0].http, "/-/ready").expect("send the HTTP request");

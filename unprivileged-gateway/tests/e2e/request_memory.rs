@@ -13,7 +13,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const MEMORY_MAX: u64 = 100 << 20;
 
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut length) = (vec![number << 3 | 2], content.len());
+    let mut bytes = vec![number << 3 | 2];
+    let mut length = content.len();
     while length > 0x7f {
         bytes.push(length as u8 | 0x80);
         length >>= 7;
@@ -65,7 +66,8 @@ fn check(what: &str, signal: &str, body: &[u8], pages: &[&str]) -> (Setup, Gatew
 #[tokio::test]
 async fn logs_are_decoded_in_parts() {
     let _guard = shared().await;
-    let (empty, pages) = (|number, count| field(number, &[]).repeat(count), ["logs?limit=1000", "stored/logs"]);
+    let empty = |number, count| field(number, &[]).repeat(count);
+    let pages = ["logs?limit=1000", "stored/logs"];
     let (setup, _gateway) = check("many records", "logs", &request(&[], &empty(2, 1_000_000)), &pages);
     let export = "ulimit -d 200000 && exec \"$0\" wal export -c \"$1\" >/dev/null";
     let status = Command::new("sh").args(["-c", export]).arg(binary("gateway")).arg(setup.write()).status();

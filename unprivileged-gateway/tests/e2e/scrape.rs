@@ -55,10 +55,12 @@ async fn targets_that_never_respond_are_down_with_their_reason_and_delay_no_othe
     let _guard = alone().await;
     let all = rounds("BULKHEAD_TARGETS", TARGETS) as usize;
     // Three in ten targets accept a request and never respond.
-    let (silent_count, good) = (all * 3 / 10, all - all * 3 / 10);
+    let silent_count = all * 3 / 10;
+    let good = all - all * 3 / 10;
     let (interval, timeout, turns) = if all > 1000 { (30, 10, 3) } else { (2, 1, 6) };
     let max_wait = TIMEOUT + Duration::from_secs(interval * turns);
-    let (fixture, silent) = (fixture(good).await, silence().await);
+    let fixture = fixture(good).await;
+    let silent = silence().await;
     let mut list = fixture.file_sd();
     let silents = (0..silent_count).map(|n| {
         let labels = json!({ "instance": format!("silent-{n}"), "__metrics_path__": format!("/{n}") });
@@ -159,10 +161,13 @@ async fn wide_series_and_utf8_names_arrive_and_skipped_samples_are_reported() {
     let _guard = shared().await;
     let at_ms = UNIX_EPOCH.elapsed().expect("the clock should be after 1970").as_millis();
     let labels = |count: usize| (0..count).map(|n| format!("l{n:05}=\"v\",")).collect::<String>();
-    let (wide, long) = (labels(300), "v".repeat(20_000));
+    let wide = labels(300);
+    let long = "v".repeat(20_000);
     let page = format!("{{\"a.b\",{wide}\"z.z\"=\"{long}\"}} 7 {at_ms}\nhuge{{{}}} 1\n", labels(17_000));
-    let (meter, ahead) = (device(page).await, device(format!("x 1 {}\n", at_ms + 3_600_000)).await);
-    let (kept, escaped) = (e2e::load::sink().await, e2e::load::sink().await);
+    let meter = device(page).await;
+    let ahead = device(format!("x 1 {}\n", at_ms + 3_600_000)).await;
+    let kept = e2e::load::sink().await;
+    let escaped = e2e::load::sink().await;
     let url = |sink: &loadgen::sink::Sink| {
         format!("http://{}/api/v1/write", sink.remote_write.expect("the sink should have this listener"))
     };

@@ -68,7 +68,8 @@ fn text(value: &Value) -> &str {
 }
 
 fn compare(sent: &Value, sink: &Sink) {
-    let (logs, spans) = (list(&sent["logs"]), list(&sent["spans"]));
+    let logs = list(&sent["logs"]);
+    let spans = list(&sent["spans"]);
     assert_eq!((logs.len(), spans.len()), (RECORDS, 2 * RECORDS));
     let records = |listener: &str| sink.report(false).listeners.get(listener).map_or(0, |d| d.records);
     eventually("all lines and spans at the backends", Duration::from_secs(20), || {

@@ -21,7 +21,8 @@ fn echo_server() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind the socket");
     let address = listener.local_addr().expect("get the listener's address");
     let respond = |socket: std::net::TcpStream| {
-        let (mut reader, mut head) = (BufReader::new(&socket), String::new());
+        let mut reader = BufReader::new(&socket);
+        let mut head = String::new();
         while reader.read_line(&mut head)? > 2 {}
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
@@ -37,7 +38,11 @@ fn echo_server() -> SocketAddr {
         let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-type: text/plain\r\n");
         (&socket).write_all(format!("{head}content-length: {}\r\n\r\n{text}", text.len()).as_bytes())
     };
-    std::thread::spawn(move || listener.incoming().for_each(|socket| drop(socket.and_then(respond))));
+    std::thread::spawn(move || {
+        for socket in listener.incoming() {
+            drop(socket.and_then(respond));
+        }
+    });
     address
 }
 
@@ -81,9 +86,11 @@ fn assert_no_secret(setup: &Setup) {
 #[tokio::test]
 async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
     let _guard = shared().await;
-    let (mut setup, server) = (Setup::default(), echo_server());
+    let mut setup = Setup::default();
+    let server = echo_server();
     let oauth2 = |path: &str| {
-        let (secret, url) = (format!("{SECRET}-client"), format!("http://{server}{path}?code={SECRET}-token-url"));
+        let secret = format!("{SECRET}-client");
+        let url = format!("http://{server}{path}?code={SECRET}-token-url");
         json!({ "client_id": "me", "client_secret": secret, "token_url": url, "endpoint_params": { "p": SECRET } })
     };
     let params = json!({ "t": [format!("{SECRET}/parameter")] });
@@ -95,7 +102,8 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
         "page": { "path": "/page", "auth": { "bearer": format!("{SECRET}-bearer") }, "params": params },
     });
     for job in jobs.as_object_mut().expect("the value should be an object").values_mut() {
-        (job["targets"], job["interval"]) = (json!([server.to_string()]), json!("1s"));
+        job["targets"] = json!([server.to_string()]);
+        job["interval"] = json!("1s");
     }
     setup.extra = format!("local_view: {{}}\nscrape: {}\n", json!({ "static": jobs }));
     let _gateway = setup.start();
@@ -126,7 +134,8 @@ async fn the_credentials_of_scrape_jobs_are_shown_nowhere() {
 #[tokio::test]
 async fn the_credentials_of_destinations_are_shown_nowhere() {
     let _guard = shared().await;
-    let (mut setup, server) = (Setup::default(), echo_server());
+    let mut setup = Setup::default();
+    let server = echo_server();
     let url = |address: SocketAddr| format!("http://{address}/push?t={SECRET}%2Fquery");
     let closed = free_address();
     let oauth2 = json!({ "client_id": "me", "client_secret": SECRET, "token_url": format!("http://{server}/token") });

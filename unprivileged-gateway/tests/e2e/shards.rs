@@ -16,7 +16,13 @@ const RECORDS: u64 = 8_000;
 
 async fn send(setup: &Setup, signal: Signal) -> Sent {
     let load = Load::new(setup, Protocol::Grpc, signal).records(RECORDS);
-    load.with(|o| (o.connections, o.in_flight, o.own_addresses) = (8, 1, true)).send().await
+    load.with(|o| {
+        o.connections = 8;
+        o.in_flight = 1;
+        o.own_addresses = true;
+    })
+    .send()
+    .await
 }
 
 fn objects(lines: &str) -> Vec<Value> {
@@ -37,8 +43,11 @@ fn exported(setup: &Setup) -> (u64, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
     let _guard = shared().await;
-    let (a, b) = (sink().await, sink().await);
-    [&a, &b].iter().for_each(|sink| sink.fault(Fault { status: Some(503), ..Fault::default() }));
+    let a = sink().await;
+    let b = sink().await;
+    for sink in &[&a, &b] {
+        sink.fault(Fault { status: Some(503), ..Fault::default() });
+    }
     let mut setup = Setup::default().loki("a", a.loki, "").loki("b", b.loki, "");
     let running = setup.start();
     let unsharded = send(&setup, Signal::Logs).await;
@@ -60,7 +69,9 @@ async fn a_backlog_outlives_a_kill_and_every_change_of_the_number_of_shards() {
 
     setup.loki.push(absent);
     setup.shards = 1;
-    [&a, &b].iter().for_each(|sink| sink.fault(Fault::default()));
+    for sink in &[&a, &b] {
+        sink.fault(Fault::default());
+    }
     let running = setup.start();
     for (name, sink) in [("a", &a), ("b", &b)] {
         unsharded.assert_complete_and_once(sink);
@@ -78,7 +89,8 @@ async fn the_local_view_searches_and_a_replay_find_the_records_of_all_shards() {
     let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("spans", sink.otlp_grpc, "signals: [traces]");
-    (setup.shards, setup.extra) = (4, "local_view: { window: 10m, max: 128MiB }\n".into());
+    setup.shards = 4;
+    setup.extra = "local_view: { window: 10m, max: 128MiB }\n".into();
     let _running = setup.start();
     send(&setup, Signal::Logs).await.assert_complete_and_once(&sink);
     send(&setup, Signal::Traces).await.assert_complete_and_once(&sink);

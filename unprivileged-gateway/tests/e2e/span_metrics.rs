@@ -21,7 +21,8 @@ const SERVICE_GRAPH: &str = "service_graph: { interval: 1s, wait: 1m }\n";
 
 /// Starts a Prometheus, and returns it with a gateway's settings that send to it.
 fn prometheus(scenario: &str) -> Option<(Prometheus, Setup)> {
-    let (binary, at) = (binary(scenario)?, free_address());
+    let binary = binary(scenario)?;
+    let at = free_address();
     let send = format!("remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }}");
     let setup = Setup { send, ..Setup::default() };
     Some((Prometheus::start(&binary, &setup.scratch.path().join("prometheus"), "{}", at), setup))
@@ -63,7 +64,8 @@ fn reaches(prometheus: &Prometheus, expression: &str, expected: u64) {
 async fn the_halves_of_calls_are_paired_across_members() {
     let _guard = shared().await;
     let Some((prometheus, first)) = prometheus("the_halves_of_calls_are_paired_across_members") else { return };
-    let (key, seed) = (first.scratch.path().join("key"), free_address());
+    let key = first.scratch.path().join("key");
+    let seed = free_address();
     std::fs::write(&key, "a key that all members know").expect("write the key");
     let member = |n: usize, gossip: SocketAddr, sections: &str| {
         let cluster = format!("listen: '{gossip}', hand_over_port: 0, join: [ '{seed}' ], key_file: {}", key.display());
@@ -142,7 +144,8 @@ async fn spans_are_counted_before_sampling_and_once_through_reloads_and_restarts
 async fn each_gateway_of_a_chain_counts_only_what_the_earlier_ones_have_not() {
     let _guard = shared().await;
     let Some((prometheus, mut core)) = prometheus("each_gateway_of_a_chain_counts") else { return };
-    let (certificates, addresses) = (Certificates::new(&core), [free_address(), free_address()]);
+    let certificates = Certificates::new(&core);
+    let addresses = [free_address(), free_address()];
     let listener =
         |at: usize| format!("edge: {{ listen: '{}', {} }}", addresses[at], certificates.tls(&format!("core{at}")));
     let sending = |name: &str, at: usize, extra: String| {
@@ -150,9 +153,11 @@ async fn each_gateway_of_a_chain_counts_only_what_the_earlier_ones_have_not() {
         Setup { name: name.to_owned(), send, extra, ..Setup::default() }
     };
     let both = [SPAN_METRICS, SERVICE_GRAPH].concat();
-    (core.receive, core.extra) = (listener(0), format!("{both}local_view: {{}}\n"));
+    core.receive = listener(0);
+    core.extra = format!("{both}local_view: {{}}\n");
     let middle = Setup { receive: listener(1), ..sending("middle", 0, both) };
-    let (counting, plain) = (sending("counting", 1, SPAN_METRICS.into()), sending("plain", 1, String::new()));
+    let counting = sending("counting", 1, SPAN_METRICS.into());
+    let plain = sending("plain", 1, String::new());
     let gateways = [&core, &middle, &counting, &plain].map(Setup::start);
     assert_eq!([send(&counting, "shop", 0..20), send(&plain, "cart", 0..20)], [200; 2]);
     let arrived = || core.metric("bulkhead_accepted_records_total", "signal=\"traces\"") == Some(40.0);

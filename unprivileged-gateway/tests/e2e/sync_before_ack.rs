@@ -79,11 +79,22 @@ fn is_send(call: &str) -> bool {
 /// Counts the responses that were, and were not, preceded by a WAL write and then a sync since their request. A
 /// response without an OTLP request before it belongs to another endpoint and is ignored.
 fn evaluate(events: &[Event]) -> (usize, usize) {
-    let (mut requested, mut written, mut synced, mut good, mut bad) = (false, false, false, 0, 0);
+    let mut requested = false;
+    let mut written = false;
+    let mut synced = false;
+    let mut good = 0;
+    let mut bad = 0;
     for event in events {
         match event {
-            Event::Request => (requested, written, synced) = (true, false, false),
-            Event::Written => (written, synced) = (true, false),
+            Event::Request => {
+                requested = true;
+                written = false;
+                synced = false;
+            }
+            Event::Written => {
+                written = true;
+                synced = false;
+            }
             Event::Synced => synced = written,
             Event::Responded if requested => {
                 requested = false;
@@ -117,7 +128,13 @@ async fn the_fdatasync_comes_before_the_2xx() {
     gateway.wait_ready(Duration::from_secs(60));
     gateway.pid = traced_child(gateway.pid).expect("strace should have a child process");
     let load = Load::new(&setup, Protocol::Http, Signal::Logs).records(REQUESTS as u64);
-    let sent = load.with(|o| (o.batch, o.connections) = (1, 1)).send().await;
+    let sent = load
+        .with(|o| {
+            o.batch = 1;
+            o.connections = 1;
+        })
+        .send()
+        .await;
     assert_eq!(sent.summary.acked, REQUESTS as u64, "{:?}", sent.summary);
     kill(Pid::from_raw(gateway.pid as i32), Kill::SIGTERM).expect("send the signal");
     e2e::eventually("the traced process exits", Duration::from_secs(20), || !gateway.alive());

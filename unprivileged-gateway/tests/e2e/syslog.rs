@@ -35,7 +35,8 @@ fn tcp_to(to: SocketAddr) -> TcpStream {
 
 /// Like rsyslog, this looks for a half-close before each write. Returns the number of messages that it has written.
 fn flood_until_closed(mut stream: TcpStream) -> u64 {
-    let (messages, mut written) = (format!("<13>flood: {}\n", "x".repeat(1_000)).repeat(50), 0);
+    let messages = format!("<13>flood: {}\n", "x".repeat(1_000)).repeat(50);
+    let mut written = 0;
     while recv(stream.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT) != Ok(0) {
         stream.write_all(messages.as_bytes()).expect("the gateway should read until the sender closes");
         written += 50;
@@ -50,12 +51,15 @@ fn accepted(setup: &Setup) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
     let _guard = shared().await;
-    let (sink, address) = (sink().await, free_address());
+    let sink = sink().await;
+    let address = free_address();
     let drop = "{ source_labels: [ __syslog_message_app_name ], regex: flood, action: drop }";
     let first = format!("time: receipt, relabel: [ {drop} ]");
     let mut setup = Setup { receive: listener(address, &first), ..Setup::default().loki("logs", sink.loki, "") };
     block_in_place(|| {
-        let (mut gateway, udp, mut tcp) = (setup.start(), udp_to(address), tcp_to(address));
+        let mut gateway = setup.start();
+        let udp = udp_to(address);
+        let mut tcp = tcp_to(address);
         assert_eq!(gateway.status()["addresses"]["syslog"], format!("udp://{address}, tcp://{address}"));
         udp.send(b"<34>Oct 11 22:14:15 sw1 su: failed").expect("send the datagram");
         tcp.write_all(b"25 <12>1 - sw2 a 7 - - b\nc d<15>1 - sw2 a - - - line\nnot syslog\n").expect("send");
@@ -75,7 +79,9 @@ async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
         gateway.signal(Signal::SIGSTOP);
         udp.send(b"<10>sw3 a: last datagram").expect("send the datagram");
         tcp.write_all(b"<10>sw3 a: unfinished").expect("send");
-        [Signal::SIGTERM, Signal::SIGCONT].into_iter().for_each(|signal| gateway.signal(signal));
+        for signal in [Signal::SIGTERM, Signal::SIGCONT] {
+            gateway.signal(signal);
+        }
         assert!(gateway.wait_exit(TIMEOUT).success());
         let _gateway = setup.start();
 
@@ -105,13 +111,16 @@ async fn messages_arrive_over_udp_and_tcp_also_across_a_reload_and_a_stop() {
 async fn with_a_full_wal_tcp_waits_and_every_datagram_is_stored_or_counted() {
     const DATAGRAMS: u64 = 1_000;
     let _guard = shared().await;
-    let (sink, address) = (sink().await, free_address());
+    let sink = sink().await;
+    let address = free_address();
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let mut setup = Setup { receive: listener(address, ""), ..Setup::default().loki("logs", sink.loki, "") };
     setup.storage_max = "16MiB".into();
     let message = format!("<13>sw1 a: {}\n", "x".repeat(30_000));
     block_in_place(|| {
-        let (gateway, udp, mut tcp) = (setup.start(), udp_to(address), tcp_to(address));
+        let gateway = setup.start();
+        let udp = udp_to(address);
+        let mut tcp = tcp_to(address);
         // That the gateway has stopped reading shows only in a write that does not end.
         tcp.set_write_timeout(Some(Duration::from_millis(300))).expect("set the timeout");
         let mut written = 0;

@@ -114,9 +114,10 @@ async fn forward(mut socket: TcpStream, request_lines: Arc<Mutex<Vec<String>>>) 
     let mut target = TcpStream::connect(goal.split('/').next().unwrap_or_default().replace(INNER, "127.0.0.1")).await?;
     let tunnel = first.starts_with("CONNECT ");
     request_lines.lock().expect("the lock should not be poisoned").push(first);
-    match tunnel {
-        true => socket.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?,
-        false => target.write_all(&head).await?,
+    if tunnel {
+        socket.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?;
+    } else {
+        target.write_all(&head).await?;
     }
     copy_bidirectional(&mut socket, &mut target).await.map(drop)
 }
@@ -147,12 +148,11 @@ async fn targets_behind_names_proxies_and_certificates_respond_and_a_wrong_forma
     let options =
         targets::Options { count: 1, series: 20, scripts: vec![wrong_format()], ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("start the test server");
-    let (plain, wrong_format) = (
-        fixture.generated().next().expect("the fixture should have a target"),
-        fixture.scripts().next().expect("the fixture should have a target").1,
-    );
+    let plain = fixture.generated().next().expect("the fixture should have a target");
+    let wrong_format = fixture.scripts().next().expect("the fixture should have a target").1;
     let authority = authority();
-    let (secure, (proxy, requested)) = (tls_proxy(&authority, plain).await, proxy().await);
+    let secure = tls_proxy(&authority, plain).await;
+    let (proxy, requested) = proxy().await;
     let mut setup = Setup::default();
     let dir = setup.scratch.path().to_owned();
     let write = |name: &str, text: &str| std::fs::write(dir.join(name), text).expect("write the file");
@@ -163,7 +163,8 @@ async fn targets_behind_names_proxies_and_certificates_respond_and_a_wrong_forma
     let file = |name: &str| Path::new(&dir).join(name).display().to_string();
     let known = format!("ca_file: '{}', server_name: localhost", file("ca.pem"));
     let shown = format!("{known}, cert_file: '{}', key_file: '{}'", file("our.crt"), file("our.key"));
-    let (named, https) = (format!("dns+localhost:{}", secure.port()), "scheme: https");
+    let named = format!("dns+localhost:{}", secure.port());
+    let https = "scheme: https";
     let jobs = [
         ("plain", plain.to_string(), String::new()),
         ("wrong_format", wrong_format.to_string(), String::new()),
@@ -237,7 +238,8 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_dns_is_available() {
     let _guard = shared().await;
-    let (mut setup, backend) = (Setup::default(), Setup { extra: "local_view: {}\n".into(), ..Setup::default() });
+    let mut setup = Setup::default();
+    let backend = Setup { extra: "local_view: {}\n".into(), ..Setup::default() };
     let dns = match e2e::dns::Dns::open(setup.scratch.path()).await {
         Ok(dns) => dns,
         Err(why) => return e2e::skip("late DNS", &why),
@@ -247,7 +249,8 @@ async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_dns_is_avai
     let working = std::fs::read(&resolv_conf).unwrap();
     // This address is in the test server's range, but the server does not listen on it.
     std::fs::write(&resolv_conf, "nameserver 127.53.255.1\noptions timeout:1 attempts:1\n").unwrap();
-    let (target, grpc) = (backend.http.port(), backend.grpc.port());
+    let target = backend.http.port();
+    let grpc = backend.grpc.port();
     setup.extra = format!(
         "local_view: {{}}\nscrape: {{ static: {{ late: {{ targets: [ 'late.example:{target}' ], interval: 1s }} }} }}\n"
     );
@@ -280,11 +283,14 @@ fn behind_proxy(proxy: &str, command: &[String]) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_not() {
     let _guard = shared().await;
-    let (sink, authority, (proxy, requested)) = (e2e::load::sink().await, authority(), proxy().await);
+    let sink = e2e::load::sink().await;
+    let authority = authority();
+    let (proxy, requested) = proxy().await;
     let api = loadgen::kube::Api::start(loadgen::kube::Options::default()).await.expect("start the test server");
     let api =
         (tls_proxy(&authority, api.url().trim_start_matches("http://").parse().expect("parse the address")).await, api);
-    let (grpc, mut setup) = (sink.otlp_grpc.expect("the sink should have this listener").port(), Setup::default());
+    let grpc = sink.otlp_grpc.expect("the sink should have this listener").port();
+    let mut setup = Setup::default();
     let (certificate, key) = leaf(&authority);
     let encoded = |pem: &str| base64_encode(pem.as_bytes());
     let issued =
@@ -341,7 +347,9 @@ async fn grpc_and_a_kubeconfig_use_the_proxy_of_the_environment_and_scrapes_do_n
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn check_and_a_run_report_the_same_errors_without_the_password_of_the_proxy() {
     let _guard = shared().await;
-    let (sink, (proxy, _), mut setup) = (e2e::load::sink().await, proxy().await, Setup::default());
+    let sink = e2e::load::sink().await;
+    let (proxy, _) = proxy().await;
+    let mut setup = Setup::default();
     let dns = match e2e::dns::Dns::open(setup.scratch.path()).await {
         Ok(dns) => dns,
         Err(why) => return e2e::skip("errors of check", &why),

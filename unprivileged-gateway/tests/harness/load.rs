@@ -76,11 +76,17 @@ impl Load {
     }
 
     pub fn records(self, n: u64) -> Load {
-        self.with(|o| (o.records, o.duration) = (Some(n), Duration::from_secs(120)))
+        self.with(|o| {
+            o.records = Some(n);
+            o.duration = Duration::from_secs(120);
+        })
     }
 
     pub fn rate(self, rate: f64, seconds: f64) -> Load {
-        self.with(|o| (o.rate, o.duration) = (Some(rate), Duration::from_secs_f64(seconds)))
+        self.with(|o| {
+            o.rate = Some(rate);
+            o.duration = Duration::from_secs_f64(seconds);
+        })
     }
 
     /// Sends the whole load and waits until it is done.

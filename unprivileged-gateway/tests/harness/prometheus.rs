@@ -74,7 +74,8 @@ impl Prometheus {
     /// Starts Prometheus 3 with its OTLP receiver. It begins to scrape at once.
     pub fn start_otlp(binary: &Path, dir: &Path, config: &str, at: SocketAddr) -> Prometheus {
         let storage = format!("--storage.tsdb.path={}", dir.join("data").display());
-        let (features, soon) = ("--enable-feature=exemplar-storage", "--scrape.discovery-reload-interval=100ms");
+        let features = "--enable-feature=exemplar-storage";
+        let soon = "--scrape.discovery-reload-interval=100ms";
         Prometheus::run(binary, dir, config, at, &[&storage, "--web.enable-otlp-receiver", features, soon])
     }
 
@@ -124,7 +125,9 @@ impl Prometheus {
 
     /// Reads the float samples by remote read (`prometheus.ReadRequest`, snappy).
     fn plain(&self, label: &str, value: &str) -> Stored {
-        let (mut matcher, mut query, mut request) = (Vec::new(), Vec::new(), Vec::new());
+        let mut matcher = Vec::new();
+        let mut query = Vec::new();
+        let mut request = Vec::new();
         put_bytes(&mut matcher, 2, label.as_bytes());
         put_bytes(&mut matcher, 3, value.as_bytes());
         put_int(&mut query, 1, now_ms() - 900_000);
@@ -146,7 +149,8 @@ impl Prometheus {
                 let labels = messages(series, 1).flatten().map(|label| (text(label, 1), text(label, 2))).collect();
                 let samples: &mut BTreeMap<i64, Sample> = stored.entry(labels).or_default();
                 for sample in messages(series, 2).flatten() {
-                    let (mut bits, mut at_ms) = (0, 0);
+                    let mut bits = 0;
+                    let mut at_ms = 0;
                     for field in Fields(sample).flatten() {
                         match field {
                             (1, Value::Int(value)) => bits = value,

@@ -80,7 +80,8 @@ impl Served {
         let shown = format!("{command:?}");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = Process::spawn(command).map_err(|e| format!("{shown}: {e}"))?;
-        let (stdout, mut line) = (process.child.stdout.take().expect("stdout should be piped"), String::new());
+        let stdout = process.child.stdout.take().expect("stdout should be piped");
+        let mut line = String::new();
         BufReader::new(stdout).read_line(&mut line).map_err(|e| format!("{shown}: {e}"))?;
         let port = line.trim().parse().map_err(|_| format!("{shown} printed `{}` instead of a port", line.trim()))?;
         Ok(Served { _process: process, at: local(port) })
@@ -95,7 +96,8 @@ pub fn python_target() -> Result<Served, String> {
 /// Starts Debian's node-exporter from the path in `BULKHEAD_NODE_EXPORTER`.
 pub fn node_exporter() -> Result<Served, String> {
     let binary = std::env::var_os("BULKHEAD_NODE_EXPORTER").ok_or("BULKHEAD_NODE_EXPORTER is not set")?;
-    let (at, mut command) = (free_address(), Command::new(binary));
+    let at = free_address();
+    let mut command = Command::new(binary);
     command.arg(format!("--web.listen-address={at}")).stdout(Stdio::null()).stderr(Stdio::null());
     let mut process = Process::spawn(&mut command).map_err(|e| e.to_string())?;
     process.wait_until("node-exporter responds", Duration::from_secs(10), || http::get(at, "/metrics"));
@@ -114,7 +116,8 @@ pub fn go_target() -> Result<Served, String> {
 
 /// Sends records with the JavaScript SDK, and returns the sender's report of them.
 pub fn javascript(form: &str, endpoint: &str, count: usize) -> Result<serde_json::Value, String> {
-    let (node, here) = (tools().join("node"), senders().join("js"));
+    let node = tools().join("node");
+    let here = senders().join("js");
     let list = fs::read_to_string(here.join("package-lock.json")).map_err(|e| e.to_string())?;
     fs::create_dir_all(&node).map_err(|e| e.to_string())?;
     for file in ["package.json", "package-lock.json", "send.mjs"] {

@@ -24,7 +24,8 @@ impl UdpProxy {
     pub async fn open(to: SocketAddr) -> UdpProxy {
         let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("bind the socket"));
         let at = near.local_addr().expect("get the listener's address");
-        let (blocked, generation) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let blocked = Arc::new(AtomicBool::new(false));
+        let generation = Arc::new(AtomicU64::new(0));
         let task = tokio::spawn(relay(near, to, blocked.clone(), generation.clone()));
         UdpProxy { at, blocked, generation, task }
     }
@@ -48,7 +49,8 @@ impl Drop for UdpProxy {
 async fn relay(near: Arc<UdpSocket>, to: SocketAddr, blocked: Arc<AtomicBool>, generation: Arc<AtomicU64>) {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     let mut clients: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
-    let (mut back, mut seen) = (JoinSet::new(), 0);
+    let mut back = JoinSet::new();
+    let mut seen = 0;
     loop {
         let Ok((len, client)) = near.recv_from(&mut buffer).await else { continue };
         if seen != generation.load(Relaxed) {

@@ -41,7 +41,8 @@ impl FiguresReader {
 
     fn reread(&self, since: u64) {
         let mut reader: MergedReader = self.logs.iter().map(|log| log.reader(first_since(log, since))).collect();
-        let (mut analyzer, mut expired_at) = (self.subscription.analyzer(), 0);
+        let mut analyzer = self.subscription.analyzer();
+        let mut expired_at = 0;
         'frames: while !self.stop.is_cancelled() {
             // The reader of the spans reports a WAL that cannot be read.
             let Some(items) = reader.read(BATCH_BYTES).ok().filter(|items| !items.is_empty()) else { break };

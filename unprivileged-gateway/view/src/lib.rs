@@ -184,7 +184,8 @@ impl View {
         for chunk in chunks.into_iter().map(Arc::new) {
             // Sending fails only if there is no subscriber.
             let _ = self.0.tail.send(Arc::downgrade(&chunk));
-            let (service, at_ms) = (&chunk.group.service, received_at / 1_000_000);
+            let service = &chunk.group.service;
+            let at_ms = received_at / 1_000_000;
             buffers.services.add_lines(service, at_ms, chunk.lines.iter().map(|line| line.level), is_sent);
             if let Some(instance) = &chunk.group.instance {
                 buffers.services.add_instance(service, instance, at_ms);
@@ -350,7 +351,9 @@ impl View {
         }
         let frame_error = |e: model::Malformed| FrameError { seq, signal: "metrics", source: e.into() };
         let mut translator = self.0.translator.lock();
-        let (mut from, mut round, mut samples) = (Some(ResumePoint::default()), Vec::new(), 0);
+        let mut from = Some(ResumePoint::default());
+        let mut round = Vec::new();
+        let mut samples = 0;
         while let Some(position) = from {
             round.clear();
             from = translator.request(raw, intake_meta, position, &mut round).map_err(frame_error)?.next;
@@ -402,7 +405,8 @@ impl View {
     /// Subscribes to new lines that match `filter`.
     pub fn tail(&self, filter: LogFilter) -> Tail {
         let buffers = self.buffers();
-        let (chunks, next) = (self.0.tail.subscribe(), buffers.logs.seen);
+        let chunks = self.0.tail.subscribe();
+        let next = buffers.logs.seen;
         Tail { chunks, next, filter: CompiledFilter::new(&filter) }
     }
 }

@@ -126,7 +126,8 @@ pub(super) fn decode(
     seen: u64,
     take: &mut dyn FnMut(Chunk) -> bool,
 ) -> Result<u32, DecodeError> {
-    let (mut index, mut pending) = (0_u32, Vec::new());
+    let mut index = 0_u32;
+    let mut pending = Vec::new();
     for (i, resource_logs) in Encoded::resources(RequestKind::Logs, raw).enumerate() {
         let resource_logs = resource_logs?;
         let resource: Resource = resource_logs.header()?;
@@ -239,7 +240,8 @@ pub(super) fn otlp_group(
     resource: &Resource,
     scope: &InstrumentationScope,
 ) -> LineGroup {
-    let (mut group, resource) = (LineGroup::default(), &resource.attributes);
+    let mut group = LineGroup::default();
+    let resource = &resource.attributes;
     let known = intake_meta.enrichment_of(number).filter(|(name, _)| is_on_lines(name, &intake_meta.promoted));
     let table = LabelTable::of(&intake_meta.labels, |wanted| resource.iter().any(|attribute| attribute.key == wanted));
     let mut put = |name: &str, value: String| {
@@ -281,7 +283,8 @@ pub(super) fn otlp_group(
 
 /// Returns the metadata for a record's severity. The text and number are omitted if the level implies them.
 fn severity(record: &LogRecord, level: &str) -> Pairs {
-    let (number, text) = (record.severity_number, record.severity_text.as_str());
+    let number = record.severity_number;
+    let text = record.severity_text.as_str();
     let mut pairs = Pairs::new();
     if !text.is_empty() && text.to_ascii_lowercase() != level {
         pairs.push(("severity_text".to_owned(), cut(text, VALUE_BYTES_MAX)));

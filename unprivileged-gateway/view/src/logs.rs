@@ -270,7 +270,9 @@ pub(super) fn around(chunks: &VecDeque<Arc<Chunk>>, id: LineId, count: usize) ->
     let own = chunks.iter().filter(|chunk| chunk.group.origin() == origin);
     let lines: Vec<_> = own.flat_map(|chunk| (0..chunk.lines.len()).map(move |index| (chunk, index))).collect();
     let at = lines.iter().position(|(chunk, index)| id_of(chunk, *index) == id)?;
-    let (mut first, mut end, mut bytes) = (at, at + 1, 0);
+    let mut first = at;
+    let mut end = at + 1;
+    let mut bytes = 0;
     while bytes < RESPONSE_BYTES_MAX && (at - first).max(end - at - 1) < count.min(LINES_MAX / 2) {
         let wider = (first.saturating_sub(1), lines.len().min(end + 1));
         if wider == (first, end) {
@@ -283,7 +285,8 @@ pub(super) fn around(chunks: &VecDeque<Arc<Chunk>>, id: LineId, count: usize) ->
     let shown = |(chunk, index): &(&Arc<Chunk>, usize)| {
         Some(LogLine { is_context: id_of(chunk, *index) != id, ..shown(chunk, *index)? })
     };
-    let (has_earlier, has_later) = (first > 0, end < lines.len());
+    let has_earlier = first > 0;
+    let has_later = end < lines.len();
     Some(AroundResponse { lines: lines[first..end].iter().filter_map(shown).collect(), has_earlier, has_later })
 }
 

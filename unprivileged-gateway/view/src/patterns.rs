@@ -124,12 +124,16 @@ fn learn<'a>(lines: impl Iterator<Item = (&'a LineGroup, &'a Line)>) -> HashMap<
         let similar = known.iter_mut().filter_map(|pattern| Some((similarity(pattern, &words)?, pattern)));
         if let Some((_, pattern)) = similar.max_by_key(|(equal, _)| *equal) {
             let different = pattern.iter_mut().zip(&words).filter(|(known, word)| known.0 != word.0);
-            different.for_each(|(known, _)| known.0 = VARIABLE);
+            for (known, _) in different {
+                known.0 = VARIABLE;
+            }
             continue;
         }
         let limits = [((None, line.level), PATTERNS_MAX), ((Some(&*group.service), line.level), SERVICE_PATTERNS_MAX)];
         if limits.iter().all(|(key, max)| found.get(key).is_none_or(|count| count < max)) {
-            limits.into_iter().for_each(|(key, _)| *found.entry(key).or_default() += 1);
+            for (key, _) in limits {
+                *found.entry(key).or_default() += 1;
+            }
             shapes.entry(shape).or_default().push(words);
         }
     }
@@ -148,15 +152,19 @@ pub(super) fn patterns(
     let lines = chunks.iter().rev().flat_map(|chunk| chunk.lines.iter().rev().map(move |line| (chunk, line)));
     let lines = lines.filter(|(chunk, line)| passes(&chunk.group, line));
     let mut by_level: HashMap<&str, u64> = HashMap::new();
-    lines.clone().for_each(|(_, line)| *by_level.entry(line.level).or_default() += 1);
+    for (_, line) in lines.clone() {
+        *by_level.entry(line.level).or_default() += 1;
+    }
     let weight = |line: &Line| by_level[line.level].div_ceil(SAMPLE_MAX);
     // Sampling is random because programs log in cycles, which would bias every Nth line.
     let mut random = fastrand::Rng::with_seed(1);
     let sample: Vec<_> = lines.filter(|(_, line)| random.u64(..weight(line)) == 0).collect();
     let shapes = learn(sample.iter().map(|(chunk, line)| (&*chunk.group, *line)));
-    let (mut rows, mut other) = (HashMap::<(Shape<'_>, usize), LogPattern>::new(), 0);
+    let mut rows = HashMap::<(Shape<'_>, usize), LogPattern>::new();
+    let mut other = 0;
     for (chunk, line) in sample {
-        let (words, at_ms) = (words(&line.line), chunk.received_at / 1_000_000);
+        let words = words(&line.line);
+        let at_ms = chunk.received_at / 1_000_000;
         let shape = shape(&chunk.group, line, &words);
         let known = shapes.get(&shape).map_or(&[][..], |known| known);
         let Some(at) = known.iter().position(|pattern| covers(pattern, &words)) else {
@@ -167,7 +175,8 @@ pub(super) fn patterns(
         let point =
             at_ms.saturating_sub(range.from_ms) * TREND_POINTS as u64 / (range.to_ms.saturating_sub(range.from_ms) + 1);
         row.trend[(point as usize).min(TREND_POINTS - 1)] += weight(line);
-        (row.count, row.first_ms) = (row.count + weight(line), row.first_ms.min(at_ms));
+        row.count += weight(line);
+        row.first_ms = row.first_ms.min(at_ms);
     }
     let mut patterns: Vec<LogPattern> = rows.into_values().collect();
     patterns.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| (&a.pattern, &a.filter).cmp(&(&b.pattern, &b.filter))));

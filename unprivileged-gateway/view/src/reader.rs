@@ -145,7 +145,9 @@ impl ViewReader {
                         }
                         self.shards[*shard].count(item);
                     }
-                    self.shards.iter_mut().for_each(Shard::advance);
+                    for shard in &mut self.shards {
+                        shard.advance();
+                    }
                 }
                 Err(e) => {
                     tracing::warn!(error = %e, "failed to read the WAL for the local view, will retry");
@@ -185,7 +187,9 @@ impl ViewReader {
     /// Adds the lines that a chunk completes in small batches, because empty lines expand a hundredfold when decoded.
     fn show_lines(&mut self, frame: &Frame) {
         let Some(chunk) = Chunk::open(frame) else { return };
-        let (received_at, mut place, mut first) = (chunk.decoded.intake_meta.received_at, None, 0);
+        let received_at = chunk.decoded.intake_meta.received_at;
+        let mut place = None;
+        let mut first = 0;
         loop {
             let mut shown = Vec::new();
             let more = chunk.walk(&mut self.assembler, &mut place, &mut |line| {
@@ -201,7 +205,9 @@ impl ViewReader {
     }
 
     async fn wait(&mut self) {
-        self.shards.iter().for_each(|shard| shard.ledger.idle());
+        for shard in &self.shards {
+            shard.ledger.idle();
+        }
         let log_of_files = self.shards[0].log.clone();
         let commits = select_all(self.shards.iter_mut().map(|shard| Box::pin(shard.rounds.changed())));
         let idle_lines = self.idle_lines.due(&self.assembler);

@@ -9,7 +9,8 @@ const PROBE_BYTES: usize = 64 << 10;
 /// back, the result may be slightly early or late.
 pub(super) fn first_since(log: &Log, since: u64) -> u64 {
     let stats = log.stats();
-    let (mut low, mut high) = (stats.oldest_seq, stats.synced_seq);
+    let mut low = stats.oldest_seq;
+    let mut high = stats.synced_seq;
     while low < high {
         let middle = low + (high - low) / 2;
         let found =

@@ -85,7 +85,8 @@ impl<T: Default> Page<T> {
         let next = &mut self.next.0[self.shard];
         if seq == next.seq && self.matches > next.returned && self.bytes < PAGE_BYTES {
             self.records.extend(record());
-            (next.returned, self.bytes) = (self.matches, self.bytes + bytes());
+            next.returned = self.matches;
+            self.bytes += bytes();
         }
     }
 
@@ -96,7 +97,8 @@ impl<T: Default> Page<T> {
 
     /// Returns an empty page that continues at `cursor`, or else begins at `from_ms`.
     fn begin(shards: &[Log], from_ms: Option<u64>, cursor: Option<Cursor>) -> Result<Page<T>, ReadError> {
-        let (mut next, mut held_since_ms) = (cursor.unwrap_or_default(), None);
+        let mut next = cursor.unwrap_or_default();
+        let mut held_since_ms = None;
         if next.0.is_empty() {
             for log in shards {
                 let seq = first_since(log, from_ms.unwrap_or(0).saturating_sub(EARLY_MS).saturating_mul(1_000_000));
@@ -121,7 +123,8 @@ impl<T: Default> Page<T> {
         cursor: Option<Cursor>,
         mut visit: impl FnMut(&Frame, &mut Page<T>) -> Result<Option<u64>, ReadError>,
     ) -> Result<Page<T>, ReadError> {
-        let (mut page, mut read) = (Page::begin(shards, from_ms, cursor)?, 0);
+        let mut page = Page::begin(shards, from_ms, cursor)?;
+        let mut read = 0;
         let mut reader: MergedReader =
             shards.iter().zip(&page.next.0).map(|(log, at)| log.reader(at.read_from)).collect();
         loop {
@@ -142,16 +145,20 @@ impl<T: Default> Page<T> {
                 if to_ms.is_some_and(|to| frame.appended_at / 1_000_000 > to.saturating_add(LATE_MS)) {
                     return Ok(page);
                 }
-                let (is_new, read_from) = (frame.seq >= next.seq, next.read_from);
+                let is_new = frame.seq >= next.seq;
+                let read_from = next.read_from;
                 if frame.seq > next.seq {
-                    (next.seq, next.returned) = (frame.seq, 0);
+                    next.seq = frame.seq;
+                    next.returned = 0;
                 }
-                (page.shard, page.matches) = (shard, 0);
+                page.shard = shard;
+                page.matches = 0;
                 let needed = visit(&frame, &mut page).unwrap_or_else(|_| {
                     page.unreadable += if is_new { frame.items.into() } else { 0 };
                     Some(read_from)
                 });
-                let (next, seq) = (&mut page.next.0[shard], frame.seq + 1);
+                let next = &mut page.next.0[shard];
+                let seq = frame.seq + 1;
                 if is_new && next.returned >= page.matches {
                     *next = Position { read_from: needed.unwrap_or(seq), seq, returned: 0 };
                     read += u64::from(frame.raw_len);
@@ -175,13 +182,14 @@ pub fn lines(
 ) -> Result<StoredPage<LogLine>, ReadError> {
     let LogFilter { services, from_ms, to_ms, .. } = filter.clone();
     let context = LogFilter { services, from_ms, to_ms, ..LogFilter::default() };
-    let (wanted, compiled) =
-        (CompiledFilter::new(filter), CompiledFilter::new(if with_context { &context } else { filter }));
+    let wanted = CompiledFilter::new(filter);
+    let compiled = CompiledFilter::new(if with_context { &context } else { filter });
     let labels = file_lines::labels(config);
     let mut assembler = file_lines::assembler(config, LINE_BYTES_MAX);
     let mut page = Page::read(shards, filter.from_ms, filter.to_ms, cursor, |frame, page| {
         // Files are in the first shard. The shard's number keeps the ids of lines unique.
-        let (has_files, number) = (page.shard == 0, (page.shard as u64) << 56 | frame.seq);
+        let has_files = page.shard == 0;
+        let number = (page.shard as u64) << 56 | frame.seq;
         let mut offer = |chunk: log_line::Chunk| {
             for (at, line) in chunk.lines.iter().enumerate().filter(|(_, line)| compiled.passes(&chunk.group, line)) {
                 let is_context = with_context && !wanted.passes(&chunk.group, line);
@@ -190,7 +198,8 @@ pub fn lines(
             }
             page.wants_more()
         };
-        let (chunk, mut index) = (Chunk::read(frame)?, 0);
+        let chunk = Chunk::read(frame)?;
+        let mut index = 0;
         if has_files {
             chunk.walk(&mut assembler, &mut None, &mut |line| {
                 let is_service = line.source.service().is_none_or(|service| filter.has_service(service));
@@ -223,7 +232,8 @@ pub fn spans(
     trace_id: &str,
     cursor: Option<Cursor>,
 ) -> Result<StoredPage<api::Span>, ReadError> {
-    let (search, id) = (Search::new(&query.q), text_search::trace_id(trace_id));
+    let search = Search::new(&query.q);
+    let id = text_search::trace_id(trace_id);
     Page::read(shards, query.from_ms, query.to_ms, cursor, |frame, page| {
         let decoded = frame_codec::open(frame)?;
         if decoded.kind == FrameKind::OtlpTraces
@@ -245,7 +255,8 @@ pub fn spans(
 }
 
 pub fn profile(shards: &[Log], query: &ProfileQuery) -> Result<MergedProfile, ReadError> {
-    let (mut merged, mut cursor) = (MergedProfile::default(), None);
+    let mut merged = MergedProfile::default();
+    let mut cursor = None;
     loop {
         let page = Page::<()>::read(shards, query.from_ms, query.to_ms, cursor, |frame, _| {
             let decoded = frame_codec::open(frame)?;

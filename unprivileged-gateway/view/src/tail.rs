@@ -37,7 +37,8 @@ impl Tail {
     fn take(&mut self, chunk: &Chunk) -> LogsEvent {
         let mut skipped = chunk.first_number.saturating_sub(self.next);
         self.next = chunk.first_number + chunk.lines.len() as u64;
-        let (mut lines, mut bytes) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut bytes = 0;
         let passing = chunk.lines.iter().enumerate().filter(|(_, line)| self.filter.passes(&chunk.group, line));
         for (index, line) in passing {
             if bytes < TAILED_BYTES_MAX {

@@ -104,10 +104,8 @@ impl Traces {
         // A resource's size is counted once per trace and batch.
         let mut counted: BTreeSet<([u8; 16], *const SpanResource)> = BTreeSet::new();
         for span in spans {
-            let shared = match counted.insert((span.trace_id, Arc::as_ptr(&span.origin))) {
-                true => origin_bytes(&span.origin),
-                false => 0,
-            };
+            let shared =
+                if counted.insert((span.trace_id, Arc::as_ptr(&span.origin))) { origin_bytes(&span.origin) } else { 0 };
             self.add(span, shared, received_at);
         }
         self.next - before
@@ -176,7 +174,8 @@ impl Traces {
                 rows.push(Row { id, trace, duration });
             }
         }
-        let (matched, limit) = (rows.len() as u64, query.limit.min(TRACES_MAX));
+        let matched = rows.len() as u64;
+        let limit = query.limit.min(TRACES_MAX);
         let summary = |row: &Row<'_>| row.summary(!query.service.is_empty());
         let has_overview = query.with_overview && rows.len() > limit;
         let overview = if has_overview { overview(&mut rows).into_iter().map(summary).collect() } else { Vec::new() };
@@ -207,7 +206,8 @@ impl Traces {
 impl Trace {
     fn new(received_at: u64) -> Trace {
         let bytes = size_of::<Trace>() + 2 * size_of::<[u8; 16]>() + 4 * ALLOCATION_BYTES;
-        let (start, end) = (u64::MAX, 0);
+        let start = u64::MAX;
+        let end = 0;
         Trace {
             received_at,
             spans: Vec::new(),
@@ -252,9 +252,10 @@ impl Trace {
     /// Returns the duration of the trace in nanoseconds, or that of the longest span of the query's service.
     fn duration_if_matching(&self, query: &TraceQuery, search: &Search) -> Option<u64> {
         let own = self.spans.iter().filter(|span| *span.origin.service == *query.service);
-        let duration = match query.service.is_empty() {
-            true => self.end.saturating_sub(self.start),
-            false => own.map(|span| span.end - span.start).max()?,
+        let duration = if query.service.is_empty() {
+            self.end.saturating_sub(self.start)
+        } else {
+            own.map(|span| span.end - span.start).max()?
         };
         let is_hidden = query.without_own && self.services.iter().all(|name| **name == *telemetry::OWN_SERVICE);
         let is_match = !is_hidden

@@ -238,7 +238,8 @@ impl Inner {
         file.sync_data()?;
         if c.dir_dirty {
             self.disk.sync_dir()?;
-            (c.dir_dirty, c.removal_pending) = (false, false);
+            c.dir_dirty = false;
+            c.removal_pending = false;
         }
         // A removed file still accepts writes and syncs, but neither a reader nor the next start would find them.
         if matches!(self.disk.contains(&segment::name(c.place.segment)), Ok(false)) {
@@ -259,7 +260,8 @@ impl Inner {
         }
         if group.frames > 0 && !c.holds_frames {
             // Age counts from the first frame, so the time that a segment was empty does not count.
-            (c.opened_at, c.holds_frames) = (now, true);
+            c.opened_at = now;
+            c.holds_frames = true;
         }
         let before = self.synced_seq.load(Acquire);
         assert!(totals.next_seq >= before, "{}: the synced sequence number would decrease from {before}", self.name);
@@ -284,11 +286,14 @@ impl Inner {
         }
         visible.totals = totals;
         if let Some(s) = visible.segments.last_mut() {
-            (s.end, s.file_bytes, s.upper) = (c.end, c.end, totals.next_seq);
+            s.end = c.end;
+            s.file_bytes = c.end;
+            s.upper = totals.next_seq;
             s.points.extend_from_slice(&group.points);
             s.last_time = now;
         }
-        let (frames, bytes) = (group.frames, group.buf.len() as u64);
+        let frames = group.frames;
+        let bytes = group.buf.len() as u64;
         let spares = visible.publish(group, totals.next_seq, self.tail_bytes, passed);
         self.space.set_used(&self.name, visible.bytes());
         // This must precede the unlock, because a reader of a frame may check immediately whether it is synced.
@@ -368,11 +373,14 @@ impl Inner {
         let mut intake = self.intake.lock();
         let mut registry = self.registry.lock();
         let mut visible = self.visible.lock();
-        let (from, next) = (visible.totals.next_seq, intake.totals.next_seq);
+        let from = visible.totals.next_seq;
+        let next = intake.totals.next_seq;
         if is_write_failure {
             // A destination that was registered after frames that are now refused would miscount its backlog.
             let end = *c.failed_at.insert(Cursor::at(visible.totals));
-            registry.by_uid.values_mut().filter(|d| d.cursor.seq > from).for_each(|d| d.cursor = end);
+            for d in registry.by_uid.values_mut().filter(|d| d.cursor.seq > from) {
+                d.cursor = end;
+            }
         }
         if from < next && is_write_failure {
             visible.refused.push((from, next));

@@ -58,7 +58,8 @@ impl Log {
             visible.segments.windows(2).skip_while(|pair| pair[1].first_seq <= from).take_while(|pair| {
                 (1..=pair[1].first_time).contains(&pair[0].first_time) && pair[1].first_time < since
             });
-        let (start, end) = (expired.last().map_or(from, |pair| pair[1].first_seq), visible.totals);
+        let start = expired.last().map_or(from, |pair| pair[1].first_seq);
+        let end = visible.totals;
         drop(visible);
         let mut scan = Scan::new(self, start, end)?;
         while scan.head().is_some_and(|head| head.appended_at < since) {
@@ -77,7 +78,8 @@ struct KnownPositions {
 impl KnownPositions {
     fn of(log: &Log, from: u64) -> KnownPositions {
         let visible = log.0.visible.lock();
-        let (mut known, mut latest) = (Vec::new(), 0);
+        let mut known = Vec::new();
+        let mut latest = 0;
         for segment in visible.segments.iter().filter(|segment| segment.upper > from) {
             // A segment may be created long before its first frame, or after it if recovery copied that frame.
             let start = (segment.first_seq, segment.bytes_before, segment.first_time);

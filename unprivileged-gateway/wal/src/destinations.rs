@@ -139,7 +139,9 @@ impl Inner {
     /// Records a new name or `on_remove` setting, together with the current cursor.
     fn change(&self, c: &mut Committer, uid: u64, d: &Destination) {
         if let Some(r) = self.registry.lock().by_uid.get_mut(&uid) {
-            (r.kind, r.name, r.on_remove) = (d.kind.clone(), d.name.clone(), d.on_remove);
+            r.kind = d.kind.clone();
+            r.name = d.name.clone();
+            r.on_remove = d.on_remove;
             queue_record(c, DestinationOp::Change, r, DroppedBacklog::default());
         }
     }

@@ -242,7 +242,8 @@ mod tests {
         let first = open(dir.path()).unwrap();
         let second = open(dir.path()).unwrap_err();
         assert!(second.to_string().contains(&std::process::id().to_string()), "{second}");
-        let (node, epoch) = (first.node(), first.epoch());
+        let node = first.node();
+        let epoch = first.epoch();
         drop(first);
         let third = open(dir.path()).unwrap();
         assert_eq!(third.node(), node);

@@ -160,7 +160,8 @@ impl DiskFile for RealFile {
     }
 
     fn read_ahead(&self, range: Range<u64>) {
-        let (offset, len) = (range.start as i64, range.end.saturating_sub(range.start) as i64);
+        let offset = range.start as i64;
+        let len = range.end.saturating_sub(range.start) as i64;
         // If the advice fails, the read only takes longer.
         let _ = nix::fcntl::posix_fadvise(&self.file, offset, len, PosixFadviseAdvice::POSIX_FADV_WILLNEED);
     }

@@ -34,7 +34,9 @@ impl Inner {
             file.sync_data()?;
         }
         self.disk.sync_dir()?;
-        recovered.segments.iter_mut().zip(ends).for_each(|(s, end)| s.end = end);
+        for (s, end) in recovered.segments.iter_mut().zip(ends) {
+            s.end = end;
+        }
         recovered.tail.clear();
         Ok(())
     }

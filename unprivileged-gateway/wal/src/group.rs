@@ -152,7 +152,8 @@ impl CommitGroup {
         let at = self.end();
         if header.kind == kind::FRAME {
             if self.frames == 0 {
-                (self.first_seq, self.first_time) = (header.seq, header.appended_at);
+                self.first_seq = header.seq;
+                self.first_time = header.appended_at;
             }
             assert_eq!(header.seq, self.first_seq + self.frames, "a gap in the sequence numbers of a group");
             self.frames += 1;
@@ -207,7 +208,8 @@ impl CommitGroup {
             }
             // These bytes never left memory, so a parse failure is a bug.
             let header = record::peek(&b[at..]).expect("a group holds complete records and markers only");
-            let (body, next) = (at + header.payload_at(), at + header.record_bytes());
+            let body = at + header.payload_at();
+            let next = at + header.record_bytes();
             if matches!(header.kind, kind::FRAME | kind::GAP) {
                 let totals =
                     RunningTotals { next_seq: header.seq, items: header.items_before, bytes: header.bytes_before };

@@ -160,7 +160,8 @@ impl HandOverReader {
     /// Starts at the oldest frame that a destination needs, or returns `None` if there is no backlog. Unacknowledged
     /// frames are read again.
     pub fn open(&mut self) -> Result<Option<EpochRange>, ReadError> {
-        (self.batch, self.unacked) = (None, VecDeque::new());
+        self.batch = None;
+        self.unacked = VecDeque::new();
         let Some(next) = self.first() else { return Ok(None) };
         let mut reader = self.log.reader(next);
         let batch = reader.read(READ_BYTES)?;
@@ -177,7 +178,8 @@ impl HandOverReader {
             last: self.log.stats().next_seq.max(next),
         };
         let ReadBatch { frames, skipped } = batch;
-        let (holes, frames) = (skipped.into(), frames.into());
+        let holes = skipped.into();
+        let frames = frames.into();
         self.batch = Some(EpochReader { epoch, next, passed: next, reader, holes, frames, ended: false });
         Ok(Some(range))
     }
@@ -202,7 +204,8 @@ impl HandOverReader {
             let Some(frame) = batch.frames.pop_front() else {
                 let ReadBatch { frames, skipped } = batch.reader.read(READ_BYTES)?;
                 batch.ended = frames.is_empty() && skipped.is_empty();
-                (batch.holes, batch.frames) = (skipped.into(), frames.into());
+                batch.holes = skipped.into();
+                batch.frames = frames.into();
                 continue;
             };
             if frame.epoch != batch.epoch {
@@ -270,7 +273,8 @@ fn bits(destinations: &[PendingDestination], is_selected: impl Fn(&PendingDestin
 
 fn unacked_frame(destinations: &[PendingDestination], frame: &Frame) -> UnackedFrame {
     let excluded = bits(destinations, |d| frame.is_done(&d.id) && !frame.was_delivered(&d.id));
-    let (items, bytes) = (frame.items.into(), frame.payload.len() as u64);
+    let items = frame.items.into();
+    let bytes = frame.payload.len() as u64;
     UnackedFrame { end: frame.seq + 1, items, bytes, excluded, damaged: false }
 }
 

@@ -61,7 +61,8 @@ impl Index {
 
     /// Returns a position at or before `seq` in a segment. The caller must verify it.
     pub(crate) fn place(&self, log: &str, segment: u64, nonce: u64, seq: u64) -> Option<FramePosition> {
-        let (first, last) = (key(b'p', log, &[segment, nonce, 0]), key(b'p', log, &[segment, nonce, seq]));
+        let first = key(b'p', log, &[segment, nonce, 0]);
+        let last = key(b'p', log, &[segment, nonce, seq]);
         let (k, v) = self.with(|db| db.range(first..=last).next_back().transpose())??;
         let mut t = Take(verified_value(&k, &v)?);
         Some(FramePosition {
@@ -107,7 +108,8 @@ impl Index {
 
     pub(crate) fn forget_deleted(&self, log: &str, oldest: u64) {
         for kind in [b's', b'p'] {
-            let (first, last) = (key(kind, log, &[0]), key(kind, log, &[oldest]));
+            let first = key(kind, log, &[0]);
+            let last = key(kind, log, &[oldest]);
             self.with(|db| {
                 for k in db.range(first..last).keys() {
                     db.remove(k?)?;

@@ -58,7 +58,8 @@ impl Index {
 
 fn add_point(points: &mut Vec<FramePosition>, at: u64, h: &Header) {
     if points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
-        let (items_before, bytes_before) = (h.items_before, h.bytes_before);
+        let items_before = h.items_before;
+        let bytes_before = h.bytes_before;
         points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
     }
 }

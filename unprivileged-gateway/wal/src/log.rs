@@ -264,7 +264,9 @@ impl Log {
         }
         // Hashing happens outside the lock, which all receiving threads share.
         let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
-        frame.parts.iter().for_each(|part| hasher.update(part));
+        for part in frame.parts {
+            hasher.update(part);
+        }
         let hash = hasher.digest128();
         let original = frame.original.map(Bytes::copy_from_slice);
         let mut intake = inner.intake.lock();
@@ -337,7 +339,8 @@ impl Log {
     /// destinations are ignored. It is false while less than half of `tail_bytes` is unread, because a cursor also lags
     /// while its reader waits for a full batch.
     pub fn is_outrunning(&self) -> bool {
-        let (synced, tail) = (self.0.visible.lock().totals.bytes, self.0.tail_bytes as u64);
+        let synced = self.0.visible.lock().totals.bytes;
+        let tail = self.0.tail_bytes as u64;
         if synced.saturating_sub(self.0.read_bytes.load(Relaxed)) < tail / 2 {
             return false;
         }
@@ -410,7 +413,8 @@ impl Log {
             Some(p) => (p.items_before, p.bytes_before),
             None => visible.estimate(&r.cursor, items),
         };
-        let (items, bytes) = (items.max(r.cursor.items), bytes.max(r.cursor.bytes));
+        let items = items.max(r.cursor.items);
+        let bytes = bytes.max(r.cursor.bytes);
         r.cursor = Cursor { seq, items, bytes, sent_upto: r.cursor.sent_upto };
     }
 

@@ -40,7 +40,9 @@ impl MergedReader {
     /// all readers have caught up. An error loses no items.
     pub fn read(&mut self, max_bytes: usize) -> Result<Vec<(usize, MergedItem)>, ReadError> {
         let each_bytes = (max_bytes / self.0.len().max(1)).max(READ_BYTES_MIN);
-        let (mut items, mut bytes, mut caught_up) = (Vec::new(), 0, vec![false; self.0.len()]);
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut caught_up = vec![false; self.0.len()];
         while bytes < max_bytes {
             for ((reader, queue), caught_up) in self.0.iter_mut().zip(&mut caught_up) {
                 if !queue.is_empty() || *caught_up {
@@ -75,10 +77,12 @@ mod tests {
 
     #[test]
     fn shards_are_read_oldest_first_whatever_the_size_of_a_read() {
-        let (dir, space) = (tempfile::tempdir().unwrap(), Space::new(1 << 30, &["logs"]));
+        let dir = tempfile::tempdir().unwrap();
+        let space = Space::new(1 << 30, &["logs"]);
         let times: [&[u64]; 3] = [&[1, 2, 3, 8, 9], &[], &[4, 5, 6, 7, 10]];
         let open = |(shard, times): (usize, &&[u64])| {
-            let (name, epoch) = (shard_name("logs", shard), Epoch { counter: 1, random: 1 });
+            let name = shard_name("logs", shard);
+            let epoch = Epoch { counter: 1, random: 1 };
             let options = LogOptions::new(&name, NodeId([1; 16]), epoch, space.clone(), Box::new(|| 5));
             let (log, _) = Log::open(Arc::new(RealDisk::open(&dir.path().join(name)).unwrap()), options, 0).unwrap();
             for &appended_at in *times {

@@ -137,7 +137,8 @@ impl Inner {
         };
         let closed = match created {
             Ok(segment) => {
-                (c.write_error, c.failed_at) = (None, None);
+                c.write_error = None;
+                c.failed_at = None;
                 self.remove_markers(None);
                 self.take_over(c, recovered, Some(segment));
                 (!self.take_reserve(c)).then(|| "the disk is full, so the reserve cannot be allocated".to_string())
@@ -194,7 +195,9 @@ impl Inner {
     /// Creates the segment that follows a recovery. On a full disk it frees space and retries once.
     fn begin_segment(&self, c: &mut Committer, recovered: &mut RecoveredLog, now: u64) -> io::Result<Segment> {
         let mut with_tail = recovered.state.clone();
-        recovered.tail.iter().filter_map(|t| t.seen.as_ref()).for_each(|seen| seen.apply(&mut with_tail.marks));
+        for seen in recovered.tail.iter().filter_map(|t| t.seen.as_ref()) {
+            seen.apply(&mut with_tail.marks);
+        }
         let attempt = |c: &mut Committer, recovered: &RecoveredLog| {
             self.begin_with_tail(c, recovered, &with_tail, now).inspect_err(|_| drop(self.disk.remove(TEMPORARY)))
         };
@@ -239,7 +242,8 @@ impl Inner {
                 continue;
             }
             let h = &t.header;
-            let (ext, payload) = (&b[HEADER_BYTES..h.payload_at()], &b[h.payload_at()..]);
+            let ext = &b[HEADER_BYTES..h.payload_at()];
+            let payload = &b[h.payload_at()..];
             let totals = RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before };
             // The frames of a group have consecutive numbers, which those of a torn tail need not have.
             let follows_hole = h.kind == kind::FRAME && group.frames > 0 && h.seq != group.first_seq + group.frames;
@@ -265,9 +269,14 @@ impl Inner {
         segment.end = group.end();
         segment.file_bytes = segment.end;
         segment.upper = state.next_seq;
-        (c.newest, c.place, c.end, c.file) = (n, place, segment.end, Some(file));
+        c.newest = n;
+        c.place = place;
+        c.end = segment.end;
+        c.file = Some(file);
         c.with_snapshot.push(n);
-        (c.opened_at, c.dir_dirty, c.holds_frames) = (now, false, first.is_some());
+        c.opened_at = now;
+        c.dir_dirty = false;
+        c.holds_frames = first.is_some();
         Ok(segment)
     }
 

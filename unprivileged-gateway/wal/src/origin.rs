@@ -227,11 +227,13 @@ impl Watermark {
         if from >= to {
             return;
         }
-        let (mut from, mut to) = (from, to);
+        let mut from = from;
+        let mut to = to;
         let at = self.ranges.partition_point(|r| r.1 < from);
         let mut upto = at;
         while let Some(&(a, b)) = self.ranges.get(upto).filter(|r| r.0 <= to) {
-            (from, to) = (from.min(a), to.max(b));
+            from = from.min(a);
+            to = to.max(b);
             upto += 1;
         }
         self.ranges.splice(at..upto, [(from, to)]);

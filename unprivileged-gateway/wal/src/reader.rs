@@ -229,7 +229,8 @@ impl Reader {
         if self.next == 0
             && let Some(oldest) = visible.segments.first()
         {
-            (self.next, self.items) = (oldest.first_seq, Some(oldest.items_before));
+            self.next = oldest.first_seq;
+            self.items = Some(oldest.items_before);
         }
         if self.next >= visible.totals.next_seq {
             return ReadSource::CaughtUp { next: visible.totals.next_seq, items: visible.totals.items };
@@ -279,7 +280,10 @@ impl Reader {
             if self.gap_ahead || lost > 0 {
                 self.skip(next, lost, batch);
             }
-            (self.next, self.items, self.gap_ahead, self.disk) = (next, Some(items), false, None);
+            self.next = next;
+            self.items = Some(items);
+            self.gap_ahead = false;
+            self.disk = None;
             self.tried.clear();
         }
     }
@@ -368,7 +372,8 @@ impl Reader {
                 self.items.get_or_insert(p.items_before);
             }
         }
-        let (mut first, mut last) = (None, None);
+        let mut first = None;
+        let mut last = None;
         while *bytes_left > 0 {
             let Some(r) = self.step(end) else { break };
             if r.header.seq < self.next {
@@ -383,13 +388,16 @@ impl Reader {
             first.get_or_insert_with(|| point(r.at, &r.header));
             let ScannedRecord { header, ext, payload, .. } = *r;
             let bytes_before = header.bytes_before + payload.len() as u64;
-            let (seq, items_before) = (header.seq + 1, header.items_before + u64::from(header.items));
+            let seq = header.seq + 1;
+            let items_before = header.items_before + u64::from(header.items);
             last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
             self.take(header, &ext, payload, None, batch, bytes_left);
         }
         if !self.is_search {
             let mut visible = self.inner.visible.lock();
-            first.into_iter().chain(last).for_each(|p| visible.remember_position(p));
+            for p in first.into_iter().chain(last) {
+                visible.remember_position(p);
+            }
         }
         Ok(true)
     }
@@ -454,7 +462,9 @@ impl Reader {
             }
             self.skip(h.seq, lost, batch);
         }
-        (self.gap_ahead, self.next, self.items) = (false, h.seq, Some(h.items_before));
+        self.gap_ahead = false;
+        self.next = h.seq;
+        self.items = Some(h.items_before);
         true
     }
 
@@ -468,7 +478,8 @@ impl Reader {
         bytes_left: &mut usize,
     ) {
         *bytes_left = bytes_left.saturating_sub(payload.len().max(1));
-        (self.next, self.bytes) = (h.seq + 1, h.bytes_before + payload.len() as u64);
+        self.next = h.seq + 1;
+        self.bytes = h.bytes_before + payload.len() as u64;
         self.tried.clear();
         self.items = Some(h.items_before + u64::from(h.items));
         let (origin, done) = record::read_ext(ext).unwrap_or_default();
@@ -477,6 +488,8 @@ impl Reader {
 }
 
 fn point(offset: u64, h: &Header) -> FramePosition {
-    let (seq, items_before, bytes_before) = (h.seq, h.items_before, h.bytes_before);
+    let seq = h.seq;
+    let items_before = h.items_before;
+    let bytes_before = h.bytes_before;
     FramePosition { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
 }

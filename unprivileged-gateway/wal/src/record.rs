@@ -149,11 +149,21 @@ pub(crate) fn peek(b: &[u8]) -> Option<Header> {
     if t.array::<4>()? != MAGIC {
         return None;
     }
-    let (kind, version, codec, hops) = (t.u8()?, t.u8()?, Codec::from_byte(t.u8()?)?, t.u8()?);
-    let (payload_len, ext_len, _) = (t.u32()?, t.u16()?, t.u16()?);
-    let (synced, seq) = (t.u64()?, t.u64()?);
+    let kind = t.u8()?;
+    let version = t.u8()?;
+    let codec = Codec::from_byte(t.u8()?)?;
+    let hops = t.u8()?;
+    let payload_len = t.u32()?;
+    let ext_len = t.u16()?;
+    let _ = t.u16()?;
+    let synced = t.u64()?;
+    let seq = t.u64()?;
     let epoch = Epoch { counter: t.u64()?, random: t.u64()? };
-    let (items, raw_len, appended_at, items_before, bytes_before) = (t.u32()?, t.u32()?, t.u64()?, t.u64()?, t.u64()?);
+    let items = t.u32()?;
+    let raw_len = t.u32()?;
+    let appended_at = t.u64()?;
+    let items_before = t.u64()?;
+    let bytes_before = t.u64()?;
     let hash = u128::from_le_bytes(t.array()?);
     let payload_crc = t.u32()?;
     if payload_len as usize > PAYLOAD_BYTES_MAX {

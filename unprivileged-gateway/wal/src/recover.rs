@@ -282,7 +282,8 @@ impl Walk {
         let replay = base.is_none_or(|b| segment_file.n >= b);
         let mut scanner = Scanner::new(segment_file.file.clone(), segment_file.n, nonce, segment_file.data_at, end);
         let mut expected_seq = if segment_file.header.is_some() { s.first_seq } else { 0 };
-        let (mut holes, mut synced): (Vec<UnreadableRange>, u64) = (Vec::new(), synced_at_rename);
+        let mut holes: Vec<UnreadableRange> = Vec::new();
+        let mut synced: u64 = synced_at_rename;
         let first_tail = self.tail.len();
         loop {
             match scanner.next() {
@@ -292,7 +293,8 @@ impl Walk {
                     close_hole(&mut holes, m.next_seq);
                     expected_seq = expected_seq.max(m.next_seq);
                     if s.first_seq == 0 {
-                        (s.first_seq, s.items_before) = (m.next_seq, m.items_before);
+                        s.first_seq = m.next_seq;
+                        s.items_before = m.items_before;
                     }
                 }
                 ScanStep::Bad { from, to } => {
@@ -313,7 +315,8 @@ impl Walk {
                     }
                     if !matches!(r.header.kind, kind::SNAPSHOT | kind::PADDING) {
                         let seen = received_range(&r).filter(|_| replay);
-                        let (file, header) = (segment_file.file.clone(), r.header.clone());
+                        let file = segment_file.file.clone();
+                        let header = r.header.clone();
                         self.tail.push(UnsyncedRecord { segment: segment_file.n, file, at: r.at, header, seen });
                     }
                 }
@@ -348,7 +351,8 @@ impl Walk {
                 }
             }
             kind::FRAME => {
-                let (items, bytes) = (u64::from(h.items), u64::from(h.payload_len));
+                let items = u64::from(h.items);
+                let bytes = u64::from(h.payload_len);
                 self.count(h.seq + 1, h.items_before + items, h.bytes_before + bytes);
             }
             kind::DESTINATION => {
@@ -366,7 +370,9 @@ impl Walk {
     /// keeps its sequence numbers and record count, and readers report it.
     fn count(&mut self, next_seq: u64, items: u64, bytes: u64) {
         let s = &mut self.state;
-        (s.next_seq, s.items, s.bytes) = (s.next_seq.max(next_seq), s.items.max(items), s.bytes.max(bytes));
+        s.next_seq = s.next_seq.max(next_seq);
+        s.items = s.items.max(items);
+        s.bytes = s.bytes.max(bytes);
     }
 
     /// Records that a failed sync left past a segment's end are not read, but their numbers are not reused.
@@ -423,7 +429,8 @@ fn close_hole(holes: &mut [UnreadableRange], seq: u64) {
 fn note_point(s: &mut Segment, at: u64, h: &Header) {
     s.last_time = s.last_time.max(h.appended_at);
     if s.points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
-        let (items_before, bytes_before) = (h.items_before, h.bytes_before);
+        let items_before = h.items_before;
+        let bytes_before = h.bytes_before;
         s.points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
     }
 }
@@ -436,7 +443,8 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
     // Skip as many sequence numbers as the unreadable bytes could have held.
     let skipped: u64 = walk.open.iter().map(|(_, bytes, _)| bytes / HEADER_BYTES as u64 + 1).sum();
     walk.state.next_seq += skipped;
-    let (mut torn, mut damaged) = (std::mem::take(&mut walk.torn), std::mem::take(&mut walk.damaged));
+    let mut torn = std::mem::take(&mut walk.torn);
+    let mut damaged = std::mem::take(&mut walk.damaged);
     for (from, _, in_tail) in &walk.open {
         let list = if *in_tail { &mut torn } else { &mut damaged };
         list.push(SeqRange { from: (*from).max(1), to: walk.state.next_seq });
@@ -467,9 +475,11 @@ fn finish(recovered: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, segme
     };
     torn.truncate(RANGES_MAX);
     damaged.truncate(RANGES_MAX);
-    (recovered.report.torn, recovered.report.damaged, recovered.report.unreadable_bytes) =
-        (torn, damaged, walk.unreadable);
-    (recovered.state, recovered.base) = (walk.state, base);
+    recovered.report.torn = torn;
+    recovered.report.damaged = damaged;
+    recovered.report.unreadable_bytes = walk.unreadable;
+    recovered.state = walk.state;
+    recovered.base = base;
 }
 
 /// Sets each segment's upper bound. An unread segment holds nothing at or above its successor's first sequence number.

@@ -103,11 +103,18 @@ impl SegmentHeader {
             return None;
         }
         let mut t = Take(&b[16..]);
-        let (ignore_safe, read_safe, must_understand, count) = (t.u32()?, t.u32()?, t.u32()?, t.u32()?);
+        let ignore_safe = t.u32()?;
+        let read_safe = t.u32()?;
+        let must_understand = t.u32()?;
+        let count = t.u32()?;
         let node = NodeId(t.array()?);
-        let (nonce, segment) = (t.u64()?, t.u64()?);
+        let nonce = t.u64()?;
+        let segment = t.u64()?;
         let epoch = Epoch { counter: t.u64()?, random: t.u64()? };
-        let (first_seq, items_before, bytes_before, first_time) = (t.u64()?, t.u64()?, t.u64()?, t.u64()?);
+        let first_seq = t.u64()?;
+        let items_before = t.u64()?;
+        let bytes_before = t.u64()?;
+        let first_time = t.u64()?;
         let name: [u8; 16] = t.array()?;
         let used = name.iter().position(|c| *c == 0).unwrap_or(16);
         let log = String::from_utf8_lossy(&name[..used]).into_owned();

@@ -38,15 +38,20 @@ impl Log {
     /// Returns the segments that hold frames, oldest first.
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let visible = self.0.visible.lock();
-        let (mut seq_end, mut items_end, mut sealed_at) = (visible.totals.next_seq, visible.totals.items, None);
+        let mut seq_end = visible.totals.next_seq;
+        let mut items_end = visible.totals.items;
+        let mut sealed_at = None;
         let mut segments = Vec::with_capacity(visible.segments.len());
         for segment in visible.segments.iter().rev() {
             let seqs = segment.first_seq..segment.upper.min(seq_end);
             if !seqs.is_empty() {
                 let items = segment.items_before..items_end;
-                (seq_end, items_end) = (seqs.start, items.start);
-                let (offsets, begun_at) = (segment.data_at..segment.end, segment.first_time);
-                let (number, nonce) = (segment.n, segment.nonce);
+                seq_end = seqs.start;
+                items_end = items.start;
+                let offsets = segment.data_at..segment.end;
+                let begun_at = segment.first_time;
+                let number = segment.n;
+                let nonce = segment.nonce;
                 segments.push(SegmentInfo { number, nonce, offsets, seqs, items, begun_at, sealed_at });
             }
             sealed_at = Some(segment.first_time);
@@ -66,7 +71,9 @@ impl Log {
     /// forwards without gaps.
     pub fn read_ahead(&self, segment: &SegmentInfo, ranges: impl Iterator<Item = Range<u64>>) {
         if let Ok(file) = self.0.disk.open(&segment::name(segment.number)) {
-            ranges.for_each(|range| file.read_ahead(range));
+            for range in ranges {
+                file.read_ahead(range);
+            }
         }
     }
 

@@ -156,7 +156,8 @@ impl SimulatedDisk {
             node.cut(&mut p);
             p.nodes.insert(n, node);
         }
-        (p.dead, p.read_only) = (false, false);
+        p.dead = false;
+        p.read_only = false;
         p.faults.clear();
     }
 
@@ -485,7 +486,8 @@ mod tests {
 
     #[test]
     fn a_power_cut_keeps_synced_data_and_may_lose_the_rest() {
-        let (mut kept, mut lost) = (0, 0);
+        let mut kept = 0;
+        let mut lost = 0;
         for seed in 1..200 {
             let disk = SimulatedDisk::new(seed);
             let file = disk.create("a").unwrap();

@@ -145,9 +145,13 @@ impl RegisteredDestination {
         self.cursor.write(b);
     }
     pub(crate) fn read(t: &mut Take<'_>) -> Option<RegisteredDestination> {
-        let (uid, kind, name, _signals) = (t.u64()?, t.string()?, t.string()?, t.u8()?);
+        let uid = t.u64()?;
+        let kind = t.string()?;
+        let name = t.string()?;
+        let _signals = t.u8()?;
         let on_remove = if t.u8()? == 1 { OnRemove::Discard } else { OnRemove::Keep };
-        let (registered_at, cursor) = (t.u64()?, Cursor::read(t)?);
+        let registered_at = t.u64()?;
+        let cursor = Cursor::read(t)?;
         Some(RegisteredDestination {
             uid,
             kind,
@@ -297,7 +301,11 @@ impl LiveState {
         let (Some(op), Some(new)) = (t.u8(), RegisteredDestination::read(&mut t)) else { return false };
         match op {
             1 | 2 => match self.destinations.get_mut(&new.uid) {
-                Some(d) => (d.kind, d.name, d.on_remove) = (new.kind, new.name, new.on_remove),
+                Some(d) => {
+                    d.kind = new.kind;
+                    d.name = new.name;
+                    d.on_remove = new.on_remove;
+                }
                 None => {
                     self.destinations.insert(new.uid, new);
                 }

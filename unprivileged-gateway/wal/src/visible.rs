@@ -118,7 +118,8 @@ impl VisibleState {
     /// Estimates the records and bytes before a cursor that moves by `items` to a position that is not known exactly.
     pub(crate) fn estimate(&self, cursor: &Cursor, items: u64) -> (u64, u64) {
         let items = (cursor.items + items).min(self.totals.items);
-        let (left, all) = (items - cursor.items.min(items), self.totals.items.saturating_sub(cursor.items).max(1));
+        let left = items - cursor.items.min(items);
+        let all = self.totals.items.saturating_sub(cursor.items).max(1);
         let bytes = self.totals.bytes.saturating_sub(cursor.bytes);
         (items, cursor.bytes + (u128::from(bytes) * u128::from(left) / u128::from(all)) as u64)
     }
@@ -227,7 +228,8 @@ pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Hea
 }
 
 pub(crate) fn frames_from(chunk: &SyncedGroup, from: usize) -> impl Iterator<Item = (usize, Header)> + '_ {
-    let (b, mut at) = (&chunk.bytes, from);
+    let b = &chunk.bytes;
+    let mut at = from;
     std::iter::from_fn(move || {
         while at < b.len() {
             if b[at..].starts_with(&MARKER_MAGIC) {

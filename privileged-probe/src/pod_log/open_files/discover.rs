@@ -57,7 +57,9 @@ impl OpenFiles {
         }
         let refused: HashSet<&Name> = scanned.refused.iter().map(|(name, _)| name).collect();
         self.refusals.retain(|(name, _)| refused.contains(name) || self.by_name.contains_key(name));
-        scanned.refused.into_iter().for_each(|(name, why)| self.refuse(name, why));
+        for (name, why) in scanned.refused {
+            self.refuse(name, why);
+        }
     }
 
     fn apply_found(&mut self, inode: Inode, found: FoundFile, now: Now) {
@@ -144,7 +146,9 @@ impl OpenFiles {
         let name = if place.has_containers() { container_log(&found.path) } else { &found.path };
         let group = group_of(found.place, name);
         self.opened += 1;
-        (file.group, file.order, file.scan) = (group, self.opened, self.scans);
+        file.group = group;
+        file.order = self.opened;
+        file.scan = self.scans;
         let key = self.closed.remove(&inode).and_then(|closed| closed.key);
         if key
             .and_then(|key| self.positions.get(&key))
@@ -170,7 +174,9 @@ impl OpenFiles {
             // A later file that is already open needs another scan to confirm it.
             for inode in self.groups.get(&group_of(log.0, log.1)).into_iter().flatten() {
                 let unread = self.open.get_mut(inode).filter(|file| file.stream.is_none());
-                unread.into_iter().for_each(|file| file.scan = self.scans);
+                if let Some(file) = unread {
+                    file.scan = self.scans;
+                }
             }
         }
     }
@@ -193,7 +199,8 @@ impl OpenFiles {
         let place = &self.places[name.0];
         if self.refusals.insert((name.clone(), why.name())) {
             *self.refused.entry(why.name()).or_default() += 1;
-            let (path, remedy) = (place.absolute(&name.1), place.remedy(&name.1, why));
+            let path = place.absolute(&name.1);
+            let remedy = place.remedy(&name.1, why);
             tracing::warn!(?path, reason = why.name(), remedy, "skipping a log file");
         }
     }
@@ -222,7 +229,8 @@ mod tests {
         std::fs::write(dir.path().join("pod/web/0.log"), "line\n").expect("write the file");
         let options = Options { roots: vec![dir.path().into()], state: dir.path().into(), ..Options::default() };
         let mut tailer = LogTailer::open(&options, Arc::new(ParserSandbox::disconnected())).expect("open the root");
-        let (sink, now) = (Outbox::new().expect("create the outbox"), tailer.now());
+        let sink = Outbox::new().expect("create the outbox");
+        let now = tailer.now();
         for (age, expected) in [(1, (0, true)), (0, (1, true))] {
             let mut scanned = find::scan(&tailer.files.places);
             // The scan saw an older file with the same name and inode.

@@ -16,7 +16,7 @@ mod send;
 mod skip;
 mod unacked;
 
-use super::compressed::{Compressed, Decompressor};
+use super::compressed::Decompressor;
 use super::containers::Descriptions;
 use super::find::{FoundFile, LogRoot};
 use super::identity::Id;
@@ -150,7 +150,9 @@ impl OpenFiles {
     /// duplicate.
     pub(super) fn save(&mut self) -> io::Result<()> {
         self.needs_save = false;
-        std::mem::take(&mut self.unsaved).into_iter().for_each(|inode| self.wake(inode));
+        for inode in std::mem::take(&mut self.unsaved) {
+            self.wake(inode);
+        }
         self.positions.save()
     }
 
@@ -161,7 +163,9 @@ impl OpenFiles {
 
     /// Identifies, reads and closes all files that are ready. Returns whether there is more work to do immediately.
     pub(super) fn advance(&mut self, sink: &dyn LogSink, now: Now) -> bool {
-        std::mem::take(&mut self.stalled).into_iter().for_each(|inode| self.wake(inode));
+        for inode in std::mem::take(&mut self.stalled) {
+            self.wake(inode);
+        }
         let has_resolved = self.resolve_all(sink, now);
         let has_more = self.send(sink, now);
         // A stopping outbox may have refused a file's last bytes. Closing the file would then split the line that they
@@ -175,7 +179,9 @@ impl OpenFiles {
     /// Checks all open files for changes.
     pub(super) fn poll_all(&mut self, sink: &dyn LogSink, now: Now) {
         let inodes: Vec<Inode> = self.open.keys().copied().collect();
-        inodes.into_iter().for_each(|inode| self.poll(inode, sink, now));
+        for inode in inodes {
+            self.poll(inode, sink, now);
+        }
         self.poll_moved(now);
     }
 
@@ -223,7 +229,8 @@ impl OpenFiles {
         // The file may never have been seen under its rotated name, so keep it ordered after the earlier files.
         let rank = self.earlier(inode, file).chain([file]).map(|file| &file.rank).max().cloned().unwrap_or_default();
         let Some(file) = self.open.get_mut(&inode) else { return };
-        (file.gone_since, file.rank) = (Some(now.mono), rank);
+        file.gone_since = Some(now.mono);
+        file.rank = rank;
         self.ending.insert(inode);
     }
 
@@ -239,12 +246,13 @@ impl OpenFiles {
 
     /// Returns whether a file has to wait for an earlier file of its group.
     fn is_blocked(&self, inode: Inode, file: &TailedFile) -> bool {
-        match self.is_of_container(file) {
+        if self.is_of_container(file) {
             // A scan during a rotation may see the newest file but miss the previous one, so a second scan must confirm
             // it.
-            true => file.scan >= self.scans || self.earlier(inode, file).next().is_some(),
+            file.scan >= self.scans || self.earlier(inode, file).next().is_some()
+        } else {
             // A plain file may be written to long after it was moved away.
-            false => self.earlier(inode, file).any(|earlier| earlier.is_ready() && !earlier.is_hung()),
+            self.earlier(inode, file).any(|earlier| earlier.is_ready() && !earlier.is_hung())
         }
     }
 
@@ -262,10 +270,14 @@ impl OpenFiles {
                 if file.next_since.is_some() {
                     self.ending.insert(*inode);
                 }
-                file.compressed.iter_mut().filter(|_| at > 0).for_each(Compressed::pause);
+                for compressed in file.compressed.iter_mut().filter(|_| at > 0) {
+                    compressed.pause();
+                }
             }
         }
-        inodes.iter().for_each(|inode| self.wake(*inode));
+        for inode in &inodes {
+            self.wake(*inode);
+        }
         self.groups.insert(group.to_vec(), inodes);
     }
 

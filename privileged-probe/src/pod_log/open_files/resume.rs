@@ -82,7 +82,11 @@ impl OpenFiles {
         let before = self.unresolved.len();
         for (_, inode) in due {
             match self.resolve(inode, sink, now).or_else(|e| if is_hang(&e) { Ok(()) } else { Err(e) }) {
-                Ok(()) => self.unresolved.get_mut(&inode).into_iter().for_each(|at| *at = now.mono + RETRY_MS),
+                Ok(()) => {
+                    if let Some(at) = self.unresolved.get_mut(&inode) {
+                        *at = now.mono + RETRY_MS;
+                    }
+                }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
                 Err(e) => self.unreadable(inode, &e, sink, now),
             }
@@ -125,7 +129,9 @@ impl OpenFiles {
         let key = match own.iter().find(|key| self.positions.get(key).is_some_and(|known| known.fits(&survey))) {
             Some(key) => *key,
             None => {
-                own.iter().filter(|key| **key != keys.content).for_each(|key| self.retire(*key, None));
+                for key in own.iter().filter(|key| **key != keys.content) {
+                    self.retire(*key, None);
+                }
                 let verdict = self.compare(&self.open[&inode], &keys, &others, &survey, now);
                 let is_new = matches!(verdict, Verdict::New);
                 let Some(key) = self.assign(verdict, &keys, &head, &survey, now) else { return Ok(()) };
@@ -201,11 +207,14 @@ impl OpenFiles {
     /// Completes the position of a file of which nothing was read yet.
     fn prepare_new(&mut self, inode: Inode, key: Id, keys: &Keys, skip: Option<Skip>, survey: &Survey) {
         if let Some(Skip { end, reason }) = skip.filter(|skip| skip.end != Some(0)) {
-            let (is_ended, end) = (end.is_none(), end.unwrap_or(survey.size));
+            let is_ended = end.is_none();
+            let end = end.unwrap_or(survey.size);
             *self.dropped.entry(reason).or_default() += end;
             self.positions.change(&key, |position| {
                 position.skipped(end);
-                (position.end, position.highest_read, position.ended) = (end, end, is_ended);
+                position.end = end;
+                position.highest_read = end;
+                position.ended = is_ended;
             });
         }
         if !keys.is_unique {
@@ -259,7 +268,9 @@ impl OpenFiles {
             Verdict::Wait => return None,
             Verdict::Continues(other) => self.transfer(other, key),
             Verdict::Duplicate => {
-                let (end, given, high) = (survey.size, survey.size, survey.size);
+                let end = survey.size;
+                let given = survey.size;
+                let high = survey.size;
                 self.positions.put(
                     key,
                     FilePosition { end, sent_end: given, highest_read: high, ended: true, is_copy: true, ..fresh },
@@ -349,9 +360,10 @@ impl OpenFiles {
             return None;
         }
         let is_growing = now.mono.saturating_sub(file.changed_at) < SETTLE_MS;
-        match is_related {
-            true => wait.filter(|_| is_growing || position.end < survey.size).or(Some(Verdict::Duplicate)),
-            false => wait.filter(|_| is_growing && age_ms(file, now) < COPYING_MS),
+        if is_related {
+            wait.filter(|_| is_growing || position.end < survey.size).or(Some(Verdict::Duplicate))
+        } else {
+            wait.filter(|_| is_growing && age_ms(file, now) < COPYING_MS)
         }
     }
 
@@ -363,18 +375,25 @@ impl OpenFiles {
         if position.highest_read > survey.size {
             // Offsets beyond its end are already used for other bytes, so the file must not be read further if it
             // grows.
-            (position.highest_read, position.is_copy) = (survey.size, true);
-            (position.end, position.sent_end) = (position.end.min(survey.size), position.sent_end.min(survey.size));
+            position.highest_read = survey.size;
+            position.is_copy = true;
+            position.end = position.end.min(survey.size);
+            position.sent_end = position.sent_end.min(survey.size);
         }
         let tail_at = |offset| survey.tails.get(&offset).copied().unwrap_or_else(|| tail_hash(b""));
-        let (tail, is_over) = (tail_at(position.sent_end), position.ended && position.end == survey.size);
-        (position.tail, position.content, position.ended) =
-            (Some(tail_at(position.highest_read)), Some(content), is_over);
-        (position.path, position.seen, position.truncated) = (file.path.clone(), now.wall_s(), None);
+        let tail = tail_at(position.sent_end);
+        let is_over = position.ended && position.end == survey.size;
+        position.tail = Some(tail_at(position.highest_read));
+        position.content = Some(content);
+        position.ended = is_over;
+        position.path = file.path.clone();
+        position.seen = now.wall_s();
+        position.truncated = None;
         self.positions.put(key, position);
-        match is_over {
-            true => self.release(inode, Some(key), now),
-            false => self.open_stream(inode, key, head, tail, sink),
+        if is_over {
+            self.release(inode, Some(key), now);
+        } else {
+            self.open_stream(inode, key, head, tail, sink);
         }
     }
 
@@ -386,7 +405,10 @@ impl OpenFiles {
         let Some(position) = self.positions.current(&key) else { return };
         let retired = id_of(&[&key, &(position.generation % KEPT).to_le_bytes()]);
         self.transfer(key, retired);
-        self.positions.change(&retired, |position| (position.ended, position.truncated) = (true, truncated));
+        self.positions.change(&retired, |position| {
+            position.ended = true;
+            position.truncated = truncated;
+        });
     }
 
     fn transfer(&mut self, from: Id, to: Id) {

@@ -63,7 +63,8 @@ impl OpenFiles {
     /// Announces a file and continues reading at the position `key`. `tail` is the tail hash at that position.
     pub(super) fn open_stream(&mut self, inode: Inode, key: Id, head: Head, tail: u64, sink: &dyn LogSink) {
         let (Some(file), Some(position)) = (self.open.get_mut(&inode), self.positions.get(&key)) else { return };
-        let (number, at) = (self.next_number, position.sent_end);
+        let number = self.next_number;
+        let at = position.sent_end;
         self.next_number = self.next_number.wrapping_add(1);
         let place = &self.places[file.place];
         let container = self.descriptions.of(&self.places, file.place, &file.path);
@@ -137,7 +138,9 @@ impl OpenFiles {
                 Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
                 Err(e) => self.unreadable(inode, &e, sink, now),
             }
-            group.into_iter().for_each(|inode| self.wake(inode));
+            for inode in group {
+                self.wake(inode);
+            }
         }
         true
     }
@@ -172,7 +175,9 @@ impl OpenFiles {
         self.close_stream(&stream, "hole", false, sink);
         self.positions.change(&stream.key, |position| position.skipped(stream.at));
         self.open_stream(inode, stream.key, stream.head, stream.tail, sink);
-        self.open.get_mut(&inode).and_then(|file| file.stream.as_mut()).into_iter().for_each(|new| new.at += len);
+        if let Some(new) = self.open.get_mut(&inode).and_then(|file| file.stream.as_mut()) {
+            new.at += len;
+        }
     }
 
     /// Sends the bytes that were just read.

@@ -52,7 +52,8 @@ impl Unacked {
 
     /// Records that the position under `key` was announced as file `number`.
     pub(super) fn opened(&mut self, number: u32, key: Id, position: &FilePosition) {
-        let (stream, at) = (name_of(position), position.sent_end);
+        let stream = name_of(position);
+        let at = position.sent_end;
         let new = Announcement { stream, sent_offset: at, durable_offset: at, is_closed: false, is_ended: false };
         self.announcements.insert(number, new);
         let chain = self.chains.entry(stream).or_insert_with(|| Chain { key, numbers: VecDeque::new() });
@@ -74,7 +75,8 @@ impl Unacked {
     /// Records the end of an announcement. `is_ended` means that the file was read to its end and will not grow.
     pub(super) fn closed(&mut self, number: u32, is_ended: bool, positions: &mut Positions) {
         let Some(announcement) = self.announcements.get_mut(&number) else { return };
-        (announcement.is_closed, announcement.is_ended) = (true, is_ended);
+        announcement.is_closed = true;
+        announcement.is_ended = is_ended;
         let stream = announcement.stream;
         self.settle(stream, positions);
     }

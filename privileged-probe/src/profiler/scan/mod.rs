@@ -160,7 +160,9 @@ impl ProcessScanner {
 
     /// Handles a request, unless the same program was scanned a moment ago.
     fn handle_request(&mut self, tgid: u32, request: ScanRequest) {
-        let (process_key, cgroup, now) = ((tgid, request.space), request.cgroup, Instant::now());
+        let process_key = (tgid, request.space);
+        let cgroup = request.cgroup;
+        let now = Instant::now();
         let mut pause = PAUSE_FIRST;
         if let Some(live) = self.live.get(&tgid) {
             if live.process_key != process_key {
@@ -236,7 +238,10 @@ impl ProcessScanner {
             return self.shared.mark_exited(process_key);
         }
         let published = self.publish(process_key, &program.parts);
-        self.live.entry(process_key.0).and_modify(|live| (live.files, live.published) = (files, published));
+        self.live.entry(process_key.0).and_modify(|live| {
+            live.files = files;
+            live.published = published;
+        });
     }
 
     fn cached(&self, part: &MappedRange) -> Option<(&CachedExecutable, u64)> {
@@ -265,7 +270,8 @@ impl ProcessScanner {
         if !then.eq(pending.files.iter().map(|(m, _)| (m.start, m.end)))
             && let Some(live) = self.live.get_mut(&pending.process_key.0)
         {
-            (live.pause, live.next) = (PAUSE_FIRST, Instant::now() + PAUSE_FIRST);
+            live.pause = PAUSE_FIRST;
+            live.next = Instant::now() + PAUSE_FIRST;
         }
     }
 
@@ -468,7 +474,10 @@ impl ProcessScanner {
         };
         let idle: Vec<_> = self.live.values_mut().filter(is_idle).collect();
         let has_any = !idle.is_empty();
-        idle.into_iter().for_each(|live| (live.files, live.published) = (Vec::new(), None));
+        for live in idle {
+            live.files = Vec::new();
+            live.published = None;
+        }
         has_any
     }
 
@@ -489,7 +498,8 @@ impl ProcessScanner {
         for live in
             self.live.values_mut().filter(|live| live.files.iter().any(|key| !self.executables.contains_key(key)))
         {
-            (live.files, live.published) = (Vec::new(), None);
+            live.files = Vec::new();
+            live.published = None;
         }
     }
 }

@@ -11,7 +11,8 @@ const ENDED: u32 = 5_000_000;
 
 /// Returns a scanner whose table has space for two files of [`parsed`].
 fn scanner() -> (ProcessScanner, Arc<Table>) {
-    let (file, cells) = (tempfile::tempfile().unwrap(), CELL_BLOCKS + 1_200);
+    let file = tempfile::tempfile().unwrap();
+    let cells = CELL_BLOCKS + 1_200;
     file.set_len(cells as u64 * 8).unwrap();
     let table = Table::new(Cells::map(&file, cells).unwrap());
     (ProcessScanner::new(Some(table.clone()), Arc::default(), Arc::new(ParserSandbox::disconnected()), 100), table)
@@ -24,7 +25,8 @@ fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> FileIdentity {
     let (file, key) =
         Opener::new(Path::new("/proc/self")).unwrap().open_path(file.path().as_os_str().as_encoded_bytes()).unwrap();
     let mapped = maps::executable(&b"1000-2000 r-xp 00000000 08:01 7 /bin/work\n"[..]).unwrap().remove(0);
-    let (process_key, files) = ((tgid, 1), vec![(mapped, Some(scanner.known(key, file, b"/bin/work")))]);
+    let process_key = (tgid, 1);
+    let files = vec![(mapped, Some(scanner.known(key, file, b"/bin/work")))];
     scanner.live.insert(
         tgid,
         KnownProcess {
@@ -64,7 +66,8 @@ fn started(scanner: &mut ProcessScanner, tgid: u32, content: i16, now: Instant) 
 
 #[test]
 fn a_process_that_ends_before_its_file_is_parsed_leaves_nothing() {
-    let ((mut scanner, table), now) = (scanner(), Instant::now());
+    let (mut scanner, table) = scanner();
+    let now = Instant::now();
     let key = sampled(&mut scanner, ENDED);
     scanner.sweep(now);
     assert!(parsed(&mut scanner, key, 1, now));
@@ -75,7 +78,8 @@ fn a_process_that_ends_before_its_file_is_parsed_leaves_nothing() {
 
 #[test]
 fn equal_files_share_their_rows_until_the_last_process_has_ended() {
-    let ((mut scanner, table), now) = (scanner(), Instant::now());
+    let (mut scanner, table) = scanner();
+    let now = Instant::now();
     assert!((0..10).all(|n| started(&mut scanner, ENDED + n, 1, now)));
     assert!(scanner.live.values().all(|live| live.published.is_some()));
     scanner.sweep(now + IDLE_AFTER);
@@ -84,7 +88,8 @@ fn equal_files_share_their_rows_until_the_last_process_has_ended() {
 
 #[test]
 fn a_full_table_takes_rows_from_idle_processes_only() {
-    let ((mut scanner, _), now) = (scanner(), Instant::now());
+    let (mut scanner, _) = scanner();
+    let now = Instant::now();
     assert!(started(&mut scanner, ENDED, 1, now) && started(&mut scanner, ENDED + 1, 2, now));
     assert!(!started(&mut scanner, ENDED + 2, 3, now));
     assert!(started(&mut scanner, ENDED + 3, 4, Instant::now() + IDLE_AFTER));
@@ -93,7 +98,9 @@ fn a_full_table_takes_rows_from_idle_processes_only() {
 
 #[test]
 fn a_file_that_did_not_fit_into_the_table_is_retried() {
-    let ((mut scanner, _), now, own) = (scanner(), Instant::now(), std::process::id());
+    let (mut scanner, _) = scanner();
+    let now = Instant::now();
+    let own = std::process::id();
     assert!(
         started(&mut scanner, ENDED, 1, now)
             && started(&mut scanner, ENDED + 1, 2, now)

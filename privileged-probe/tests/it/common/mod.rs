@@ -81,7 +81,8 @@ impl FakeGateway {
     pub(crate) fn reconnect(&self) -> FakeGateway {
         let next = FakeGateway::new();
         {
-            let (mut new, old) = (next.0.held.lock().unwrap(), self.0.held.lock().unwrap());
+            let mut new = next.0.held.lock().unwrap();
+            let old = self.0.held.lock().unwrap();
             new.events = old.events.clone();
             new.streams = old.streams.clone();
             new.trimmed = old.trimmed;
@@ -318,7 +319,9 @@ impl Sandbox for Threads {
     }
 
     fn gunzip(&self, file: &File, request: &Request) -> std::io::Result<File> {
-        let (file, request, (reply, mut out)) = (file.try_clone()?, request.clone(), std::io::pipe()?);
+        let file = file.try_clone()?;
+        let request = request.clone();
+        let (reply, mut out) = std::io::pipe()?;
         fcntl(&reply, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         std::thread::spawn(move || serve(&file, &request, &mut out));
         Ok(OwnedFd::from(reply).into())
@@ -333,7 +336,8 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn start(gateway: &FakeGateway, options: &Options) -> Reader {
-        let (logs, sink) = (LogTailer::open(options, Arc::new(Threads)).expect("open the roots"), gateway.clone());
+        let logs = LogTailer::open(options, Arc::new(Threads)).expect("open the roots");
+        let sink = gateway.clone();
         let thread = std::thread::spawn(move || logs.run(&sink));
         Reader { gateway: gateway.clone(), thread: Some(thread) }
     }

@@ -66,7 +66,8 @@ impl Share {
 
     pub(crate) fn recover(&self) {
         let mut state = self.state.lock().unwrap();
-        (state.is_hung, state.has_request) = (false, false);
+        state.is_hung = false;
+        state.has_request = false;
     }
 }
 
@@ -138,7 +139,8 @@ fn answer(request: &[u8], text: &[u8]) -> Option<Result<Vec<u8>, Errno>> {
         OPEN => words(&[0, 0, DIRECT_IO, 0]),
         OPENDIR => longs(&[0, 0]),
         READ => {
-            let (offset, len) = (long(HEADER_BYTES + 8) as usize, word(HEADER_BYTES + 16) as usize);
+            let offset = long(HEADER_BYTES + 8) as usize;
+            let len = word(HEADER_BYTES + 16) as usize;
             text.iter().skip(offset).take(len).copied().collect()
         }
         READDIR if long(HEADER_BYTES + 8) == 0 => {

@@ -21,7 +21,8 @@ pub(crate) fn rotate(live: &Path, suffix: &str) -> PathBuf {
 #[test]
 fn files_that_were_compressed_while_the_probe_was_stopped_are_resumed_in_order() {
     for keeps_positions in [true, false] {
-        let (node, gateway) = (Node::new(), FakeGateway::new());
+        let node = Node::new();
+        let gateway = FakeGateway::new();
         let live = node.container().join("0.log");
         append(&live, &records(0..500));
         let reader = Reader::start(&gateway, &node.options());
@@ -47,7 +48,8 @@ fn files_that_were_compressed_while_the_probe_was_stopped_are_resumed_in_order()
 
 #[test]
 fn a_file_that_was_read_is_not_read_again_once_it_is_compressed() {
-    let (node, mut gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let mut gateway = FakeGateway::new();
     let live = node.container().join("0.log");
     for round in 0..3 {
         append(&live, &records(round * 10..round * 10 + 10));
@@ -62,7 +64,8 @@ fn a_file_that_was_read_is_not_read_again_once_it_is_compressed() {
 
 #[test]
 fn a_truncated_archive_gives_its_readable_part_and_is_reported() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let live = node.container().join("0.log");
     append(&live, &records(0..10_000));
     let archive = fs::File::options().write(true).open(rotate(&live, "20260101-000000")).expect("open the file");
@@ -79,8 +82,10 @@ fn a_truncated_archive_gives_its_readable_part_and_is_reported() {
 
 #[test]
 fn an_archive_of_logrotate_continues_where_its_plain_file_was_left() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
-    let (live, options) = (node.path("plain/app.log"), node.options_for("plain/app.log*"));
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    let live = node.path("plain/app.log");
+    let options = node.options_for("plain/app.log*");
     append(&live, "one\ntwo\n");
     let reader = Reader::start(&gateway, &options);
     gateway.until_all("one\ntwo\n");
@@ -97,8 +102,10 @@ fn an_archive_of_logrotate_continues_where_its_plain_file_was_left() {
 
 #[test]
 fn a_new_file_that_is_compressed_after_a_kill_is_recognised_and_its_successor_is_not_mistaken_for_it() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
-    let (live, positions) = (node.path("plain/app.log"), node.path("state/positions"));
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    let live = node.path("plain/app.log");
+    let positions = node.path("state/positions");
     let options = node.options_for("plain/app.log*");
     let saved = gateway.copy_at_first_bytes(&positions);
     let reader = Reader::start(&gateway, &options);

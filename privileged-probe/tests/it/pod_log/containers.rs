@@ -43,7 +43,8 @@ fn names(gateway: &FakeGateway) -> Vec<String> {
 
 #[test]
 fn a_later_container_is_read_in_order_through_rotations_a_rename_and_its_removal() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let reader = Reader::start(&gateway, &options(&node));
     let live = docker_container(&node, "a");
     set_name(&live, "web");
@@ -68,7 +69,8 @@ fn a_later_container_is_read_in_order_through_rotations_a_rename_and_its_removal
 
 #[test]
 fn a_container_with_invalid_metadata_is_read_and_gets_its_name_later() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let live = docker_container(&node, "b");
     append(&live.with_file_name("config.v2.json"), "{\"Name\":");
     append(&live, &records(0..1));
@@ -84,8 +86,11 @@ fn a_container_with_invalid_metadata_is_read_and_gets_its_name_later() {
 #[test]
 fn a_podman_container_is_named_by_either_list_of_the_store() {
     for list in ["containers.json", "volatile-containers.json"] {
-        let (node, gateway, id) = (Node::new(), FakeGateway::new(), "c".repeat(64));
-        let (options, dir) = (options(&node), node.path("containers").join(&id).join("userdata"));
+        let node = Node::new();
+        let gateway = FakeGateway::new();
+        let id = "c".repeat(64);
+        let options = options(&node);
+        let dir = node.path("containers").join(&id).join("userdata");
         fs::create_dir_all(&dir).expect("create the directory");
         replace(&node.path("containers/containers.json"), &json!([]));
         replace(&node.path("containers").join(list), &json!([{ "id": id, "names": ["db"] }]));

@@ -38,7 +38,8 @@ pub(crate) fn rotate(live: &Path, suffix: &str) {
 #[test]
 fn rotated_files_behind_a_link_are_read_once_and_in_order() {
     for suffix in ["", ".gz"] {
-        let (node, mut gateway) = (Node::new(), FakeGateway::new());
+        let node = Node::new();
+        let mut gateway = FakeGateway::new();
         let (live, options) = container(&node);
         let write = |numbers: Range<u32>| {
             for number in numbers {
@@ -63,7 +64,8 @@ fn rotated_files_behind_a_link_are_read_once_and_in_order() {
 
 #[test]
 fn a_link_leads_only_to_a_log_beneath_a_link_root() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let (live, options) = container(&node);
     append(&live, &records(0..1));
     append(&node.path("secret.log"), "secret\n");

@@ -21,7 +21,8 @@ fn restart(reader: Reader, options: &Options, meanwhile: impl FnOnce(), all: &st
 
 #[test]
 fn the_kept_end_of_a_rotated_file_is_read_again_from_its_archive() {
-    let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
+    let node = Node::new();
+    let gateway = FakeGateway::new().manual_ack();
     let live = node.container().join("0.log");
     let rotated = node.container().join("0.log.20260101-000000");
     append(&rotated, &records(0..10));
@@ -39,8 +40,10 @@ fn the_kept_end_of_a_rotated_file_is_read_again_from_its_archive() {
 
 #[test]
 fn the_kept_end_of_a_truncated_file_is_read_again_from_its_copy() {
-    let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
-    let (live, copy) = (node.path("plain/app.log"), node.path("plain/app.log.1"));
+    let node = Node::new();
+    let gateway = FakeGateway::new().manual_ack();
+    let live = node.path("plain/app.log");
+    let copy = node.path("plain/app.log.1");
     let options = node.options_for("plain/app.log*");
     append(&live, "one\ntwo\n");
     let reader = Reader::start(&gateway, &options);
@@ -57,7 +60,8 @@ fn the_kept_end_of_a_truncated_file_is_read_again_from_its_copy() {
 fn a_position_follows_the_oldest_kept_bytes_and_remembers_a_line_without_a_newline() {
     // File 1 has "one\ntwo". File 2 continues the same stream after that text was sent as a line.
     for (first, second, position) in [(4, KEEP_NOTHING, 4), (KEEP_NOTHING, 7, 7)] {
-        let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
+        let node = Node::new();
+        let gateway = FakeGateway::new().manual_ack();
         let file = node.path("plain/app.log");
         append(&file, "one\ntwo");
         let reader = Reader::start(&gateway, &node.options());

@@ -16,7 +16,8 @@ use std::path::Path;
 
 #[test]
 fn lines_are_read_as_they_are_written_and_half_a_line_waits() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = node.container().join("0.log");
     append(&file, "one\ntw");
     let reader = Reader::start(&gateway, &node.options());
@@ -35,7 +36,8 @@ fn lines_are_read_as_they_are_written_and_half_a_line_waits() {
 
 #[test]
 fn two_rotations_between_two_scans_lose_nothing_and_keep_the_order() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let live = node.container().join("0.log");
     append(&live, "a1\n");
     let reader = Reader::start(&gateway, &node.options());
@@ -60,7 +62,8 @@ fn two_rotations_between_two_scans_lose_nothing_and_keep_the_order() {
 
 #[test]
 fn a_file_that_is_removed_is_read_to_its_end_from_the_descriptor() {
-    let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
+    let node = Node::new();
+    let gateway = FakeGateway::new().manual_ack();
     let file = node.container().join("0.log");
     append(&file, &"first\n".repeat(10));
     let reader = Reader::start(&gateway, &node.options());
@@ -76,7 +79,8 @@ fn a_file_that_is_removed_is_read_to_its_end_from_the_descriptor() {
 
 #[test]
 fn a_truncated_file_is_a_new_generation_and_begins_again() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = node.path("plain/a.log");
     let shown = file.display().to_string();
     append(&file, "header\none\ntwo\n");
@@ -104,7 +108,8 @@ fn a_truncated_file_is_a_new_generation_and_begins_again() {
 
 #[test]
 fn a_file_truncated_below_unacknowledged_bytes_is_a_new_generation() {
-    let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
+    let node = Node::new();
+    let gateway = FakeGateway::new().manual_ack();
     let file = node.path("plain/a.log");
     append(&file, "header\none\ntwo\n");
     let reader = Reader::start(&gateway, &node.options());
@@ -121,7 +126,8 @@ fn a_file_truncated_below_unacknowledged_bytes_is_a_new_generation() {
 
 #[test]
 fn a_file_that_is_rewritten_longer_than_before_is_noticed_by_its_first_line() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = node.path("plain/a.log");
     append(&file, "one\n");
     let reader = Reader::start(&gateway, &node.options());
@@ -133,7 +139,8 @@ fn a_file_that_is_rewritten_longer_than_before_is_noticed_by_its_first_line() {
 
 #[test]
 fn a_replaced_file_is_another_file_even_with_the_same_inode() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = node.container().join("0.log");
     append(&file, "same\nold\n");
     let reader = Reader::start(&gateway, &node.options());
@@ -157,7 +164,8 @@ fn a_replaced_file_is_another_file_even_with_the_same_inode() {
 
 #[test]
 fn lost_positions_neither_lose_nor_duplicate_lines() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = node.container().join("0.log");
     append(&file, "one\ntwo\n");
     let reader = Reader::start(&gateway, &node.options());
@@ -176,7 +184,8 @@ fn lost_positions_neither_lose_nor_duplicate_lines() {
 
 #[test]
 fn reading_stops_without_acknowledgements_and_continues_with_them() {
-    let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
+    let node = Node::new();
+    let gateway = FakeGateway::new().manual_ack();
     let line = "x".repeat(999) + "\n";
     append(&node.container().join("0.log"), &line.repeat(12_000));
     append(&node.container().join("1.log"), "quiet\n");
@@ -197,7 +206,8 @@ fn reading_stops_without_acknowledgements_and_continues_with_them() {
 
 #[test]
 fn a_busy_pod_does_not_keep_a_quiet_one_waiting() {
-    let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
+    let node = Node::new();
+    let gateway = FakeGateway::new().manual_ack();
     append(&node.container().join("0.log"), &"loud\n".repeat(2_000_000));
     for i in 0..20 {
         let dir = node.path("pods").join(format!("a_b{i}_0d1c2b3a-0000-4000-8000-00000000abcd/c"));
@@ -214,7 +224,8 @@ fn a_busy_pod_does_not_keep_a_quiet_one_waiting() {
 
 #[test]
 fn a_line_of_any_length_arrives_whole_in_pieces() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let text = "a".repeat(700_000) + "\n" + &"b".repeat(3_000_000) + "\nshort\n";
     append(&node.container().join("0.log"), &text);
     let reader = Reader::start(&gateway, &node.options());
@@ -232,7 +243,8 @@ fn a_line_of_any_length_arrives_whole_in_pieces() {
 
 #[test]
 fn names_of_any_bytes_arrive_unchanged() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let name: &[u8] = b"a_b\nc\"}_\xff\xfe..\\x41";
     let dir = node.path("pods").join(std::ffi::OsStr::from_bytes(name)).join("c\nd");
     fs::create_dir_all(&dir).expect("create the directory");
@@ -246,7 +258,8 @@ fn names_of_any_bytes_arrive_unchanged() {
 
 #[test]
 fn a_restart_does_not_announce_finished_files() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     append(&node.container().join("0.log.20260101-000000"), "old\n");
     append(&node.container().join("0.log"), "live\n");
     let reader = Reader::start(&gateway, &node.options());

@@ -7,7 +7,8 @@ use std::os::unix::fs::symlink;
 
 #[test]
 fn a_file_written_again_with_the_same_first_line_is_read_from_its_beginning() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = node.path("plain/copy.log");
     let nights = ["start\nbox 1\n", "start\nbox 2 FAILED\nend\n", "start\nbox 3 stored\nend\n"];
     append(&file, nights[0]);
@@ -26,7 +27,8 @@ fn a_file_written_again_with_the_same_first_line_is_read_from_its_beginning() {
 #[test]
 fn the_hole_of_a_truncated_file_is_not_read() {
     for lines in [20, 200_000] {
-        let (node, gateway) = (Node::new(), FakeGateway::new());
+        let node = Node::new();
+        let gateway = FakeGateway::new();
         let mut file = fs::File::create(node.path("plain/app.log")).expect("create the file");
         let old = "old order\n".repeat(lines);
         file.write_all(old.as_bytes()).expect("write the data");
@@ -41,7 +43,8 @@ fn the_hole_of_a_truncated_file_is_not_read() {
 
 #[test]
 fn a_pattern_follows_a_directory_that_is_replaced_and_a_link_that_is_switched() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let release = |name: &str, line: &str| {
         fs::create_dir(node.path(name)).expect("create the directory");
         append(&node.path(name).join("app.log"), line);
@@ -61,7 +64,8 @@ fn a_pattern_follows_a_directory_that_is_replaced_and_a_link_that_is_switched() 
 
 #[test]
 fn a_link_is_followed_beneath_its_own_directory_only() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     append(&node.path("plain/app.20260101"), "inside\n");
     append(&node.path("secret"), "outside\n");
     symlink("app.20260101", node.path("plain/app.log")).expect("create the symlink");
@@ -75,7 +79,8 @@ fn a_link_is_followed_beneath_its_own_directory_only() {
 
 #[test]
 fn quiet_text_without_a_newline_is_sent_and_the_file_is_read_further() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = node.path("plain/result.log");
     append(&file, "giving up");
     let reader = Reader::start(&gateway, &node.options());
@@ -90,8 +95,10 @@ fn quiet_text_without_a_newline_is_sent_and_the_file_is_read_further() {
 
 #[test]
 fn only_the_unread_lines_of_a_copy_are_read() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
-    let (live, options) = (node.path("plain/app.log"), node.options_for("plain/app.log*"));
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    let live = node.path("plain/app.log");
+    let options = node.options_for("plain/app.log*");
     append(&live, "1\n2\n");
     let reader = Reader::start(&gateway, &options);
     gateway.until_all("1\n2\n");
@@ -110,7 +117,8 @@ fn only_the_unread_lines_of_a_copy_are_read() {
 
 #[test]
 fn two_programs_that_write_the_same_lines_are_both_read() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     append(&node.path("plain/cart.log"), "started\n");
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_all("started\n");
@@ -130,11 +138,16 @@ fn two_programs_that_write_the_same_lines_are_both_read() {
 #[test]
 fn more_files_than_descriptors_among_many_other_names_are_all_followed() {
     const FILES: usize = 4_500;
-    let (node, gateway) = (Node::new(), FakeGateway::new());
-    (0..17_000).for_each(|n| append(&node.path(&format!("plain/{n}.txt")), ""));
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    for n in 0..17_000 {
+        append(&node.path(&format!("plain/{n}.txt")), "");
+    }
     let reader = Reader::start(&gateway, &node.options());
     for round in 1..=2 {
-        (0..FILES).for_each(|n| append(&node.path(&format!("plain/{n}.log")), &format!("{n:04}\n")));
+        for n in 0..FILES {
+            append(&node.path(&format!("plain/{n}.log")), &format!("{n:04}\n"));
+        }
         gateway.until("every line", |held| held.status.log.read == (round * FILES * 5) as u64);
         gateway.with(|held| assert_eq!(held.streams.values().filter(|bytes| bytes.len() == round * 5).count(), FILES));
     }

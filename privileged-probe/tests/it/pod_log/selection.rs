@@ -31,14 +31,17 @@ fn until_lines(gateway: &FakeGateway, expected: &[&str]) {
 
 #[test]
 fn patterns_reach_any_depth_and_exclusions_leave_files_out() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let write = |name: &str| {
         let path = node.path("plain").join(name);
         fs::create_dir_all(path.parent().expect("the path has a directory")).expect("create the directory");
         append(&path, &format!("{name}\n"));
     };
     let deep = "d/".repeat(33) + "deep.log";
-    ["syslog", "a/b/c.log", "a/debug.log", "a/tmp/d/e.log", "a/other", &deep].into_iter().for_each(write);
+    for path in ["syslog", "a/b/c.log", "a/debug.log", "a/tmp/d/e.log", "a/other", &deep] {
+        write(path);
+    }
     append(&node.container().join("0.log.20260101-000000"), "rotated\n");
     append(&node.container().join("0.log"), "live\n");
     let exclude = ["{debug,trace}*.log", "**/plain/*/tmp/**", "**/shop_*/*/*.log"];
@@ -53,8 +56,10 @@ fn patterns_reach_any_depth_and_exclusions_leave_files_out() {
 
 #[test]
 fn starting_at_the_end_skips_only_what_the_first_start_found() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
-    let (app, pod) = (node.path("plain/app.log"), node.container().join("0.log"));
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    let app = node.path("plain/app.log");
+    let pod = node.container().join("0.log");
     append(&app, "archived\n");
     let archive = rotate(&app, "2");
     append(&app, "old\nhalf a");
@@ -82,12 +87,16 @@ fn starting_at_the_end_skips_only_what_the_first_start_found() {
 
 #[test]
 fn an_old_file_is_skipped_until_it_is_written_again() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
-    let (old, recent) = (node.path("plain/old.log"), node.path("plain/recent.log"));
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    let old = node.path("plain/old.log");
+    let recent = node.path("plain/recent.log");
     append(&old, "archived\n");
     let archive = rotate(&old, "1");
     append(&old, "old\nno newline");
-    [&old, &archive].into_iter().for_each(|path| make_old(path));
+    for path in [&old, &archive] {
+        make_old(path);
+    }
     append(&recent, "recent\n");
     let options = with_sets(node.options_for("plain/*.log*"), SetOptions { max_age: Some(DAY), ..Default::default() });
     let reader = Reader::start(&gateway, &options);
@@ -105,7 +114,8 @@ fn an_old_file_is_skipped_until_it_is_written_again() {
 
 #[test]
 fn binary_files_are_refused_and_an_empty_sparse_one_costs_nothing() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let lastlog = File::create(node.path("plain/lastlog")).expect("create the file");
     lastlog.write_all_at(b"\x10\x32\x54\x66pts/0", 292_000).expect("write the data");
     lastlog.set_len(1 << 40).expect("set the file's length");
@@ -121,7 +131,8 @@ fn binary_files_are_refused_and_an_empty_sparse_one_costs_nothing() {
 #[test]
 fn holes_are_skipped_and_reserved_space_is_read_when_it_is_filled() {
     const HOLE_END: u64 = 1 << 30;
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let file = File::create(node.path("plain/app.log")).expect("create the file");
     file.write_all_at(b"before the hole\ncut!", 0).expect("write the data");
     file.write_all_at(b"after\n", HOLE_END).expect("write the data");
@@ -136,7 +147,8 @@ fn holes_are_skipped_and_reserved_space_is_read_when_it_is_filled() {
 
 #[test]
 fn nul_bytes_in_an_archive_are_skipped() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let app = node.path("plain/app.log");
     append(&app, &format!("before the hole\n{}after\n", "\0".repeat(4 << 20)));
     rotate(&app, "1");

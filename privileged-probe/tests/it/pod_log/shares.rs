@@ -6,7 +6,8 @@ use probe::pod_log::{SetOptions, StartAt};
 
 #[test]
 fn a_share_that_hangs_stops_neither_other_files_nor_the_shutdown() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let Some(share) = Share::mount("a share that hangs", &node.path("plain/team share"), "far 1\n") else { return };
     // One pattern enters the share on its way, and the other begins there.
     let mut options = node.options_for("plain/**/*.log");
@@ -34,7 +35,8 @@ fn a_share_that_hangs_stops_neither_other_files_nor_the_shutdown() {
 
 #[test]
 fn starting_at_the_end_waits_for_a_share_without_skipping_new_files_beside_it() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let Some(share) = Share::mount("a share that hangs at the start", &node.path("plain/far"), "old\n") else { return };
     let mut options = node.options_for("plain/**/*.log");
     options.sets.insert("sys".into(), SetOptions { start_at: StartAt::End, ..SetOptions::default() });

@@ -23,7 +23,8 @@ fn is_closed(held: &Received, name: &str, reason: &str) -> bool {
 
 #[test]
 fn half_a_line_waits_while_its_writer_may_continue_it() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let block = "x".repeat(4096);
     append(&node.path("plain/earlier.log"), &block);
     let reader = watching(&node, &gateway, "plain/*.log");
@@ -50,7 +51,8 @@ fn half_a_line_waits_while_its_writer_may_continue_it() {
 
 #[test]
 fn a_renamed_file_is_followed_while_its_writer_keeps_it() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let node = Node::new();
+    let gateway = FakeGateway::new();
     let reader = watching(&node, &gateway, "plain/*.log");
     let [mut slow, mut buffered] = [("slow.log", "one\n"), ("buffered.log", "two\nthr")].map(|(name, text)| {
         let mut file = File::create(node.path("plain").join(name)).expect("create the file");
@@ -76,8 +78,10 @@ fn a_renamed_file_is_followed_while_its_writer_keeps_it() {
 
 #[test]
 fn carriage_returns_end_lines_only_in_a_file_without_line_feeds() {
-    let (node, gateway) = (Node::new(), FakeGateway::new());
-    let (device, bar) = (node.path("plain/device.log"), "step\r".repeat(1_000) + "done\n");
+    let node = Node::new();
+    let gateway = FakeGateway::new();
+    let device = node.path("plain/device.log");
+    let bar = "step\r".repeat(1_000) + "done\n";
     append(&device, "one\rtwo\rthr");
     append(&node.path("plain/bar.log"), &(bar.clone() + "step\r"));
     let options = node.options_for("plain/*.log*");

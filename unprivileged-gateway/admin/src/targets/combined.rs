@@ -19,7 +19,8 @@ const ROWS_MAX: usize = 1000;
 /// Applies the parameters of the second request. The rows begin at the node `first` with its `offset`, and end at the
 /// node `last` after `last_limit` of its targets.
 pub(super) fn narrow(filter: &mut TargetsQuery, query: &Query, node: &str) -> Result<(), ApiError> {
-    let (first, last) = (query.text("first"), query.text("last"));
+    let first = query.text("first");
+    let last = query.text("last");
     if first.is_empty() {
         return Ok(());
     }
@@ -36,9 +37,12 @@ pub(super) fn narrow(filter: &mut TargetsQuery, query: &Query, node: &str) -> Re
 
 /// Returns the parameters that [`narrow`] reads, for the number of matching targets of each node.
 fn page_query(query: Query, totals: &BTreeMap<String, usize>, offset: usize, limit: usize) -> Query {
-    let (mut query, mut start, end) = (query.with("limit", &limit.to_string()), 0, offset.saturating_add(limit));
+    let mut query = query.with("limit", &limit.to_string());
+    let mut start = 0;
+    let end = offset.saturating_add(limit);
     for (node, total) in totals {
-        let (from, to) = (offset.max(start), end.min(start.saturating_add(*total)));
+        let from = offset.max(start);
+        let to = end.min(start.saturating_add(*total));
         if from < to {
             if from == offset {
                 query = query.with("first", node).with("offset", &(offset - start).to_string());
@@ -51,7 +55,8 @@ fn page_query(query: Query, totals: &BTreeMap<String, usize>, offset: usize, lim
 }
 
 async fn own(app: &App, query: &Query) -> Result<TargetsData, ApiError> {
-    let (targets, node): (_, Arc<str>) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
+    let targets = app.parts.targets.clone();
+    let node: Arc<str> = app.parts.node.name.as_str().into();
     let filter = TargetsQuery::parse(query, &node)?;
     // Serialising masks the labels.
     let masked = blocking(move || serde_json::to_vec(&list_targets(&targets, &filter, &node))).await?;
@@ -122,7 +127,9 @@ fn add_totals(sum: &mut TargetsData, other: TargetsData) {
             }
         };
         let discovered = (scraped(known) + known.elsewhere).max(scraped(&job) + job.elsewhere);
-        (known.up, known.down, known.unknown) = (known.up + job.up, known.down + job.down, known.unknown + job.unknown);
+        known.up += job.up;
+        known.down += job.down;
+        known.unknown += job.unknown;
         known.elsewhere = discovered.saturating_sub(scraped(known));
         known.dropped = known.dropped.max(job.dropped);
         known.problem = known.problem.take().or(job.problem);

@@ -86,7 +86,8 @@ impl TargetsQuery {
 
 pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let query = Query::parse(uri.query());
-    let (targets, node): (_, Arc<str>) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
+    let targets = app.parts.targets.clone();
+    let node: Arc<str> = app.parts.node.name.as_str().into();
     let filter = TargetsQuery::parse(&query, &node)?;
     if let Some(data) = combined::list(&app, &query, &filter).await? {
         return blocking(move || json(StatusCode::OK, &TargetsResponse { status: "success".into(), data })).await;
@@ -102,7 +103,8 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
 
 /// Returns the active target that the `scrapePool` and `key` parameters identify.
 fn find_target(app: &App, uri: &Uri) -> Result<Arc<ActiveTarget>, ApiError> {
-    let (query, all) = (Query::parse(uri.query()), app.parts.targets.loop_status.watched());
+    let query = Query::parse(uri.query());
+    let all = app.parts.targets.loop_status.watched();
     let key = query.number("key")?;
     let found = all.iter().find(|active| *active.job == *query.text("scrapePool") && Some(active.target.key) == key);
     found.cloned().ok_or_else(|| {
@@ -126,7 +128,8 @@ pub(super) async fn response(State(app): State<Arc<App>>, uri: Uri) -> Result<Re
     let (response, secrets) = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why.to_string()))?;
     let bytes = response.body.len();
     let text = secrets.apply(&String::from_utf8_lossy(&response.body[..bytes.min(SHOWN_BYTES)]));
-    let (content_type, is_cut) = (response.content_type, bytes > SHOWN_BYTES);
+    let content_type = response.content_type;
+    let is_cut = bytes > SHOWN_BYTES;
     Ok(json(StatusCode::OK, &TargetResponse { content_type, bytes, is_cut, text }))
 }
 
@@ -148,7 +151,8 @@ fn list_targets(targets: &Targets, filter: &TargetsQuery, node: &Arc<str>) -> Ta
     let jobs = targets.registry.jobs();
     let mut summaries: BTreeMap<Arc<str>, ScrapeJob> =
         jobs.values().map(|job| (job.id.clone(), summary(job))).collect();
-    let (mut active, mut total) = (Vec::new(), 0);
+    let mut active = Vec::new();
+    let mut total = 0;
     for watched in targets.loop_status.watched().iter() {
         let last = watched.last();
         let health = health(&last);
@@ -212,10 +216,13 @@ fn dropped_row(job: &Arc<str>, dropped: &Dropped) -> DroppedTarget<MaskedLabels>
 
 fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool {
     let target = &watched.target;
-    let contains = |text: &str, word: &str| match text.is_ascii() {
-        // For ASCII text, avoid making a lower-case copy of ten thousand label sets on every keystroke.
-        true => text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes())),
-        false => text.to_lowercase().contains(word),
+    let contains = |text: &str, word: &str| {
+        if text.is_ascii() {
+            // For ASCII text, avoid making a lower-case copy of ten thousand label sets on every keystroke.
+            text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+        } else {
+            text.to_lowercase().contains(word)
+        }
     };
     // Searching the masked query string would reveal it letter by letter.
     let path = target.path.split('?').next().unwrap_or_default();

@@ -185,7 +185,8 @@ async fn mtls_without_a_certificate_is_refused() {
 async fn https_serves_the_same_and_its_cookie_is_secure() {
     let dir = tempfile::tempdir().unwrap();
     let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+    let cert = dir.path().join("cert.pem");
+    let key = dir.path().join("key.pem");
     std::fs::write(&cert, generated.cert.pem()).unwrap();
     std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
     let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: None };

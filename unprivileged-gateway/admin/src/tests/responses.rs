@@ -244,7 +244,8 @@ async fn the_router_has_the_paths_and_methods_of_the_openapi_document() {
     let paths = document["paths"].as_object().unwrap();
     let routed: BTreeSet<&str> = routes().into_iter().map(|(path, _)| path).collect();
     assert_eq!(routed, paths.keys().map(String::as_str).collect(), "update api/src/openapi/routes.rs");
-    let (fixture, key) = (fixture().await, format!("Authorization: Bearer {TOKEN}"));
+    let fixture = fixture().await;
+    let key = format!("Authorization: Bearer {TOKEN}");
     for (path, methods) in paths {
         // No route accepts PATCH, so the response lists the methods that the path does accept.
         let reply = fixture.send_request(&format!("PATCH {}", path.replace(['{', '}'], "")), &[&key]).await;

@@ -70,7 +70,8 @@ async fn a_tail_sends_lines_that_match_and_counts_skipped_ones() {
     assert_eq!((event["lines"].as_array().unwrap().len(), event["skipped"].as_u64()), (1, Some(0)));
     assert_eq!(event["lines"][0]["level"], "error");
     fixture.view.logs(2, &intake_meta(), &request(&[17; 700])).unwrap();
-    let (mut lines, mut skipped) = (0, 0);
+    let mut lines = 0;
+    let mut skipped = 0;
     while lines + skipped < 700 {
         let event = stream.next("logs").await;
         let count = event["lines"].as_array().unwrap().len() as u64;

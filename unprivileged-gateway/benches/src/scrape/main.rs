@@ -58,8 +58,12 @@ fn measure() -> Result<String, String> {
         Some(path) => std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?,
         None => BODY.to_owned(),
     };
-    let (target, options) = (Labels::new(TARGET), ScrapeOptions::default());
-    let (mut cache, mut naive, mut out, mut at_ms) = (TargetCache::new(1), Naive::default(), Vec::new(), FIRST_MS);
+    let target = Labels::new(TARGET);
+    let options = ScrapeOptions::default();
+    let mut cache = TargetCache::new(1);
+    let mut naive = Naive::default();
+    let mut out = Vec::new();
+    let mut at_ms = FIRST_MS;
     let mut ours = |cache: &mut TargetCache, out: &mut Vec<u8>| {
         at_ms += 1;
         out.clear();
@@ -71,7 +75,8 @@ fn measure() -> Result<String, String> {
     if series(&out)? != series(&twin)? {
         return Err("the baseline and the product produce different series".to_owned());
     }
-    let (mut rates, mut ratios) = ([const { Vec::new() }; 3], Vec::new());
+    let mut rates = [const { Vec::new() }; 3];
+    let mut ratios = Vec::new();
     for _ in 0..rounds {
         let measure_rate = |scrapes: usize, work: &mut dyn FnMut() -> Result<(), String>| {
             let start = cpu_ns()?;
@@ -87,7 +92,9 @@ fn measure() -> Result<String, String> {
             naive.scraped(&TARGET, black_box(&body), FIRST_MS).map(|raw| drop(black_box(raw)))
         })?;
         ratios.push(known / twin);
-        rates.iter_mut().zip([known, fresh, twin]).for_each(|(rates, rate)| rates.push(rate));
+        for (rates, rate) in rates.iter_mut().zip([known, fresh, twin]) {
+            rates.push(rate);
+        }
     }
     let [known, fresh, twin] = rates.map(median);
     let each = cache.bytes() as f64 / cache.series() as f64;
@@ -104,7 +111,8 @@ fn measure() -> Result<String, String> {
 /// Returns the resident memory in MiB of a million series, spread over targets with this body.
 fn mib_per_million_series(options: &ScrapeOptions, target: &Labels, body: &str, series: usize) -> Result<f64, String> {
     let before = resident_mib()?;
-    let (mut caches, mut out) = (Vec::new(), Vec::new());
+    let mut caches = Vec::new();
+    let mut out = Vec::new();
     for _ in 0..MEMORY_TEST_SERIES / series {
         let mut cache = TargetCache::new(1);
         for at_ms in [FIRST_MS, FIRST_MS + 1] {

@@ -17,7 +17,8 @@ impl Naive {
     /// Returns the record of a scrape, without report series such as `up`. Fails on an invalid line.
     pub(crate) fn scraped(&mut self, target: &[(&str, &str)], body: &str, at_ms: i64) -> Result<Vec<u8>, String> {
         let mut writer = SeriesWriter::new(&[]);
-        let (mut seen, mut help) = (BTreeSet::new(), HashMap::new());
+        let mut seen = BTreeSet::new();
+        let mut help = HashMap::new();
         for line in body.lines().filter(|line| !line.is_empty()) {
             let invalid = || format!("cannot parse the line {line:?}");
             if let Some(comment) = line.strip_prefix("# ") {

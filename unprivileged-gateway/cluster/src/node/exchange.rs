@@ -254,7 +254,8 @@ impl Node {
     /// Merges another member's state.
     pub(super) fn merge(&mut self, now: Duration, entries: Vec<Entry>) {
         self.counters.states_merged += 1;
-        let (mut updates, mut newcomers) = (Vec::new(), 0);
+        let mut updates = Vec::new();
+        let mut newcomers = 0;
         for update in entries.iter().map(|entry| &entry.member) {
             if update.state() == foca::State::Down && self.is_living(update.id()) {
                 // After a partition each side considers the other dead. Gossip alone must not remove a member that can

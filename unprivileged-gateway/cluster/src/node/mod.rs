@@ -184,19 +184,19 @@ impl Node {
         Ok(response)
     }
 
-    /// Handles the response to an [`Effect::Exchange`], or its failure.
-    pub fn exchanged(&mut self, now: Duration, with: SocketAddr, response: Result<&[u8], String>) {
+    /// Handles the response to an [`Effect::Exchange`]. `None` means that the exchange has failed.
+    pub fn exchanged(&mut self, now: Duration, with: SocketAddr, response: Option<&[u8]>) {
         self.timers.resumed(now);
         if let Some(requested) = self.pending_exchanges.remove(&with) {
             match response {
-                Ok(bytes) => {
+                Some(bytes) => {
                     self.counters.exchange_bytes_in += bytes.len() as u64;
                     if let Err(why) = self.handle_response(now, with, &requested, bytes) {
                         self.counters.refuse(why);
                         self.handle_no_response(now, with, &requested);
                     }
                 }
-                Err(_) => self.handle_no_response(now, with, &requested),
+                None => self.handle_no_response(now, with, &requested),
             }
         }
         self.run_detector(now);
@@ -234,7 +234,9 @@ impl Node {
     /// Sends reports of backlogs to all members, in one datagram each.
     pub fn report_backlogs(&mut self, reports: &[BacklogReport]) {
         self.backlogs.clear();
-        reports.iter().for_each(|report| report.write(&mut self.backlogs));
+        for report in reports {
+            report.write(&mut self.backlogs);
+        }
         let all: Vec<Id> = self.living().collect();
         self.send_backlogs(&all);
     }
@@ -242,7 +244,9 @@ impl Node {
     fn send_backlogs(&mut self, all: &[Id]) {
         let body = self.backlogs.clone();
         if !body.is_empty() {
-            all.iter().for_each(|to| self.send(*to, MessageKind::Backlogs, &body));
+            for to in all {
+                self.send(*to, MessageKind::Backlogs, &body);
+            }
         }
     }
 

@@ -40,7 +40,9 @@ impl Node {
                 // Over HTTP, `from` is not a listener's address, so a known member is queried instead.
                 let known = self.knows(from) || self.seeds.contains(&from);
                 let target = if known { Some(from) } else { self.random_alive_peer() };
-                target.into_iter().for_each(|to| self.start_exchange(now, to, MessageKind::Push));
+                if let Some(to) = target {
+                    self.start_exchange(now, to, MessageKind::Push);
+                }
             }
             return Err(Refused::Foreign);
         };

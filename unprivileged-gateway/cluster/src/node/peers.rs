@@ -52,7 +52,9 @@ impl Node {
     /// Queries the views of all members concurrently; [`Node::views`] has the responses.
     pub fn request_views(&mut self, now: Duration) {
         let all: Vec<Id> = self.living().collect();
-        all.into_iter().for_each(|id| self.start_exchange(now, id.addr, MessageKind::Compare));
+        for id in all {
+            self.start_exchange(now, id.addr, MessageKind::Compare);
+        }
         self.run_detector(now);
     }
 
@@ -123,7 +125,8 @@ impl Node {
         if peer.info.as_ref().is_some_and(|known| known.time >= info.time) {
             return;
         }
-        let (id, newcomer) = (peer.id, peer.info.is_none());
+        let id = peer.id;
+        let newcomer = peer.info.is_none();
         let has_same_name =
             |other: &Id| other.session != session && self.record_of(other).is_some_and(|c| c.name == info.name);
         if newcomer
@@ -150,7 +153,9 @@ impl Node {
             let mut body = Vec::new();
             self.my_entry().write(&mut body);
             let all: Vec<Id> = self.living().collect();
-            all.into_iter().for_each(|to| self.send(to, MessageKind::News, &body));
+            for to in all {
+                self.send(to, MessageKind::News, &body);
+            }
             self.counters.broadcasts += 1;
         }
     }

@@ -32,7 +32,7 @@ fn join(a: &mut Node, b: &mut Node) {
     while let Some(effect) = a.poll() {
         if let Effect::Exchange { to, request } = effect {
             let response = b.exchange(NOW, a.me.addr, &request).expect("the request must be accepted");
-            a.exchanged(NOW, to, Ok(&response));
+            a.exchanged(NOW, to, Some(&response));
         }
     }
     assert_eq!((a.members().len(), b.members().len()), (2, 2));
@@ -41,7 +41,8 @@ fn join(a: &mut Node, b: &mut Node) {
 /// Returns bodies of every kind, as real members write them.
 fn bodies(a: &Node, b: &Node) -> Vec<(MessageKind, Vec<u8>)> {
     let third = Id { addr: SocketAddr::from(([10, 0, 0, 77], 1)), start: 5, session: 6 };
-    let (n, probe_number) = (1, 1);
+    let n = 1;
+    let probe_number = 1;
     let messages = [
         foca::Message::Ping(n),
         foca::Message::Ack(n),
@@ -72,7 +73,8 @@ fn bodies(a: &Node, b: &Node) -> Vec<(MessageKind, Vec<u8>)> {
 
 #[test]
 fn invalid_messages_from_a_member_break_nothing() {
-    let (mut a, mut b) = (node(1), node(2));
+    let mut a = node(1);
+    let mut b = node(2);
     join(&mut a, &mut b);
     let real = bodies(&a, &b);
     let mut rng = Prng(9);
@@ -85,7 +87,11 @@ fn invalid_messages_from_a_member_break_nothing() {
             match rng.next_u64() % 8 {
                 0 => body.truncate(at),
                 1 => body.extend_from_within(at..),
-                _ => body.iter_mut().skip(at).take(1).for_each(|byte| *byte = rng.next_u64() as u8),
+                _ => {
+                    for byte in body.iter_mut().skip(at).take(1) {
+                        *byte = rng.next_u64() as u8;
+                    }
+                }
             }
         }
         let bytes = a.seal_message(kind, Recipient { session: b.me.session, request: 0 }, &body);
@@ -96,7 +102,7 @@ fn invalid_messages_from_a_member_break_nothing() {
         seen.insert(outcome.map(Refused::reason));
         while let Some(effect) = b.poll() {
             if let Effect::Exchange { to, .. } = effect {
-                b.exchanged(now, to, Err("no member there".into()));
+                b.exchanged(now, to, None);
             }
         }
         now += Duration::from_millis(1);
@@ -114,7 +120,8 @@ fn invalid_messages_from_a_member_break_nothing() {
 
 #[test]
 fn a_message_is_unchanged_by_encoding_and_decoding() {
-    let (a, b) = (node(1), node(2));
+    let a = node(1);
+    let b = node(2);
     for (kind, body) in bodies(&a, &b).into_iter().filter(|(kind, _)| *kind == MessageKind::Swim) {
         let swim = Swim::unpack(&body, a.me, b.me).expect("the message must be valid");
         assert_eq!(swim.pack(), body, "{kind:?}");
@@ -125,7 +132,8 @@ fn a_message_is_unchanged_by_encoding_and_decoding() {
 
 #[test]
 fn a_message_for_an_earlier_incarnation_does_not_end_this_one() {
-    let (mut a, mut b) = (node(1), node(2));
+    let mut a = node(1);
+    let mut b = node(2);
     join(&mut a, &mut b);
     let before = b.me;
     a.send_message(before, foca::Message::TurnUndead, Vec::new());
@@ -140,7 +148,8 @@ fn a_message_for_an_earlier_incarnation_does_not_end_this_one() {
 
 #[test]
 fn a_clock_that_went_backwards_does_not_keep_a_node_out() {
-    let (mut a, mut b) = (node(1), node(2));
+    let mut a = node(1);
+    let mut b = node(2);
     join(&mut a, &mut b);
     let mut rng = Prng(44);
     let info = MemberInfo { incarnation: 3, ..b.info.info(b.me) };
@@ -157,7 +166,7 @@ fn run_on_streams(a: &mut Node, b: &mut Node, end: Duration) {
         while let Some(effect) = a.poll() {
             if let Effect::Exchange { to, request } = effect {
                 let response = b.exchange(now, a.me.addr, &request).expect("the request must be accepted");
-                a.exchanged(now, to, Ok(&response));
+                a.exchanged(now, to, Some(&response));
             }
         }
     }
@@ -165,7 +174,8 @@ fn run_on_streams(a: &mut Node, b: &mut Node, end: Duration) {
 
 #[test]
 fn a_stream_replaces_a_lost_datagram_before_a_member_is_suspected() {
-    let (mut a, mut b) = (node(1), node(2));
+    let mut a = node(1);
+    let mut b = node(2);
     join(&mut a, &mut b);
     for second in 1..20 {
         run_on_streams(&mut a, &mut b, NOW + Duration::from_secs(second));
@@ -175,13 +185,15 @@ fn a_stream_replaces_a_lost_datagram_before_a_member_is_suspected() {
 
 #[test]
 fn a_gossiped_death_is_checked_by_a_probe() {
-    let (mut a, mut b, mut c) = (node(1), node(2), node(3));
+    let mut a = node(1);
+    let mut b = node(2);
+    let mut c = node(3);
     join(&mut a, &mut b);
     c.join(NOW, &[a.me.addr]);
     while let Some(effect) = c.poll() {
         if let Effect::Exchange { to, request } = effect {
             let response = if to == a.me.addr { a.exchange(NOW, c.me.addr, &request).ok() } else { None };
-            c.exchanged(NOW, to, response.as_deref().ok_or_else(String::new));
+            c.exchanged(NOW, to, response.as_deref());
         }
     }
     assert_eq!(a.members().len(), 3);
@@ -197,7 +209,7 @@ fn a_gossiped_death_is_checked_by_a_probe() {
         .find(|effect| matches!(effect, Effect::Exchange { to, .. } if *to == b.me.addr));
     assert!(requested.is_some());
     // Neither the sealed request nor the Hello that follows gets a response, so `b` is dead.
-    a.exchanged(NOW, b.me.addr, Err("refused".into()));
-    a.exchanged(NOW, b.me.addr, Err("refused".into()));
+    a.exchanged(NOW, b.me.addr, None);
+    a.exchanged(NOW, b.me.addr, None);
     assert_eq!(a.members().len(), 2);
 }

@@ -27,8 +27,12 @@ pub(super) fn check(checker: &mut Checker<'_>, path: &str, azure: &AzureAd) {
     match &azure.identity {
         AzureIdentity::Workload(workload) => {
             let path = join(path, "workload_identity");
-            workload.client_id.iter().for_each(|id| client_id(checker, &path, id));
-            workload.tenant_id.iter().for_each(|id| tenant_id(checker, &path, id));
+            if let Some(id) = &workload.client_id {
+                client_id(checker, &path, id);
+            }
+            if let Some(id) = &workload.tenant_id {
+                tenant_id(checker, &path, id);
+            }
             // These are only warnings, because a configuration is often checked outside of the pod that will use it.
             for (key, variable) in workload.missing() {
                 let message = format!("`{path}` has no `{key}`, and {variable} is not set, so no records can be sent");

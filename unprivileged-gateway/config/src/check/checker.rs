@@ -76,7 +76,9 @@ impl<'a> Checker<'a> {
 
     pub(super) fn within(&mut self, path: &str, value: Duration, min: Duration, max: Duration) {
         if value < min || value > max {
-            let (value, min, max) = (print_duration(value), print_duration(min), print_duration(max));
+            let value = print_duration(value);
+            let min = print_duration(min);
+            let max = print_duration(max);
             let message = format!("`{path}` is {value}; it must be between {min} and {max}");
             self.error(path, message, "use a duration in this range");
         }

@@ -49,7 +49,9 @@ pub(super) fn oauth2(checker: &mut Checker<'_>, path: &str, to: &OAuth2) {
     if matches!(to.client_secret, SecretSource::Inline(_)) {
         checker.inline_secret(&join(path, "client_secret"), "client_secret_file");
     }
-    to.tls.iter().for_each(|tls| check_tls(checker, &join(path, "tls"), tls));
+    if let Some(tls) = &to.tls {
+        check_tls(checker, &join(path, "tls"), tls);
+    }
     check_route(checker, path, &to.route, ProxyChoice::Environment);
 }
 

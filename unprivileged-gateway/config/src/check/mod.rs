@@ -87,7 +87,9 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     send::at_most(&config, &mut checker);
     if let Some(fleet) = &config.fleet {
         connection::url(&mut checker, "fleet.url", &fleet.url);
-        fleet.tls.iter().for_each(|tls| connection::check_tls(&mut checker, "fleet.tls", tls));
+        if let Some(tls) = &fleet.tls {
+            connection::check_tls(&mut checker, "fleet.tls", tls);
+        }
     }
     forwarding_loops(&config, &mut checker);
     has_input_and_output(&config, &mut checker);
@@ -121,7 +123,8 @@ fn storage(config: &Config, checker: &mut Checker<'_>) {
         let message = format!("`storage.shards` is {shards}; it must be between 1 and {}", crate::SHARDS_MAX);
         checker.error("storage.shards", message, "use at most as many shards as there are CPU cores");
     } else if shards > 1 && max / u64::from(shards) < STORAGE_BYTES_MIN {
-        let (each, max) = (print_size(STORAGE_BYTES_MIN), print_size(max));
+        let each = print_size(STORAGE_BYTES_MIN);
+        let max = print_size(max);
         let message = format!("{shards} shards need {each} each, but `storage.max` is {max}");
         checker.error("storage.shards", message, "raise `storage.max`, or use fewer shards");
     }
@@ -182,7 +185,9 @@ fn receive(config: &Config, checker: &mut Checker<'_>) {
 
 fn access(config: &Config, checker: &mut Checker<'_>) {
     // The listeners on UDP are checked with their sections.
-    config.listeners().iter().filter(|listener| listener.is_tcp).for_each(|listener| listener_auth(checker, listener));
+    for listener in config.listeners().iter().filter(|listener| listener.is_tcp) {
+        listener_auth(checker, listener);
+    }
     for Access { section, auth, .. } in config.listener_accesses() {
         credentials(checker, &join(&section, "auth"), auth);
     }
@@ -191,7 +196,9 @@ fn access(config: &Config, checker: &mut Checker<'_>) {
 /// A listener that is not on loopback must have an explicit `auth`.
 fn listener_auth(checker: &mut Checker<'_>, listener: &Listener<'_>) {
     let Some(Access { section, auth, tls, allow_cleartext, has_headers }) = listener.access.clone() else { return };
-    let (path, address, off_loopback) = (&*listener.key, listener.address, listener.is_reachable());
+    let path = &*listener.key;
+    let address = listener.address;
+    let off_loopback = listener.is_reachable();
     match auth {
         Auth::Unset if off_loopback && !checker.is_tainted(&format!("{section}.auth")) => {
             let message =
@@ -243,7 +250,8 @@ fn ports(config: &Config, checker: &mut Checker<'_>) {
     for (at, listener) in listeners.iter().enumerate() {
         let Listener { key, address, .. } = listener;
         let clash = |other: &&Listener<'_>| {
-            let (a, b) = (address.ip(), other.address.ip());
+            let a = address.ip();
+            let b = other.address.ip();
             let is_same_transport = listener.is_tcp && other.is_tcp || listener.is_udp && other.is_udp;
             is_same_transport
                 && address.port() == other.address.port()
@@ -294,10 +302,9 @@ const SECRET_FILES: [&str; 6] =
 /// Nix copies a file that a configuration refers to into its store, where every user of the machine can read it.
 fn secrets_in_nix_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
     if let Value::List(items) = &node.value {
-        items
-            .iter()
-            .enumerate()
-            .for_each(|(number, item)| secrets_in_nix_store(item, &join(path, &number.to_string()), checker));
+        for (number, item) in items.iter().enumerate() {
+            secrets_in_nix_store(item, &join(path, &number.to_string()), checker);
+        }
     }
     let Value::Map(entries) = &node.value else { return };
     for entry in entries {

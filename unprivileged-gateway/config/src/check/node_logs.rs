@@ -19,8 +19,12 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         let message = format!("`logs.journals` has {} sources; the maximum is {JOURNALS_MAX}", logs.journals.len());
         checker.error("logs.journals", message, "combine sources, and set their labels with `relabel`");
     }
-    logs.journal_sources().for_each(|source| journal(source, checker));
-    logs.docker.iter().for_each(|settings| docker(settings, checker));
+    for source in logs.journal_sources() {
+        journal(source, checker);
+    }
+    if let Some(settings) = &logs.docker {
+        docker(settings, checker);
+    }
     if let Some(settings) = &logs.events {
         events(settings, checker);
         if config.kubernetes.is_none() && !checker.is_tainted("kubernetes") {
@@ -31,7 +35,8 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
 }
 
 fn journal(source: JournalSource<'_>, checker: &mut Checker<'_>) {
-    let (section, journal) = (source.path(), source.settings);
+    let section = source.path();
+    let journal = source.settings;
     if let Some(name) = source.name.filter(|name| !is_name(name)) {
         let message = format!("`{name}` is not a valid name for a journal source");
         checker.error(&section, message, "use letters, digits, `-` and `_`");
@@ -63,7 +68,8 @@ fn journal(source: JournalSource<'_>, checker: &mut Checker<'_>) {
         let message = format!("`{field}` is not a valid name of a journal field");
         checker.error(&format!("{section}.field_labels.{label}"), message, help);
     }
-    let (count, max) = (journal.labels.len() + journal.field_labels.len(), NAMED_LABELS_MAX - JOURNAL_LABELS.len());
+    let count = journal.labels.len() + journal.field_labels.len();
+    let max = NAMED_LABELS_MAX - JOURNAL_LABELS.len();
     if count > max {
         let message = format!("`{section}` sets {count} labels; the maximum is {max}");
         checker.error(&section, message, "remove some of `labels` and `field_labels`");

@@ -30,7 +30,8 @@ const OTHER_NAMES: [(&str, &str); 6] = [
 pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     let mut names = BTreeSet::new();
     let mut is_parsed = config.logs.as_ref().is_some_and(|logs| logs.parsers().next().is_some());
-    let (mut stages, mut places) = (Vec::new(), Vec::new());
+    let mut stages = Vec::new();
+    let mut places = Vec::new();
     for (at, stage) in config.process.iter().enumerate() {
         let path = format!("process.{at}");
         let name = &stage.name;
@@ -58,7 +59,9 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
             [_] => {
                 check_field_names(&path, stage, is_parsed, checker);
                 is_parsed |= stage.parse.is_some();
-                stage.parse.iter().for_each(|parse| check_in_stage(parse, &format!("{path}.parse"), checker));
+                if let Some(parse) = &stage.parse {
+                    check_in_stage(parse, &format!("{path}.parse"), checker);
+                }
                 check_hash_key(&path, stage, checker);
                 check_quota(config, &path, stage, checker);
                 stages.extend(stage.compiled(Hasher(Arc::new(|_| 0))));

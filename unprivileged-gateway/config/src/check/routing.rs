@@ -59,7 +59,8 @@ fn fields(settings: &RouteSettings) -> Vec<(String, &str)> {
 }
 
 fn check_release(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
-    let (common, at) = (to.common(), format!("{path}.release_ignores"));
+    let common = to.common();
+    let at = format!("{path}.release_ignores");
     if common.release_ignores.is_empty() || checker.is_tainted(&format!("{path}.where")) {
         return;
     }

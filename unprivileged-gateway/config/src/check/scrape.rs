@@ -51,7 +51,8 @@ pub(super) fn jobs(scrape: &Scrape, checker: &mut Checker<'_>) {
         }
         for (at, file) in job.paths.iter().enumerate() {
             let stars = |part: &Path| part.to_string_lossy().matches('*').count();
-            let (all, last) = (stars(file), file.file_name().map_or(0, |last| stars(Path::new(last))));
+            let all = stars(file);
+            let last = file.file_name().map_or(0, |last| stars(Path::new(last)));
             if all > 1 || all != last {
                 let message = format!("`{path}.paths.{at}` has an unsupported `*`");
                 checker.error(
@@ -99,7 +100,8 @@ fn kubernetes_job(checker: &mut Checker<'_>, path: &str, job: &KubernetesJob) {
     for (at, message, help) in job.role.selector_errors(&job.selectors) {
         checker.error(&format!("{path}.selectors.{at}"), format!("`{path}.selectors.{at}`: {message}"), &help);
     }
-    let (role, attach) = (job.role, job.attach_metadata);
+    let role = job.role;
+    let attach = job.attach_metadata;
     let has_pods = matches!(role, Role::Pod | Role::Endpoints | Role::EndpointSlice);
     let unused = [
         ("namespaces", role == Role::Node && !job.namespaces.is_empty()),
@@ -210,7 +212,9 @@ fn access(checker: &mut Checker<'_>, path: &str, requested: TargetAccess<'_>) {
             checker.error(&join(path, "oauth2"), message, "both set the Authorization header; remove one of them");
         }
     }
-    requested.tls.iter().for_each(|tls| check_tls(checker, &join(path, "tls"), tls));
+    if let Some(tls) = &requested.tls {
+        check_tls(checker, &join(path, "tls"), tls);
+    }
     check_route(checker, path, requested.route, crate::ProxyChoice::Off);
 }
 

@@ -68,7 +68,8 @@ pub(super) fn send(send: &Destinations, checker: &mut Checker<'_>) {
 /// Checks `max_age` of each destination, and its `at_most` against `storage.max`.
 pub(super) fn at_most(config: &Config, checker: &mut Checker<'_>) {
     for (name, to) in config.send.all() {
-        let (kind, common) = (to.kind(), to.common());
+        let kind = to.kind();
+        let common = to.common();
         if common.max_age.is_some_and(|age| age < MAX_AGE_MIN) {
             let at = format!("send.{kind}.{name}.max_age");
             let message = format!("`{at}` is so short that records would be dropped before they are first sent");
@@ -182,7 +183,9 @@ fn loki_rules(checker: &mut Checker<'_>, path: &str, loki: &Loki) {
     external_labels(checker, path, loki.external_labels.keys());
     let limits = &loki.limits;
     let sizes = [("line", limits.line), ("label_name", limits.label_name), ("label_value", limits.label_value)];
-    sizes.iter().for_each(|(key, value)| checker.at_least(&format!("{path}.limits.{key}"), *value, 1));
+    for (key, value) in &sizes {
+        checker.at_least(&format!("{path}.limits.{key}"), *value, 1);
+    }
     if limits.label_names == 0 {
         checker.error(
             &format!("{path}.limits.label_names"),
@@ -205,7 +208,9 @@ fn pyroscope_rules(checker: &mut Checker<'_>, path: &str, to: &Pyroscope) {
     checker.at_least(&format!("{path}.limits.request"), limits.request, 1 << 10);
     checker.at_least(&format!("{path}.limits.profile"), limits.profile, 1 << 10);
     let sizes = [("label_name", limits.label_name), ("label_value", limits.label_value)];
-    sizes.iter().for_each(|(key, value)| checker.at_least(&format!("{path}.limits.{key}"), *value, 1));
+    for (key, value) in &sizes {
+        checker.at_least(&format!("{path}.limits.{key}"), *value, 1);
+    }
     if limits.label_names == 0 {
         let message = "the label limit is 0, but a profile needs at least one label".to_owned();
         checker.error(&format!("{path}.limits.label_names"), message, "set it to 1 or more");

@@ -85,10 +85,16 @@ impl Node {
     /// Returns the position of a path's value with `true`, or else that of the deepest existing key with `false`.
     /// Returns `None` if even the first key is missing.
     pub(super) fn nearest(&self, path: &str) -> Option<(Place, bool)> {
-        let (mut node, mut place, mut rest) = (self, None, path);
+        let mut node = self;
+        let mut place = None;
+        let mut rest = path;
         while !rest.is_empty() {
             match node.step(rest) {
-                Some((next, key_place, after)) => (node, place, rest) = (next, Some(key_place), after),
+                Some((next, key_place, after)) => {
+                    node = next;
+                    place = Some(key_place);
+                    rest = after;
+                }
                 None => return place.map(|place| (place, false)),
             }
         }
@@ -101,19 +107,29 @@ impl Node {
         match &mut self.value {
             Value::Map(entries) => {
                 entries.retain(|entry| !matches!(entry.node.value, Value::Removed));
-                entries.iter_mut().for_each(|entry| entry.node.prune());
+                for entry in entries.iter_mut() {
+                    entry.node.prune();
+                }
             }
-            Value::List(items) => items.iter_mut().for_each(Node::prune),
+            Value::List(items) => {
+                for item in items.iter_mut() {
+                    item.prune();
+                }
+            }
             Value::Scalar(_) | Value::Null | Value::Removed | Value::Unusable => {}
         }
     }
 
     /// Returns whether the text at a path contains the value of a variable.
     pub(super) fn is_expanded(&self, path: &str) -> bool {
-        let (mut node, mut rest) = (self, path);
+        let mut node = self;
+        let mut rest = path;
         while !rest.is_empty() {
             match node.step(rest) {
-                Some((next, _, after)) => (node, rest) = (next, after),
+                Some((next, _, after)) => {
+                    node = next;
+                    rest = after;
+                }
                 None => return false,
             }
         }
@@ -144,7 +160,8 @@ pub(super) fn merge(mut layers: Vec<Node>) -> Option<Node> {
         return layers.pop();
     }
     let place = layers.last()?.place;
-    let (mut positions, mut keys) = (BTreeMap::new(), Vec::<(String, Place, Vec<Node>)>::new());
+    let mut positions = BTreeMap::new();
+    let mut keys = Vec::<(String, Place, Vec<Node>)>::new();
     for layer in layers.split_off(layers.len() - maps) {
         let Value::Map(entries) = layer.value else { continue };
         for Entry { key, key_place, node } in entries {
@@ -221,7 +238,8 @@ mod tests {
 
     #[test]
     fn maps_merge_and_lists_replace() {
-        let (base, over) = (tree("a: { b: 1, c: [1, 2] }"), tree("a: { c: [3], d: 4 }"));
+        let base = tree("a: { b: 1, c: [1, 2] }");
+        let over = tree("a: { c: [3], d: 4 }");
         let merged = merge(base.0.into_iter().chain(over.0).collect());
         let has = |path: &str| merged.as_ref().and_then(|node| node.nearest(path)).is_some_and(|(_, exact)| exact);
         assert!(has("a.b") && has("a.d") && has("a.c.0") && !has("a.c.1"));

@@ -25,8 +25,8 @@ const KEY_CHARS_MAX: usize = 1024;
 /// Parses a whole text; an empty one is an empty map.
 pub(crate) fn parse(text: &str, source: usize, size: &mut SizeLimit, findings: &mut Vec<Finding>) -> Option<Node> {
     if let Some(at) = no_break_space::find(text) {
-        let (line, column) =
-            (text[..at].split('\n').count(), text[..at].chars().rev().take_while(|c| *c != '\n').count());
+        let line = text[..at].split('\n').count();
+        let column = text[..at].chars().rev().take_while(|c| *c != '\n').count();
         let place = Place { source, line, column, end_line: line, end_column: column + 1 };
         findings.push(Finding::error("", Some(place), no_break_space::MESSAGE).help(no_break_space::HELP));
         return None;
@@ -121,8 +121,10 @@ struct Builder<'a> {
 
 impl Builder<'_> {
     fn place(&self, span: &Span) -> Place {
-        let (start, end) = (span.start, span.end);
-        let (line, column) = (start.line(), start.col());
+        let start = span.start;
+        let end = span.end;
+        let line = start.line();
+        let column = start.col();
         Place { source: self.source, line, column, end_line: end.line(), end_column: end.col() }
     }
 

@@ -47,9 +47,11 @@ pub(super) fn convert(
         Value::Map(_) => !OTHER_MAPS.contains(&entry.name.as_str()),
         _ => entry.name.ends_with("_configs") && entry.name != "relabel_configs",
     };
-    let (before, mut staying) = (routes::scrape_jobs(conversion), Vec::new());
+    let before = routes::scrape_jobs(conversion);
+    let mut staying = Vec::new();
     for entry in all.body.0.iter().filter(is_integration) {
-        let (name, id) = (entry.name.as_str(), format!("integrations.{}", entry.name));
+        let name = entry.name.as_str();
+        let id = format!("integrations.{}", entry.name);
         for one in all.each(name).map(|one| SourceSection { id: &id, ..one }) {
             // An entry without `enabled` runs only with the feature `integrations-next`, which has other labels.
             match conversion.flag(one, "enabled") {
@@ -92,7 +94,8 @@ impl IntegrationDefaults<'_> {
         if exporter != "unix" && !exporters::is_covered(part, exporter, &COMMON) {
             return false;
         }
-        let (mut settings, mut rules) = (self.defaults.clone(), Map::default());
+        let mut settings = self.defaults.clone();
+        let mut rules = Map::default();
         conversion.put_duration(part, "scrape_interval", &mut settings, "interval");
         conversion.put_duration(part, "scrape_timeout", &mut settings, "timeout");
         scrape_job::fit_times(conversion, part, &mut settings);

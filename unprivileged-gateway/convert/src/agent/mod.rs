@@ -22,7 +22,9 @@ pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
         let of_metrics = section(["metrics", "prometheus"]).unwrap_or(SourceSection { body: &empty, ..part });
         metrics(conversion, of_metrics, part);
         let events = part.below("integrations").and_then(|all| all.below("eventhandler"));
-        section(["logs", "loki"]).into_iter().for_each(|section| logs(conversion, section, events));
+        if let Some(section) = section(["logs", "loki"]) {
+            logs(conversion, section, events);
+        }
         if let Some(traces) = section(["traces", "tempo"]) {
             traces.body.mark_all_read();
             conversion.lost(part, traces.at, "`traces` is not converted", THROUGH_ALLOY);
@@ -34,7 +36,8 @@ pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
 fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSection<'_>) {
     let empty = Body::default();
     let global = part.below("global").unwrap_or(SourceSection { body: &empty, ..part });
-    let (common, mut external) = (prometheus::job_defaults(conversion, global), Map::default());
+    let common = prometheus::job_defaults(conversion, global);
+    let mut external = Map::default();
     conversion.put_labels(global, "external_labels", &mut external, "external_labels");
     let instances: Vec<_> = part.each("configs").collect();
     let has_own = |instance: &SourceSection<'_>| instance.each("remote_write").next().is_some();
@@ -49,7 +52,9 @@ fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSec
         }
     }
     if !uses_global {
-        global.each("remote_write").for_each(|unused| unused.body.mark_all_read());
+        for unused in global.each("remote_write") {
+            unused.body.mark_all_read();
+        }
     } else {
         destinations.extend(global.each("remote_write"));
     }
@@ -84,7 +89,9 @@ fn logs(conversion: &mut Conversion, part: SourceSection<'_>, events: Option<Sou
     let instances: Vec<_> = part.each("configs").collect();
     let mut global = part.below("global");
     if instances.iter().all(|instance| promtail::clients(*instance).next().is_some()) {
-        global.take().iter().for_each(|unused| unused.body.mark_all_read());
+        if let Some(unused) = &global.take() {
+            unused.body.mark_all_read();
+        }
     }
     let names: Vec<_> = instances.iter().map(|instance| conversion.plain(*instance, "name")).collect();
     if let Some(events) = events.map(|events| SourceSection { id: "eventhandler", ..events }) {

@@ -54,7 +54,9 @@ impl Beside {
         at: usize,
         job: Text,
     ) -> exporters::Targets {
-        let (component, mut settings, mut labels) = (&graph.components[at], Map::default(), Map::default());
+        let component = &graph.components[at];
+        let mut settings = Map::default();
+        let mut labels = Map::default();
         self.keep(graph, at, false);
         beside::report(conversion, graph.part(at), &component.kind, "Alloy");
         exporters::report_unknown_instance(conversion, graph.part(at));
@@ -84,7 +86,8 @@ pub(super) fn inputs(alloy: &mut AlloyConversion<'_>) {
     }
     let mut pushing: Option<(usize, Sources)> = None;
     for at in graph.sources() {
-        let (part, kind) = (graph.part(at), graph.components[at].kind.as_str());
+        let part = graph.part(at);
+        let kind = graph.components[at].kind.as_str();
         if alloy.done.contains(&at) || alloy.ends(at, None).is_empty() {
             continue;
         }
@@ -93,7 +96,8 @@ pub(super) fn inputs(alloy: &mut AlloyConversion<'_>) {
             let is_otlp = |at: &&usize| {
                 graph.components[**at].kind.starts_with("otelcol.receiver.") && !alloy.log_sources.contains_key(at)
             };
-            let (own, mut others) = (ends(at), alloy.done.iter().filter(is_otlp).map(|other| ends(*other)));
+            let own = ends(at);
+            let mut others = alloy.done.iter().filter(is_otlp).map(|other| ends(*other));
             if !others.all(|other| own.iter().zip(&other).all(|(own, other)| beside::can_share(own, other))) {
                 continue;
             }
@@ -125,7 +129,8 @@ pub(super) fn inputs(alloy: &mut AlloyConversion<'_>) {
 
 /// Completes the destination that a component becomes.
 pub(super) fn output(alloy: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
-    let (part, graph) = (alloy.part(at), alloy.graph);
+    let part = alloy.part(at);
+    let graph = alloy.graph;
     let address = beside::destination(alloy.beside.outputs, out);
     alloy.beside.outputs += 1;
     let lines = &mut alloy.beside.lines;

@@ -116,7 +116,8 @@ pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
         all.put(path[2], out);
         all.note(path[2], part.id);
         alloy.conversion.kept(part, &place.join("."));
-        let (path, is_open) = ([kind.clone(), place[2].clone()], alloy.fed_by_modules.contains(&at));
+        let path = [kind.clone(), place[2].clone()];
+        let is_open = alloy.fed_by_modules.contains(&at);
         alloy.conversion.routes.destinations.push(crate::routes::Destination { at: part.at, path, is_open });
     }
     alloy.conversion.finish(part, &SENDING);

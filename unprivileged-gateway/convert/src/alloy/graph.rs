@@ -102,7 +102,8 @@ impl Graph {
                 }
             }
         }
-        let (mut found, mut unclear) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut unclear = Vec::new();
         for (signal, at, value) in edges {
             let ends = match value {
                 Value::List(items) => items.iter().map(|item| &item.value).collect(),
@@ -159,7 +160,8 @@ impl Graph {
 
     /// Returns these components and all that one signal, or any signal, reaches from them.
     pub(super) fn reached(&self, from: &[usize], signal: Option<Signal>) -> BTreeSet<usize> {
-        let (mut found, mut open) = (from.iter().copied().collect::<BTreeSet<_>>(), from.to_vec());
+        let mut found = from.iter().copied().collect::<BTreeSet<_>>();
+        let mut open = from.to_vec();
         while let Some(at) = open.pop() {
             for (carried, to) in &self.next[at] {
                 if signal.is_none_or(|signal| signal == *carried) && found.insert(*to) {
@@ -230,7 +232,8 @@ impl Graph {
 
     /// Returns the components in topological order.
     pub(super) fn downstream(&self) -> Vec<usize> {
-        let (mut seen, mut order) = (vec![false; self.components.len()], Vec::new());
+        let mut seen = vec![false; self.components.len()];
+        let mut order = Vec::new();
         for from in 0..self.components.len() {
             let mut open = vec![(from, false)];
             while let Some((at, done)) = open.pop() {

@@ -39,7 +39,8 @@ impl<'a> Lexer<'a> {
 
     pub(super) fn next(&mut self) -> Result<(Position, Token), SyntaxError> {
         self.skip()?;
-        let (at, rest) = (self.here(), self.rest());
+        let at = self.here();
+        let rest = self.rest();
         let Some(first) = rest.chars().next() else { return Ok((at, Token::End)) };
         let word = match first {
             '\n' => {
@@ -123,7 +124,8 @@ impl<'a> Lexer<'a> {
         let open =
             || SyntaxError::new(at, "unterminated string", "close it with a quote on the same line, or use backticks");
         let rest = self.rest();
-        let (mut text, mut chars) = (String::new(), rest.char_indices().skip(1));
+        let mut text = String::new();
+        let mut chars = rest.char_indices().skip(1);
         loop {
             let (index, c) = chars.next().ok_or_else(open)?;
             match c {
@@ -156,7 +158,7 @@ impl<'a> Lexer<'a> {
                     text.push(code);
                     // The digits are ASCII: `rest.get` returned them whole, and they parsed.
                     let more = if digits == 3 { 2 } else { digits };
-                    chars.by_ref().take(more).for_each(|_| ());
+                    for _ in chars.by_ref().take(more) {}
                 }
                 c => text.push(c),
             }

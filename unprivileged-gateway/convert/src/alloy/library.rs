@@ -244,7 +244,8 @@ fn combined(arguments: &[Node]) -> Option<Value> {
     if size(&left.value).saturating_mul(size(&right.value)) / VALUE_BYTES > RESULT_BYTES_MAX {
         return None;
     }
-    let (keys, right) = (keys.iter().map(plain).collect::<Option<Vec<_>>>()?, objects(right)?);
+    let keys = keys.iter().map(plain).collect::<Option<Vec<_>>>()?;
+    let right = objects(right)?;
     let mut out = Vec::new();
     for (at, one) in objects(left)? {
         for (_, other) in &right {
@@ -261,7 +262,8 @@ fn combined(arguments: &[Node]) -> Option<Value> {
 /// Groups objects by the value of a key.
 fn grouped(arguments: &[Node]) -> Option<Value> {
     let [list, key, Node { value: Value::Bool(drops_others), at }] = arguments else { return None };
-    let (key, mut groups) = (plain(key).filter(|key| key.len() <= VALUE_BYTES)?, BTreeMap::<_, Vec<_>>::new());
+    let key = plain(key).filter(|key| key.len() <= VALUE_BYTES)?;
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (at, object) in objects(list)? {
         let name = match object.peek(key) {
             Some(entry) => as_text(&entry.value)?.plain()?.to_owned(),

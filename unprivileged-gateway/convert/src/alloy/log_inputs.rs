@@ -78,7 +78,8 @@ pub(super) fn files(alloy: &mut AlloyConversion<'_>, at: usize) {
 }
 
 pub(super) fn file_log(alloy: &mut AlloyConversion<'_>, at: usize) {
-    let (part, name) = (alloy.part(at), alloy.name(at));
+    let part = alloy.part(at);
+    let name = alloy.name(at);
     alloy.log_sources.insert(at, filelog::files(&mut alloy.conversion, part, &name));
 }
 
@@ -86,7 +87,8 @@ pub(super) fn file_log(alloy: &mut AlloyConversion<'_>, at: usize) {
 pub(super) fn operators(alloy: &mut AlloyConversion<'_>) {
     for (at, sources) in &alloy.log_sources {
         if alloy.graph.components[*at].kind == "otelcol.receiver.filelog" {
-            let (part, name) = (alloy.part(*at), alloy.name(*at));
+            let part = alloy.part(*at);
+            let name = alloy.name(*at);
             let is_own = alloy.log_sources.values().filter(|other| other.overlaps(sources)).nth(1).is_none();
             let pipeline = filelog::pipeline(&mut alloy.conversion, part, name, sources.clone(), is_own);
             let scope = sources.mark(&alloy.conversion).ok_or_else(|| INDISTINCT.to_owned());
@@ -119,7 +121,9 @@ pub(super) fn api_logs(alloy: &mut AlloyConversion<'_>, at: usize) {
     log_sources::pods(conversion, part);
     alloy.log_sources.insert(at, sources);
     for name in ["clustering", "client"] {
-        part.below(name).iter().for_each(|inner| inner.body.mark_all_read());
+        if let Some(inner) = &part.below(name) {
+            inner.body.mark_all_read();
+        }
     }
     conversion.finish(part, &[]);
     let fix = "run the probe and a gateway on every node; the permission for `pods/log` is no longer needed";
@@ -138,20 +142,25 @@ fn rules<'a>(alloy: &mut AlloyConversion<'a>, part: SourceSection<'a>) -> Vec<So
     let owner = alloy.graph.part(found);
     // The exported rules do not depend on the targets.
     owner.body.take("targets");
-    owner.each("targets").for_each(|target| target.body.mark_all_read());
+    for target in owner.each("targets") {
+        target.body.mark_all_read();
+    }
     owner.each("rule").collect()
 }
 
 pub(super) fn journal(alloy: &mut AlloyConversion<'_>, at: usize) {
-    let (part, name) = (alloy.part(at), alloy.name(at));
+    let part = alloy.part(at);
+    let name = alloy.name(at);
     let rules = rules(alloy, part);
     alloy.log_sources.insert(at, log_sources::journal::loki(&mut alloy.conversion, part, &rules, &name, Some(part.id)));
 }
 
 pub(super) fn docker(alloy: &mut AlloyConversion<'_>, at: usize) {
     let part = alloy.part(at);
-    let ((feeds, unclear), later) = (alloy.tracker.feeds(part, "targets"), rules(alloy, part));
-    let (conversion, mut sources) = (&mut alloy.conversion, Sources::default());
+    let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
+    let later = rules(alloy, part);
+    let conversion = &mut alloy.conversion;
+    let mut sources = Sources::default();
     let fix = "add `logs.docker`, with `keep` rules for these containers";
     for (place, why) in unclear {
         conversion.lost(part, place, format!("its containers come from {why}"), fix);
@@ -173,8 +182,10 @@ pub(super) fn docker(alloy: &mut AlloyConversion<'_>, at: usize) {
 }
 
 pub(super) fn syslog(alloy: &mut AlloyConversion<'_>, at: usize) {
-    let (part, name) = (alloy.part(at), alloy.name(at));
-    let (rules, mut sources) = (rules(alloy, part), Sources::default());
+    let part = alloy.part(at);
+    let name = alloy.name(at);
+    let rules = rules(alloy, part);
+    let mut sources = Sources::default();
     for listener in part.each("listener").take(LISTENERS_MAX) {
         sources.add(&log_sources::syslog::loki(&mut alloy.conversion, listener, &rules, &name));
     }
@@ -183,7 +194,8 @@ pub(super) fn syslog(alloy: &mut AlloyConversion<'_>, at: usize) {
 }
 
 pub(super) fn collector_syslog(alloy: &mut AlloyConversion<'_>, at: usize) {
-    let (part, name) = (alloy.part(at), alloy.name(at));
+    let part = alloy.part(at);
+    let name = alloy.name(at);
     let sources = log_sources::receiver(&mut alloy.conversion, part, "syslog", &name, &|_| None);
     alloy.log_sources.insert(at, sources.unwrap_or_default());
 }

@@ -198,7 +198,8 @@ impl<'a> AlloyConversion<'a> {
     /// Records where the data of each converted source led.
     fn routes(&mut self) {
         for at in self.graph.sources().filter(|at| self.done.contains(at)) {
-            let (part, kind) = (self.part(at), self.graph.components[at].kind.as_str());
+            let part = self.part(at);
+            let kind = self.graph.components[at].kind.as_str();
             let (name, signals): (&str, &[Signal]) = match kind {
                 "prometheus.receive_http" => ("remote_write", &[Signal::Metrics]),
                 "pyroscope.receive_http" => ("otlp", &[Signal::Profiles]),
@@ -239,9 +240,11 @@ impl<'a> AlloyConversion<'a> {
     /// Reports the components that were not converted, and the settings that nothing has read.
     fn rest(&mut self) {
         const SKIPPED: &str = "it was skipped, because it is connected to nothing that was converted";
-        let (graph, conversion) = (self.graph, &mut self.conversion);
+        let graph = self.graph;
+        let conversion = &mut self.conversion;
         for at in (0..graph.components.len()).filter(|at| !self.done.contains(at)) {
-            let (part, kind) = (graph.part(at), graph.components[at].kind.as_str());
+            let part = graph.part(at);
+            let kind = graph.components[at].kind.as_str();
             let is = |prefixes: &[&str]| prefixes.iter().any(|prefix| kind.starts_with(prefix));
             let is_secret = conversion.kept.contains_key(part.id);
             let is_read = is_secret && part.body.0.iter().any(|entry| entry.is_used());

@@ -94,7 +94,8 @@ pub(crate) fn expand(
     read: ReadFiles<'_>,
     report: &mut Report,
 ) -> Result<Flat, Vec<SyntaxError>> {
-    let (mut statements, mut errors) = (Vec::new(), Vec::new());
+    let mut statements = Vec::new();
+    let mut errors = Vec::new();
     for (_, file) in given {
         parse::parse(files.text(*file), *file).map_or_else(|error| errors.push(error), |all| statements.extend(all));
     }
@@ -109,7 +110,9 @@ pub(crate) fn expand(
     let Expander { mut flat, labels, .. } = expander;
     // Labels become the names of jobs and destinations, so those that several scopes have are qualified.
     let mut uses = BTreeMap::<_, usize>::new();
-    flat.components.iter().for_each(|one| *uses.entry((one.kind.clone(), one.label.clone())).or_default() += 1);
+    for one in &flat.components {
+        *uses.entry((one.kind.clone(), one.label.clone())).or_default() += 1;
+    }
     for (one, label) in flat.components.iter_mut().zip(labels) {
         if uses[&(one.kind.clone(), one.label.clone())] > 1 {
             one.label.insert_str(0, &label);
@@ -185,7 +188,9 @@ impl Expander<'_> {
     }
 
     fn built_in(&mut self, scope: usize, block: &Statement, is_component: bool) -> Expanded<()> {
-        let (kind, label, at) = (block.name.clone(), block.label.clone(), self.place(scope, block.at));
+        let kind = block.name.clone();
+        let label = block.label.clone();
+        let at = self.place(scope, block.at);
         match self.value(scope, &block.value)? {
             Value::Map(_) if is_component && self.flat.components.len() == COMPONENTS_MAX => {
                 let message = format!("there are more than {COMPONENTS_MAX} components");
@@ -290,7 +295,9 @@ impl Expander<'_> {
             "import.file" => {
                 let name = self.attribute(scope, block, "filename")?;
                 self.load(scope, block, &name)?.inspect(|files| {
-                    files.iter().take(1).for_each(|file| dir = parent(&self.dir.join(self.files.name(*file))))
+                    for file in files.iter().take(1) {
+                        dir = parent(&self.dir.join(self.files.name(*file)));
+                    }
                 })
             }
             "import.string" => match (self.attribute(scope, block, "content")?, block.get("content")) {
@@ -328,7 +335,8 @@ impl Expander<'_> {
     /// Returns the file name of the `local.file` of this scope whose content a value is.
     fn local_file(&mut self, scope: usize, content: &Value) -> Expanded<Option<Value>> {
         let Value::Reference(path) = content else { return Ok(None) };
-        let (path, own) = (path.join("."), &self.scopes[scope]);
+        let path = path.join(".");
+        let own = &self.scopes[scope];
         let id = path.strip_prefix(&own.prefix).and_then(|path| path.strip_suffix(".content"));
         let file = id.and_then(|id| own.by_id.get(id)).filter(|block| block.name == "local.file").cloned();
         file.map(|file| self.attribute(scope, &file, "filename")).transpose()
@@ -340,7 +348,8 @@ impl Expander<'_> {
         let Some(name) = as_text(name).and_then(|name| name.plain().map(PathBuf::from)) else {
             return Ok(Err("its file name is known only when Alloy runs".to_owned()));
         };
-        let (main, parts) = (&self.scopes[0].dir, name.iter().collect::<Vec<_>>());
+        let main = &self.scopes[0].dir;
+        let parts = name.iter().collect::<Vec<_>>();
         let tails = (parts.len().saturating_sub(NAMES_MAX).max(1)..parts.len()).map(|at| parts[at..].iter().collect());
         let mut paths =
             [main.join(&name), self.dir.join(&name)].into_iter().chain(tails.map(|tail: PathBuf| main.join(tail)));
@@ -357,12 +366,11 @@ impl Expander<'_> {
         let short = |path: &Path| path.strip_prefix(self.dir).unwrap_or(path).display().to_string();
         let what = format!("its modules were read from `{}`", short(&path));
         let inputs: Vec<_> = inputs.into_iter().map(|one| Input { name: short(one.name.as_ref()), ..one }).collect();
-        match path.ends_with(name.strip_prefix(".").unwrap_or(&name)) {
-            true => self.note(ItemStatus::Kept, scope, block, what, ""),
-            false => {
-                let fix = format!("check that this is what Alloy had as `{}`", name.display());
-                self.note(ItemStatus::Changed, scope, block, what, &fix);
-            }
+        if path.ends_with(name.strip_prefix(".").unwrap_or(&name)) {
+            self.note(ItemStatus::Kept, scope, block, what, "");
+        } else {
+            let fix = format!("check that this is what Alloy had as `{}`", name.display());
+            self.note(ItemStatus::Changed, scope, block, what, &fix);
         }
         // A syntax tree is many times larger than its text.
         self.charge(block.at, inputs.iter().map(|input| VALUE_BYTES + 16 * input.text.len()).sum())?;
@@ -459,7 +467,8 @@ impl Expander<'_> {
                 let mut body = Body::default();
                 for entry in entries {
                     self.charge(entry.at, entry.name.len() + entry.label.len())?;
-                    let (at, value) = (self.place(scope, entry.at), self.value(scope, &entry.value)?);
+                    let at = self.place(scope, entry.at);
+                    let value = self.value(scope, &entry.value)?;
                     // An optional argument without a default leaves the attribute unset.
                     if value != Value::Null || matches!(operand, Operand::Object(_)) {
                         body.0.push(Setting::new(entry.name.clone(), entry.label.clone(), at, value));

@@ -9,7 +9,8 @@ use crate::value::Text;
 use crate::yaml_output::{Map, Yaml, can_be_unquoted};
 
 pub(super) fn convert(alloy: &mut AlloyConversion<'_>, at: usize) {
-    let (part, graph) = (alloy.part(at), alloy.graph);
+    let part = alloy.part(at);
+    let graph = alloy.graph;
     // The sections of `scrape` are named after the components.
     let name = graph.components[at].kind.trim_start_matches("prometheus.operator.");
     let clustered = alloy.note_clustering(part);

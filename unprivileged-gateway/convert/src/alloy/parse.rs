@@ -120,10 +120,7 @@ impl Parser<'_> {
     }
 
     fn expect(&mut self, sign: &'static str, help: &str) -> Parsed<()> {
-        match self.eat(sign)? {
-            true => Ok(()),
-            false => Err(self.unexpected(&format!("`{sign}`"), help)),
-        }
+        if self.eat(sign)? { Ok(()) } else { Err(self.unexpected(&format!("`{sign}`"), help)) }
     }
 
     fn unexpected(&self, wanted: &str, help: &str) -> SyntaxError {
@@ -272,7 +269,8 @@ impl Parser<'_> {
     fn accesses(&mut self, mut value: Expression) -> Parsed<Expression> {
         loop {
             let step = if self.eat(".")? {
-                let (at, field) = (self.at, self.name("the name of a field")?);
+                let at = self.at;
+                let field = self.name("the name of a field")?;
                 if let (Operand::Path(path), []) = (&mut value.operand, value.steps.as_slice()) {
                     path.push(field);
                     continue;

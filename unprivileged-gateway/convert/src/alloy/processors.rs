@@ -181,7 +181,9 @@ pub(super) fn fixed_labels(
     }
     for end in &ends {
         let out = at(alloy, end).at(&[key]);
-        labels.iter().for_each(|(name, value)| out.put(name, Yaml::Text(value.clone())));
+        for (name, value) in &labels {
+            out.put(name, Yaml::Text(value.clone()));
+        }
     }
 }
 

@@ -131,7 +131,8 @@ fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static s
 }
 
 fn program(alloy: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
-    let (part, target) = (alloy.part(at), feed.part);
+    let part = alloy.part(at);
+    let target = feed.part;
     let conversion = &mut alloy.conversion;
     for rule in &feed.rules {
         rule.body.mark_all_read();
@@ -180,7 +181,9 @@ pub(super) fn ebpf(alloy: &mut AlloyConversion<'_>, at: usize) {
     let (feeds, unclear) = alloy.tracker.feeds(part, "targets");
     for feed in &feeds {
         feed.part.body.mark_all_read();
-        feed.rules.iter().for_each(|rule| rule.body.mark_all_read());
+        for rule in &feed.rules {
+            rule.body.mark_all_read();
+        }
     }
     let conversion = &mut alloy.conversion;
     let mut out = Map::default();

@@ -54,7 +54,9 @@ pub(super) fn scrape(alloy: &mut AlloyConversion<'_>, at: usize) {
             "discovery.dns" => by_name(&mut alloy.conversion, feed, &mut groups),
             _ if replaced(alloy, feed, &mut groups) => {}
             _ => {
-                feed.rules.iter().chain([&feed.part]).for_each(|unused| unused.body.mark_all_read());
+                for unused in feed.rules.iter().chain([&feed.part]) {
+                    unused.body.mark_all_read();
+                }
                 let fix = "list its targets below `scrape.static`, write them to a file for `scrape.files`, or create \
                     a ServiceMonitor";
                 alloy.conversion.lost(
@@ -119,7 +121,8 @@ fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap
             &mut group.labels,
         );
     }
-    let (mut key, rules) = (String::new(), feed.rules.iter().map(|rule| rule.at));
+    let mut key = String::new();
+    let rules = feed.rules.iter().map(|rule| rule.at);
     group.labels.write(0, &mut key);
     group.settings.write(0, &mut key);
     key.push_str(&format!("{:?}", rules.collect::<Vec<_>>()));
@@ -135,7 +138,8 @@ fn replaced<'a>(
     let TargetOrigin::Part(at) = feed.origin else { return false };
     let Some(name) = alloy.graph.components[at].kind.strip_prefix("prometheus.exporter.") else { return false };
     let (address, targets) = alloy.exporters.entry(at).or_insert_with(|| {
-        let (job, host) = (Text::from(format!("integrations/{name}")), Text::variable("HOSTNAME".to_owned()));
+        let job = Text::from(format!("integrations/{name}"));
+        let host = Text::variable("HOSTNAME".to_owned());
         let identity = Identity { job: job.clone(), host, instance: None };
         exporters::convert(&mut alloy.conversion, feed.part, name, identity)
             .unwrap_or_else(|| alloy.beside.exporter(&mut alloy.conversion, alloy.graph, at, job))

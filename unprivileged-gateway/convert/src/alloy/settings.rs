@@ -73,7 +73,9 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
                 "health checks and `/metrics` need no authentication, and everything else requires the password",
                 "",
             );
-            auth.below("filter").iter().for_each(|filter| filter.body.mark_all_read());
+            if let Some(filter) = &auth.below("filter") {
+                filter.body.mark_all_read();
+            }
         }
     }
     conversion.finish(part, &[]);
@@ -127,7 +129,11 @@ pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out
         }
         "otelcol.auth.bearer" => access::put_bearer(conversion, part, out),
         "otelcol.auth.oauth2" => out.put("oauth2", access::oauth2(conversion, part)),
-        "otelcol.auth.headers" => part.each("header").for_each(|one| access::put_set_header(conversion, one, out)),
+        "otelcol.auth.headers" => {
+            for one in part.each("header") {
+                access::put_set_header(conversion, one, out);
+            }
+        }
         kind => {
             return conversion.lose(
                 part,

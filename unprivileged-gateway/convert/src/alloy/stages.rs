@@ -141,7 +141,9 @@ fn bind_tenants(alloy: &mut AlloyConversion<'_>, step: usize) {
     if alloy.conversion.tenants.choices.last().is_none_or(|choice| choice.routes.is_some()) {
         return;
     }
-    let (graph, ends, mut routes) = (alloy.graph, alloy.ends(step, Some(Signal::Logs)), BTreeSet::new());
+    let graph = alloy.graph;
+    let ends = alloy.ends(step, Some(Signal::Logs));
+    let mut routes = BTreeSet::new();
     for source in graph.sources().filter(|at| graph.reached(&[*at], Some(Signal::Logs)).contains(&step)) {
         let passed_by = graph.reached_without(step, Signal::Logs, &[source]);
         for end in &ends {
@@ -167,8 +169,11 @@ fn finish(alloy: &mut AlloyConversion<'_>, part: SourceSection<'_>, before: usiz
 
 pub(super) fn stamped(alloy: &mut AlloyConversion<'_>, step: usize) {
     let part = alloy.part(step);
-    let (mut labels, mut rules, mut written) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let (before, scope) = (alloy.conversion.stage_count(), scope(alloy, step, Signal::Logs));
+    let mut labels = Vec::new();
+    let mut rules = Vec::new();
+    let mut written = BTreeSet::new();
+    let before = alloy.conversion.stage_count();
+    let scope = scope(alloy, step, Signal::Logs);
     // A label at the destination would yield to one that another kind of source has.
     let are_plain = alloy.conversion.log_sources.iter().all(|source| source.kind == Kind::Files);
     for rule in part.each("rule") {
@@ -225,7 +230,8 @@ fn put_rules(alloy: &mut AlloyConversion<'_>, step: usize, scope: &Result<Tests,
     if let Ok(chosen) = scope
         && !rules.is_empty()
     {
-        let (part, stem) = (alloy.part(step), alloy.name(step));
+        let part = alloy.part(step);
+        let stem = alloy.name(step);
         put(&mut alloy.conversion, part, &stem, "logs", chosen, &Action::Relabel(rules));
     }
 }

@@ -46,7 +46,8 @@ impl<'a> Tracker<'a> {
 
     /// Returns the feeds that the setting `name` of a component refers to.
     pub(super) fn feeds(&mut self, part: SourceSection<'a>, name: &str) -> (Vec<Feed<'a>>, Vec<Unclear>) {
-        let (mut feeds, mut unclear) = (Vec::new(), Vec::new());
+        let mut feeds = Vec::new();
+        let mut unclear = Vec::new();
         if let Some(entry) = part.body.take(name) {
             self.follow(part, entry.at, &entry.value, 0, &mut feeds, &mut unclear);
         }
@@ -111,12 +112,16 @@ impl<'a> Tracker<'a> {
         let first = feeds.len();
         self.follow(part, entry.at, &entry.value, depth + 1, feeds, unclear);
         if inner == "path_targets" {
-            feeds[first..].iter_mut().for_each(|feed| feed.file_match = Some(part));
+            for feed in &mut feeds[first..] {
+                feed.file_match = Some(part);
+            }
         }
         let rules: Vec<SourceSection<'a>> = part.each("rule").collect();
         self.steps += rules.len().saturating_mul(feeds.len() - first);
         if self.steps <= STEPS_MAX {
-            feeds[first..].iter_mut().for_each(|feed| feed.rules.extend(&rules));
+            for feed in &mut feeds[first..] {
+                feed.rules.extend(&rules);
+            }
         } else if unclear.is_empty() {
             unclear.push((part.at, "too many rules".to_owned()));
         }

@@ -101,7 +101,8 @@ fn probed(
     job: &Text,
     common: &Map,
 ) -> (Map, Map) {
-    let (mut settings, mut own) = (Map::default(), Map::default());
+    let mut settings = Map::default();
+    let mut own = Map::default();
     settings.put("path", Yaml::text(path));
     for (name, parameter) in [("address", "target"), ("module", "module"), ("auth", "auth")] {
         match target.body.take(name).map(|entry| (entry, public(entry))) {

@@ -9,7 +9,8 @@ use crate::process::{Test, Tests, exactly, within};
 /// Returns a reference such as `attributes["a"].b` in the form `attributes.a.b`.
 pub(super) fn reference(text: &str) -> Option<String> {
     // Outside of conditions, a key may contain any character but a dot or a bracket.
-    let (mut rest, mut keys) = (text.trim().trim_start_matches('$'), Vec::new());
+    let mut rest = text.trim().trim_start_matches('$');
+    let mut keys = Vec::new();
     while !rest.is_empty() {
         let (key, after) = match rest.strip_prefix('[') {
             Some(inner) => inner.split_once(']').map(|(key, after)| (key.trim_matches(['"', '\'']), after))?,
@@ -80,6 +81,8 @@ mod tests {
             (r#"len(body) == 0"#, None),
             ("", None),
         ];
-        all.iter().for_each(|(text, wanted)| assert_eq!(shown(text).as_deref(), *wanted, "{text}"));
+        for (text, wanted) in &all {
+            assert_eq!(shown(text).as_deref(), *wanted, "{text}");
+        }
     }
 }

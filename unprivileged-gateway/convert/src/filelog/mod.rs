@@ -46,7 +46,8 @@ pub(crate) fn files(conversion: &mut Conversion, part: SourceSection<'_>, stem: 
         }
         plain
     };
-    let (include, exclude) = (patterns("include"), patterns("exclude"));
+    let include = patterns("include");
+    let exclude = patterns("exclude");
     let from_end = conversion.plain(part, "start_at").as_deref() != Some("beginning");
     let max_age = log_files::max_age(conversion, part, "exclude_older_than");
     let selection = Selection { include, exclude, from_end, max_age };

@@ -62,9 +62,10 @@ pub(super) fn convert(conversion: &mut Conversion, receiver: SourceSection<'_>, 
         };
         chain.pipeline.old = OldStage { at: part.at, name: format!("the operator `{kind}`"), fix };
         chain.pipeline.chosen.clear();
-        let done = match at < first_branch {
-            true => chain.operator(part, &kind),
-            false => Err("the operators branch with `router` or `output`".to_owned()),
+        let done = if at < first_branch {
+            chain.operator(part, &kind)
+        } else {
+            Err("the operators branch with `router` or `output`".to_owned())
         };
         match done {
             Ok(()) => chain.conversion.finish(part, &IRRELEVANT),
@@ -101,7 +102,9 @@ fn attribute(reference: &str) -> Result<String, String> {
 
 impl Chain<'_> {
     fn operator(&mut self, part: SourceSection<'_>, kind: &str) -> Result<(), String> {
-        ["id", "output"].iter().for_each(|name| _ = part.body.take(name));
+        for name in &["id", "output"] {
+            part.body.take(name);
+        }
         if let Some(text) = self.conversion.plain(part, "if") {
             let all = self.conditions(part, &text)?;
             let [tests] = <[Tests; 1]>::try_from(all).map_err(|_| "its `if` has alternatives")?;
@@ -231,7 +234,9 @@ impl Chain<'_> {
                 _ => self.reference(parser, name).and_then(|from| self.make_line(&from)),
             };
             if let Err(why) = done {
-                entry.body().iter().for_each(|body| body.mark_all_read());
+                if let Some(body) = &entry.body() {
+                    body.mark_all_read();
+                }
                 let old = OldStage { at: entry.at, name: format!("`{name}`"), ..self.pipeline.old.clone() };
                 old.lost(self.conversion, parser, &why);
             }
@@ -319,7 +324,8 @@ impl Chain<'_> {
     }
 
     fn transfer(&mut self, part: SourceSection<'_>, is_move: bool) -> Result<(), String> {
-        let (from, to) = (self.reference(part, "from")?, self.reference(part, "to")?);
+        let from = self.reference(part, "from")?;
+        let to = self.reference(part, "to")?;
         if to == "body" {
             let count = self.pipeline.step_count();
             self.make_line(&from)?;
@@ -329,7 +335,8 @@ impl Chain<'_> {
             }
             return Ok(());
         }
-        let (field, name) = (self.field(&from)?, attribute(&to)?);
+        let field = self.field(&from)?;
+        let name = attribute(&to)?;
         let is_builtin = !self.fields.contains_key(&from) && field.iter().all(|origin| origin.parser.is_none());
         if is_move && !is_builtin && !from.starts_with("body") {
             let old = attribute(&from)?;
@@ -380,7 +387,9 @@ impl Chain<'_> {
             return Err("it drops only a part of the matching lines".to_owned());
         }
         let text = self.conversion.plain(part, "expr").ok_or("it has no `expr`")?;
-        self.conditions(part, &text)?.into_iter().for_each(|tests| self.pipeline.act(Action::Drop(tests)));
+        for tests in self.conditions(part, &text)? {
+            self.pipeline.act(Action::Drop(tests));
+        }
         Ok(())
     }
 }

@@ -76,7 +76,8 @@ fn labels_and_annotations(conversion: &mut Conversion, extract: SourceSection<'_
         conversion.changed(extract, what, "limit `to` in `kubernetes.metadata` for values that change often");
     }
     while let Some(first) = all.first().filter(|_| !to.is_empty()) {
-        let (part, name) = (first.part, first.name.clone());
+        let part = first.part;
+        let name = first.name.clone();
         // Within one object, a later entry overwrites an earlier one.
         let mut same: Vec<_> = all.extract_if(.., |one| one.name == name).collect();
         same.reverse();

@@ -40,8 +40,8 @@ pub(crate) fn role_job(conversion: &mut Conversion, part: SourceSection<'_>) -> 
     let mut out = Map::default();
     out.put("role", Yaml::word(&role));
     if let Some(limits) = part.below("namespaces") {
-        let (names, is_own) =
-            (conversion.texts(limits, "names"), conversion.flag(limits, "own_namespace") == Some(true));
+        let names = conversion.texts(limits, "names");
+        let is_own = conversion.flag(limits, "own_namespace") == Some(true);
         // Nodes have no namespace, and an empty name stands for all.
         if role != "node" && !names.iter().any(Text::is_empty) {
             if !names.is_empty() {
@@ -126,6 +126,8 @@ pub(crate) fn api_server(conversion: &mut Conversion, part: SourceSection<'_>) {
     }
     // Without `api_server` the old programs allow only the defaults of these keys.
     for entry in CLIENT_KEYS.into_iter().flat_map(|key| part.body.all(key)) {
-        entry.body().iter().for_each(|body| body.mark_all_read());
+        if let Some(body) = &entry.body() {
+            body.mark_all_read();
+        }
     }
 }

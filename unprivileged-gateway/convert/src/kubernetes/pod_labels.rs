@@ -83,11 +83,15 @@ impl<'a> PodLabels<'a> {
         }
         // An expression that needs a character leaves the earlier value in place if all sources are empty.
         let earlier = (rule.regex.contains('+') && self.labels.contains_key(&rule.target)).then_some(&rule.target);
-        let (mut from, mut fallback) = (Vec::new(), None);
+        let mut from = Vec::new();
+        let mut fallback = None;
         for name in rule.sources.iter().chain(earlier) {
             match (self.labels.get(name), self.sources_of(name)) {
                 _ if from.len() >= SOURCES_MAX => fallback = Some(name.clone()),
-                (Some(label), _) => (from, fallback) = ([from, label.from.clone()].concat(), label.fallback.clone()),
+                (Some(label), _) => {
+                    from = [from, label.from.clone()].concat();
+                    fallback = label.fallback.clone();
+                }
                 (None, Some(source)) => from.extend(source),
                 (None, None) => fallback = Some(name.clone()),
             }

@@ -50,7 +50,9 @@ impl PodSelection {
 
 /// Writes the stages. Call it after all sources and before any other stage, which might change the labels.
 pub(crate) fn write(conversion: &mut Conversion) {
-    let (all, body, pods) = (std::mem::take(&mut conversion.pod_selection).0, Body::default(), of_pods(conversion));
+    let all = std::mem::take(&mut conversion.pod_selection).0;
+    let body = Body::default();
+    let pods = of_pods(conversion);
     let included: Vec<Tests> = all.iter().flat_map(|source| source.included.clone()).collect();
     if let Some(Selection { id, at, .. }) = all.iter().find(|source| !source.included.contains(&Tests::new())) {
         let part = SourceSection { id, at: *at, body: &body };
@@ -62,9 +64,9 @@ pub(crate) fn write(conversion: &mut Conversion) {
             Some(others) => {
                 let by_namespace = included.iter().flatten().all(|test| test.field == "namespace");
                 let stem = if by_namespace { "other-namespaces" } else { "other-containers" };
-                others
-                    .into_iter()
-                    .for_each(|tests| _ = put(conversion, part, stem, "logs", &pods, &Action::Drop(tests)));
+                for tests in others {
+                    put(conversion, part, stem, "logs", &pods, &Action::Drop(tests));
+                }
             }
         }
     }
@@ -115,7 +117,8 @@ pub(crate) fn of_pattern(pattern: &str) -> Option<Vec<Tests>> {
         return Some(vec![Tests::new()]);
     }
     let mut segments = below.strip_prefix('/')?.splitn(3, '/');
-    let (name, directory) = (segments.next()?, segments.next().filter(|glob| !is_any(glob)).unwrap_or("*"));
+    let name = segments.next()?;
+    let directory = segments.next().filter(|glob| !is_any(glob)).unwrap_or("*");
     segments.next().is_none_or(is_any).then_some(())?;
     let mut alternatives = Vec::new();
     for name in with_separators(name.strip_suffix(".log").unwrap_or(name))? {
@@ -154,7 +157,8 @@ fn with_separators(glob: &str) -> Option<Vec<String>> {
 
 /// Translates a pattern without character classes.
 fn regex(glob: &str) -> Option<String> {
-    let (mut out, mut depth) = (String::new(), 0_usize);
+    let mut out = String::new();
+    let mut depth = 0_usize;
     for c in glob.chars() {
         depth = if c == '}' { depth.checked_sub(1)? } else { depth + usize::from(c == '{') };
         match c {

@@ -61,7 +61,9 @@ pub(crate) fn for_logs(
             staged.add_default(part, label, sources, value);
         }
     }
-    conversion.pod_selection.0.last_mut().into_iter().for_each(|source| source.rules = std::mem::take(&mut staged));
+    if let Some(source) = conversion.pod_selection.0.last_mut() {
+        source.rules = std::mem::take(&mut staged);
+    }
     report_labels(conversion, part, reader, |name| written.contains(name));
 }
 
@@ -90,7 +92,8 @@ fn follow(
     parts: &[SourceSection<'_>],
     purpose: Purpose,
 ) -> Followed {
-    let (mut labels, mut done) = (PodLabels::new(conversion, found), Followed::default());
+    let mut labels = PodLabels::new(conversion, found);
+    let mut done = Followed::default();
     discovery(conversion, found, purpose);
     let rules: Vec<Option<Rule>> = parts.iter().map(|part| Rule::outline(part.body)).collect();
     let last_writers: BTreeMap<&str, usize> =
@@ -158,7 +161,8 @@ fn discovery(conversion: &mut Conversion, part: SourceSection<'_>, purpose: Purp
             Some(Value::Text(text)) => text.clone(),
             _ => Text::default(),
         };
-        let (field, label) = (words("field"), words("label"));
+        let field = words("field");
+        let label = words("label");
         let _role = selector.body.take("role");
         // A probe sees its own node and no other.
         if !label.is_empty() || !(field.is_empty() || field.opening().starts_with("spec.nodeName=")) {

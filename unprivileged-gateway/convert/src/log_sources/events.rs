@@ -21,7 +21,9 @@ pub(crate) fn alloy(conversion: &mut Conversion, part: SourceSection<'_>) -> Sou
     let job = conversion.text(part, "job_name").unwrap_or_else(|| Text::from("loki.source.kubernetes_events"));
     out.at(&["labels"]).put("job", Yaml::Text(job));
     out.at(&["labels"]).put("instance", Yaml::text(part.id));
-    part.below("client").into_iter().for_each(|client| api_server(conversion, client));
+    if let Some(client) = part.below("client") {
+        api_server(conversion, client);
+    }
     conversion.finish(part, &IRRELEVANT);
     write(conversion, part, out)
 }

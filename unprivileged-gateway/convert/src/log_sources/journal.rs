@@ -22,7 +22,9 @@ pub(crate) fn loki(
     conversion.put_text(part, "path", &mut out, "directory");
     let matches = conversion.plain(part, "matches").unwrap_or_default();
     out.put_list("matches", matches.split_whitespace().map(Text::from));
-    job.into_iter().for_each(|job| out.at(&["labels"]).put("job", Yaml::text(job)));
+    if let Some(job) = job {
+        out.at(&["labels"]).put("job", Yaml::text(job));
+    }
     labels::put_all(conversion, part, Kind::Journal, rules, &mut out);
     for name in ["format_as_json", "json"] {
         if conversion.flag(part, name) == Some(true) {

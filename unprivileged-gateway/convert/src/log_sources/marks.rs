@@ -46,10 +46,12 @@ impl Sources {
         let own: BTreeSet<String> = self.labelled.iter().map(Source::name).collect();
         let is_shared = conversion.log_sources.iter().any(|source| {
             let rules = source.section(conversion).and_then(|section| section.get("relabel"));
-            match own.contains(&source.name()) {
-                true => source.kind != Kind::Files,
-                false if source.kind == Kind::Push || crate::relabel::may_write(rules, name) => true,
-                false => value(source).is_some_and(|value| mine.contains(&value)),
+            if own.contains(&source.name()) {
+                source.kind != Kind::Files
+            } else if source.kind == Kind::Push || crate::relabel::may_write(rules, name) {
+                true
+            } else {
+                value(source).is_some_and(|value| mine.contains(&value))
             }
         });
         let is_built_in = name != "job" && [&POD_LABELS[..], &JOURNAL_LABELS].concat().contains(&name);
@@ -90,7 +92,8 @@ pub(crate) fn write(conversion: &mut Conversion) {
         return;
     }
     for source in conversion.log_sources.iter().filter(|source| names.contains(&source.name())) {
-        let (section, name) = (conversion.out.at(&source.path()), Yaml::text(source.name()));
+        let section = conversion.out.at(&source.path());
+        let name = Yaml::text(source.name());
         let note = "selects these records in `process`, whose last stage deletes it";
         if crate::relabel::may_write(section.get("relabel"), MARKER) {
             let mut rule = Map::default();

@@ -95,7 +95,8 @@ impl Source {
             conversion.lost(part, part.at, what, "merge its settings into that section, or run a second gateway");
             return Sources::default();
         }
-        let (above, key) = (conversion.out.at(&path[..path.len() - 1]), path[path.len() - 1]);
+        let above = conversion.out.at(&path[..path.len() - 1]);
+        let key = path[path.len() - 1];
         above.put(key, out);
         above.note(key, part.id);
         conversion.kept(part, &path.join("."));
@@ -200,7 +201,9 @@ pub(crate) fn receiver(
         let Some(constants) = part.below(name) else { continue };
         for entry in &constants.body.0 {
             let value = conversion.read(constants, entry);
-            value.into_iter().for_each(|value| labels::constant(conversion, constants, &sources, &entry.name, value));
+            if let Some(value) = value {
+                labels::constant(conversion, constants, &sources, &entry.name, value);
+            }
         }
     }
     let irrelevant = [

@@ -26,7 +26,9 @@ pub(crate) fn promtail(conversion: &mut Conversion, part: SourceSection<'_>, rul
         }
         // The other settings of the server concern gRPC, timeouts and the process log, and no push depends on them.
         let is_about_pushes = |name: &str| name == "http_path_prefix";
-        server.body.0.iter().filter(|entry| !is_about_pushes(&entry.name)).for_each(|entry| entry.mark_used());
+        for entry in server.body.0.iter().filter(|entry| !is_about_pushes(&entry.name)) {
+            entry.mark_used();
+        }
     }
     loki(conversion, part, rules, out)
 }
@@ -41,7 +43,9 @@ fn loki(conversion: &mut Conversion, part: SourceSection<'_>, rules: &[SourceSec
 pub(super) fn collector(conversion: &mut Conversion, part: SourceSection<'_>, find: FindAuth<'_>) -> Sources {
     let protocols = part.below("protocols");
     if let Some(grpc) = protocols.and_then(|protocols| protocols.body.take("grpc")) {
-        grpc.body().iter().for_each(|body| body.mark_all_read());
+        if let Some(body) = &grpc.body() {
+            body.mark_all_read();
+        }
         conversion.lost(part, grpc.at, "pushes over gRPC are not accepted", "let its senders push over HTTP");
     }
     // A key without a value opens the listener too.

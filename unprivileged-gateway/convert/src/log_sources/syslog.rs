@@ -49,7 +49,11 @@ pub(crate) fn loki(
     out.put_if_set(protocol, address.map(|address| Yaml::Text(listener::with_ip(address))));
     match part.below("tls_config") {
         Some(tls) if protocol == "tcp" => put_tls(conversion, tls, &mut out),
-        unused => unused.iter().for_each(|tls| tls.body.mark_all_read()),
+        unused => {
+            if let Some(tls) = &unused {
+                tls.body.mark_all_read();
+            }
+        }
     }
     out.put("field_labels", Map::default());
     labels::put_all(conversion, part, Kind::Syslog, rules, &mut out);
@@ -86,7 +90,9 @@ pub(super) fn collector(conversion: &mut Conversion, part: SourceSection<'_>, st
         let Some(socket) = part.below(protocol) else { continue };
         let address = conversion.text(socket, "listen_address");
         out.put_if_set(protocol, address.map(|address| Yaml::Text(listener::with_ip(address))));
-        socket.below("tls").into_iter().for_each(|tls| access::put_server_tls(conversion, tls, &mut out));
+        if let Some(tls) = socket.below("tls") {
+            access::put_server_tls(conversion, tls, &mut out);
+        }
         let limit = conversion.plain(socket, "max_log_size").and_then(|size| unit::size(&size));
         out.put_if_set("max_message", limit.or((protocol == "tcp").then(|| "1MiB".to_owned())).map(Yaml::Word));
         conversion.finish(socket, &IRRELEVANT);

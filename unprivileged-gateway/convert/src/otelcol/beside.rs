@@ -48,7 +48,9 @@ impl Collector {
             let exporter = [if listener.is_http { "otlphttp/bulkhead" } else { "otlp/bulkhead" }.to_owned()];
             let out = self.out.at(&["exporters", &exporter[0]]);
             out.put("endpoint", Yaml::text(listener.url.as_str()));
-            listener.missing.into_iter().for_each(|missing| out.note("endpoint", missing));
+            if let Some(missing) = listener.missing {
+                out.note("endpoint", missing);
+            }
             if !listener.is_http && listener.url.starts_with("http:") {
                 out.at(&["tls"]).put("insecure", Yaml::word(true));
             }

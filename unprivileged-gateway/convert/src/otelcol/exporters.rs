@@ -34,7 +34,9 @@ pub(super) fn exporter(
             match kind(name) {
                 "loki" => {
                     out.put("line", Yaml::word("alloy_json"));
-                    part.below("default_labels_enabled").into_iter().for_each(|all| default_labels(conversion, all));
+                    if let Some(all) = part.below("default_labels_enabled") {
+                        default_labels(conversion, all);
+                    }
                     external_labels::put(conversion, part, &mut out)
                 }
                 _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
@@ -117,7 +119,11 @@ fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: Sourc
             access::put_bearer(conversion, extension, out);
             conversion.finish(extension, &[]);
         }
-        "headers_setter" => extension.each("headers").for_each(|one| access::put_set_header(conversion, one, out)),
+        "headers_setter" => {
+            for one in extension.each("headers") {
+                access::put_set_header(conversion, one, out);
+            }
+        }
         "azureauth" | "azure_auth" => crate::azure::put_extension(conversion, extension, out),
         "oauth2client" => {
             out.put("oauth2", access::oauth2(conversion, extension));

@@ -45,7 +45,9 @@ const EXTENSIONS: [(&str, &str); 5] = [
 ];
 
 pub(crate) fn convert(conversion: &mut Conversion, documents: &[Document]) {
-    documents.iter().for_each(|(at, body)| whole(conversion, SourceSection { id: "collector", at: *at, body }));
+    for (at, body) in documents {
+        whole(conversion, SourceSection { id: "collector", at: *at, body });
+    }
 }
 
 /// An entry of `receivers`, `processors`, `exporters`, `connectors` or `extensions`.
@@ -83,18 +85,32 @@ fn whole(conversion: &mut Conversion, root: SourceSection<'_>) {
     let paths = &pipelines::paths(conversion, root, pipelines);
     let (origins, file_logs, collector) = Default::default();
     let mut service = Service { root, pipelines, paths, origins, file_logs, collector };
-    receivers.iter().for_each(|one| service.receiver(conversion, one));
+    for one in receivers {
+        service.receiver(conversion, one);
+    }
     let is_only_receiver = service.origins.len() == 1;
-    processors.iter().for_each(|one| service.processor(conversion, one));
-    exporters.iter().for_each(|one| service.exporter(conversion, one));
-    pipelines.iter().for_each(|pipeline| service.sampler(conversion, pipeline));
-    connectors.iter().for_each(|one| service.connector(conversion, one));
+    for one in processors {
+        service.processor(conversion, one);
+    }
+    for one in exporters {
+        service.exporter(conversion, one);
+    }
+    for pipeline in pipelines {
+        service.sampler(conversion, pipeline);
+    }
+    for one in connectors {
+        service.connector(conversion, one);
+    }
     crate::kubernetes::pod_selection::write(conversion);
     operators(conversion, &service.file_logs, is_only_receiver);
     pipelines::processors(conversion, processors, paths, &service.origins);
     service.collector.write(conversion, root);
-    extensions.iter().for_each(|one| extension(conversion, one));
-    all.iter().flatten().for_each(|one| one.entry.mark_used());
+    for one in extensions {
+        extension(conversion, one);
+    }
+    for one in all.iter().flatten() {
+        one.entry.mark_used();
+    }
     conversion.account_for(all.iter().flatten().map(Component::part));
     if let Some(service) = root.below("service") {
         service.body.take("extensions");
@@ -130,14 +146,20 @@ impl<'a> Service<'a> {
         list: fn(&Pipeline) -> &Vec<String>,
         is_moved: fn(&Sampled, &String) -> bool,
     ) -> Option<Vec<&'static str>> {
-        let (part, name) = (one.part(), &one.entry.name);
+        let part = one.part();
+        let name = &one.entry.name;
         let has = |signal: &&str| self.pipelines.iter().any(|one| one.signal == *signal && list(one).contains(name));
         let signals: Vec<_> = OTLP_SIGNALS.into_iter().filter(has).collect();
-        match self.pipelines.iter().filter_map(|one| one.sampled.as_ref()).any(|rest| is_moved(rest, name)) {
-            _ if !signals.is_empty() => return Some(signals),
-            true if kind(name) == SAMPLER => crate::beside::report(conversion, part, SAMPLER, beside::PROGRAM),
-            true => crate::beside::follows(conversion, part),
-            false => conversion.unconnected(part, "no pipeline uses it"),
+        if !signals.is_empty() {
+            return Some(signals);
+        }
+        let is_sampled = self.pipelines.iter().filter_map(|one| one.sampled.as_ref()).any(|rest| is_moved(rest, name));
+        if !is_sampled {
+            conversion.unconnected(part, "no pipeline uses it");
+        } else if kind(name) == SAMPLER {
+            crate::beside::report(conversion, part, SAMPLER, beside::PROGRAM);
+        } else {
+            crate::beside::follows(conversion, part);
         }
         None
     }
@@ -160,7 +182,8 @@ impl<'a> Service<'a> {
 
     fn receiver(&mut self, conversion: &mut Conversion, one: &Component<'a>) {
         let Some(signals) = self.signals(conversion, one, |all| &all.receivers, |_, _| false) else { return };
-        let (part, name) = (one.part(), &one.entry.name);
+        let part = one.part();
+        let name = &one.entry.name;
         let origin = if filelog::KINDS.contains(&kind(name)) {
             let sources = filelog::files(conversion, part, &slug(name));
             self.file_logs.push((one.entry, sources.clone()));
@@ -179,7 +202,9 @@ impl<'a> Service<'a> {
             }
             None => {
                 conversion.routes.flows.extend(signals.iter().copied().map(flow));
-                signals.into_iter().for_each(|signal| self.collector.add_input(signal, name));
+                for signal in signals {
+                    self.collector.add_input(signal, name);
+                }
                 crate::beside::report(conversion, part, kind(name), beside::PROGRAM);
             }
         }
@@ -188,7 +213,8 @@ impl<'a> Service<'a> {
 
     /// Converts a processor, unless it becomes stages.
     fn processor(&self, conversion: &mut Conversion, one: &Component<'_>) {
-        let (part, name) = (one.part(), &one.entry.name);
+        let part = one.part();
+        let name = &one.entry.name;
         if self.signals(conversion, one, |all| &all.processors, |rest, name| rest.processors.contains(name)).is_none() {
             return;
         }
@@ -209,7 +235,8 @@ impl<'a> Service<'a> {
     }
 
     fn exporter(&mut self, conversion: &mut Conversion, one: &Component<'_>) {
-        let (part, name) = (one.part(), &one.entry.name);
+        let part = one.part();
+        let name = &one.entry.name;
         let signals = self.signals(conversion, one, |all| &all.exporters, |rest, name| rest.exporters.contains(name));
         let Some(signals) = signals else { return };
         let is_series = |path: &Path| path.end_at == part.at && SERIES_RECEIVERS.contains(&kind(&path.receiver));
@@ -224,14 +251,16 @@ impl<'a> Service<'a> {
     /// Writes the destination that sends the traces of a pipeline to its tail sampler, if it has one.
     fn sampler(&mut self, conversion: &mut Conversion, pipeline: &Pipeline) {
         let Some(Sampled { processors, exporters }) = &pipeline.sampled else { return };
-        let (id, mut out) = (format!("processors.{}", processors[0]), otlp_destination(&[pipeline.signal], false));
+        let id = format!("processors.{}", processors[0]);
+        let mut out = otlp_destination(&[pipeline.signal], false);
         self.collector.add_output(&[pipeline.signal], processors, exporters, &mut out);
         let part = SourceSection { id: &id, at: pipeline.at, body: &Body::default() };
         destination(conversion, part, "otlp", "sampler", out);
     }
 
     fn connector(&mut self, conversion: &mut Conversion, one: &Component<'a>) {
-        let (part, name) = (one.part(), &one.entry.name);
+        let part = one.part();
+        let name = &one.entry.name;
         if self.signals(conversion, one, |all| &all.exporters, |_, _| false).is_none() {
             return;
         }
@@ -262,7 +291,8 @@ impl<'a> Service<'a> {
 
 /// Reports an extension. One for authentication has been read if a converted component refers to it.
 fn extension(conversion: &mut Conversion, one: &Component<'_>) {
-    let (part, kind) = (one.part(), kind(&one.entry.name));
+    let part = one.part();
+    let kind = kind(&one.entry.name);
     if let Some((_, why)) = EXTENSIONS.iter().find(|(name, _)| *name == kind) {
         part.body.mark_all_read();
         conversion.not_needed(part, why);

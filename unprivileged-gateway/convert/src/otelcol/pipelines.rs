@@ -75,7 +75,8 @@ pub(super) fn read(conversion: &mut Conversion, root: SourceSection<'_>) -> Vec<
             processors: processors.split_off(at),
             exporters: exporters.extract_if(.., |name| !stays(name)).collect(),
         });
-        let (name, at) = (entry.name.clone(), entry.at);
+        let name = entry.name.clone();
+        let at = entry.at;
         pipelines.push(Pipeline { name, at, signal, receivers, processors, exporters, sampled });
     }
     pipelines
@@ -93,7 +94,8 @@ pub(super) fn paths(conversion: &mut Conversion, root: SourceSection<'_>, pipeli
     for pipeline in pipelines.iter().rev() {
         open.extend(pipeline.receivers.iter().filter(|name| !passes_on(name)).map(|name| (pipeline, name, Vec::new())));
     }
-    let (mut paths, mut steps) = (Vec::new(), 0);
+    let mut paths = Vec::new();
+    let mut steps = 0;
     while let Some((pipeline, receiver, mut processors)) = open.pop() {
         processors.extend_from_slice(&pipeline.processors);
         let (links, ends): (Vec<_>, Vec<_>) = pipeline.exporters.iter().partition(|name| passes_on(name));
@@ -110,7 +112,9 @@ pub(super) fn paths(conversion: &mut Conversion, root: SourceSection<'_>, pipeli
         let place = |name: &String| position(root, "exporters", name).or(position(root, "connectors", name));
         let ends = ends.into_iter().filter_map(|name| Some((name, place(name)?)));
         for (end, end_at) in ends.chain(pipeline.sampled.as_ref().map(|_| (&pipeline.name, pipeline.at))) {
-            let (signal, receiver, processors) = (pipeline.signal, receiver.clone(), processors.clone());
+            let signal = pipeline.signal;
+            let receiver = receiver.clone();
+            let processors = processors.clone();
             paths.push(Path { signal, receiver, processors, end: end.clone(), end_at });
         }
     }
@@ -192,7 +196,9 @@ fn place_all(
     mut place: impl FnMut(&mut Conversion, &str, Option<Scope>),
 ) {
     let mut of_receivers: BTreeMap<&str, Vec<&Path>> = BTreeMap::new();
-    paths.iter().for_each(|path| of_receivers.entry(&path.receiver).or_default().push(path));
+    for path in paths {
+        of_receivers.entry(&path.receiver).or_default().push(path);
+    }
     let steps: BTreeMap<&str, Vec<&str>> = of_receivers.iter().map(|(name, own)| (*name, shared(own))).collect();
     let mut queues: BTreeMap<&str, &[&str]> = steps.iter().map(|(name, steps)| (*name, &steps[..])).collect();
     let mut first_stages = BTreeMap::new();
@@ -200,7 +206,8 @@ fn place_all(
     while let Some(&first) = queues.values().find_map(|queue| queue.first()) {
         let is_due = |step: &&str| queues.values().all(|queue| !queue.iter().skip(1).any(|later| later == step));
         let step = queues.values().filter_map(|queue| queue.first().copied()).find(is_due).unwrap_or(first);
-        let (mut mine, mut others) = (Vec::new(), Vec::new());
+        let mut mine = Vec::new();
+        let mut others = Vec::new();
         for (receiver, queue) in &mut queues {
             let rest = queue.strip_prefix(&[step]);
             if rest.is_some() { &mut mine } else { &mut others }.extend(origins.get(receiver).cloned());

@@ -44,7 +44,8 @@ struct Route {
 /// Reads the table and the default route.
 fn routes(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Vec<Route>> {
     (conversion.flag(part, "match_once") != Some(false) && part.each("table").count() <= ROUTES_MAX).then_some(())?;
-    let (mut routes, mut earlier) = (Vec::new(), Vec::<Test>::new());
+    let mut routes = Vec::new();
+    let mut earlier = Vec::<Test>::new();
     for entry in part.each("table") {
         let [condition, statement, context, action] =
             ["condition", "statement", "context", "action"].map(|key| conversion.plain(entry, key));

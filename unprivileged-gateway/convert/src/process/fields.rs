@@ -189,7 +189,8 @@ fn parse(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, conte
 
 /// Translates a JMESPath expression that consists of keys and indexes, such as `a."b-c"[0]`.
 fn json_path(expression: &str) -> Option<String> {
-    let (mut rest, mut keys) = (expression.trim(), Vec::new());
+    let mut rest = expression.trim();
+    let mut keys = Vec::new();
     while !rest.is_empty() {
         let (key, after) = if let Some(quoted) = rest.strip_prefix('"') {
             quoted.split_once('"').filter(|(key, _)| !key.contains('\\'))?
@@ -390,6 +391,8 @@ mod tests {
             (r#""a"b"#, None),
             ("", None),
         ];
-        all.iter().for_each(|(expression, path)| assert_eq!(json_path(expression).as_deref(), *path, "{expression}"));
+        for (expression, path) in &all {
+            assert_eq!(json_path(expression).as_deref(), *path, "{expression}");
+        }
     }
 }

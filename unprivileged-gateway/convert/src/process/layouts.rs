@@ -85,7 +85,8 @@ pub(crate) fn of_collector(kind: &str, layout: &str) -> Result<String, String> {
         "gotime" => go(layout),
         "epoch" => find(&EPOCH, &layout).map(str::to_owned).ok_or_else(|| format!("`{layout}` is not a unit of time")),
         "strptime" => {
-            let (mut out, mut chars) = (String::new(), layout.chars());
+            let mut out = String::new();
+            let mut chars = layout.chars();
             while let Some(c) = chars.next() {
                 if c != '%' {
                     out.push(c);

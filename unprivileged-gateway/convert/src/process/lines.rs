@@ -241,8 +241,9 @@ fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut St
         context.pipeline.act(Action::Drop(tests));
         return Ok(());
     }
-    let (outer, first, templated) =
-        (context.pipeline.chosen.len(), context.pipeline.step_count(), context.templated.len());
+    let outer = context.pipeline.chosen.len();
+    let first = context.pipeline.step_count();
+    let templated = context.templated.len();
     context.pipeline.chosen.extend_from_slice(&tests);
     for (kind, entry) in stages(part) {
         stage(conversion, part, kind, entry, context);
@@ -285,7 +286,9 @@ fn replace(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut S
 fn around(regex: &str) -> Option<(String, String)> {
     let (plain, regex) = regex.strip_prefix("(?i)").map_or((true, regex), |rest| (false, rest));
     let mut sides = [String::new(), String::new()];
-    let (mut side, mut depth, mut class) = (0, 0_usize, false);
+    let mut side = 0;
+    let mut depth = 0_usize;
+    let mut class = false;
     let mut chars = regex.char_indices().peekable();
     while let Some((at, c)) = chars.next() {
         match c {
@@ -306,7 +309,8 @@ fn around(regex: &str) -> Option<(String, String)> {
                 if captures == (depth > 0) || side == 1 && depth == 0 {
                     return None;
                 }
-                (side, depth) = (1, depth + 1);
+                side = 1;
+                depth += 1;
             }
             ')' => depth = depth.checked_sub(1)?,
             _ if depth > 0 => {}
@@ -380,6 +384,8 @@ mod tests {
             ("(?i)(a)", Some("_")),
             ("(?i)key=(a)", None),
         ];
-        all.iter().for_each(|(regex, wanted)| assert_eq!(shown(regex).as_deref(), *wanted, "{regex}"));
+        for (regex, wanted) in &all {
+            assert_eq!(shown(regex).as_deref(), *wanted, "{regex}");
+        }
     }
 }

@@ -35,9 +35,10 @@ impl Test {
     }
 
     fn write(&self, out: &mut Map) {
-        match self.is_negated {
-            true => out.at(&[&self.field]).put("not", Yaml::text(self.regex.as_str())),
-            false => out.put(&self.field, Yaml::text(self.regex.as_str())),
+        if self.is_negated {
+            out.at(&[&self.field]).put("not", Yaml::text(self.regex.as_str()));
+        } else {
+            out.put(&self.field, Yaml::text(self.regex.as_str()));
         }
     }
 
@@ -91,9 +92,11 @@ pub(crate) fn put(
     chosen: &Tests,
     action: &Action,
 ) -> bool {
-    let (mut here, mut inner) = (Map::default(), Map::default());
+    let mut here = Map::default();
+    let mut inner = Map::default();
     let own: &[Test] = if let Action::Drop(tests) = action { tests } else { &[] };
-    let (chosen, own) = (merged(chosen), merged(own));
+    let chosen = merged(chosen);
+    let own = merged(own);
     for (is_own, test) in chosen.iter().map(|test| (false, test)).chain(own.iter().map(|test| (true, test))) {
         // A `drop` stage has conditions in both `where` and `drop`, and any condition may be in either.
         let places = if is_own { [&mut inner, &mut here] } else { [&mut here, &mut inner] };
@@ -267,7 +270,9 @@ pub(crate) fn within(regex: &str) -> String {
 
 /// Returns whether the expression has a `|` outside of all brackets.
 fn has_choice(regex: &str) -> bool {
-    let (mut depth, mut class, mut chars) = (0_usize, false, regex.chars());
+    let mut depth = 0_usize;
+    let mut class = false;
+    let mut chars = regex.chars();
     while let Some(c) = chars.next() {
         match c {
             '\\' => drop(chars.next()),
@@ -288,7 +293,8 @@ pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
     let inner = regex.strip_prefix("(?:").or(regex.strip_prefix('(')).and_then(|rest| rest.strip_suffix(')'));
     let mut all = Vec::new();
     for word in inner.unwrap_or(regex).split('|') {
-        let (mut text, mut chars) = (String::new(), word.chars());
+        let mut text = String::new();
+        let mut chars = word.chars();
         while let Some(c) = chars.next() {
             match c {
                 '\\' => text.push(chars.next().filter(|c| !c.is_alphanumeric())?),
@@ -324,7 +330,9 @@ mod tests {
             ("a|^b$", ".*(?:a|^b$).*"),
             ("(?i)a", ".*(?:(?i)a).*"),
         ];
-        all.iter().for_each(|(regex, wanted)| assert_eq!(within(regex), *wanted));
+        for (regex, wanted) in &all {
+            assert_eq!(within(regex), *wanted);
+        }
         assert_eq!(words(r"(a\.b|c-d)"), Some(vec!["a.b".to_owned(), "c-d".to_owned()]));
         assert_eq!([words("a.*"), words(r"\d"), words("a|(b)")], [None, None, None]);
         assert_eq!(exactly("a.b/c"), r"a\.b/c");

@@ -27,11 +27,13 @@ const SIGNS: [&str; 11] = ["==", "!=", "&&", "||", "(", ")", "[", "]", ",", "<",
 
 /// Splits a text of OTTL, or of the similar language of `filelog`, which also has `&&`, `||` and single quotes.
 pub(crate) fn tokens(text: &str) -> Option<Vec<Token>> {
-    let (mut rest, mut found) = (text.trim_start(), Vec::new());
+    let mut rest = text.trim_start();
+    let mut found = Vec::new();
     while let Some(c) = rest.chars().next() {
         let end;
         if c == '"' || c == '\'' {
-            let (mut out, mut chars) = (String::new(), rest.char_indices().skip(1));
+            let mut out = String::new();
+            let mut chars = rest.char_indices().skip(1);
             end = loop {
                 match chars.next()? {
                     (at, quote) if quote == c => break at + 1,
@@ -76,7 +78,8 @@ pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     };
     let [Word(verb), Sign("("), inner @ .., Sign(")")] = words else { return None };
     let comma = inner.iter().rposition(|token| *token == Sign(","))?;
-    let (target, value) = (&inner[..comma], &inner[comma + 1..]);
+    let target = &inner[..comma];
+    let value = &inner[comma + 1..];
     let done = match (verb.as_str(), target, value) {
         ("set", target, [Text(value) | Word(value)]) if field(target).is_some_and(|name| !is_own(&name)) => {
             // A word without quotes is a number, a boolean, or a path whose value is copied.
@@ -130,7 +133,8 @@ fn test(tokens: &[Token]) -> Option<Test> {
         return Some(Test::new(field, regex));
     }
     let at = tokens.iter().position(|token| matches!(token, Sign("==" | "!=")))?;
-    let (name, value) = (field(&tokens[..at])?, &tokens[at + 1..]);
+    let name = field(&tokens[..at])?;
+    let value = &tokens[at + 1..];
     let is_equal = tokens[at] == Sign("==");
     let [Text(value) | Word(value)] = value else { return None };
     let is_nil = matches!(&tokens[at + 1], Word(word) if word == "nil");
@@ -166,7 +170,9 @@ mod tests {
             (r#"attributes["a"]"#, None),
             ("\"", None),
         ];
-        all.iter().for_each(|(text, wanted)| assert_eq!(shown(text).as_deref(), *wanted, "{text}"));
+        for (text, wanted) in &all {
+            assert_eq!(shown(text).as_deref(), *wanted, "{text}");
+        }
     }
 
     #[test]
@@ -182,7 +188,9 @@ mod tests {
             (r#"delete_key(cache, "a")"#, None),
             (r#"limit(attributes, 10, [])"#, None),
         ];
-        all.into_iter().for_each(|(text, wanted)| assert_eq!(statement(text).map(|(done, _)| done), wanted, "{text}"));
+        for (text, wanted) in all {
+            assert_eq!(statement(text).map(|(done, _)| done), wanted, "{text}");
+        }
         assert_eq!(statement(r#"set(attributes["a"], 1) where name == "x""#).map(|(_, tests)| tests.len()), Some(1));
     }
 }

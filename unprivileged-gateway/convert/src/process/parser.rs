@@ -113,7 +113,9 @@ pub(super) fn section(parser: Option<&Parser>) -> Map {
         Format::Logfmt => out.put("format", Yaml::word("logfmt")),
         Format::Regex(regex) => out.put("regex", Yaml::text(regex.as_str())),
     }
-    ["time", "level", "trace_id", "span_id"].into_iter().for_each(|key| out.put(key, Yaml::word("off")));
+    for key in ["time", "level", "trace_id", "span_id"] {
+        out.put(key, Yaml::word("off"));
+    }
     for (role, field) in &parser.roles {
         let field = Yaml::text(field.as_str());
         match (role, role.slot()) {

@@ -152,7 +152,8 @@ impl Pipeline {
     pub(crate) fn new(conversion: &Conversion, stem: String, sources: Sources, is_own: bool) -> Pipeline {
         let has_parse = ![Kind::Events, Kind::Push, Kind::Syslog].into_iter().any(|kind| sources.has(kind));
         let is_own = is_own && has_parse && !sources.paths().is_empty();
-        let (labels, old) = (sources.labels(conversion), OldStage::default());
+        let labels = sources.labels(conversion);
+        let old = OldStage::default();
         Pipeline {
             stem,
             sources,
@@ -299,7 +300,9 @@ impl Pipeline {
 
     /// Makes every field of a parser metadata.
     pub(crate) fn store_all(&mut self, parser: usize) {
-        self.parser_mut(Some(parser)).into_iter().for_each(|parser| parser.stores_all = true);
+        if let Some(parser) = self.parser_mut(Some(parser)) {
+            parser.stores_all = true;
+        }
     }
 
     /// Gives a field a role from this point on.
@@ -325,7 +328,9 @@ impl Pipeline {
             }]
         };
         for ValueOrigin { parser, path } in &origins {
-            self.parser_mut(*parser).into_iter().for_each(|parser| parser.assign(role, path));
+            if let Some(parser) = self.parser_mut(*parser) {
+                parser.assign(role, path);
+            }
         }
         Ok(())
     }
@@ -336,14 +341,17 @@ impl Pipeline {
         if let Some(other) = field.iter().find(|origin| origin.path != name) {
             return Err(format!("its value is either the field `{name}` or the field `{}`", other.path));
         }
-        let (is_reserved, is_label) = (RESERVED.contains(&name.as_str()), self.labels.contains(&name));
+        let is_reserved = RESERVED.contains(&name.as_str());
+        let is_label = self.labels.contains(&name);
         let own_label = (Role::Label(name.clone()), name.clone());
         let mut parsers = field.iter().filter_map(|origin| self.steps[origin.parser?].parser());
         if parsers.any(|parser| is_reserved || is_label && !parser.roles.contains(&own_label)) {
             return self.alias(field).ok_or(format!("in `process`, `{name}` does not mean the field of that name"));
         }
         for origin in field {
-            self.parser_mut(origin.parser).into_iter().for_each(|parser| parser.is_read = true);
+            if let Some(parser) = self.parser_mut(origin.parser) {
+                parser.is_read = true;
+            }
         }
         Ok(name)
     }
@@ -431,7 +439,9 @@ impl Pipeline {
             let after = scope.clone().and_then(|scope| step.remaining(scope));
             let Step { old, chosen, work } = step;
             if let Work::Tenant(value) = work {
-                let (id, scope, stage) = (part.id.to_owned(), scope.clone(), conversion.stage_count());
+                let id = part.id.to_owned();
+                let scope = scope.clone();
+                let stage = conversion.stage_count();
                 conversion.kept(SourceSection { at: old.at, ..part }, "tenant");
                 conversion.tenants.choices.push(Choice { id, at: old.at, value, chosen, scope, stage, routes: None });
                 continue;
@@ -501,7 +511,8 @@ impl Pipeline {
     /// Moves the steps that apply to all lines, before any other step, to the `parse` of the sources. Returns the
     /// parser among them.
     fn write_sources(&mut self, conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Step> {
-        let (is_own, has_journal) = (self.is_own, self.sources.has(Kind::Journal));
+        let is_own = self.is_own;
+        let has_journal = self.sources.has(Kind::Journal);
         let is_join = |step: &Step| matches!(step.work, Work::Join(_));
         let join = self.steps.iter().position(is_join);
         let join = join.filter(|at| is_own && !has_journal && self.steps[*at].chosen.is_empty());
@@ -512,7 +523,8 @@ impl Pipeline {
                 && matches!(step.work, Work::Act(Action::Set(..)) | Work::Tenant(Name(_) | Stored(_)))
         };
         let first = self.steps.iter().position(|step| !is_join(step) && !is_constant(step)).filter(|at| {
-            let (before, step) = (&self.steps[..*at], &self.steps[*at]);
+            let before = &self.steps[..*at];
+            let step = &self.steps[*at];
             let overrides = |other: &Step| matches!(&other.work, Work::Act(Action::Set(name, _)) if step.changes(name));
             let reads_line = step.parser().is_some_and(|parser| parser.source.is_none());
             is_own && step.chosen.is_empty() && reads_line && !before.iter().any(overrides)

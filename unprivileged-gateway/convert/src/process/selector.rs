@@ -85,6 +85,8 @@ mod tests {
             ("{", "is not closed"),
             ("app", "is invalid"),
         ];
-        all.iter().for_each(|(selector, wanted)| assert_eq!(shown(selector), *wanted, "{selector}"));
+        for (selector, wanted) in &all {
+            assert_eq!(shown(selector), *wanted, "{selector}");
+        }
     }
 }

@@ -404,15 +404,24 @@ fn templates(at: Position, value: &Value, notes: &mut Vec<Note>) {
         Value::Text(text) if text.opening().split("{{").skip(1).any(is_helm) => {
             notes.push(note(ItemStatus::Lost, at, "values", "a Helm template in it was not rendered", RENDER));
         }
-        Value::List(items) => items.iter().for_each(|item| templates(item.at, &item.value, notes)),
-        Value::Map(body) => body.0.iter().for_each(|entry| templates(entry.at, &entry.value, notes)),
+        Value::List(items) => {
+            for item in items {
+                templates(item.at, &item.value, notes);
+            }
+        }
+        Value::Map(body) => {
+            for entry in &body.0 {
+                templates(entry.at, &entry.value, notes);
+            }
+        }
         _ => {}
     }
 }
 
 /// Turns the lines with which Promtail's jobs include snippets into markers, and keeps the numbers of all lines.
 fn with_markers(jobs: &str, snippets: &Body) -> String {
-    let (mut out, mut block) = (String::new(), None);
+    let mut out = String::new();
+    let mut block = None;
     for line in jobs.lines() {
         let action = line.trim().strip_prefix("{{").unwrap_or_default().trim_matches(['-', ' ', '}']);
         let action = action.replace(".Values.config.snippets.", "@");

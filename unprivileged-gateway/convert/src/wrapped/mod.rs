@@ -201,14 +201,16 @@ impl Found {
 impl Search<'_> {
     /// Searches one of the user's files.
     pub(crate) fn file(&mut self, file: usize) -> Searched {
-        let (start, name) = (Position { file, byte: 0 }, self.files.name(file).to_owned());
+        let start = Position { file, byte: 0 };
+        let name = self.files.name(file).to_owned();
         if self.named.is_none() && !is_yaml(self.files.text(file)) {
             self.found.push(Found::new(Program::Alloy, &name, start, Body::default(), None));
             return Ok(());
         }
         let documents =
             yaml_input::documents(self.files.text(file), file, typed).map_err(|e| with_hint(self.files, e))?;
-        let (before, is_single) = ((self.found.len(), self.values.is_some()), documents.len() <= 1);
+        let before = (self.found.len(), self.values.is_some());
+        let is_single = documents.len() <= 1;
         let mut unsuitable = None;
         for Node { at, value } in &documents {
             let Some(body) = value.body() else { continue };
@@ -264,7 +266,8 @@ impl Search<'_> {
     /// Searches an object of Kubernetes.
     fn object(&mut self, at: Position, object: &Body) -> Searched {
         let named = |path: &str| find(object, path).and_then(text).unwrap_or_default();
-        let (kind, before) = (named("kind"), self.found.len());
+        let kind = named("kind");
+        let before = self.found.len();
         let id = format!("{kind} {}", named("metadata/name"));
         let release = RELEASES.iter().find(|(name, _)| *name == kind).map_or(&[][..], |(_, paths)| paths);
         match (kind, find(object, "spec/config")) {
@@ -282,8 +285,8 @@ impl Search<'_> {
             _ => {
                 let mut sources = release.iter().filter_map(|path| Some((path, find(object, path)?)));
                 if let Some((path, entry)) = sources.next() {
-                    let (values, (above, key)) =
-                        (self.settings(entry, typed)?, path.rsplit_once('/').unwrap_or_default());
+                    let values = self.settings(entry, typed)?;
+                    let (above, key) = path.rsplit_once('/').unwrap_or_default();
                     let is_chart = self.chart(entry.at, &values, 0)?;
                     let beside = rest(&id, find(object, above).and_then(Setting::body), &[key]);
                     self.notes.extend(beside.into_iter().filter(|note| is_chart && note.status == ItemStatus::Lost));
@@ -309,7 +312,8 @@ impl Search<'_> {
 
     /// Searches the keys of a ConfigMap or a Secret.
     fn data(&mut self, at: Position, id: &str, object: &Body, is_secret: bool) -> Searched {
-        let (before, mut others) = (self.found.len(), Vec::new());
+        let before = self.found.len();
+        let mut others = Vec::new();
         for section in ["data", "stringData"] {
             for entry in find(object, section).and_then(Setting::body).iter().flat_map(|data| &data.0) {
                 let mut content = text(entry).unwrap_or_default().to_owned();
@@ -349,7 +353,9 @@ impl Search<'_> {
                 }
             }
         }
-        self.found.get_mut(before).into_iter().for_each(|found| found.notes.append(&mut others));
+        if let Some(found) = self.found.get_mut(before) {
+            found.notes.append(&mut others);
+        }
         Ok(())
     }
 }
@@ -365,7 +371,8 @@ fn rest(id: &str, wrapper: Option<&Body>, used: &[&str]) -> Vec<Note> {
         }),
         _ => false,
     };
-    let (mut notes, mut others) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
+    let mut others = Vec::new();
     for entry in wrapper.iter().flat_map(|body| &body.0) {
         match LOSSES.iter().find(|(names, ..)| names.contains(&entry.name.as_str())) {
             _ if used.contains(&entry.name.as_str()) || is_unset(&entry.value) => {}

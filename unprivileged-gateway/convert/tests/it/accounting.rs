@@ -39,7 +39,8 @@ fn an_unknown_setting_in_any_block_is_copied_or_reported() {
     let files = "alloy/gateway.alloy alloy/collector.alloy alloy/stages.alloy alloy/kubernetes.alloy alloy/site.alloy \
         others/prometheus.yml others/promtail.yml others/parsing.yml others/filelog.yml others/otelcol.yml \
         others/site.yml others/agent.yml";
-    let (mut tried, mut silent) = (0, Vec::new());
+    let mut tried = 0;
+    let mut silent = Vec::new();
     for name in files.split(' ') {
         let text = std::fs::read_to_string(tests_dir().join(name)).expect("failed to read the test file");
         let run = |text: String| convert(SourceFormat::Alloy, vec![Input { name: name.into(), text }]);

@@ -120,7 +120,8 @@ fn traces_reach_their_backend_only_through_the_tail_sampler() {
 fn other_sources_of_lines_push_to_the_gateway_if_they_took_the_same_way() {
     let source = |kind: &str, to: &str| format!("loki.source.{kind} \"s\" {{\nforward_to = [loki.{to}.receiver]\n}}\n");
     let step = "loki.process \"p\" {\nstage.drop { expression = \"x\" }\nforward_to = [loki.write.l.receiver]\n}\n";
-    let (kafka, gelf) = (source("kafka", "process.p"), source("gelf", "process.p"));
+    let kafka = source("kafka", "process.p");
+    let gelf = source("gelf", "process.p");
     let losses = ["kafka` is not built in", "gelf` is not built in"];
     let result = check(&format!("{kafka}{gelf}{step}{LOKI}"), &["receive: loki: {}", "drop: line: x"], &losses);
     assert!(!result.contains("tenant"), "{result}");

@@ -7,7 +7,9 @@ fn converted(format: SourceFormat, text: &str, wanted: &[&str]) -> Converted {
     let done =
         convert(format, vec![Input { name: "in.yml".into(), text: text.into() }]).expect("the input should be valid");
     let flat = done.yaml.replace('"', "").split_whitespace().collect::<Vec<_>>().join(" ");
-    wanted.iter().for_each(|wanted| assert!(flat.contains(wanted), "no `{wanted}` in\n{}", done.yaml));
+    for wanted in wanted {
+        assert!(flat.contains(wanted), "no `{wanted}` in\n{}", done.yaml);
+    }
     done
 }
 

@@ -49,7 +49,9 @@ fn operators_without_an_equivalent_are_lost() {
         ("{ type: remove, field: body.card }", "now reach the backends"),
         ("{ type: json_parser, output: elsewhere }", "the operators branch"),
     ];
-    all.iter().for_each(|(operator, loss)| _ = operated("/a", operator, &[], &[loss]));
+    for (operator, loss) in &all {
+        operated("/a", operator, &[], &[loss]);
+    }
 }
 
 #[test]

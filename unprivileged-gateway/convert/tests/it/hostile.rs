@@ -178,7 +178,8 @@ proptest! {
     ) {
         let name = ["alloy/gateway.alloy", "alloy/collector.alloy", "alloy/site.alloy"][which];
         let text = std::fs::read_to_string(tests_dir().join(name)).expect("failed to read the test file");
-        let (from, to) = (from % text.len(), to % text.len());
+        let from = from % text.len();
+let to = to % text.len();
         let piece = text.get(from..(from + length).min(text.len())).unwrap_or_default().to_owned();
         let mut damaged = text.clone();
         damaged.replace_range(from..from + piece.len(), "");

@@ -115,7 +115,8 @@ fn labels_of_pod_logs_follow_their_rules() {
         forward_to = [loki.write.l.receiver]\n}\n";
     check(&format!("{alloy}{LOKI}"), &["metadata: - name: node from: [ node.name ] to: [ pod_logs ]"], &[]);
 
-    let (pod, namespace) = ("source_labels: [ ~pod_label_a ]", "source_labels: [ ~namespace_annotation_b ]");
+    let pod = "source_labels: [ ~pod_label_a ]";
+    let namespace = "source_labels: [ ~namespace_annotation_b ]";
     let rules =
         |regex: &str| [format!("{namespace}, target_label: t"), format!("{pod}, regex: '{regex}', target_label: t")];
     let attached = "attach_metadata: { namespace: true }";

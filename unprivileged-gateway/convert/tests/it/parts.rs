@@ -12,7 +12,9 @@ fn scraped(settings: &str, more: &str) -> convert::Converted {
 }
 
 pub(crate) fn assert_in(text: &str, all: &[&str]) {
-    all.iter().for_each(|part| assert!(text.contains(part), "{part:?} is missing in:\n{text}"));
+    for part in all {
+        assert!(text.contains(part), "{part:?} is missing in:\n{text}");
+    }
 }
 
 #[test]

@@ -85,7 +85,8 @@ fn job(stages: &str) -> String {
 
 #[test]
 fn the_last_choice_of_a_tenant_prevails() {
-    let (shop, team) = ("tenant: { value: shop }", "tenant: { label: team }");
+    let shop = "tenant: { value: shop }";
+    let team = "tenant: { label: team }";
     check(&promtail(&[&job(shop)]), &["url: http://l tenant: shop"], &[]);
     let two = promtail(&[&job(shop), &job("tenant: { value: office }"), &job("")]);
     let wanted = "rules: - where: source: files/a name: shop - where: source: files/b name: office default: own";
@@ -114,7 +115,8 @@ fn a_tenant_that_the_destination_could_not_see_is_stored_with_the_line() {
 
 #[test]
 fn a_tenant_of_alloy_applies_between_its_sources_and_its_destinations() {
-    let (ends, p) = (write("x") + &write("y"), "loki.process.p.receiver");
+    let ends = write("x") + &write("y");
+    let p = "loki.process.p.receiver";
     let shop = process("p", "stage.tenant { value = \"shop\" }", X);
     let text = [file("a", &format!("{p}, {Y}")), shop.clone(), ends].concat();
     assert!(check(&text, &["url: http://x tenant: shop"], &[]).ends_with("url: http://y"));

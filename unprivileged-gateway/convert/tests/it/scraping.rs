@@ -34,7 +34,8 @@ fn an_interval_is_kept_or_moved_into_the_range_and_reported() {
 
 #[test]
 fn names_follow_the_job_then_the_global_settings_then_the_default_of_prometheus_3() {
-    let (validation, escaping) = ("metric_name_validation_scheme", "metric_name_escaping_scheme");
+    let validation = "metric_name_validation_scheme";
+    let escaping = "metric_name_escaping_scheme";
     let table = [
         (String::new(), String::new(), Some("utf8")),
         (format!("{validation}: legacy"), String::new(), None),

@@ -108,7 +108,8 @@ fn a_pattern_of_container_logs_selects_and_labels_only_its_containers() {
 
 #[test]
 fn stages_of_one_source_do_not_apply_to_pushed_streams_with_the_same_labels() {
-    let (drop, push) = ("pipeline_stages: [ drop: { expression: x } ]", "loki_push_api: {}");
+    let drop = "pipeline_stages: [ drop: { expression: x } ]";
+    let push = "loki_push_api: {}";
     let file = format!("{}, {drop}", files("/a", "job: a"));
     let wanted =
         ["job: a bulkhead_source: files/a", "where: bulkhead_source: files/a drop", "delete: [ bulkhead_source ]"];

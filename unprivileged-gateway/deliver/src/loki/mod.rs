@@ -60,7 +60,8 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
         push_response::rejected(&pushed, &response.message)
     {
         let select = |change: Change<'_>| pushed.select(change, |number| numbers.contains(&number));
-        let (mut entries, mut remedy) = (select(Change::default())?, Remedy::None);
+        let mut entries = select(Change::default())?;
+        let mut remedy = Remedy::None;
         match reason {
             STREAM_RATE | STREAM_LIMIT => {
                 let bytes_per_s = push_response::stream_rate(&response.message);
@@ -69,13 +70,14 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
             // Any other 429 is the limit of the tenant, whatever streams it mentions.
             _ if status == 429 => return None,
             TOO_FAR_BEHIND if !is_late => {
-                (entries, remedy) =
-                    (select(Change { label: Some((LATE, node)), ..Change::default() })?, Remedy::OtherStream);
+                entries = select(Change { label: Some((LATE, node)), ..Change::default() })?;
+                remedy = Remedy::OtherStream;
             }
             NO_METADATA => {
                 let without = select(Change { without_metadata: true, ..Change::default() })?;
                 if without.raw_bytes < entries.raw_bytes {
-                    (entries, remedy) = (without, Remedy::WithoutMetadata);
+                    entries = without;
+                    remedy = Remedy::WithoutMetadata;
                 }
             }
             _ => {}

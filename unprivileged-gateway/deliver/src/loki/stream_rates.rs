@@ -115,7 +115,8 @@ impl StreamRates {
         let id = source_of(tenant);
         let tenant = self.tenant(id, now);
         if now.duration_since(tenant.proven_since) >= PROVEN_FOR {
-            (tenant.proven, tenant.proven_since) = (Load::QUIET, now);
+            tenant.proven = Load::QUIET;
+            tenant.proven_since = now;
         }
         Round { tenant: id, limit: tenant.limit, proven: tenant.proven, now, now_ns, rates: self }
     }
@@ -140,20 +141,23 @@ pub(crate) struct Round<'a> {
 
 impl Round<'_> {
     fn stream(&mut self, labels: &str) -> &mut Stream {
-        let (load, now) = (Load::default(), self.now);
+        let load = Load::default();
+        let now = self.now;
         let new = Stream { load, loaded_at: now, rate: 0.0, rated_at: now, old_since: None, busy_since: None };
         self.rates.streams.entry((self.tenant, source_of(labels))).or_insert(new)
     }
 
     /// Returns whether a stream needs pushes of its own. Call it once for each stream.
     pub(crate) fn is_alone(&mut self, labels: &str, amount: Amount) -> bool {
-        let (now, others) = (self.now, self.rates.other_senders);
+        let now = self.now;
+        let others = self.rates.other_senders;
         // With other senders, Loki sees more of a stream than its load says.
         let limit = self.limit.or((others > 0).then_some(DEFAULT_LIMIT));
         let is_old = amount.oldest.saturating_add(OLD_ENTRY_AGE.as_nanos() as u64) < self.now_ns;
         let stream = self.stream(labels);
         let decay = (-now.duration_since(stream.rated_at).as_secs_f32()).exp();
-        (stream.rate, stream.rated_at) = (stream.rate * decay + (amount.counted_bytes * (1 + others)) as f32, now);
+        stream.rate = stream.rate * decay + (amount.counted_bytes * (1 + others)) as f32;
+        stream.rated_at = now;
         let is_unproven = is_old && stream.old_since.is_none_or(|since| now.duration_since(since) >= OLD_PROVEN_FOR);
         if is_unproven {
             stream.old_since = Some(now);
@@ -195,7 +199,9 @@ impl Round<'_> {
     }
 
     pub(crate) fn unconfirmed(&mut self, arranged: &[String]) -> Unconfirmed {
-        let (mut unconfirmed, now, knows_limit) = (Unconfirmed::default(), self.now, self.limit.is_some());
+        let mut unconfirmed = Unconfirmed::default();
+        let now = self.now;
+        let knows_limit = self.limit.is_some();
         let Some((last, preceding)) = arranged.split_last() else { return unconfirmed };
         unconfirmed.last = source_of(last);
         for labels in preceding.iter().rev() {
@@ -223,7 +229,8 @@ mod tests {
 
     #[test]
     fn a_stream_is_alone_if_it_is_old_or_near_a_known_limit() {
-        let (mut rates, start) = (StreamRates::default(), Instant::now());
+        let mut rates = StreamRates::default();
+        let start = Instant::now();
         rates.set_limit("limited", Some(10 << 10));
         let mut is_alone = |tenant, second, labels, amount| {
             rates.round(tenant, start + Duration::from_secs(second), NOW_NS).is_alone(labels, amount)
@@ -244,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_stream_that_is_busy_for_the_first_time_comes_last() {
-        let (mut rates, start) = (StreamRates::default(), Instant::now());
+        let mut rates = StreamRates::default();
+        let start = Instant::now();
         rates.round("", start, NOW_NS).arrange_by(vec![("known", 500_000)], |part| *part);
         let parts = vec![("new", 50_000), ("known", 400_000), ("quiet", 10)];
         let pushes = rates.round("", start + Duration::from_secs(60), NOW_NS).arrange_by(parts, |part| *part);
@@ -253,9 +261,12 @@ mod tests {
 
     /// Plans a push of about 1 MiB `per_second` times per second, from streams with these weights.
     fn simulate(weights: &[f64], per_second: f64, seed: u64, mut send: impl FnMut(f64, &[(usize, usize)]) -> bool) {
-        let (mut rates, mut random, start) = (StreamRates::default(), fastrand::Rng::with_seed(seed), Instant::now());
+        let mut rates = StreamRates::default();
+        let mut random = fastrand::Rng::with_seed(seed);
+        let start = Instant::now();
         let labels: Vec<String> = (0..weights.len()).map(|stream| stream.to_string()).collect();
-        let (bytes_per_weight, mut second) = (f64::from(1 << 20) / weights.iter().sum::<f64>(), 0.0);
+        let bytes_per_weight = f64::from(1 << 20) / weights.iter().sum::<f64>();
+        let mut second = 0.0;
         for _ in 0..200 {
             second += (0.9 + random.f64() / 5.0) / per_second;
             let mut bytes = |weight: &f64| (weight * bytes_per_weight * (0.8 + 0.4 * random.f64())) as usize;
@@ -290,7 +301,8 @@ mod tests {
             let rate = 100_000.0 * 2_f64.powf(random.f64() * 5.0);
             let burst = rate * (1.0 + 4.0 * random.f64());
             let mut buckets = vec![(0.0_f64, 0.0); weights.len()];
-            let (mut has_dropped, mut has_reported) = (None, None);
+            let mut has_dropped = None;
+            let mut has_reported = None;
             simulate(&weights, 2_f64.powf(random.f64() * 5.0), seed, |second, push| {
                 let mut is_over = false;
                 for &(stream, bytes) in push {

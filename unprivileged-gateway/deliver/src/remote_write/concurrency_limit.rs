@@ -45,7 +45,8 @@ impl ConcurrencyLimit {
     pub(crate) fn succeeded(&mut self, took: Duration, samples: u32, busy: bool) {
         self.responses += 1;
         if self.responses >= REMEASURE_AFTER {
-            (self.wanted, self.responses) = ((self.wanted / 2.0).max(1.0), 0);
+            self.wanted = (self.wanted / 2.0).max(1.0);
+            self.responses = 0;
             self.best = [f64::INFINITY; SIZE_CLASSES];
         }
         let took = took.as_secs_f64().max(1e-6);
@@ -90,12 +91,18 @@ mod tests {
     #[test]
     fn the_limit_grows_only_when_busy_and_errors_halve_it() {
         let mut throttle = ConcurrencyLimit::new(16);
-        (0..100).for_each(|_| throttle.succeeded(Duration::from_millis(5), 10, false));
+        for _ in 0..100 {
+            throttle.succeeded(Duration::from_millis(5), 10, false);
+        }
         assert_eq!(throttle.limit(), 2);
-        (0..200).for_each(|_| throttle.succeeded(Duration::from_millis(5), 10, true));
+        for _ in 0..200 {
+            throttle.succeeded(Duration::from_millis(5), 10, true);
+        }
         throttle.failed();
         assert_eq!(throttle.limit(), 8);
-        (0..9).for_each(|_| throttle.failed());
+        for _ in 0..9 {
+            throttle.failed();
+        }
         assert_eq!(throttle.limit(), 1);
     }
 }

@@ -63,7 +63,9 @@ impl OtlpMetrics {
         intake_meta: &IntakeMetadata,
         mut take: impl FnMut(Round<'_>) -> Result<(), Malformed>,
     ) -> Result<Points, Malformed> {
-        let (mut points, mut position, mut out) = (Points::default(), Some(ResumePoint::default()), Vec::new());
+        let mut points = Points::default();
+        let mut position = Some(ResumePoint::default());
+        let mut out = Vec::new();
         while let Some(from) = position {
             out.clear();
             let counts = self.translator.request(raw, intake_meta, from, &mut out)?;

@@ -83,14 +83,22 @@ mod tests {
             lead_bytes: u64::MAX / 4,
             patience: Duration::from_secs(600),
         };
-        let (mut engine, mut waves, now) = (Engine::new(options, seed), Waves::default(), Instant::now());
+        let mut engine = Engine::new(options, seed);
+        let mut waves = Waves::default();
+        let now = Instant::now();
         let mut seqs = 0..;
         for batch in batches {
-            batch.iter().zip(&mut seqs).for_each(|(series, seq)| waves.add(vec![part(series.clone())], seq, 0));
-            waves.take(Protocol::One).into_iter().for_each(|push| engine.push(push, now));
+            for (series, seq) in batch.iter().zip(&mut seqs) {
+                waves.add(vec![part(series.clone())], seq, 0);
+            }
+            for push in waves.take(Protocol::One) {
+                engine.push(push, now);
+            }
         }
-        let (mut rng, mut in_flight, mut stored, mut peak) =
-            (fastrand::Rng::with_seed(seed), Vec::new(), Vec::new(), 0);
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut in_flight = Vec::new();
+        let mut stored = Vec::new();
+        let mut peak = 0;
         while !engine.is_empty() {
             while let Next::Send(ticket) = engine.next(now) {
                 check(ticket.request().seqs.start, &stored);

@@ -112,7 +112,8 @@ impl SeriesEncoder {
     }
 
     pub(crate) fn encode(&mut self, filter: RecipientFilter<'_>, frames: &[Frame]) -> PushBatch {
-        let (mut out, mut parts) = (PushBatch::default(), Vec::new());
+        let mut out = PushBatch::default();
+        let mut parts = Vec::new();
         for frame in frames {
             self.ledger.account().remote.read();
             if frame.is_done(filter.id) {
@@ -131,8 +132,10 @@ impl SeriesEncoder {
         self.sums.begin_record(frame.seq);
         let DecodedFrame { kind, intake_meta, raw } = frame_codec::open(frame)?;
         let SeriesEncoder { encoder, sums, zeros, ledger, active, .. } = self;
-        let (remote, received_at_ns) = (&ledger.account().remote, intake_meta.received_at);
-        let (mut record, mut queue) = (SplitRecord::default(), OTLP_QUEUE);
+        let remote = &ledger.account().remote;
+        let received_at_ns = intake_meta.received_at;
+        let mut record = SplitRecord::default();
+        let mut queue = OTLP_QUEUE;
         match kind {
             FrameKind::Series if intake_meta.is_pushed() => record = encoder.split_pushed(&raw)?,
             FrameKind::Series => {
@@ -148,7 +151,9 @@ impl SeriesEncoder {
                         let SplitRecord { parts, dropped } =
                             encoder.split(series, SplitOptions { once: true, late })?;
                         record.parts.extend(parts);
-                        dropped.into_iter().for_each(|(rule, count)| *record.dropped.entry(rule).or_default() += count);
+                        for (rule, count) in dropped {
+                            *record.dropped.entry(rule).or_default() += count;
+                        }
                     }
                     // Zeros are split like late samples, because the other series already provide their metric
                     // families.
@@ -175,7 +180,9 @@ impl SeriesEncoder {
             remote.dropped(rule, count);
             *out.dropped.entry(rule).or_default() += u64::from(count);
         }
-        record.parts.iter().for_each(|part| remote.entered(part.tally));
+        for part in &record.parts {
+            remote.entered(part.tally);
+        }
         if intake_meta.is_pushed() {
             self.waves.add(record.parts, frame.seq, received_at_ns);
             return Ok(());
@@ -209,7 +216,8 @@ impl SeriesEncoder {
         if at > now {
             return (Vec::new(), Some(at));
         }
-        (self.describe_at, self.described_at) = (None, Some(now));
+        self.describe_at = None;
+        self.described_at = Some(now);
         (self.encoder.families(), None)
     }
 }
@@ -232,9 +240,11 @@ struct OpenRequest {
 fn pack(parts: Vec<TargetPart>, protocol: Protocol, samples_max: u32) -> Vec<Push> {
     /// The number of newest requests that are searched for space.
     const OPEN_MAX: usize = 8;
-    let (mut requests, mut last_of_queue) = (Vec::<OpenRequest>::new(), HashMap::<u64, usize>::new());
+    let mut requests = Vec::<OpenRequest>::new();
+    let mut last_of_queue = HashMap::<u64, usize>::new();
     for part in parts {
-        let (samples, series) = (part.part.tally.items(), &part.part.series);
+        let samples = part.part.tally.items();
+        let series = &part.part.series;
         // Only the series of OTLP parts are known, so two parts of a target never share a request.
         let may_share = |last: usize| !series.is_empty() && series.iter().all(|id| !requests[last].series.contains(id));
         let earliest = last_of_queue.get(&part.queue).map_or(0, |last| last + usize::from(!may_share(*last)));
@@ -261,7 +271,8 @@ mod tests {
     fn packed(protocol: Protocol, parts: &[(u64, u32, &[u64])]) -> Vec<Vec<u64>> {
         let part = |(seq, (queue, samples, series)): (u64, &(u64, u32, &[u64]))| {
             let mut part = Part::default();
-            (part.tally.samples, part.series) = (*samples, series.to_vec());
+            part.tally.samples = *samples;
+            part.series = series.to_vec();
             TargetPart { queue: *queue, line: None, seq, received_at_ns: 0, part }
         };
         let pushes = pack((0..).zip(parts).map(part).collect(), protocol, 20);
@@ -279,12 +290,16 @@ mod tests {
     fn zeros_share_a_request_unless_that_would_overtake_a_sample_of_their_series() {
         let part = |seq, series| {
             let mut part = Part::default();
-            (part.tally.samples, part.series) = (1, vec![series]);
+            part.tally.samples = 1;
+            part.series = vec![series];
             TargetPart { queue: OTLP_QUEUE, line: None, seq, received_at_ns: 0, part }
         };
         // Each of three frames has one series and its zero. The third is a restart of the first.
-        let (mut zeros, parts) = (Zeros::default(), vec![part(0, 7), part(1, 8), part(2, 7)]);
-        parts.iter().enumerate().for_each(|(preceding, part)| zeros.add(preceding, part.clone()));
+        let mut zeros = Zeros::default();
+        let parts = vec![part(0, 7), part(1, 8), part(2, 7)];
+        for (preceding, part) in parts.iter().enumerate() {
+            zeros.add(preceding, part.clone());
+        }
         let pushes = zeros.pack_with(parts, |parts| pack(parts, Protocol::One, 20));
         let shown: Vec<_> = pushes.iter().map(|push| (push.content, push.seqs.clone())).collect();
         use crate::push::Content::{Records, StartZeros};

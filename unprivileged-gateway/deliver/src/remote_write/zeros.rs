@@ -28,7 +28,9 @@ impl Zeros {
             pushes.extend(pack(zeros).into_iter().map(|push| push.holding(Content::StartZeros)));
             pushes.extend(pack(others));
         };
-        let (mut zeros, mut others, mut series) = (Vec::new(), Vec::new(), HashSet::<u64>::new());
+        let mut zeros = Vec::new();
+        let mut others = Vec::new();
+        let mut series = HashSet::<u64>::new();
         let mut parts = parts.into_iter().enumerate().peekable();
         for (preceding, zero) in self.0.drain(..) {
             while let Some((_, part)) = parts.next_if(|(at, _)| *at < preceding) {

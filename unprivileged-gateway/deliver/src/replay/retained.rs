@@ -73,7 +73,8 @@ pub async fn replay(
     range: TimeRange,
 ) -> Result<SignalReplay, ReplayError> {
     let mut to = ReplaySender::new(config, store, id, signal)?;
-    let (mut readers, mut held_since) = (Vec::new(), 0);
+    let mut readers = Vec::new();
+    let mut held_since = 0;
     for shard in store.shards(signal) {
         let view = LogView::live(&shard.log).map_err(ReplayError::OpenWal)?;
         let (first, since) = start_position(&view, range.from);
@@ -88,7 +89,8 @@ pub async fn replay(
         held_since_ms: held_since / 1_000_000,
         ..SignalReplay::default()
     };
-    let (mut reader, recipient) = (readers.into_iter().collect::<MergedReader>(), Recipient::new(config, id));
+    let mut reader = readers.into_iter().collect::<MergedReader>();
+    let recipient = Recipient::new(config, id);
     loop {
         let items = reader.read(BATCH_BYTES).map_err(ReplayError::ReadWal)?;
         let mut frames: Vec<_> = items.iter().map(|(_, item)| item).filter_map(MergedItem::frame).cloned().collect();

@@ -60,7 +60,8 @@ impl Response {
 
     /// Turns a success into a refusal, because the response shows that nothing was stored.
     pub(crate) fn refuse(&mut self, why: &str) {
-        (self.meaning, self.message) = (Meaning::Failed(Failure::Refused), why.to_owned());
+        self.meaning = Meaning::Failed(Failure::Refused);
+        self.message = why.to_owned();
     }
 
     pub(crate) fn is_plain_success(&self) -> bool {
@@ -69,7 +70,8 @@ impl Response {
 
     /// Sets [`Response::text`].
     pub(crate) fn describe(&mut self, url: &str, mask: &SecretMask) {
-        let (url, message) = (config::mask_url(url), one_line(mask.apply(&self.message).as_bytes()));
+        let url = config::mask_url(url);
+        let message = one_line(mask.apply(&self.message).as_bytes());
         self.text = match self.status {
             Status::Http(status) | Status::WebPage(status) => format!("HTTP {status} from {url}: {message}"),
             Status::Grpc(code) => format!("gRPC {:?} from {url}: {message}", tonic::Code::from(i32::from(code))),

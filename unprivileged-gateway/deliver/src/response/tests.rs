@@ -55,8 +55,8 @@ fn every_recorded_response_has_its_meaning() {
     for line in include_str!("recorded.jsonl").lines() {
         let recorded: serde_json::Value = serde_json::from_str(line).unwrap();
         let [loki, otlp, pyroscope, remote_write] = backends();
-        let (status, mut body) =
-            (recorded["status"].as_u64().unwrap() as u16, recorded["body"].as_str().unwrap().into());
+        let status = recorded["status"].as_u64().unwrap() as u16;
+        let mut body = recorded["body"].as_str().unwrap().into();
         let backend = match recorded["api"].as_str().unwrap() {
             "loki" => loki,
             "otlp" => otlp,
@@ -95,14 +95,19 @@ fn a_web_page_is_not_a_success_but_a_short_text_is() {
     ];
     let successes = [reply(200, &html, ""), reply(200, &html, "OK"), reply(200, &[], "{\"status\":\"ok\"}")];
     for backend in &backends() {
-        pages.iter().for_each(|page| assert_eq!(means(backend, page), "waits: Refused"));
-        successes.iter().for_each(|success| assert_eq!(means(backend, success), "stored"));
+        for page in &pages {
+            assert_eq!(means(backend, page), "waits: Refused");
+        }
+        for success in &successes {
+            assert_eq!(means(backend, success), "stored");
+        }
     }
 }
 
 #[test]
 fn protocol_2_needs_written_samples() {
-    let (backend, header) = (Backend::RemoteWrite(Protocol::Two), "x-prometheus-remote-write-samples-written");
+    let backend = Backend::RemoteWrite(Protocol::Two);
+    let header = "x-prometheus-remote-write-samples-written";
     let replies = [reply(204, &[(header, "1")], ""), reply(204, &[(header, "0")], ""), reply(204, &[], "")];
     assert_eq!(replies.map(|reply| means(&backend, &reply)), ["stored", "waits: Refused", "waits: Refused"]);
 }

@@ -41,7 +41,8 @@ impl BatchSize {
     pub(super) fn note_batch(&mut self, frames: &[Frame]) {
         self.last_bytes = frames.iter().map(|frame| frame.payload.len()).sum();
         self.frame_bytes = self.last_bytes / frames.len().max(1);
-        (self.stored_bytes, self.pushed_bytes) = (self.stored_bytes / 2 + self.last_bytes, self.pushed_bytes / 2);
+        self.stored_bytes = self.stored_bytes / 2 + self.last_bytes;
+        self.pushed_bytes /= 2;
     }
 
     pub(super) fn note_loki_push(&mut self, raw_bytes: usize) {

@@ -51,7 +51,8 @@ impl Deferred {
         if has_entries {
             self.skipped.push_back(Skipped { end, batch, since: Instant::now() });
         } else if self.skipped.is_empty() {
-            (self.from, self.assembler) = (None, None);
+            self.from = None;
+            self.assembler = None;
         }
         has_entries
     }
@@ -78,7 +79,8 @@ impl DestinationLoop {
         let is_new = |stream: &&String| !all.iter().any(|deferred| deferred.streams.contains(*stream));
         let streams: BTreeSet<String> = streams.iter().filter(is_new).cloned().collect();
         let Some(stream) = streams.first() else { return };
-        let (destination, signal) = (&self.setup.id, self.setup.signal);
+        let destination = &self.setup.id;
+        let signal = self.setup.signal;
         tracing::warn!(
             %destination, %signal, stream, answer = text, "stream exceeds Loki's limit; delaying its records"
         );
@@ -111,8 +113,10 @@ impl DestinationLoop {
         let tenant = self.tenants.get_mut(name).filter(|tenant| tenant.engine.has_capacity())?;
         let deferred = tenant.state.deferred.get_mut(at).filter(|deferred| !deferred.is_sending(&tenant.engine))?;
         let Deferred { from, skipped, assembler, streams, .. } = deferred;
-        let ((lead, first), end) = ((*from)?, skipped.back()?.end);
-        let (Skipped { batch, since, .. }, streams) = (*skipped.front()?, streams.clone());
+        let (lead, first) = (*from)?;
+        let end = skipped.back()?.end;
+        let Skipped { batch, since, .. } = *skipped.front()?;
+        let streams = streams.clone();
         // A failed read is retried at the next event.
         let read = self.setup.log.reader(lead).read(READ_BYTES).ok()?;
         let mut assembler = assembler.take().unwrap_or_else(|| self.setup.assembler.new_empty());
@@ -131,7 +135,9 @@ impl DestinationLoop {
         let mut pushes = 0;
         while let Some(round) = self.round(name, &frames, &mut position, &BTreeSet::new()) {
             pushes += round.pushes.len();
-            round.pushes.into_iter().for_each(|push| self.queue(name, push, batch, since));
+            for push in round.pushes {
+                self.queue(name, push, batch, since);
+            }
         }
         let deferred = self.tenants.get_mut(name)?.state.deferred.get_mut(at)?;
         deferred.from = Some((next, next.max(first)));

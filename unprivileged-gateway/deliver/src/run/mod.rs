@@ -18,7 +18,6 @@ mod report;
 pub(crate) use progress::ProgressFile;
 
 use crate::body::Body;
-use crate::checkpoints::Checkpoints;
 use crate::encoding::Encoding;
 use crate::push::Push;
 use crate::remote_write::concurrency_limit::ConcurrencyLimit;
@@ -249,7 +248,9 @@ impl DestinationLoop {
             let unsent = tenant.engine.withdraw(|push| push.batch > begun).into_iter().map(|it| it.request.seqs.start);
             let unencoded =
                 tenant.state.open.take_if(|open| open.batch > begun).and_then(|open| open.first_unencoded());
-            unsent.chain(unencoded).min().into_iter().for_each(|position| tenant.stop_at(position));
+            if let Some(position) = unsent.chain(unencoded).min() {
+                tenant.stop_at(position);
+            }
         }
         let until = Instant::now() + DRAIN_TIMEOUT;
         loop {
@@ -266,7 +267,8 @@ impl DestinationLoop {
         self.step();
         self.save_progress();
         if self.tenants.iter().any(|(_, tenant)| !tenant.engine.is_empty() || tenant.state.open.is_some()) {
-            let (destination, signal) = (&self.setup.id, self.setup.signal);
+            let destination = &self.setup.id;
+            let signal = self.setup.signal;
             tracing::info!(%destination, %signal, "stopped during a batch; it will be resent after the restart");
         }
     }
@@ -294,15 +296,19 @@ impl DestinationLoop {
     }
 
     fn exchange(&self, tenant: TenantName, ticket: Ticket<Push>) -> impl Future<Output = Done> + use<> {
-        let (sender, ledger, stop) = (self.setup.sender.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
+        let sender = self.setup.sender.clone();
+        let ledger = self.setup.ledger.clone();
+        let stop = self.setup.stop.clone();
         async move {
-            let (push, begun) = (ticket.request(), Instant::now());
+            let push = ticket.request();
+            let begun = Instant::now();
             // A retry is compressed here, in case the backend cannot read the sender's compression.
             let original = push.original.clone().filter(|_| ticket.retries() == 0);
             let body = original.map_or_else(|| push.body().into(), Body::Compressed);
             let sending = sender.send(body, &tenant, Attempt { items: push.items, retries: ticket.retries() });
             let Some((response, bytes)) = unless_stopped(&stop, sending).await else { return Done::Nothing };
-            let (took, oldest_ns) = (begun.elapsed(), push.target_parts().iter().map(|part| part.received_at_ns).min());
+            let took = begun.elapsed();
+            let oldest_ns = push.target_parts().iter().map(|part| part.received_at_ns).min();
             ledger.requested(Request {
                 signal: ledger.signal,
                 status: response.status_number(),
@@ -320,7 +326,8 @@ impl DestinationLoop {
     /// Sends metric metadata, and returns when more is due. It is not retried, because it is sent again every minute.
     fn send_metadata(&mut self, work: &mut Work) -> Option<Instant> {
         let Encoding::Series(_) = self.setup.encoding else { return None };
-        let (mut parts, mut due) = (Vec::new(), None);
+        let mut parts = Vec::new();
+        let mut due = None;
         for (name, tenant) in self.tenants.iter_mut().filter(|(_, tenant)| !tenant.engine.is_down()) {
             let Encoding::Series(encoder) = tenant.state.encoding(&mut self.setup) else { continue };
             let (own, at) = encoder.metadata(Instant::now());
@@ -328,10 +335,12 @@ impl DestinationLoop {
             due = due.into_iter().chain(at).min();
         }
         for (tenant, part) in parts {
-            let (sender, ledger, stop) =
-                (self.setup.sender.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
+            let sender = self.setup.sender.clone();
+            let ledger = self.setup.ledger.clone();
+            let stop = self.setup.stop.clone();
             work.push(Box::pin(async move {
-                let (body, remote) = (metrics::remote_write::body([&part].into_iter()), &ledger.account().remote);
+                let body = metrics::remote_write::body([&part].into_iter());
+                let remote = &ledger.account().remote;
                 remote.entered(part.tally);
                 match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, Attempt::default())).await {
                     Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
@@ -385,7 +394,9 @@ impl DestinationLoop {
         let Some(step) = self.tracker.step() else { return };
         self.setup.ledger.pass(&self.setup.log, &step);
         for (_, tenant) in self.tenants.iter_mut().filter(|_| step.seq > 0) {
-            tenant.state.encoding(&mut self.setup).checkpoints().into_iter().for_each(Checkpoints::cursor_moved);
+            if let Some(checkpoints) = tenant.state.encoding(&mut self.setup).checkpoints() {
+                checkpoints.cursor_moved();
+            }
         }
     }
 }

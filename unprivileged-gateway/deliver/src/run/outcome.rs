@@ -42,7 +42,8 @@ pub(super) struct Exchange {
 
 impl DestinationLoop {
     pub(super) fn responded(&mut self, Exchange { tenant: name, ticket, response, took }: Exchange) {
-        let (push, is_first_attempt) = (ticket.request().clone(), ticket.retries() == 0);
+        let push = ticket.request().clone();
+        let is_first_attempt = ticket.retries() == 0;
         let named = self.named_entries(&name, &push, &response, ticket.is_control());
         let verdict = named.unwrap_or_else(|| match response.meaning {
             Meaning::Success if response.rejected == 0 => Verdict::Stored,
@@ -129,8 +130,10 @@ impl DestinationLoop {
         if named.is_empty() {
             return None;
         }
-        let (mask, mut again) = (self.setup.sender.mask(), Vec::new());
-        let (mut limited, mut rejected) = (Vec::new(), Vec::new());
+        let mask = self.setup.sender.mask();
+        let mut again = Vec::new();
+        let mut limited = Vec::new();
+        let mut rejected = Vec::new();
         for loki::Named { push, remedy, reason, text, .. } in named.into_iter().filter(|_| !is_control) {
             let mut described = Response { message: text, ..response.clone() };
             described.describe(self.setup.sender.url(), &mask);
@@ -139,7 +142,8 @@ impl DestinationLoop {
                 loki::Remedy::OtherStream => again.push((push, None)),
                 loki::Remedy::WithoutMetadata => {
                     if encoder.omit_metadata() {
-                        let (destination, answer) = (&self.setup.id, described.text);
+                        let destination = &self.setup.id;
+                        let answer = described.text;
                         tracing::warn!(
                             %destination,
                             answer,
@@ -156,7 +160,9 @@ impl DestinationLoop {
                 }
             }
         }
-        rejected.iter().for_each(|(push, reason, text)| self.reject(name, push, reason, text, push.items));
+        for (push, reason, text) in &rejected {
+            self.reject(name, push, reason, text, push.items);
+        }
         for (streams, text) in limited {
             self.defer(name, &streams, &text);
             self.failure = (!is_any_stored).then_some(Unreported::Failed(text));
@@ -179,7 +185,8 @@ impl DestinationLoop {
 
     /// Quarantines a request unchanged. `items` is the number of records that count as rejected.
     pub(super) fn reject(&mut self, tenant: &str, push: &Push, reason: &'static str, text: &str, items: u64) {
-        let (mut format, mut payload) = (self.setup.encoding.format(), push.body.clone());
+        let mut format = self.setup.encoding.format();
+        let mut payload = push.body.clone();
         if let Form::Series(protocol, parts) = &push.form {
             self.setup.ledger.account().remote.failed(push.tally());
             if push.content == Content::StartZeros {
@@ -193,7 +200,8 @@ impl DestinationLoop {
             if payload.len() >= COMPRESS_FROM_BYTES
                 && let Ok(compressed) = snap::raw::Encoder::new().compress_vec(&payload)
             {
-                (format, payload) = ("remote_write", compressed.into());
+                format = "remote_write";
+                payload = compressed.into();
             }
         }
         let item = QuarantineItem::new(&self.setup.id, self.setup.signal, push.seqs.start, reason, text, format);
@@ -274,26 +282,34 @@ impl DestinationLoop {
         self.is_writing_quarantine = true;
         let (items, positions): (Vec<_>, Vec<_>) =
             rejected.into_iter().map(|entry| (entry.item, (entry.batch, entry.last_seq))).unzip();
-        let (quarantine, ledger, stop) =
-            (self.setup.quarantine.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
+        let quarantine = self.setup.quarantine.clone();
+        let ledger = self.setup.ledger.clone();
+        let stop = self.setup.stop.clone();
         let may_drop = self.setup.on_quarantine_full == OnQuarantineFull::Drop;
         work.push(Box::pin(async move {
             let may_drop = || may_drop || positions.iter().all(|(_, last_seq)| *last_seq < ledger.floor());
             if !keep_all(&quarantine, &ledger, &stop, &items, may_drop).await {
                 return Done::Nothing;
             }
-            let count = |(item, (batch, last_seq)): (&QuarantineItem, &(u64, u64))| match item.is_kept() {
-                true => (*batch, Counts::quarantined(item.reason, item.items, item.bytes())),
-                false => (*batch, Counts::dropped(ledger.drop_rule(*last_seq).unwrap_or(QUARANTINE_FULL), item.items)),
+            let count = |(item, (batch, last_seq)): (&QuarantineItem, &(u64, u64))| {
+                if item.is_kept() {
+                    (*batch, Counts::quarantined(item.reason, item.items, item.bytes()))
+                } else {
+                    (*batch, Counts::dropped(ledger.drop_rule(*last_seq).unwrap_or(QUARANTINE_FULL), item.items))
+                }
             };
             Done::Quarantined(items.iter().zip(&positions).map(count).collect())
         }));
     }
 
     pub(super) fn quarantined(&mut self, counts: Vec<(u64, Counts)>) {
-        counts.into_iter().for_each(|(batch, counts)| self.tracker.finish(batch, counts));
+        for (batch, counts) in counts {
+            self.tracker.finish(batch, counts);
+        }
         self.is_writing_quarantine = false;
         self.quarantining.clear();
-        self.rejected.iter().for_each(|entry| *self.quarantining.entry(entry.batch).or_default() += entry.item.items);
+        for entry in &self.rejected {
+            *self.quarantining.entry(entry.batch).or_default() += entry.item.items;
+        }
     }
 }

@@ -48,8 +48,8 @@ impl ProgressFile {
     }
 
     fn write(&self, Progress { upto, behind }: &Progress) -> io::Result<()> {
-        let (content, new) =
-            (Content { owner: self.owner, upto: *upto, behind: behind.clone() }, self.path.with_added_extension("new"));
+        let content = Content { owner: self.owner, upto: *upto, behind: behind.clone() };
+        let new = self.path.with_added_extension("new");
         self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::write(&new, serde_json::to_vec(&content)?)?;
         fs::rename(new, &self.path)

@@ -77,7 +77,8 @@ impl DestinationLoop {
 
     /// Returns `None` if there are too many tenants.
     pub(super) fn add_tenant(&mut self, name: &str) -> Option<TenantName> {
-        let (setup, mut is_new) = (&self.setup, false);
+        let setup = &self.setup;
+        let mut is_new = false;
         let state = || {
             is_new = true;
             let own = setup.tenants.as_ref().filter(|_| name != setup.default_tenant());
@@ -86,7 +87,9 @@ impl DestinationLoop {
         };
         let name = self.tenants.add(name, state, Instant::now())?;
         if let Some(tenant) = self.tenants.get_mut(&name).filter(|_| is_new) {
-            tenant.state.concurrency.iter().for_each(|limit| tenant.engine.set_concurrency(limit.limit()));
+            if let Some(limit) = &tenant.state.concurrency {
+                tenant.engine.set_concurrency(limit.limit());
+            }
         }
         Some(name)
     }
@@ -127,14 +130,16 @@ impl DestinationLoop {
     }
 
     fn read_failed(&self, error: &wal::ReadError) -> Option<Instant> {
-        let (destination, signal) = (&self.setup.id, self.setup.signal);
+        let destination = &self.setup.id;
+        let signal = self.setup.signal;
         tracing::error!(%destination, %signal, %error, "failed to read the WAL, will retry");
         self.setup.ledger.failed(format!("cannot read the WAL: {error}"), READ_RETRY_DELAY);
         Some(Instant::now() + READ_RETRY_DELAY)
     }
 
     fn damaged(&self, gap: &Skipped) -> Counts {
-        let (destination, signal) = (&self.setup.id, self.setup.signal);
+        let destination = &self.setup.id;
+        let signal = self.setup.signal;
         tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "skipped unreadable records in the WAL");
         Counts::damaged(gap.items)
     }
@@ -152,7 +157,8 @@ impl DestinationLoop {
         let batch = match reader.read(self.batch_size.to_read(reader.unread_bytes())) {
             Ok(batch) => batch,
             Err(error) => {
-                (self.read_at, self.is_caught_up) = (self.read_failed(&error), false);
+                self.read_at = self.read_failed(&error);
+                self.is_caught_up = false;
                 return false;
             }
         };
@@ -185,9 +191,10 @@ impl DestinationLoop {
     pub(super) fn schedule_read(&mut self, reader: &Reader) {
         // While requests are queued for the backend, more small ones would only queue behind them.
         let has_queue = self.tenants.iter().any(|(_, tenant)| tenant.engine.has_queue() && !tenant.engine.is_down());
-        let linger = match has_queue || self.batch_size.last_tenants > FEW_TENANTS {
-            true => LINGER_MAX,
-            false => LINGER.mul_f64(1.0 + self.batch_size.last_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX),
+        let linger = if has_queue || self.batch_size.last_tenants > FEW_TENANTS {
+            LINGER_MAX
+        } else {
+            LINGER.mul_f64(1.0 + self.batch_size.last_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX)
         };
         let is_enough = reader.unread_bytes().is_none_or(|bytes| bytes >= self.batch_size.enough(has_queue) as u64);
         let now = Instant::now();
@@ -196,7 +203,8 @@ impl DestinationLoop {
 
     /// Gives the frames of a new batch to the tenants that can take them.
     fn distribute(&mut self, frames: Vec<Frame>, batch: u64, now: Instant) {
-        let (before, last) = (self.setup.assembler.clone(), frames.last().map_or(0, |frame| frame.seq));
+        let before = self.setup.assembler.clone();
+        let last = frames.last().map_or(0, |frame| frame.seq);
         let lead = first_needed(&frames, &before);
         let Some(router) = &self.setup.router else {
             // Without frames nothing is encoded, so the lines that are open stay open.
@@ -213,7 +221,9 @@ impl DestinationLoop {
         for mut encoding in
             self.tenants.retire(router.default_tenant(), now).into_iter().filter_map(|state| state.encoding)
         {
-            encoding.checkpoints().into_iter().for_each(|checkpoints| checkpoints.remove_all());
+            if let Some(checkpoints) = encoding.checkpoints() {
+                checkpoints.remove_all();
+            }
         }
         for (target, frames) in split {
             match target {
@@ -236,7 +246,9 @@ impl DestinationLoop {
             }
         }
         let idle = self.tenants.iter_mut().filter(|(_, tenant)| !tenant.is_behind() && tenant.state.open.is_none());
-        idle.for_each(|(_, tenant)| tenant.state.encoding(&mut self.setup).pass(last));
+        for (_, tenant) in idle {
+            tenant.state.encoding(&mut self.setup).pass(last);
+        }
     }
 
     /// Quarantines frames as they are, so that a replay routes them again.
@@ -301,7 +313,9 @@ impl DestinationLoop {
                 .read(self.batch_size.to_read(None))
                 .inspect_err(|error| self.reread_at = self.read_failed(error))
                 .ok()?;
-            read.skipped.iter().for_each(|gap| self.tracker.count(batch, self.damaged(gap)));
+            for gap in &read.skipped {
+                self.tracker.count(batch, self.damaged(gap));
+            }
             again.frames = read.frames.into_iter().filter(|frame| !self.setup.recipient.is_foreign(frame)).collect();
         }
         let frames = again.frames.drain(..again.frames.partition_point(|frame| frame.seq < upto)).collect();
@@ -315,7 +329,8 @@ impl DestinationLoop {
     /// before frame `lead`.
     fn begin(&mut self, name: &str, frames: Vec<Frame>, batch: u64, lead: u64) {
         let Some(tenant) = self.tenants.get_mut(name).filter(|_| !frames.is_empty()) else { return };
-        let (setup, state) = (&mut self.setup, &mut tenant.state);
+        let setup = &mut self.setup;
+        let state = &mut tenant.state;
         let filter = RecipientFilter { id: &setup.id, signal: setup.signal, files: &setup.files };
         self.tracker.hold(batch);
         let mut dropped = 0;
@@ -343,7 +358,8 @@ impl DestinationLoop {
     fn encode_next(&mut self, name: &TenantName) -> bool {
         let open = self.tenants.get_mut(name).filter(|tenant| tenant.engine.has_capacity());
         let Some(mut open) = open.and_then(|tenant| tenant.state.open.take()) else { return false };
-        let (batch, end) = (open.batch, open.frames.last().map_or(0, |frame| frame.seq + 1));
+        let batch = open.batch;
+        let end = open.frames.last().map_or(0, |frame| frame.seq + 1);
         let round = self.round(name, &open.frames, &mut open.position, &open.deferred);
         let Some(state) = self.tenants.get_mut(name).map(|tenant| &mut tenant.state) else { return false };
         let Some(round) = round else {
@@ -361,14 +377,22 @@ impl DestinationLoop {
             self.tracker.finish(batch, Counts::default());
             return false;
         };
-        state.deferred.iter_mut().for_each(|deferred| deferred.note_skipped(&round.skipped_deferred));
+        for deferred in &mut state.deferred {
+            deferred.note_skipped(&round.skipped_deferred);
+        }
         state.open = Some(open);
         self.tracker.count(batch, Counts { cut: round.cut, dropped: round.dropped, ..Counts::default() });
-        round.rejected.into_iter().for_each(|item| self.quarantine(item.with_tenant(name), batch, end - 1));
+        for item in round.rejected {
+            self.quarantine(item.with_tenant(name), batch, end - 1);
+        }
         let to_loki = round.pushes.iter().filter(|push| matches!(push.form, Form::Loki { .. }));
-        to_loki.for_each(|push| self.batch_size.note_loki_push(push.bytes));
+        for push in to_loki {
+            self.batch_size.note_loki_push(push.bytes);
+        }
         let now = Instant::now();
-        round.pushes.into_iter().for_each(|push| self.queue(name, push, batch, now));
+        for push in round.pushes {
+            self.queue(name, push, batch, now);
+        }
         true
     }
 

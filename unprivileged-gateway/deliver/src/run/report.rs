@@ -20,7 +20,8 @@ pub(super) enum Unreported {
 impl DestinationLoop {
     /// Returns when to report again. `send_at` is the time of the next attempt, if the engine waits for one.
     pub(super) fn report(&mut self, send_at: Option<Instant>, is_idle: bool) -> Option<Instant> {
-        let (now, ledger) = (Instant::now(), self.setup.ledger.clone());
+        let now = Instant::now();
+        let ledger = self.setup.ledger.clone();
         let has_failed = self.failure.is_some();
         if let Some(failure) = self.failure.take() {
             let pause = send_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
@@ -44,7 +45,8 @@ impl DestinationLoop {
             _ => {}
         }
         let since_ms = |since: Instant| unix_ms().saturating_sub(now.duration_since(since).as_millis() as u64);
-        let (mut failing_tenants, mut suspects) = (Vec::new(), Vec::new());
+        let mut failing_tenants = Vec::new();
+        let mut suspects = Vec::new();
         for (name, tenant) in self.tenants.iter() {
             let text = &tenant.state.last_error;
             if let Some(since) = tenant.failing_since().filter(|_| !is_done(tenant) && self.tenants.others_work(name)) {

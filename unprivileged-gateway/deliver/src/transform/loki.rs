@@ -139,7 +139,8 @@ impl RecipientFilter<'_> {
             (position, out)
         };
         let results: Vec<_> = thread::scope(|scope| {
-            let (mut assembler, mut threads) = (position.assembler.clone(), Vec::new());
+            let mut assembler = position.assembler.clone();
+            let mut threads = Vec::new();
             let start = |range: &Range<usize>, assembler| {
                 EncodePosition::new(Part { frames: range.clone(), streams: None }, assembler)
             };
@@ -168,7 +169,9 @@ impl RecipientFilter<'_> {
                 break;
             }
         }
-        helpers.iter_mut().for_each(Encoder::clear);
+        for helper in helpers.iter_mut() {
+            helper.clear();
+        }
     }
 
     /// Encodes frames until the part ends or the encoder holds `until_bytes`.

@@ -113,7 +113,8 @@ impl EncodePosition {
     fn step(&mut self, more: bool) {
         self.is_within_frame = more;
         if !more {
-            (self.at, self.lines) = (self.at + 1, None);
+            self.at += 1;
+            self.lines = None;
             (self.place, self.resource, self.point) = Default::default();
         }
     }
@@ -174,19 +175,25 @@ impl RecipientFilter<'_> {
         if position.at >= position.part.frames.end {
             return None;
         }
-        let (mut out, mut round_bytes) = (PushBatch::default(), 0);
+        let mut out = PushBatch::default();
+        let mut round_bytes = 0;
         // OTLP records and translated series are counted differently, so they never share a request.
         let mut open = [Content::Records, Content::TranslatedSeries].map(|content| Joined::new(self.kind(), content));
         while position.at < position.part.frames.end && round_bytes < PUSH_BYTES {
             let frame = &frames[position.at];
-            let (mut parts, [records, translated]) = (Vec::new(), &mut open);
-            series.iter_mut().for_each(|series| series.begin_record(frame.seq));
+            let mut parts = Vec::new();
+            let [records, translated] = &mut open;
+            if let Some(series) = &mut series {
+                series.begin_record(frame.seq);
+            }
             let decoded = (!frame.is_done(self.id)).then(|| frame_codec::open(frame));
             let is_unchanged = matches!(&decoded, Some(Ok(decoded)) if decoded.intake_meta.resources.is_empty());
             let original = frame.original.clone().filter(|body| is_unchanged && is_compressed_with(compression, body));
             let (more, joined) = match (decoded, series.as_deref_mut()) {
                 (None, series) => {
-                    series.into_iter().for_each(|series| series.skip(std::slice::from_ref(frame)));
+                    if let Some(series) = series {
+                        series.skip(std::slice::from_ref(frame));
+                    }
                     (false, records)
                 }
                 (Some(Ok(decoded)), Some(series)) if decoded.kind == FrameKind::Series => {
@@ -262,7 +269,8 @@ impl RecipientFilter<'_> {
                 return false;
             }
         };
-        let (mut builder, mut bytes) = (Requests::default(), 0);
+        let mut builder = Requests::default();
+        let mut bytes = 0;
         let mut cut = 0;
         let mut take = |line: Line<'_>| {
             cut += u64::from(line.cut || line.text.len() > OTLP_LINE_BYTES);
@@ -294,7 +302,8 @@ impl RecipientFilter<'_> {
             parts.push((raw.clone(), u64::from(frame.items)));
             return false;
         }
-        let (mut place, mut round_bytes) = (Some(position.resource), 0);
+        let mut place = Some(position.resource);
+        let mut round_bytes = 0;
         while let Some(from) = place.filter(|_| round_bytes < PUSH_BYTES) {
             let mut body = Vec::with_capacity(raw.len().min(REQUEST_BYTES) + POD_ATTRIBUTES_BYTES);
             match splice(raw, &intake_meta.resources, from, REQUEST_BYTES, &mut body) {

@@ -62,11 +62,14 @@ fn loki_on(cores: usize) -> LokiEncoders {
 
 #[test]
 fn a_request_that_expands_is_sent_in_rounds_with_every_record_once() {
-    let (mut to, frames) = (loki(), [frame(1, 3000, 4000), frame(2, 5, 10)]);
-    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let mut to = loki();
+    let frames = [frame(1, 3000, 4000), frame(2, 5, 10)];
+    let id = DestinationId::new("loki", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
-    let (mut rounds, mut items) = (0, 0);
+    let mut rounds = 0;
+    let mut items = 0;
     while let Some(round) =
         filter.loki(&mut to, &mut StreamRates::default(), &frames, &mut position, SpecialStreams::NONE)
     {
@@ -80,8 +83,10 @@ fn a_request_that_expands_is_sent_in_rounds_with_every_record_once() {
 
 #[test]
 fn a_deferred_stream_is_omitted_and_reported() {
-    let (mut to, frames) = (loki(), [frame(1, 3, 10)]);
-    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let mut to = loki();
+    let frames = [frame(1, 3, 10)];
+    let id = DestinationId::new("loki", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let all = filter.loki(
         &mut to,
@@ -107,7 +112,8 @@ fn a_deferred_stream_is_omitted_and_reported() {
 
 #[test]
 fn frames_done_for_a_destination_are_not_sent_again() {
-    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let id = DestinationId::new("loki", "test");
+    let labels = FileLabels::default();
     let mut done = frame(1, 3, 10);
     done.done.push(id.to_string());
     let frames = [done, frame(2, 4, 10)];
@@ -148,7 +154,9 @@ fn sent(
     frames: &[Frame],
     position: &mut EncodePosition,
 ) -> (Vec<u8>, u64, usize) {
-    let (mut raw, mut items, mut rounds) = (Vec::new(), 0, 0);
+    let mut raw = Vec::new();
+    let mut items = 0;
+    let mut rounds = 0;
     while let Some(round) = filter.loki(to, &mut StreamRates::default(), frames, position, SpecialStreams::NONE) {
         assert!(round.rejected.is_empty());
         rounds += 1;
@@ -173,10 +181,13 @@ fn children(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
 
 /// Returns the entries of each stream in order, the number of rounds, and the first frame of an unfinished line.
 fn streams_on(cores: usize, frames: &[Frame]) -> (BTreeMap<String, Vec<u8>>, usize, Option<u64>) {
-    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let id = DestinationId::new("loki", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let mut position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, new_assembler());
-    let (mut to, mut streams, mut rounds) = (loki_on(cores), BTreeMap::<_, Vec<u8>>::new(), 0);
+    let mut to = loki_on(cores);
+    let mut streams = BTreeMap::<_, Vec<u8>>::new();
+    let mut rounds = 0;
     while let Some(round) =
         filter.loki(&mut to, &mut StreamRates::default(), frames, &mut position, SpecialStreams::NONE)
     {
@@ -199,7 +210,8 @@ fn streams_on(cores: usize, frames: &[Frame]) -> (BTreeMap<String, Vec<u8>>, usi
 fn several_cores_give_each_stream_the_same_entries_as_one() {
     // With the padding, the first or the last section expands beyond its limit.
     for (padded, padding) in [(0, 10), (1, 4000), (58, 4000)] {
-        let (mut frames, mut offset) = (Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut offset = 0;
         for seq in 0..60 {
             let lines: String = (0..300).map(|line| record("F", &format!("{seq}/{line} {}", "y".repeat(90)))).collect();
             // The last line of each chunk ends in the next one, so a line spans every boundary between sections.
@@ -230,7 +242,8 @@ fn a_line_that_spans_batches_or_a_restart_is_sent_once_and_unchanged() {
         frames.push(chunk(2 + i as u64, 1, offset, text));
         offset += text.len() as u64;
     }
-    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let id = DestinationId::new("loki", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let mut to = loki();
     let mut first = EncodePosition::new(Part { frames: 0..3, streams: None }, new_assembler());
@@ -252,7 +265,8 @@ fn a_line_that_spans_batches_or_a_restart_is_sent_once_and_unchanged() {
 #[test]
 fn a_chunk_of_empty_lines_is_sent_in_rounds() {
     let frames = [chunk(1, 1, 0, &"\n".repeat(200_000)), chunk(2, 1, 200_000, "x\n")];
-    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let id = DestinationId::new("loki", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let (_, items, rounds) = sent(
         &mut loki(),
@@ -274,7 +288,8 @@ fn a_chunk_of_empty_lines_is_sent_in_rounds() {
 #[test]
 fn an_otlp_destination_gets_lines_of_files_as_requests_between_the_others() {
     let frames = [frame(1, 2, 10), chunk(2, 1, 0, &record("F", "level=warn a")), frame(3, 1, 10)];
-    let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
+    let id = DestinationId::new("otlp", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let round = filter
         .otlp(
@@ -298,7 +313,8 @@ fn a_line_that_stays_open_is_closed_by_any_later_frame_after_five_seconds() {
     let (_, _, raw) = envelope::decode(&late.payload).expect("failed to decode the envelope");
     late.payload = [envelope::header(FrameKind::OtlpLogs, &intake_meta), raw.to_vec()].concat().into();
     let frames = [chunk(1, 1, 0, &record("P", "begun")), late];
-    let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
+    let id = DestinationId::new("loki", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, new_assembler());
     let (raw, items, _) = sent(&mut loki(), filter, &frames, &mut position);
@@ -320,7 +336,9 @@ fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
     let mut pod = Vec::new();
     attributes::put(&mut pod, "k8s.pod.name", "cart-7d9f");
     let pod = table.add(pod);
-    (0..resources).for_each(|i| table.next(if i % 2 == 0 { pod } else { 0 }));
+    for i in 0..resources {
+        table.next(if i % 2 == 0 { pod } else { 0 });
+    }
     let mut payload = envelope::header(
         FrameKind::OtlpTraces,
         &IntakeMetadata { resources: table.finish(), ..IntakeMetadata::default() },
@@ -334,7 +352,8 @@ fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
 #[test]
 fn pod_attributes_are_added_and_an_oversized_request_is_split_between_resources() {
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-    let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
+    let id = DestinationId::new("otlp", "test");
+    let labels = FileLabels::default();
     let filter = RecipientFilter { id: &id, signal: Signal::Traces, files: &labels };
     // The second frame has 12 MB, which needs several requests and more than one round.
     let frames = [traces(1, 2, 10), traces(2, 120, 100_000), traces(3, 1, 10)];

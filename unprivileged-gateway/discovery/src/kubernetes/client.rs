@@ -167,11 +167,13 @@ where
         if !query.split('&').any(|pair| pair == "watch=true") {
             return Box::pin(self.inner.call(request));
         }
-        let (id, now) = (watch_id(request.uri()), Instant::now());
+        let id = watch_id(request.uri());
+        let now = Instant::now();
         self.released_at.retain(|_, last| *last + self.min_interval > now);
         let due = self.released_at.get(&id).map_or(now, |last| *last + self.min_interval);
         self.released_at.insert(id.clone(), due);
-        let (response, opened) = (self.inner.call(request), self.opened.clone());
+        let response = self.inner.call(request);
+        let opened = self.opened.clone();
         Box::pin(async move {
             let response = response.await?;
             tokio::time::sleep_until(due).await;

@@ -70,7 +70,9 @@ fn run(plugin: &ExecConfig) -> Result<Issued, IdentityError> {
     let program = plugin.command.as_deref().ok_or(IdentityError::NoCommand)?;
     let is_interactive = plugin.interactive_mode != Some(ExecInteractiveMode::Never);
     let mut spec = json!({ "interactive": is_interactive });
-    plugin.cluster.iter().for_each(|cluster| spec["cluster"] = json!(cluster));
+    if let Some(cluster) = &plugin.cluster {
+        spec["cluster"] = json!(cluster);
+    }
     let request = json!({ "apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec });
     let variables = plugin.env.iter().flatten().filter_map(|entry| entry.get("name").zip(entry.get("value")));
     let mut command = Command::new(program);

@@ -107,7 +107,9 @@ impl JobPublisher {
         self.changed = false;
         let mut build_time = Duration::ZERO;
         let jobs = loop {
-            let (builder, earlier, started) = (self.builder.clone(), self.published.clone(), Instant::now());
+            let builder = self.builder.clone();
+            let earlier = self.published.clone();
+            let started = Instant::now();
             let build = move || builder.lock().jobs(&earlier);
             let Ok(jobs) = tokio::task::spawn_blocking(build).await else {
                 tracing::error!("building scrape jobs panicked; keeping the previous jobs");
@@ -167,7 +169,8 @@ impl JobBuilder {
         let needs: Vec<Needs> = providers.iter_mut().map(|provider| provider.needs(&inputs)).collect();
         watches.reconcile(&needs);
         let inputs = Inputs { caches: &watches.caches, lists: &watches.lists, secrets: secret_cache };
-        let (mut jobs, mut is_complete) = (Jobs::new(), true);
+        let mut jobs = Jobs::new();
+        let mut is_complete = true;
         for (provider, needs) in providers.iter_mut().zip(&needs) {
             if watches.is_complete(needs) {
                 jobs.extend(provider.jobs(&inputs));

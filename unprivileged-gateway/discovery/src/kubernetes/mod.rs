@@ -57,7 +57,8 @@ impl WatchOutputs {
     /// Returns the callback for a watch that was opened or reopened.
     fn opened(&self, feed: &PodFeed) -> client::Opened {
         let ids = feed.scopes.iter().map(|scope| watch::id::<wire::Pods>(scope.namespace.as_deref(), &scope.fields));
-        let (outputs, pod_watch_ids) = (self.clone(), ids.collect::<Vec<_>>());
+        let outputs = self.clone();
+        let pod_watch_ids = ids.collect::<Vec<_>>();
         Arc::new(move |id| {
             outputs.status.opened(id);
             if pod_watch_ids.iter().any(|known| known == id) {
@@ -120,7 +121,8 @@ async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, delays
             }
             Ok(ApiLocation::At(mut found)) => {
                 // A live server ends each watch in time, so a longer silence means that the connection is dead.
-                (found.read_timeout, found.reset_reader_on_write) = (Some(delays.silence_max()), true);
+                found.read_timeout = Some(delays.silence_max());
+                found.reset_reader_on_write = true;
                 outputs.status.connecting(&config::mask_url(&found.cluster_url.to_string()));
                 match client::client(*found, delays.watches, outputs.opened(feed)) {
                     Ok(client) => return Some(client),

@@ -4,6 +4,7 @@
 //! exposes all Secrets, whereas `get` can be granted by name. A rotated key is therefore noticed only at the next poll.
 
 use super::status::ListWatchError;
+use crate::secrets::SecretLookupError;
 use config::Secret;
 use futures_util::StreamExt;
 use kube::Client;
@@ -69,18 +70,18 @@ impl SecretCache {
         SecretCache { closed_by, ..SecretCache::default() }
     }
 
-    fn key(&self, kind: ObjectKind, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
+    fn key(&self, kind: ObjectKind, namespace: &str, name: &str, key: &str) -> Result<Secret, SecretLookupError> {
         let object = ObjectRef { kind, namespace: namespace.to_owned(), name: name.to_owned() };
         self.requested.lock().used.insert(object.clone());
         let held = self.held.get(&object);
         match held.and_then(|held| held.keys.get(key)) {
             Some(Some(text)) => Ok(text.clone()),
             Some(None) => match held.and_then(|held| held.problem.as_ref()) {
-                Some(why) => Err(format!("cannot read {object}: {why}")),
-                None => Err(format!("{object} has no key `{key}` with a UTF-8 value")),
+                Some(why) => Err(SecretLookupError::Unreadable { object: object.to_string(), why: why.clone() }),
+                None => Err(SecretLookupError::NoKey { object: object.to_string(), key: key.to_owned() }),
             },
             None => {
-                let why = format!("{object} has not been read yet");
+                let why = SecretLookupError::NotReadYet { object: object.to_string() };
                 // The object is read once for all its keys.
                 let known = held.into_iter().flat_map(|held| held.keys.keys().cloned());
                 self.requested.lock().missing.entry(object).or_default().extend(known.chain([key.to_owned()]));
@@ -135,19 +136,17 @@ impl SecretCache {
 }
 
 impl crate::secrets::Secrets for SecretCache {
-    fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
+    fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, SecretLookupError> {
         self.key(ObjectKind::Secret, namespace, name, key)
     }
 
-    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String> {
+    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, SecretLookupError> {
         self.key(ObjectKind::ConfigMap, namespace, name, key).map(|text| text.expose().to_owned())
     }
 
-    fn file(&self, path: &str) -> Result<PathBuf, String> {
+    fn file(&self, path: &str) -> Result<PathBuf, SecretLookupError> {
         match self.closed_by {
-            Some(section) => {
-                Err(format!("monitors may not read the gateway's files (`{section}.files: false`); use a Secret"))
-            }
+            Some(section) => Err(SecretLookupError::FilesClosed { section }),
             None => Ok(PathBuf::from(path)),
         }
     }
@@ -207,7 +206,7 @@ mod tests {
         assert!(
             SecretCache::new(Some("scrape.servicemonitors"))
                 .file("/run/token")
-                .is_err_and(|why| why.contains("scrape.servicemonitors.files"))
+                .is_err_and(|why| why.to_string().contains("scrape.servicemonitors.files"))
         );
     }
 }

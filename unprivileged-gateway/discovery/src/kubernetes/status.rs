@@ -99,7 +99,9 @@ impl Status {
     pub(super) fn opened(&self, id: &str) {
         let mut inner = self.0.lock();
         let numbers: Vec<u64> = inner.watches.iter().filter(|(_, watch)| watch.id == id).map(|(at, _)| *at).collect();
-        numbers.into_iter().for_each(|number| inner.recovered(number));
+        for number in numbers {
+            inner.recovered(number);
+        }
     }
 
     /// Records how many monitors are served, and which were rejected.
@@ -108,7 +110,8 @@ impl Status {
         for new in rejected.iter().filter(|new| !inner.snapshot.rejected.contains(new)) {
             tracing::warn!("some or all targets of {} are not scraped: {}", new.id, new.why);
         }
-        (inner.snapshot.monitors, inner.snapshot.rejected) = (served, rejected);
+        inner.snapshot.monitors = served;
+        inner.snapshot.rejected = rejected;
     }
 }
 
@@ -136,7 +139,8 @@ impl WatchStatus {
     }
 
     pub(super) fn fails(&self, trouble: &ListWatchError) {
-        let (mut inner, plural) = (self.status.0.lock(), self.plural);
+        let mut inner = self.status.0.lock();
+        let plural = self.plural;
         if *trouble == ListWatchError::Outdated {
             return;
         }

@@ -116,7 +116,8 @@ impl WatchSet {
         // The watches of all namespaces are settled first, since they decide whether the others are needed.
         self.watches.retain(|scope, _| scope.namespace.is_some() || needed.contains(scope));
         let (wide, narrow): (Vec<&Scope>, Vec<&Scope>) = needed.iter().partition(|need| need.namespace.is_none());
-        let (mut wanted, mut excluded) = (BTreeSet::new(), Vec::new());
+        let mut wanted = BTreeSet::new();
+        let mut excluded = Vec::new();
         for need in wide.into_iter().chain(narrow) {
             let serving = self.serving(need);
             if serving.is_empty() {
@@ -164,7 +165,8 @@ impl WatchSet {
             if self.lookups.contains_key(key) {
                 continue;
             }
-            let (name, results) = (key.clone(), lookup.clone().results(self.clients.clone()));
+            let name = key.clone();
+            let results = lookup.clone().results(self.clients.clone());
             let task = self.spawn(|number, reports| {
                 Box::pin(async move {
                     let mut results = pin!(results);
@@ -225,7 +227,8 @@ impl WatchSet {
         let (Some(watch), Some(cluster)) = (watch, self.caches.0.get_mut(&scope.fields)) else { return false };
         match update {
             Update::Listed(_, edit) => {
-                (watch.is_listed, watch.refusal) = (true, None);
+                watch.is_listed = true;
+                watch.refusal = None;
                 edit(cluster);
             }
             Update::Changed(_, edit) => edit(cluster),
@@ -260,7 +263,8 @@ impl Follower {
         let namespace = scope.namespace.clone();
         let notify = move |event| {
             observe(&scope, &event);
-            let (report, reports) = (Report(number, to_update::<K>(scope.clone(), event)), reports.clone());
+            let report = Report(number, to_update::<K>(scope.clone(), event));
+            let reports = reports.clone();
             async move { drop(reports.send(report).await) }
         };
         Box::pin(watch.run_in::<K, _>(namespace, notify))
@@ -283,7 +287,9 @@ fn to_update<K: Cached>(scope: Arc<Scope>, event: WatchEvent<K::Object>) -> Upda
             let replace = move |cluster: &mut Cluster| {
                 let cache = K::cache(cluster);
                 cache.retain_namespaces(&|namespace| listed.as_ref().is_some_and(|listed| listed != namespace));
-                all.into_iter().for_each(|object| cache.insert(object));
+                for object in all {
+                    cache.insert(object);
+                }
             };
             Update::Listed(scope, Box::new(replace))
         }

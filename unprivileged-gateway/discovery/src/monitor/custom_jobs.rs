@@ -199,10 +199,12 @@ impl<S: CustomSpec> Provider for CustomJobs<S> {
 
 impl<S> ObjectState<S> {
     fn build(&mut self, id: &Arc<str>, inputs: &Inputs<'_>) -> Result<Job, String> {
-        let (plan, namespace) = (self.plan.as_mut().map_err(|why| why.clone())?, &self.object.meta.key.namespace);
+        let plan = self.plan.as_mut().map_err(|why| why.clone())?;
+        let namespace = &self.object.meta.key.namespace;
         let access = endpoint_settings::access(&plan.requested, namespace, inputs.secrets)?;
         endpoint_settings::set_access(&mut plan.settings, access);
-        let (mut found, mut problems) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut problems = Vec::new();
         for (index, source) in plan.sources.iter().enumerate() {
             match source {
                 TargetSource::Listed(targets) => found.extend(targets.iter().cloned().map(Found::Listed)),
@@ -249,7 +251,8 @@ fn nothing_found(sources: &[TargetSource], cluster: &Cluster) -> String {
 
 /// Returns the targets that an object lists itself, given as groups with their labels. The error is for users.
 pub(super) fn listed<'a>(groups: impl Iterator<Item = (&'a Vec<String>, &'a Map)>) -> Result<TargetSource, String> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for (targets, labels) in groups {
         let shared = Labels::new(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         let targets = expand_group(&shared, targets, &mut bytes).map_err(|e| e.to_string())?;

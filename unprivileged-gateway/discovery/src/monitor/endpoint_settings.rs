@@ -40,7 +40,8 @@ pub(super) fn compile(
     let interval = time(&requested.interval, "interval")?.unwrap_or(default_settings.interval);
     let wanted = time(&requested.scrape_timeout, "scrapeTimeout")?;
     let notice = wanted.filter(|wanted| *wanted > interval).map(|wanted| {
-        let (wanted, interval) = (duration::print(wanted), duration::print(interval));
+        let wanted = duration::print(wanted);
+        let interval = duration::print(interval);
         format!("`scrapeTimeout: {wanted}` is longer than the interval; using {interval}")
     });
     let metric_rules = written(&requested.metric_relabelings)

@@ -3,6 +3,7 @@
 use crate::monitor::spec::Monitor;
 use crate::monitor::{Cluster, Monitors, PodMonitor, Secrets, ServiceMonitor};
 use crate::objects::{Endpoint, EndpointSet, Node, Port, Service, Subset};
+use crate::secrets::SecretLookupError;
 use crate::{Jobs, Settings};
 use config::Secret;
 use pods::object::{Container, ContainerPort, Map, Meta, ObjectKey, Pod};
@@ -87,7 +88,8 @@ pub(crate) fn endpoint_slice(service: &str, ports: &[(&str, u16)], pods: &[&Pod]
 pub(crate) fn cluster() -> Cluster {
     let mut cluster = Cluster::default();
     let web = [("app", "web"), ("tier", "front")];
-    let (one, two) = (pod("shop", "web-1", "10.0.0.1", &web), pod("shop", "web-2", "10.0.0.2", &web));
+    let one = pod("shop", "web-1", "10.0.0.1", &web);
+    let two = pod("shop", "web-2", "10.0.0.2", &web);
     let db = pod("infra", "db-0", "10.0.0.3", &[("app", "db")]);
     cluster.slices.put(endpoint_slice("web", &[("http", 8080), ("metrics", 9090)], &[&one, &two]).into());
     cluster.slices.put(endpoint_slice("db", &[("metrics", 9090)], &[&db]).into());
@@ -117,12 +119,14 @@ pub(crate) fn pod_monitor(spec: Value) -> Arc<PodMonitor> {
 pub(crate) struct FakeSecrets(pub(crate) BTreeMap<&'static str, &'static str>);
 
 impl Secrets for FakeSecrets {
-    fn secret(&self, _: &str, name: &str, key: &str) -> Result<Secret, String> {
+    fn secret(&self, _: &str, name: &str, key: &str) -> Result<Secret, SecretLookupError> {
         let found = self.0.get(format!("{name}/{key}").as_str());
-        found.map(|text| Secret::new(*text)).ok_or(format!("there is no key `{key}` in the Secret `{name}`"))
+        found
+            .map(|text| Secret::new(*text))
+            .ok_or(SecretLookupError::NoKey { object: format!("the Secret `{name}`"), key: key.to_owned() })
     }
 
-    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String> {
+    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, SecretLookupError> {
         self.secret(namespace, name, key).map(|secret| secret.expose().to_owned())
     }
 }

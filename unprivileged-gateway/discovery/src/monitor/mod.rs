@@ -154,7 +154,9 @@ impl Monitors {
     /// becomes a job with a problem and no targets, and does not affect other endpoints.
     pub fn jobs(&mut self, cluster: &Cluster, secrets: &dyn Secrets) -> Jobs {
         let mut jobs = Jobs::new();
-        self.services.iter_mut().for_each(|services| services.add_jobs(cluster, secrets, &mut jobs));
+        if let Some(services) = &mut self.services {
+            services.add_jobs(cluster, secrets, &mut jobs);
+        }
         self.pods.add_jobs(cluster, secrets, &mut jobs);
         jobs
     }
@@ -167,7 +169,9 @@ impl Provider for Monitors {
 
     fn needs(&mut self, inputs: &Inputs<'_>) -> Needs {
         let mut needs = Needs::default();
-        self.services.iter().for_each(|services| services.add_needs(inputs.caches.whole(), &mut needs));
+        if let Some(services) = &self.services {
+            services.add_needs(inputs.caches.whole(), &mut needs);
+        }
         self.pods.add_needs(inputs.caches.whole(), &mut needs);
         needs
     }
@@ -189,7 +193,9 @@ impl<E: Kind> MonitorsOf<E> {
         // Monitors in any namespace may select targets in any namespace, and one watch of each kind serves them all.
         let everywhere = self.section.namespaces.is_empty().then(Vec::new);
         for namespaces in selected.chain(everywhere).collect::<BTreeSet<_>>() {
-            E::resources(cluster).iter().for_each(|resource| needs.watch(*resource, &namespaces, ""));
+            for resource in E::resources(cluster) {
+                needs.watch(*resource, &namespaces, "");
+            }
         }
         if monitors().any(|monitor| monitor.spec.attach_metadata.node) {
             needs.watch(Resource::Nodes, &[], "");
@@ -197,7 +203,8 @@ impl<E: Kind> MonitorsOf<E> {
     }
 
     fn add_jobs(&mut self, cluster: &Cluster, secrets: &dyn Secrets, jobs: &mut Jobs) {
-        let (mut before, default_settings) = (std::mem::take(&mut self.endpoints), &self.section.default_settings);
+        let mut before = std::mem::take(&mut self.endpoints);
+        let default_settings = &self.section.default_settings;
         for monitor in self.section.select(E::monitors(cluster)) {
             let key = &monitor.meta.key;
             for (index, endpoint) in monitor.spec.endpoints.iter().enumerate() {

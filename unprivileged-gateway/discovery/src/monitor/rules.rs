@@ -94,7 +94,8 @@ pub(super) fn of_service(monitor: &Monitor<ServiceEndpoint>, endpoint: &ServiceE
     let mut steps = GeneratedRules(Vec::new());
     steps.copy("job", "__tmp_prometheus_job_name");
     steps.selector("service", &monitor.spec.selector);
-    let (port, target_port) = (filled(&endpoint.port), endpoint.container_port());
+    let port = filled(&endpoint.port);
+    let target_port = endpoint.container_port();
     match (port, &target_port) {
         (Some(port), _) => steps.add_prechecked(Action::Keep, &["__meta_kubernetes_endpoint_port_name"], port),
         (None, Some(port)) => steps.container_port(port),
@@ -149,7 +150,9 @@ pub(super) fn of_pod(monitor: &Monitor<PodEndpoint>, endpoint: &PodEndpoint) -> 
 pub(super) fn of_scrape_config(job_name: Option<&str>) -> Vec<Rule> {
     let mut steps = GeneratedRules(Vec::new());
     steps.copy("job", "__tmp_prometheus_job_name");
-    job_name.into_iter().for_each(|name| steps.write("job", name));
+    if let Some(name) = job_name {
+        steps.write("job", name);
+    }
     steps.0.into_iter().map(|step| step.rule).collect()
 }
 

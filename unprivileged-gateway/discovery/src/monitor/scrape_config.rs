@@ -29,7 +29,8 @@ impl CustomSpec for ScrapeConfigSpec {
     }
 
     fn translate(&self, _: &str) -> Result<Translation<'_>, String> {
-        let (mut sources, mut notices) = (Vec::new(), Vec::new());
+        let mut sources = Vec::new();
+        let mut notices = Vec::new();
         for config in &self.files {
             sources.push(config.source().map_err(|why| format!("`fileSDConfigs`: {why}"))?);
         }
@@ -62,7 +63,8 @@ impl CustomSpec for ScrapeConfigSpec {
         if !self.static_configs.is_empty() {
             sources.push(listed(self.static_configs.iter().map(|config| (&config.targets, &config.labels)))?);
         }
-        let (path, interval) = (self.metrics_path.clone(), self.scrape_interval.clone());
+        let path = self.metrics_path.clone();
+        let interval = self.scrape_interval.clone();
         Ok(Translation {
             job: &self.job,
             requested: ScrapeSpec { path, interval, ..self.requested.clone() },

@@ -87,9 +87,10 @@ impl Kind for ServiceEndpoint {
     }
 
     fn resources(cluster: &Cluster) -> &'static [Resource] {
-        match cluster.lacks(Resource::EndpointSlices) {
-            false => &[Resource::Services, Resource::Pods, Resource::EndpointSlices],
-            true => &[Resource::Services, Resource::Pods, Resource::EndpointSlices, Resource::Endpoints],
+        if cluster.lacks(Resource::EndpointSlices) {
+            &[Resource::Services, Resource::Pods, Resource::EndpointSlices, Resource::Endpoints]
+        } else {
+            &[Resource::Services, Resource::Pods, Resource::EndpointSlices]
         }
     }
 
@@ -113,7 +114,8 @@ impl Kind for ServiceEndpoint {
     }
 
     fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<EndpointTarget> {
-        let (view, mut found) = (view(monitor, cluster), Vec::new());
+        let view = view(monitor, cluster);
+        let mut found = Vec::new();
         let as_endpoints = monitor.spec.service_discovery_role == DiscoveryRole::Endpoints;
         let mut keep = |target: EndpointTarget| {
             if plan.ports.select_declared(target.container().map(|(_, port)| port)) {
@@ -194,7 +196,8 @@ impl Kind for PodEndpoint {
     }
 
     fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<PodPort> {
-        let (view, mut found) = (view(monitor, cluster), Vec::new());
+        let view = view(monitor, cluster);
+        let mut found = Vec::new();
         for pod in cluster.pods.within(&plan.namespaces) {
             if pod.ips.is_empty() || !plan.runs(&pod.phase) || !plan.label_selector.matches(&pod.meta.labels) {
                 continue;

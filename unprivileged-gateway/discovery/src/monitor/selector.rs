@@ -29,7 +29,8 @@ impl LabelSelector {
             Pattern::new(values, &mut budget)
                 .map_err(|why| format!("`selector`: the value `{values}` of `{key}` {why}"))
         };
-        let (mut conditions, mut texts) = (Vec::new(), Vec::new());
+        let mut conditions = Vec::new();
+        let mut texts = Vec::new();
         for (key, value) in &selector.match_labels {
             conditions.push((key.clone(), Condition::In(pattern(key, value)?)));
             texts.push(format!("{key}={value}"));

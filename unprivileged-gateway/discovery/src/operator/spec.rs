@@ -57,9 +57,15 @@ fn remove_nulls(value: &mut Value) {
     match value {
         Value::Object(map) => {
             map.retain(|_, value| !value.is_null());
-            map.values_mut().for_each(remove_nulls);
+            for value in map.values_mut() {
+                remove_nulls(value);
+            }
         }
-        Value::Array(list) => list.iter_mut().for_each(remove_nulls),
+        Value::Array(list) => {
+            for item in list.iter_mut() {
+                remove_nulls(item);
+            }
+        }
         _ => {}
     }
 }

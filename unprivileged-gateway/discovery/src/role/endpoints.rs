@@ -167,7 +167,8 @@ impl EndpointTarget {
 impl Identified for EndpointTarget {
     fn identity(&self) -> Identity {
         let [node, namespace, owner] = self.attached.addresses();
-        let (service, pod) = (address_of(self.service.as_ref()), address_of(self.pod.as_ref()));
+        let service = address_of(self.service.as_ref());
+        let pod = address_of(self.pod.as_ref());
         let position = match self.position {
             Position::Endpoint { subset, endpoint, address, port } => [subset, endpoint, address, port],
             Position::Pod { container, port } => [usize::MAX, 0, container, port],
@@ -178,7 +179,8 @@ impl Identified for EndpointTarget {
 
 impl Source for EndpointTarget {
     fn describe(&self, labels: &mut LabelsBuilder) {
-        let (mut writer, set) = (Writer::new(labels), &*self.set);
+        let mut writer = Writer::new(labels);
+        let set = &*self.set;
         writer.place(&set.meta.key.namespace, &self.attached);
         if let Some(service) = &self.service {
             writer.object("service", &service.meta);
@@ -186,7 +188,8 @@ impl Source for EndpointTarget {
         if let Some(pod) = &self.pod {
             writer.pod(pod, &self.attached);
         }
-        let (endpoint, container) = (self.endpoint(), self.container());
+        let endpoint = self.endpoint();
+        let container = self.container();
         if let Some((container, port)) = container {
             writer.container(container, Some(port));
         }

@@ -79,7 +79,8 @@ impl RoleQuery {
     /// Returns the kinds that the targets are built from, each with its field selector.
     fn resources(&self) -> Vec<(Resource, &str)> {
         let selected = |resource, role| (resource, self.fields(role));
-        let (pods, services) = (selected(Resource::Pods, Role::Pod), selected(Resource::Services, Role::Service));
+        let pods = selected(Resource::Pods, Role::Pod);
+        let services = selected(Resource::Services, Role::Service);
         let nodes = selected(Resource::Nodes, Role::Node);
         let mut resources = match self.role {
             Role::Node => return vec![nodes],
@@ -118,7 +119,8 @@ impl RoleQuery {
         }
         let by_role = Role::ALL
             .map(|role| (caches.selected(self.fields(role)), self.selector(role).map(|(_, labels, _)| labels)));
-        let (view, namespaces) = (View { whole: caches.whole(), by_role, attach: self.attach }, &self.namespaces);
+        let view = View { whole: caches.whole(), by_role, attach: self.attach };
+        let namespaces = &self.namespaces;
         match self.role {
             Role::Node => all(node::targets(&view), Found::Node),
             Role::Pod => all(pod::targets(&view, namespaces), Found::Pod),
@@ -177,7 +179,8 @@ impl<'a> View<'a> {
 
     /// Looks up the objects that the job attaches to a target in this namespace and on this node.
     pub(crate) fn attached(&self, namespace: &str, node: &str, pod: Option<&Pod>) -> Attached {
-        let (attach, whole) = (self.attach, self.whole);
+        let attach = self.attach;
+        let whole = self.whole;
         let node = attach.node.then(|| self.cluster(Role::Node).nodes.get("", node)).flatten();
         let owner: Option<&Arc<PodOwner>> = pod.and_then(|pod| match pod.controller.as_ref()? {
             (kind, name) if attach.deployment && kind == "ReplicaSet" => {
@@ -255,7 +258,9 @@ impl Provider for RoleJob {
 
     fn needs(&mut self, _: &Inputs<'_>) -> Needs {
         let mut needs = Needs::default();
-        self.query.iter().for_each(|query| query.add_needs(&mut needs));
+        if let Ok(query) = &self.query {
+            query.add_needs(&mut needs);
+        }
         needs
     }
 

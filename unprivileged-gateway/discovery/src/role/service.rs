@@ -36,7 +36,8 @@ impl Identified for ServicePort {
 
 impl Source for ServicePort {
     fn describe(&self, labels: &mut LabelsBuilder) {
-        let (service, key) = (&*self.service, &self.service.meta.key);
+        let service = &*self.service;
+        let key = &self.service.meta.key;
         let Some(port) = service.ports.get(self.port) else { return };
         let mut writer = Writer::new(labels);
         writer.address(&format!("{}.{}.svc", key.name, key.namespace), port.number);

@@ -138,7 +138,8 @@ fn namespaces_and_selectors_limit_the_objects() {
 fn a_recorded_target_is_recognised_by_its_role_and_the_selectors() {
     for role in Role::ALL {
         for other in Role::ALL {
-            let (query, targets) = (query(json!({ "role": role })), found(json!({ "role": other })));
+            let query = query(json!({ "role": role }));
+            let targets = found(json!({ "role": other }));
             assert!(targets.iter().all(|target| query.would_find(target) == (role == other)), "{role}, {other}");
         }
     }
@@ -158,7 +159,8 @@ fn a_job_relabels_only_what_has_changed_and_explains_an_empty_result() {
         let inputs = Inputs { caches, lists: &BTreeMap::new(), secrets: &FakeSecrets::default() };
         provider.jobs(&inputs)["kubernetes/j"].clone()
     };
-    let (mut caches, mut provider) = (caches(), job_of(json!({ "role": "service", "labels": { "job": "own" } })));
+    let mut caches = caches();
+    let mut provider = job_of(json!({ "role": "service", "labels": { "job": "own" } }));
     let first = round(&mut provider, &caches);
     assert_eq!(first.targets[0].labels.to_string(), r#"{instance="db.infra.svc:5432", job="own"}"#);
     assert!(Arc::ptr_eq(&first, &round(&mut provider, &caches)));

@@ -151,7 +151,8 @@ impl Kind for Endpoints {
                 endpoints: ready.chain(wire.not_ready_addresses.into_iter().map(endpoint(false))).collect(),
             }
         };
-        let (service, subsets) = (meta.key.name.clone(), wire.subsets.into_iter().map(subset).collect());
+        let service = meta.key.name.clone();
+        let subsets = wire.subsets.into_iter().map(subset).collect();
         EndpointSet { meta, service, address_type: String::new(), subsets }
     }
 }

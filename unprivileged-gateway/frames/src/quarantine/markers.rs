@@ -23,7 +23,10 @@ pub fn resolution(hashes: &[u128], at: u64) -> Result<Vec<u8>, EncodeError> {
 
 /// Encodes a rename marker. `at` is the current time in Unix nanoseconds.
 pub fn rename(old: &str, new: &str, at: u64) -> Result<Vec<u8>, EncodeError> {
-    let (format, reason, text, destination) = (FORMAT.into(), RENAMED.into(), old.into(), new.into());
+    let format = FORMAT.into();
+    let reason = RENAMED.into();
+    let text = old.into();
+    let destination = new.into();
     head(&Header { format, reason, text, destination, at, ..Header::default() })
 }
 

@@ -83,7 +83,9 @@ impl Summary {
 
     pub fn total(&self) -> Count {
         let mut total = Count::default();
-        self.counts.iter().for_each(|count| total.add(*count));
+        for count in &self.counts {
+            total.add(*count);
+        }
         total
     }
 
@@ -119,7 +121,9 @@ impl Summary {
         let end = self.counts.get(1).map_or(self.upto, |next| next.from);
         if self.counts.front().is_some_and(|first| first.from < start) {
             let mut rest = Count { from: start, ..Count::default() };
-            frames(view, start).take_while(|frame| frame.seq < end).for_each(|frame| rest.add(self.count(&frame)));
+            for frame in frames(view, start).take_while(|frame| frame.seq < end) {
+                rest.add(self.count(&frame));
+            }
             self.counts[0] = rest;
         }
     }

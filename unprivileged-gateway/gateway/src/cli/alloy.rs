@@ -66,7 +66,8 @@ pub(super) struct TranslatedFlags {
 
 /// Removes Alloy's flags from `args` and translates them. The first two arguments are the program name and `run`.
 pub(super) fn take(args: &mut Vec<OsString>) -> TranslatedFlags {
-    let (mut translated, mut remaining) = (TranslatedFlags::default(), Vec::new());
+    let mut translated = TranslatedFlags::default();
+    let mut remaining = Vec::new();
     let mut rest = std::mem::take(args).into_iter().peekable();
     remaining.extend(rest.by_ref().take(2));
     while let Some(arg) = rest.next() {

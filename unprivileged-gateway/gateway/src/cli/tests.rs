@@ -20,7 +20,9 @@ fn the_definition_is_valid_and_every_flag_has_an_environment_variable() {
             let variable = format!("BULKHEAD_{}", long.to_ascii_uppercase().replace('-', "_"));
             assert_eq!(arg.get_env().and_then(|name| name.to_str()), Some(variable.as_str()));
         }
-        command.get_subcommands().for_each(visit);
+        for subcommand in command.get_subcommands() {
+            visit(subcommand);
+        }
     }
     visit(&command);
 }
@@ -72,7 +74,9 @@ fn valid_command_lines_parse_and_invalid_ones_fail() {
         "man x",
         "completions bash",
     ];
-    good.iter().for_each(|line| assert!(parsed(line).is_ok(), "{line}"));
+    for line in good.iter() {
+        assert!(parsed(line).is_ok(), "{line}");
+    }
     let bad = [
         "leave now",
         "release",
@@ -162,7 +166,8 @@ fn flags_override_environment_variables() {
     };
     assert_eq!((request.files, log_format), (vec![PathBuf::from("env.yaml")], LogFormat::Json));
     let shown: Vec<_> = request.overrides.iter().map(|given| (given.layer, given.name.as_str())).collect();
-    let (env, flag) = (Layer::Env, Layer::Flag);
+    let env = Layer::Env;
+    let flag = Layer::Flag;
     let expected = [(env, "BULKHEAD_OTLP_GRPC"), (env, "BULKHEAD_SET"), (env, "BULKHEAD_SET"), (flag, "--http")];
     assert_eq!(shown, expected);
     // `--set` replaces the values of BULKHEAD_SET instead of adding to them. Other flags do not affect them.
@@ -183,8 +188,12 @@ fn misspelt_variables_are_reported_and_unrelated_ones_are_ignored() {
 #[test]
 fn help_hides_the_values_of_environment_variables() {
     fn visit(command: &clap::Command) {
-        command.get_arguments().for_each(|arg| assert!(arg.get_env().is_none() || arg.is_hide_env_values_set()));
-        command.get_subcommands().for_each(visit);
+        for arg in command.get_arguments() {
+            assert!(arg.get_env().is_none() || arg.is_hide_env_values_set());
+        }
+        for subcommand in command.get_subcommands() {
+            visit(subcommand);
+        }
     }
     visit(&Cli::command());
 }

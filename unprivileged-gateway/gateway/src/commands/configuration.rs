@@ -41,9 +41,10 @@ pub fn check(
 fn report(loaded: &Loaded, results: &[PreflightResult], out: &mut dyn Write, err: &mut dyn Write) -> io::Result<()> {
     write!(err, "{}", loaded.findings.render())?;
     for result in results {
-        match result.ok {
-            true => writeln!(out, "ok     {}: {}", result.path, result.text)?,
-            false => writeln!(err, "failed {}: {}", result.path, result.text)?,
+        if result.ok {
+            writeln!(out, "ok     {}: {}", result.path, result.text)?;
+        } else {
+            writeln!(err, "failed {}: {}", result.path, result.text)?;
         }
     }
     let failed = results.iter().filter(|result| !result.ok).count();

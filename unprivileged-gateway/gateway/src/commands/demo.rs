@@ -67,7 +67,8 @@ impl Shop {
         let ids: Vec<Vec<u8>> = (0..3).map(|_| (0..8).map(|_| random.u8(..)).collect()).collect();
         let fails = random.u8(..) < 12;
         let pay_ms = if random.u8(..) < 25 { random.u64(400..900) } else { random.u64(8..60) };
-        let (cart_ms, front_ms) = (pay_ms + random.u64(3..20), pay_ms + random.u64(24..40));
+        let cart_ms = pay_ms + random.u64(3..20);
+        let front_ms = pay_ms + random.u64(24..40);
         let order = random.u32(10_000..99_999);
         let names = ["POST /checkout", "cart.checkout", "payment.charge"];
         let kinds = [SpanKind::Server, SpanKind::Server, SpanKind::Client];

@@ -12,10 +12,13 @@ const REASON_CHARS: usize = 512;
 pub(crate) fn print_missing(nodes: &[NodeAnswer], out: &mut dyn Write) -> io::Result<()> {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for node in nodes {
-        node.error.iter().for_each(|why| by_reason.entry(why).or_default().push(&node.name));
+        for why in &node.error {
+            by_reason.entry(why).or_default().push(&node.name);
+        }
     }
     for (index, (why, names)) in by_reason.into_iter().enumerate() {
-        let (names, why) = (printable(&names.join(", "), NAMES_CHARS), printable(why, REASON_CHARS));
+        let names = printable(&names.join(", "), NAMES_CHARS);
+        let why = printable(why, REASON_CHARS);
         writeln!(out, "{}no response from {names}: {why}", if index == 0 { "\n" } else { "" })?;
     }
     Ok(())

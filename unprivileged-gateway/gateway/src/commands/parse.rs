@@ -117,7 +117,8 @@ process: [ { name: quiet, signal: logs, drop: { level: debug } } ]";
         let config = rules.map(|rules| load(rules).unwrap_or_else(|e| panic!("{e}")).config);
         let request =
             ParseRequest { file, source: source.map(Into::into), parse: parse.map(Into::into), format: Format::Text };
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let exit = run(config.as_ref(), &request, &mut out, &mut err).expect("failed to write the output");
         (exit, String::from_utf8_lossy(&[out, err].concat()).into_owned())
     }

@@ -74,7 +74,8 @@ fn files(config: &Config, results: &mut Vec<PreflightResult>) {
         credential("cluster.key_file", file, results);
     }
     for (name, to) in config.send.all() {
-        let (path, common) = (format!("send.{}.{name}", to.kind()), to.common());
+        let path = format!("send.{}.{name}", to.kind());
+        let common = to.common();
         if let Some(DestinationTls::On(tls)) = &common.tls {
             client_files(&format!("{path}.tls"), tls, results);
         }
@@ -97,7 +98,9 @@ fn files(config: &Config, results: &mut Vec<PreflightResult>) {
 
 fn client_files(path: &str, tls: &ClientTls, results: &mut Vec<PreflightResult>) {
     for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
-        file.iter().for_each(|file| readable(&format!("{path}.{key}"), file, results));
+        for file in file {
+            readable(&format!("{path}.{key}"), file, results);
+        }
     }
 }
 
@@ -105,7 +108,9 @@ fn server_files(section: &str, tls: Option<&ServerTls>, auth: &Auth, results: &m
     if let Some(tls) = tls {
         readable(&format!("{section}.tls.cert_file"), &tls.cert_file, results);
         readable(&format!("{section}.tls.key_file"), &tls.key_file, results);
-        tls.client_ca_file.iter().for_each(|file| readable(&format!("{section}.tls.client_ca_file"), file, results));
+        for file in &tls.client_ca_file {
+            readable(&format!("{section}.tls.client_ca_file"), file, results);
+        }
     }
     match auth {
         Auth::Bearer(SecretSource::File(file)) => credential(&format!("{section}.auth.bearer_file"), file, results),

@@ -76,9 +76,10 @@ fn as_text(rules: &[Rule], labels: &Labels, steps: &[Option<Labels>], out: &mut 
             return Ok(());
         };
         let changes = changes(before, after);
-        match changes.is_empty() {
-            true => writeln!(out, "  no change")?,
-            false => changes.iter().try_for_each(|change| writeln!(out, "  {change}"))?,
+        if changes.is_empty() {
+            writeln!(out, "  no change")?;
+        } else {
+            changes.iter().try_for_each(|change| writeln!(out, "  {change}"))?;
         }
         before = after;
     }
@@ -132,7 +133,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("rules.yaml");
         std::fs::write(&path, rules).expect("the file is written");
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let labels = labels.parse().expect("the labels are valid");
         let exit = run(&path, &labels, format, &mut out, &mut err).expect("writing to a Vec cannot fail");
         let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");

@@ -53,7 +53,9 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
         ArchiveEntry { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
     ];
     let secrets = secrets(loaded);
-    documents.iter_mut().for_each(|document| document.text = secrets.apply(&document.text));
+    for document in &mut documents {
+        document.text = secrets.apply(&document.text);
+    }
     let mut first_error = None;
     for (name, path, about) in ENDPOINTS {
         let text = match send_request(path) {
@@ -119,8 +121,16 @@ fn readable(name: &str, text: &str, secrets: &SecretMask) -> String {
 fn mask_strings(value: &mut Value, secrets: &SecretMask) {
     match value {
         Value::String(text) => *text = secrets.apply(text),
-        Value::Array(items) => items.iter_mut().for_each(|item| mask_strings(item, secrets)),
-        Value::Object(fields) => fields.values_mut().for_each(|field| mask_strings(field, secrets)),
+        Value::Array(items) => {
+            for item in items.iter_mut() {
+                mask_strings(item, secrets);
+            }
+        }
+        Value::Object(fields) => {
+            for field in fields.values_mut() {
+                mask_strings(field, secrets);
+            }
+        }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }

@@ -72,14 +72,10 @@ fn other_members(cluster: &ClusterResponse) -> String {
     let owners = cluster.peers.iter().filter(|member| !member.peer.is_self && member.owned_targets > 0);
     let owners: Vec<String> =
         owners.map(|member| format!("{} ({})", printable(&member.peer.name, 128), member.owned_targets)).collect();
-    match owners.is_empty() {
-        true => {
-            "ELSEWHERE counts targets that this gateway does not scrape now; see `gateway cluster peers`".to_owned()
-        }
-        false => format!(
-            "ELSEWHERE counts the targets of other members: {}; omit --local to see their state",
-            owners.join(", ")
-        ),
+    if owners.is_empty() {
+        "ELSEWHERE counts targets that this gateway does not scrape now; see `gateway cluster peers`".to_owned()
+    } else {
+        format!("ELSEWHERE counts the targets of other members: {}; omit --local to see their state", owners.join(", "))
     }
 }
 
@@ -94,7 +90,8 @@ fn text(data: &TargetsData, out: &mut dyn Write) -> io::Result<()> {
         row.extend([job.dropped.to_string(), printable(job.problem.as_deref().unwrap_or_default(), ERROR_CHARS)]);
         row
     };
-    let (left, right) = (Alignment::Left, Alignment::Right);
+    let left = Alignment::Left;
+    let right = Alignment::Right;
     let mut headers = vec![("JOB", left), ("UP", right), ("DOWN", right), ("UNKNOWN", right)];
     headers.extend(is_shared.then_some(("ELSEWHERE", right)));
     headers.extend([("DROPPED", right), ("PROBLEM", left)]);
@@ -111,7 +108,9 @@ fn text(data: &TargetsData, out: &mut dyn Write) -> io::Result<()> {
     let mut headers = vec![("STATE", left), ("TARGET", left), ("JOB", left), ("LAST SCRAPE", left)];
     if !data.nodes.is_empty() {
         headers.insert(3, ("NODE", left));
-        targets.iter_mut().zip(&data.active_targets).for_each(|(row, it)| row.insert(3, printable(&it.owner, 128)));
+        for (row, it) in targets.iter_mut().zip(&data.active_targets) {
+            row.insert(3, printable(&it.owner, 128));
+        }
     }
     table(&headers, &targets, out)
 }

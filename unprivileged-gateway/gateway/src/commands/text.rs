@@ -57,7 +57,8 @@ pub(crate) fn size(bytes: u64) -> String {
         if value < 1024.0 {
             break;
         }
-        (value, unit) = (value / 1024.0, Some(next));
+        value /= 1024.0;
+        unit = Some(next);
     }
     unit.map_or_else(|| format!("{bytes} B"), |unit| format!("{value:.1} {unit}"))
 }

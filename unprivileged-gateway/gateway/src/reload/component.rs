@@ -84,7 +84,9 @@ impl Component {
         add(Component::Otlp, config.receive.otlp.is_some());
         add(Component::RemoteWrite, config.receive.remote_write.is_some());
         add(Component::Loki, config.receive.loki.is_some());
-        config.receive.syslog.keys().for_each(|name| add(Component::Syslog(name.clone()), true));
+        for name in config.receive.syslog.keys() {
+            add(Component::Syslog(name.clone()), true);
+        }
         add(Component::Edges, config.receive.edge.is_some());
         if let Some(scrape) = config.scrape.as_ref().filter(|_| has_destination(Signal::Metrics)) {
             add(Component::LocalMetrics, scrape.own.is_some() || scrape.host.is_some());
@@ -121,14 +123,16 @@ impl Component {
     /// Returns the part of the configuration that this component depends on.
     pub(super) fn slice(&self, all: &Config) -> Config {
         let mut own = Config { node: all.node.clone(), storage: all.storage.clone(), ..Config::default() };
-        let (scrape, profiles) = (all.scrape.clone().unwrap_or_default(), all.profiles.clone().unwrap_or_default());
+        let scrape = all.scrape.clone().unwrap_or_default();
+        let profiles = all.profiles.clone().unwrap_or_default();
         // Destinations need `logs`, because lines from files get their labels at delivery.
         let logs = all.logs.clone().unwrap_or_default();
         let Logs { pods, files, docker, .. } = logs.clone().without_parsers();
         let files = || all.logs.as_ref().map(|_| Logs { pods, files, ..Logs::default() });
         match self {
             Component::Send(kind, name) => {
-                let (from, to) = (&all.send, &mut own.send);
+                let from = &all.send;
+                let to = &mut own.send;
                 match *kind {
                     DestinationKind::Loki => to.loki = only(&from.loki, name),
                     DestinationKind::Otlp => to.otlp = only(&from.otlp, name),
@@ -142,7 +146,10 @@ impl Component {
                 let sends_logs = to.all().any(|(_, to)| to.signals().contains(&Signal::Logs) && needs_labels(to));
                 own.logs = files().filter(|_| sends_logs);
             }
-            Component::Otlp => (own.receive.otlp, own.http.hosts) = (all.receive.otlp.clone(), all.http.hosts.clone()),
+            Component::Otlp => {
+                own.receive.otlp = all.receive.otlp.clone();
+                own.http.hosts = all.http.hosts.clone();
+            }
             Component::RemoteWrite => own.receive.remote_write.clone_from(&all.receive.remote_write),
             Component::Loki => own.receive.loki.clone_from(&all.receive.loki),
             Component::Syslog(name) => own.receive.syslog = only(&all.receive.syslog, name),

@@ -70,7 +70,8 @@ impl Reloader {
     }
 
     async fn file_versions(&self) -> files::FileVersions {
-        let (request, others) = (self.request.clone(), self.supervisor.certificates());
+        let request = self.request.clone();
+        let others = self.supervisor.certificates();
         // File access can block, for example on a network file system.
         tokio::task::spawn_blocking(move || files::versions(&request, &others)).await.unwrap_or_default()
     }

@@ -14,7 +14,8 @@ pub(super) struct SpanMetricsTask(mpsc::Sender<oneshot::Sender<()>>);
 
 impl SpanMetricsTask {
     pub(super) fn start(SharedServices { store, cluster, telemetry, .. }: &SharedServices) -> SpanMetricsTask {
-        let (store, (sender, mut flushes)) = (store.clone(), mpsc::channel::<oneshot::Sender<()>>(1));
+        let store = store.clone();
+        let (sender, mut flushes) = mpsc::channel::<oneshot::Sender<()>>(1);
         let mut forwarder = CallForwarder::new(cluster.clone(), store.clone(), telemetry.clone());
         tokio::spawn(async move {
             loop {

@@ -72,8 +72,9 @@ struct RunningComponent {
 
 impl RunningComponent {
     fn new(slice: Config) -> RunningComponent {
-        let (certificates, stop, tasks) =
-            (certificate_versions(&slice), CancellationToken::new().drop_guard(), JoinSet::new());
+        let certificates = certificate_versions(&slice);
+        let stop = CancellationToken::new().drop_guard();
+        let tasks = JoinSet::new();
         RunningComponent { slice, certificates, stop, tasks, threads: Vec::new(), addresses: Vec::new() }
     }
 }
@@ -103,7 +104,8 @@ pub(super) struct Change {
 impl Supervisor {
     /// Starts all components. `listeners` must have been bound for `config`. After an error the process should exit.
     pub fn start(services: SharedServices, config: &Config, listeners: BoundListeners) -> anyhow::Result<Supervisor> {
-        let (workers, process) = (BTreeMap::new(), config.process.clone());
+        let workers = BTreeMap::new();
+        let process = config.process.clone();
         let span_sections = (config.span_metrics.clone(), config.service_graph.clone());
         let span_metrics = SpanMetricsTask::start(&services);
         let mut supervisor =
@@ -149,7 +151,8 @@ impl Supervisor {
             stopping.iter().map(|(component, worker)| (component.clone(), worker.slice.clone())).collect();
         stop_all(stopping.into_iter().map(|(_, worker)| worker).collect(), Instant::now() + STOP_TIMEOUT).await;
 
-        let (store, new_config) = (self.services.store.clone(), config.clone());
+        let store = self.services.store.clone();
+        let new_config = config.clone();
         let registered = tokio::task::spawn_blocking(move || store.reconfigure(&new_config)).await;
         if let Err(why) = registered.map_err(anyhow::Error::from).and_then(|registered| Ok(registered?)) {
             for (component, slice) in before {
@@ -170,7 +173,9 @@ impl Supervisor {
             }
         }
         let removed = to_stop.into_iter().filter(|component| !to_start.contains(component)).collect::<Vec<_>>();
-        removed.iter().for_each(|component| self.remove_targets(component));
+        for component in &removed {
+            self.remove_targets(component);
+        }
         self.serve(listeners, &removed, config);
         change.parts = to_start.iter().chain(&removed).map(Component::to_string).collect();
         if self.process != config.process {
@@ -249,7 +254,9 @@ impl Supervisor {
             Component::Otlp | Component::RemoteWrite | Component::Loki | Component::Syslog(_) | Component::Edges => {}
             Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped)?),
             Component::Events => {
-                let (store, telemetry, status) = (store.clone(), telemetry.clone(), watched.status.clone());
+                let store = store.clone();
+                let telemetry = telemetry.clone();
+                let status = watched.status.clone();
                 tasks.spawn(crate::events::run(slice.clone(), store, telemetry, status, stopped.clone()));
             }
             Component::Probe => {
@@ -267,7 +274,9 @@ impl Supervisor {
             }
             Component::Kubernetes => {
                 let clients = targets.lookup_clients(&parts);
-                let (slice, outputs, until) = (slice.clone(), watched.clone(), stopped.clone());
+                let slice = slice.clone();
+                let outputs = watched.clone();
+                let until = stopped.clone();
                 tasks.spawn(async move {
                     tokio::select! {
                         () = kubernetes::run(&slice, outputs, clients, kubernetes::RetryDelays::default()) => {}
@@ -302,7 +311,8 @@ impl Supervisor {
         for (component, bound) in bound.0 {
             let mut worker = RunningComponent::new(component.slice(config));
             worker.addresses.clone_from(&bound.addresses);
-            let (stopped, ended) = (worker.stop.token().clone(), self.services.stopped.clone());
+            let stopped = worker.stop.token().clone();
+            let ended = self.services.stopped.clone();
             let serving = bound.serve(Box::pin(async move {
                 tokio::select! {
                     biased;
@@ -346,7 +356,9 @@ async fn drain_destinations(store: &Store) {
         log.log.pending().frames > 0 || log.log.stats().destinations.iter().any(behind)
     };
     // Scraped samples wait for a group commit, so trigger one now.
-    store.logs().for_each(|log| log.committer.wake(usize::MAX, true));
+    for log in store.logs() {
+        log.committer.wake(usize::MAX, true);
+    }
     while store.logs().any(has_backlog) {
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
@@ -354,7 +366,9 @@ async fn drain_destinations(store: &Store) {
 
 /// Signals all `workers` to stop and waits for them.
 async fn stop_all(workers: Vec<RunningComponent>, until: Instant) {
-    workers.iter().for_each(|worker| worker.stop.token().cancel());
+    for worker in &workers {
+        worker.stop.token().cancel();
+    }
     for RunningComponent { mut tasks, threads, .. } in workers {
         // Dropping the remaining tasks aborts them. That is safe, because no task holds acknowledged data.
         let _ = timeout_at(until, async { while tasks.join_next().await.is_some() {} }).await;

@@ -62,7 +62,8 @@ fn a_crate_uses_only_lower_layers() {
     ];
     for (depth, layer) in LAYERS.iter().enumerate() {
         for package in *layer {
-            let (found, mut forbidden) = (tree(package), LAYERS[..=depth].concat());
+            let found = tree(package);
+            let mut forbidden = LAYERS[..=depth].concat();
             forbidden.retain(|other| other != package && found.contains(*other));
             assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
         }
@@ -118,10 +119,12 @@ fn sources(dir: &Path, extension: &str, out: &mut Vec<PathBuf>) {
         let path = entry.path();
         let name = entry.file_name();
         let skip = ["target", "node_modules", ".git", "dist"].iter().any(|s| name == *s);
-        match path.is_dir() {
-            true if !skip => sources(&path, extension, out),
-            false if path.extension().is_some_and(|e| e == extension) => out.push(path),
-            _ => {}
+        if path.is_dir() {
+            if !skip {
+                sources(&path, extension, out);
+            }
+        } else if path.extension().is_some_and(|e| e == extension) {
+            out.push(path);
         }
     }
 }
@@ -187,7 +190,8 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn links_of_the_manual_lead_to_a_file_and_a_heading() {
-    let (mut pages, mut broken) = (Vec::new(), Vec::new());
+    let mut pages = Vec::new();
+    let mut broken = Vec::new();
     sources(&root(), "md", &mut pages);
     assert!(pages.len() > 30, "too few Markdown files were found");
     for page in &pages {

@@ -21,7 +21,8 @@ fn app(at: usize) -> String {
 
 /// Returns a running pod with one container and a port `http`. With managed fields it is about 5 KiB of JSON.
 pub fn pod(at: usize) -> Value {
-    let (app, ip) = (app(at), address(at).to_string());
+    let app = app(at);
+    let ip = address(at).to_string();
     let node = format!("node-{}", at / PODS_PER_NODE);
     let name = format!("{app}-5d9f8b7c6d-{at:05}");
     let condition = |kind: &str| {
@@ -87,7 +88,8 @@ fn managed(by: &str) -> Value {
 /// Returns the service and the EndpointSlice for the pods from `at * PODS_PER_SERVICE` on.
 pub fn service(at: usize) -> [Value; 2] {
     let first = at * PODS_PER_SERVICE;
-    let (app, namespace) = (app(first), namespace(first));
+    let app = app(first);
+    let namespace = namespace(first);
     let endpoint = |at: usize| {
         json!({ "addresses": [address(at).to_string()],
                 "conditions": { "ready": true, "serving": true, "terminating": false },

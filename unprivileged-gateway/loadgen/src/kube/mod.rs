@@ -209,9 +209,12 @@ pub fn load(path: &Path) -> anyhow::Result<Vec<Value>> {
 /// Parses the documents of a YAML text. A `List` is replaced by its items.
 pub fn documents(text: &str) -> anyhow::Result<Vec<Value>> {
     let documents: Vec<Value> = serde_saphyr::from_multiple(text)?;
-    let unpacked = documents.into_iter().flat_map(|mut document| match document["kind"] == "List" {
-        true => serde_json::from_value::<Vec<Value>>(document["items"].take()).unwrap_or_default(),
-        false => vec![document],
+    let unpacked = documents.into_iter().flat_map(|mut document| {
+        if document["kind"] == "List" {
+            serde_json::from_value::<Vec<Value>>(document["items"].take()).unwrap_or_default()
+        } else {
+            vec![document]
+        }
     });
     Ok(unpacked.filter(|object| !object.is_null()).collect())
 }

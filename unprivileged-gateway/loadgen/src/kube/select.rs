@@ -54,7 +54,9 @@ fn holds<'a>(requirement: &Requirement, value: &dyn Fn(&str) -> Option<&'a str>)
 
 /// Splits at commas that are not inside parentheses.
 fn split(text: &str) -> Vec<&str> {
-    let (mut depth, mut from, mut parts) = (0_i32, 0, Vec::new());
+    let mut depth = 0_i32;
+    let mut from = 0;
+    let mut parts = Vec::new();
     for (at, c) in text.char_indices() {
         match c {
             '(' => depth += 1,

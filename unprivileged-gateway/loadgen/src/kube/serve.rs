@@ -93,7 +93,9 @@ impl Path {
             "apis" => format!("{}/{}", parts.next()?, parts.next()?),
             _ => return None,
         };
-        let (mut plural, mut namespace, mut name) = (parts.next()?, String::new(), parts.next());
+        let mut plural = parts.next()?;
+        let mut namespace = String::new();
+        let mut name = parts.next();
         // `namespaces/NS/pods` refers to pods, and `namespaces/NS` to a namespace.
         if plural == "namespaces" && parts.peek().is_some_and(|part| part != "status") {
             namespace = name.take().unwrap_or_default();
@@ -121,9 +123,10 @@ impl Path {
             }
             ("GET", None) => {
                 let query = Query::read(uri)?;
-                match query.watch {
-                    true => watch(kind, self.namespace, query, shared.clone()),
-                    false => list(&kind, &self.namespace, &query, shared),
+                if query.watch {
+                    watch(kind, self.namespace, query, shared.clone())
+                } else {
+                    list(&kind, &self.namespace, &query, shared)
                 }
             }
             ("POST", None) => self.write(&kind, None, body, shared),
@@ -243,7 +246,8 @@ fn list(kind: &Kind, namespace: &str, query: &Query, shared: &ApiServerState) ->
 /// Streams events, one per line.
 fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<ApiServerState>) -> Result<ApiResponse, Refused> {
     let (sender, receiver) = mpsc::channel(EVENT_QUEUE_CAPACITY);
-    let (mut version, mut cuts) = (shared.version.subscribe(), shared.cuts.subscribe());
+    let mut version = shared.version.subscribe();
+    let mut cuts = shared.cuts.subscribe();
     let mut at = query.version.unwrap_or_else(|| shared.store.lock().version());
     let silences = shared.silences.load(Ordering::SeqCst);
     tokio::spawn(async move {

@@ -145,7 +145,8 @@ impl Store {
 
     pub fn apply(&mut self, mut object: Value) -> Result<u64, Refused> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let (api_version, kind) = (text(&object["apiVersion"]), text(&object["kind"]));
+        let api_version = text(&object["apiVersion"]);
+        let kind = text(&object["kind"]);
         let known = self.kinds.iter().find(|known| (&known.api_version, &known.kind) == (&api_version, &kind)).cloned();
         let Some(known) = known else {
             let message =
@@ -269,7 +270,8 @@ impl Store {
 
     /// Serves the kind that a CustomResourceDefinition describes.
     fn define(&mut self, definition: &Value) {
-        let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
+        let spec = &definition["spec"];
+        let names = &definition["spec"]["names"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         for version in spec["versions"].as_array().into_iter().flatten().filter(|version| version["served"] != false) {
             let kind = Kind {

@@ -66,7 +66,8 @@ impl Options {
     /// Returns options that write until the [`Kubelet`] is stopped, and delete nothing.
     pub fn new(directory: &Path, pods: u32, rate: u32, rotate_bytes: u64, behaviour: Behaviour) -> Options {
         let directory = directory.to_owned();
-        let (lines, line_bytes) = (u64::MAX, 216);
+        let lines = u64::MAX;
+        let line_bytes = 216;
         Options { directory, pods, rate, lines, line_bytes, rotate_bytes, out: None, behaviour, traces: false }
     }
 }
@@ -226,7 +227,8 @@ impl Node {
         let file = fs::create_dir_all(directory)
             .and_then(|()| File::create_new(&path))
             .with_context(|| format!("cannot create {}; use an empty directory", path.display()))?;
-        let (first_sender, (bytes, pending, rotated, rotated_at, deleted)) = (self.next_sender, Default::default());
+        let first_sender = self.next_sender;
+        let (bytes, pending, rotated, rotated_at, deleted) = Default::default();
         let container = Container { path, file, bytes, restarts, first_sender, pending, rotated, rotated_at, deleted };
         self.containers.push(container);
         self.next_sender += STREAMS.len() as u32;
@@ -264,15 +266,19 @@ impl Node {
     }
 
     fn append_to(&mut self, index: usize, stream: usize, records: usize) -> io::Result<()> {
-        let (container, mut buffer) = (&mut self.containers[index], Vec::new());
-        let (sender, pending) = (container.first_sender + stream as u32, &mut container.pending[stream]);
+        let container = &mut self.containers[index];
+        let mut buffer = Vec::new();
+        let sender = container.first_sender + stream as u32;
+        let pending = &mut container.pending[stream];
         let seq = self.written.senders.entry(sender).or_default();
         let prefix = format!("{:.9} {} ", Timestamp::now(), STREAMS[stream]);
         let mut put_record = |pending: &mut Vec<u8>, limit: usize| {
             let line_end = memchr::memchr(b'\n', pending).unwrap_or(pending.len());
             let length = line_end.min(limit);
             let tag = if length < line_end { b"P " } else { b"F " };
-            [prefix.as_bytes(), tag, &pending[..length], b"\n"].iter().for_each(|part| buffer.extend_from_slice(part));
+            for part in &[prefix.as_bytes(), tag, &pending[..length], b"\n"] {
+                buffer.extend_from_slice(part);
+            }
             pending.drain(..pending.len().min(length + usize::from(length == line_end)));
         };
         for _ in 0..records {
@@ -313,7 +319,8 @@ impl Node {
             self.append(index, 1)?;
         }
         let container = &mut self.containers[index];
-        (container.file, container.bytes) = (File::create_new(&container.path)?, 0);
+        container.file = File::create_new(&container.path)?;
+        container.bytes = 0;
         self.written.rotations += 1;
         self.written.rotations_in_a_record += u64::from(container.pending.iter().any(|rest| !rest.is_empty()));
         Ok(())
@@ -321,9 +328,11 @@ impl Node {
 
     /// Writes until all lines are written or the sender of `stop` is dropped.
     fn run(mut self, stop: &Receiver<()>) -> anyhow::Result<Written> {
-        let (started, rate) = (Instant::now(), f64::from(self.options.rate));
+        let started = Instant::now();
+        let rate = f64::from(self.options.rate);
         let lines_per_event = (rate * 0.7).ceil() as u64;
-        let (mut turn, mut next_event) = (0, lines_per_event);
+        let mut turn = 0;
+        let mut next_event = lines_per_event;
         while self.written.lines < self.options.lines {
             let due = Duration::from_secs_f64(self.written.lines as f64 / rate);
             if stop.recv_timeout(due.saturating_sub(started.elapsed())) != Err(RecvTimeoutError::Timeout) {
@@ -354,9 +363,12 @@ impl Node {
 pub fn write(options: &Options) -> anyhow::Result<Summary> {
     let node = Node::new(options.clone())?;
     let mut ledger = Writer::create(options.out.as_deref()).context("cannot create the ledger named by --out")?;
-    let (started, (_running, stop)) = (Instant::now(), mpsc::channel());
+    let started = Instant::now();
+    let (_running, stop) = mpsc::channel();
     let Written { senders, lines, .. } = node.run(&stop)?;
-    senders.into_iter().for_each(|(sender, count)| ledger.account(sender, 0, count, &Outcome::Acked));
+    for (sender, count) in senders {
+        ledger.account(sender, 0, count, &Outcome::Acked);
+    }
     ledger.finish().context("the ledger is incomplete")?;
     let elapsed_s = started.elapsed().as_secs_f64();
     Ok(Summary { elapsed_s, acked: lines, acked_rate: lines as f64 / elapsed_s, ..Summary::default() })
@@ -370,7 +382,8 @@ pub struct Kubelet {
 
 impl Kubelet {
     pub fn start(options: Options) -> Kubelet {
-        let (node, (running, stop)) = (Node::new(options).expect("create the log files"), mpsc::channel());
+        let node = Node::new(options).expect("create the log files");
+        let (running, stop) = mpsc::channel();
         Kubelet { running, thread: std::thread::spawn(move || node.run(&stop).expect("write the log files")) }
     }
 
@@ -410,7 +423,8 @@ mod tests {
         let behaviour = Behaviour { split_lines: true, churn: Some(1), ..Behaviour::default() };
         let options = Options::new(scratch.path(), 1, u32::MAX, 20_000, behaviour);
         let node = Node::new(Options { lines: 200, traces: true, ..options }).unwrap();
-        let (live, (_running, stop)) = (node.containers[0].path.clone(), mpsc::channel());
+        let live = node.containers[0].path.clone();
+        let (_running, stop) = mpsc::channel();
         let written = node.run(&stop).unwrap();
         assert!(written.rotations_in_a_record > 0, "{written:?}");
         let mut files = sorted_entries(live.parent().unwrap());

@@ -35,7 +35,8 @@ impl fmt::Display for Chart<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Chart { title, lines, samples } = *self;
         let levels = ticks(lines.iter().flat_map(|(_, value)| samples.iter().filter_map(value)).fold(0.0, f64::max));
-        let (top, end) = (levels.last().unwrap_or(&1.0), samples.last().map_or(1.0, |sample| sample.at_s));
+        let top = levels.last().unwrap_or(&1.0);
+        let end = samples.last().map_or(1.0, |sample| sample.at_s);
         let x = |at_s: f64| (LEFT + at_s / end * (WIDTH - LEFT - MARGIN)).round();
         let y = |value: f64| HEIGHT - MARGIN - value / top * (HEIGHT - 2.0 * MARGIN);
         write!(f, "<figure><figcaption><b>{title}</b>")?;
@@ -44,7 +45,8 @@ impl fmt::Display for Chart<'_> {
         }
         write!(f, "</figcaption><svg viewBox='0 0 {WIDTH} {HEIGHT}' role='img' aria-label='{title}'>")?;
         for phase in samples.chunk_by(|a, b| a.phase == b.phase).filter(|phase| phase[0].phase == "steady") {
-            let (from, to) = (x(phase[0].at_s - 1.0), x(phase[phase.len() - 1].at_s));
+            let from = x(phase[0].at_s - 1.0);
+            let to = x(phase[phase.len() - 1].at_s);
             write!(f, "<rect x='{from}' y='{MARGIN}' width='{}' height='{}'/>", to - from, HEIGHT - 2.0 * MARGIN)?;
             write!(f, "<text x='{}' y='13'>{}</text>", from.midpoint(to), short(phase[0].rate.into()))?;
         }

@@ -149,7 +149,8 @@ impl<'a> LoadTest<'a> {
     pub(super) async fn round(&mut self, rate: u32) -> anyhow::Result<Round> {
         self.load(rate, "warm-up", self.options.warm_up).await?;
         let warm_up = self.drain(rate, "warm-up").await?;
-        let (before, busy_before) = (self.totals, own_busy_seconds());
+        let before = self.totals;
+        let busy_before = own_busy_seconds();
         let sent = self.load(rate, "steady", self.options.steady).await?;
         let sender_busy =
             own_busy_seconds().zip(busy_before).map(|(now, then)| (now - then) / before.at.elapsed().as_secs_f64());
@@ -157,7 +158,8 @@ impl<'a> LoadTest<'a> {
         let arrived = self.drain(rate, "drain").await?;
         // The sink holds a bounded number of sequence numbers.
         self.sink.reset();
-        (self.totals.acked, self.totals.delivered) = (0, 0);
+        self.totals.acked = 0;
+        self.totals.delivered = 0;
         let mut round = Round {
             rate,
             result: "",
@@ -209,7 +211,8 @@ impl<'a> LoadTest<'a> {
 
     /// Waits until all records of the last load have reached the sink, or no more arrive.
     async fn drain(&mut self, rate: u32, phase: &'static str) -> anyhow::Result<Verification> {
-        let (ledger, mut idle_samples) = (SendLog::read(&self.ledger)?, 0);
+        let ledger = SendLog::read(&self.ledger)?;
+        let mut idle_samples = 0;
         loop {
             let before = self.totals.delivered;
             self.sample(rate, phase).await?;

@@ -37,7 +37,8 @@ impl System {
         let version = version
             .with_context(|| format!("cannot run {}; give the gateway's path with --gateway", program.display()))?;
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        let (config, log) = (directory.join("gateway.yaml"), directory.join("gateway.log"));
+        let config = directory.join("gateway.yaml");
+        let log = directory.join("gateway.log");
         let mut settings = serde_json::json!({
             "storage": { "path": std::path::absolute(directory.join("storage"))? },
             "http": { "listen": "127.0.0.1:0" },

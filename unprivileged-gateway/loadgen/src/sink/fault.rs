@@ -131,11 +131,13 @@ impl Faults {
             return (FaultDecision::Serve, None);
         }
         let ratio = fault.ratio.unwrap_or(1.0).clamp(0.0, 1.0);
-        let (before, after) = (active.seen as f64 * ratio, (active.seen + 1) as f64 * ratio);
+        let before = active.seen as f64 * ratio;
+        let after = (active.seen + 1) as f64 * ratio;
         active.seen += 1;
-        match before.floor() < after.floor() {
-            true => (FaultDecision::Fail(active.fault.clone()), active.until),
-            false => (FaultDecision::Serve, None),
+        if before.floor() < after.floor() {
+            (FaultDecision::Fail(active.fault.clone()), active.until)
+        } else {
+            (FaultDecision::Serve, None)
         }
     }
 
@@ -193,7 +195,8 @@ mod tests {
             listener: Some("loki".into()),
             ..Fault::default()
         });
-        let (a, b) = (vec!["{app=\"a\"}".to_owned()], vec!["{app=\"b\"}".to_owned()]);
+        let a = vec!["{app=\"a\"}".to_owned()];
+        let b = vec!["{app=\"b\"}".to_owned()];
         assert_eq!(faults.apply("loki", &b).await, FaultDecision::Serve);
         assert_eq!(faults.apply("otlp/http", &a).await, FaultDecision::Serve);
         assert_ne!(faults.apply("loki", &a).await, FaultDecision::Serve);

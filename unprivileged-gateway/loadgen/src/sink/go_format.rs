@@ -35,16 +35,14 @@ pub(super) fn decimal_size(bytes: u64) -> String {
 }
 
 fn rounded(bytes: u64, base: f64, units: [&str; 4]) -> String {
-    let (mut value, mut unit) = (bytes as f64, 0);
+    let mut value = bytes as f64;
+    let mut unit = 0;
     while value >= base && unit < 3 {
         value /= base;
         unit += 1;
     }
     let value = (value * 10.0 + 0.5).floor() / 10.0;
-    match unit > 0 && value < 10.0 {
-        true => format!("{value:.1} {}", units[unit]),
-        false => format!("{value:.0} {}", units[unit]),
-    }
+    if unit > 0 && value < 10.0 { format!("{value:.1} {}", units[unit]) } else { format!("{value:.0} {}", units[unit]) }
 }
 
 /// Quotes a string like Go's `%q`.

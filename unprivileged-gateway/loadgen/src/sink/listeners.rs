@@ -139,11 +139,13 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &SinkContext) -> Result<S
         return Ok(plain(StatusCode::NOT_FOUND, "unknown path\n"));
     }
     shared.record.lock().listener(kind.name()).requests += 1;
-    let (query, content_type) = (parts.uri.query().unwrap_or(""), parts.headers.get("content-type"));
+    let query = parts.uri.query().unwrap_or("");
+    let content_type = parts.headers.get("content-type");
     let content_type = content_type.and_then(|kind| kind.to_str().ok()).unwrap_or("");
-    let pushed = match ingested {
-        true => Ok(pyroscope::ingested(query, content_type, body).into_iter().collect()),
-        false => pyroscope::decode(body),
+    let pushed = if ingested {
+        Ok(pyroscope::ingested(query, content_type, body).into_iter().collect())
+    } else {
+        pyroscope::decode(body)
     };
     let Ok(pushed) = pushed else {
         shared.record.lock().listener(kind.name()).malformed += 1;
@@ -423,7 +425,10 @@ pub(super) fn grpc_message(encoding: &str, message: &[u8]) -> SinkResponse {
 
 /// Encodes a `google.rpc.Status` with one `RetryInfo` in its details.
 fn retry_info(code: u16, seconds: u64) -> Vec<u8> {
-    let (mut duration, mut info, mut any, mut status) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut duration = Vec::new();
+    let mut info = Vec::new();
+    let mut any = Vec::new();
+    let mut status = Vec::new();
     wire::put_int(&mut duration, 1, seconds);
     wire::put_bytes(&mut info, 1, &duration);
     wire::put_bytes(&mut any, 1, b"type.googleapis.com/google.rpc.RetryInfo");

@@ -55,9 +55,10 @@ impl Profiles {
     }
 
     pub fn ingest(&mut self, ingested: Ingested) {
-        match self.ingested.len() < INGESTED_MAX {
-            true => self.ingested.push(ingested),
-            false => self.unlisted += 1,
+        if self.ingested.len() < INGESTED_MAX {
+            self.ingested.push(ingested);
+        } else {
+            self.unlisted += 1;
         }
     }
 

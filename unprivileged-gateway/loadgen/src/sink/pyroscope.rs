@@ -69,7 +69,8 @@ pub(super) type Outcome = (Vec<(String, Profile)>, Option<PushError>);
 impl Pyroscope {
     /// Handles a request to the push service.
     pub(super) fn push(&mut self, limits: &Limits, pushed: &[Pushed], now: Moment) -> Outcome {
-        let (mut stored, mut errors) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut errors = Vec::new();
         let mut opened = Vec::new();
         for one in pushed {
             match open(&one.raw, limits.max_profile_size_bytes) {
@@ -119,10 +120,12 @@ impl Pyroscope {
         let mut labels = one.labels.clone();
         labels.entry("service_name".into()).or_insert_with(|| "unknown_service".into());
         let size = read.size + labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-        let (rate, burst) = (limits.ingestion_rate_mb * 1_048_576.0, limits.ingestion_burst_size_mb * 1_048_576.0);
+        let rate = limits.ingestion_rate_mb * 1_048_576.0;
+        let burst = limits.ingestion_burst_size_mb * 1_048_576.0;
         let tenant = self.tenant.get_or_insert_with(|| Bucket::new(rate, burst, now));
         if !tenant.take(RateLimit { rate, burst }, size as f64, now) {
-            let (rate, size) = (binary_size(rate as u64), binary_size(size as u64));
+            let rate = binary_size(rate as u64);
+            let size = binary_size(size as u64);
             return Err(PushError::coded(
                 "resource_exhausted",
                 format!("push rate limit ({rate}) exceeded while adding {size}"),
@@ -134,7 +137,8 @@ impl Pyroscope {
         let whole = |at_ns: i64| at_ns - at_ns.rem_euclid(MILLISECOND_NS);
         // A time in 1970 is either in microseconds or missing.
         let own = read.profile.time_ns as i64;
-        let (at, now_ns) = (whole(if own < 365 * 86_400 * SECOND_NS { one.from_ns } else { own }), whole(now_ns));
+        let at = whole(if own < 365 * 86_400 * SECOND_NS { one.from_ns } else { own });
+        let now_ns = whole(now_ns);
         let from = now_ns - i64::from(limits.reject_older_than_s) * SECOND_NS;
         let to = now_ns + i64::from(limits.reject_newer_than_s) * SECOND_NS;
         if at != 0 && !(from < at && at < to) {
@@ -208,7 +212,8 @@ fn parse_error(bytes: &[u8]) -> String {
     ];
     let mut rest = bytes;
     while let Some(tag) = rest.first() {
-        let (number, kind) = (usize::from(tag >> 3), tag & 7);
+        let number = usize::from(tag >> 3);
+        let kind = tag & 7;
         if let Some((name, expected)) = number.checked_sub(1).and_then(|n| FIELDS.get(n))
             && kind != *expected
             && (number, kind) != (13, 2)

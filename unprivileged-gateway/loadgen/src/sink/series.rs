@@ -171,10 +171,8 @@ impl Series {
 /// Decodes a request of either version. Like real receivers, it rejects unsorted, duplicate or empty labels.
 pub fn read(is_v2: bool, bytes: &[u8]) -> Result<DecodedRequest, Malformed> {
     let mut request = DecodedRequest::default();
-    let symbols: Vec<&str> = match is_v2 {
-        true => messages(bytes, 4).map(|text| str_of(text?)).collect::<Result<_, _>>()?,
-        false => Vec::new(),
-    };
+    let symbols: Vec<&str> =
+        if is_v2 { messages(bytes, 4).map(|text| str_of(text?)).collect::<Result<_, _>>()? } else { Vec::new() };
     if is_v2 && symbols.first().is_some_and(|first| !first.is_empty()) {
         return Err(Malformed);
     }
@@ -191,7 +189,8 @@ pub fn read(is_v2: bool, bytes: &[u8]) -> Result<DecodedRequest, Malformed> {
         }
         let series = identity(labels.into_iter());
         for sample in messages(one, 2) {
-            let (mut bits, mut at_ms) = (0, 0);
+            let mut bits = 0;
+            let mut at_ms = 0;
             for field in Fields(sample?) {
                 match field? {
                     (1, Value::Int(value)) => bits = value,
@@ -232,10 +231,8 @@ fn described(family: &[u8]) -> Result<(String, Family), Malformed> {
 /// Returns the strings that a fault can match: `{name="value",...}` for each series, and `# TYPE name` for each family
 /// of version 1.0.
 pub fn named(is_v2: bool, bytes: &[u8]) -> Result<Vec<String>, Malformed> {
-    let symbols: Vec<&str> = match is_v2 {
-        true => messages(bytes, 4).map(|text| str_of(text?)).collect::<Result<_, _>>()?,
-        false => Vec::new(),
-    };
+    let symbols: Vec<&str> =
+        if is_v2 { messages(bytes, 4).map(|text| str_of(text?)).collect::<Result<_, _>>()? } else { Vec::new() };
     let mut named = Vec::new();
     for one in messages(bytes, if is_v2 { 5 } else { 1 }) {
         let labels = if is_v2 { by_number(one?, &symbols)? } else { by_name(one?)? };
@@ -260,13 +257,15 @@ fn by_name(series: &[u8]) -> Result<Vec<(&str, &str)>, Malformed> {
 fn by_number<'a>(series: &[u8], symbols: &[&'a str]) -> Result<Vec<(&'a str, &'a str)>, Malformed> {
     let mut numbers = Vec::new();
     for packed in messages(series, 1) {
-        let (mut value, mut shift) = (0usize, 0);
+        let mut value = 0usize;
+        let mut shift = 0;
         for byte in packed? {
             value |= usize::from(byte & 0x7f) << shift;
             shift += 7;
             if *byte < 0x80 {
                 numbers.push(*symbols.get(value).ok_or(Malformed)?);
-                (value, shift) = (0, 0);
+                value = 0;
+                shift = 0;
             } else if shift > 28 {
                 return Err(Malformed);
             }

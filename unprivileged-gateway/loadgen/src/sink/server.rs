@@ -62,7 +62,9 @@ fn status(code: u16, text: &str) -> Vec<u8> {
 
 /// Handles a push to Loki, or log records sent to its OTLP endpoint.
 pub(super) fn loki(shared: &SinkContext, request: &Decoded, wire_bytes: u64) -> SinkResponse {
-    let (kind, lane, now) = (ListenerKind::Loki, request.lane, now());
+    let kind = ListenerKind::Loki;
+    let lane = request.lane;
+    let now = now();
     let streams = match lane {
         RecordKind::Loki => decode::streams(&request.bytes).map_err(|malformed| malformed.to_string()),
         _ => otlp_streams(request, now.unix_ns),
@@ -115,10 +117,12 @@ pub(super) fn otlp(
     request: &Decoded,
     wire_bytes: u64,
 ) -> SinkResponse {
-    let (limits, is_grpc) = (shared.settings().otlp, kind == ListenerKind::OtlpGrpc);
+    let limits = shared.settings().otlp;
+    let is_grpc = kind == ListenerKind::OtlpGrpc;
     let max = if is_grpc { limits.grpc_max_recv_msg_size } else { limits.http_max_request_body_size };
     // A gRPC message has a five-byte prefix.
-    let (message, size) = (wire_bytes as usize - if is_grpc { 5 } else { 0 }, request.bytes.len());
+    let message = wire_bytes as usize - if is_grpc { 5 } else { 0 };
+    let size = request.bytes.len();
     if message.max(size) > max {
         return match (is_grpc, message > max) {
             (true, true) => refuse_otlp(
@@ -199,10 +203,12 @@ pub(super) fn accepted(kind: ListenerKind, headers: &HeaderMap) -> SinkResponse 
 
 /// Handles Pyroscope's push service. The valid profiles are stored even if the response is an error.
 pub(super) fn profiles(shared: &SinkContext, pushed: &[Pushed], wire_bytes: u64) -> SinkResponse {
-    let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
-    let (stored, error) = match settings.accept_all {
-        true => (pyroscope::unchecked(pushed), None),
-        false => shared.pyroscope.lock().push(&settings.pyroscope, pushed, now()),
+    let kind = ListenerKind::Pyroscope;
+    let settings = shared.settings();
+    let (stored, error) = if settings.accept_all {
+        (pyroscope::unchecked(pushed), None)
+    } else {
+        shared.pyroscope.lock().push(&settings.pyroscope, pushed, now())
     };
     let mut record = shared.record.lock();
     let listener = record.listener(kind.name());
@@ -218,7 +224,8 @@ pub(super) fn profiles(shared: &SinkContext, pushed: &[Pushed], wire_bytes: u64)
 
 /// Handles Pyroscope's endpoint for SDKs. `pushed` is the pprof profile in the body, if there is one.
 pub(super) fn ingest(shared: &SinkContext, pushed: Option<&Pushed>, ingested: Ingested) -> SinkResponse {
-    let (kind, settings) = (ListenerKind::Pyroscope, shared.settings());
+    let kind = ListenerKind::Pyroscope;
+    let settings = shared.settings();
     if let Some(pushed) = pushed.filter(|_| !settings.accept_all)
         && let Err(text) = shared.pyroscope.lock().ingest(&settings.pyroscope, pushed, now())
     {

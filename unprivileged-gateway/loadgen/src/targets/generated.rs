@@ -48,7 +48,8 @@ impl BodyTemplate {
                     let _ =
                         write!(text, "# HELP {name} Requests served, by handler and code.\n# TYPE {name} counter\n");
                     for i in 0..SERIES_PER_FAMILY {
-                        let (handler, code) = (HANDLERS[i % 4], CODES[i / 4]);
+                        let handler = HANDLERS[i % 4];
+                        let code = CODES[i / 4];
                         let _ = write!(text, "{name}{{handler=\"{handler}\",code=\"{code}\",method=\"GET\"}} ");
                         // Errors are rare, so a third of the counters are constant.
                         add(&mut text, ValueKind::Counter(if code == "500" { 0 } else { 1 + rate(i) }));
@@ -111,7 +112,8 @@ mod tests {
     fn a_body_has_as_many_different_series_as_configured_and_counters_only_rise() {
         for series in [1, 12, 100, 500] {
             let template = BodyTemplate::new(series);
-            let (first, later) = (template.fill(7, 0), template.fill(7, 30));
+            let first = template.fill(7, 0);
+            let later = template.fill(7, 30);
             let names: std::collections::HashSet<_> =
                 first.lines().filter(|l| !l.starts_with('#')).map(|l| l.rsplit_once(' ').unwrap().0).collect();
             assert_eq!(names.len(), series);

@@ -160,9 +160,10 @@ async fn connection(socket: TcpStream, server: Arc<TargetServer>, control: bool)
     let service = service_fn(move |request: Request<Incoming>| {
         let server = server.clone();
         async move {
-            Ok::<_, Infallible>(match control {
-                true => server.control(&request),
-                false => server.respond(destination.ip(), &request).await,
+            Ok::<_, Infallible>(if control {
+                server.control(&request)
+            } else {
+                server.respond(destination.ip(), &request).await
             })
         }
     });

@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn each_scraper_has_a_count_of_its_own() {
-        let (request_log, at) = (RequestLog::default(), Ipv4Addr::new(127, 2, 0, 1));
+        let request_log = RequestLog::default();
+        let at = Ipv4Addr::new(127, 2, 0, 1);
         let seen: Vec<usize> = ["a", "b", "a"].map(|scraper| request_log.note(scraper, at, Duration::ZERO)).into();
         assert_eq!(seen, [0, 0, 1]);
         let report = request_log.report(Duration::ZERO, &HashMap::from([(at, "nasty".to_owned())]));

@@ -60,7 +60,8 @@ fn verdict(ledger: &SendLog, sink: &Sink) -> Verification {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sink_that_loses_exactly_137_records_is_detected() {
-    let (sink, scratch) = (sink(Fault { lose: 137, ..Fault::default() }).await, Scratch::new());
+    let sink = sink(Fault { lose: 137, ..Fault::default() }).await;
+    let scratch = Scratch::new();
     let mut options = Options::new(endpoint(Protocol::Grpc, sink.otlp_grpc), Signal::Logs);
     options.records = Some(20_000);
     let (summary, ledger) = send(options, &scratch).await;
@@ -86,12 +87,14 @@ async fn every_listener_signal_and_compression_arrives_whole_and_once() {
     for (protocol, connections) in listeners {
         for signal in [Signal::Logs, Signal::Traces] {
             for compression in [Compression::None, Compression::Gzip, Compression::Zstd] {
-                let (sink, scratch) = (sink(Fault::default()).await, Scratch::new());
+                let sink = sink(Fault::default()).await;
+                let scratch = Scratch::new();
                 let address = if protocol == Protocol::Grpc { sink.otlp_grpc } else { sink.otlp_http };
                 let mut options = Options::new(endpoint(protocol, address), signal);
                 options.records = Some(3_000);
                 options.batch = 70;
-                (options.compression, options.connections) = (compression, connections);
+                options.compression = compression;
+                options.connections = connections;
                 let (summary, ledger) = send(options, &scratch).await;
                 let v = verdict(&ledger, &sink);
                 let sent = 43 * 70; // the first multiple of the batch at or above 3,000
@@ -110,10 +113,12 @@ async fn every_listener_signal_and_compression_arrives_whole_and_once() {
 async fn refusals_keep_their_code_and_retry_info_and_are_not_counted_as_acked() {
     for (protocol, code) in [(Protocol::Grpc, 8), (Protocol::Http, 429)] {
         let fault = Fault { status: Some(429), ratio: Some(0.5), retry_after_s: Some(2), ..Fault::default() };
-        let (sink, scratch) = (sink(fault).await, Scratch::new());
+        let sink = sink(fault).await;
+        let scratch = Scratch::new();
         let address = if protocol == Protocol::Grpc { sink.otlp_grpc } else { sink.otlp_http };
         let mut options = Options::new(endpoint(protocol, address), Signal::Logs);
-        (options.rate, options.records) = (Some(50_000.0), Some(4_000));
+        options.rate = Some(50_000.0);
+        options.records = Some(4_000);
         let (summary, ledger) = send(options, &scratch).await;
         let v = verdict(&ledger, &sink);
         assert_eq!((v.acked, v.refused, v.lost, v.stored_though_refused), (2_000, 2_000, 0, 0));
@@ -126,9 +131,12 @@ async fn refusals_keep_their_code_and_retry_info_and_are_not_counted_as_acked() 
 async fn records_stored_despite_a_failed_request_are_counted() {
     for (invalid, status) in [(None, Some(503)), (Some(InvalidResponse::Close), None)] {
         let fault = Fault { status, invalid, stores: true, ratio: Some(0.5), ..Fault::default() };
-        let (sink, scratch) = (sink(fault).await, Scratch::new());
+        let sink = sink(fault).await;
+        let scratch = Scratch::new();
         let mut options = Options::new(endpoint(Protocol::Http, sink.otlp_http), Signal::Logs);
-        (options.rate, options.records, options.connections) = (Some(50_000.0), Some(4_000), 1);
+        options.rate = Some(50_000.0);
+        options.records = Some(4_000);
+        options.connections = 1;
         let (_, ledger) = send(options, &scratch).await;
         let v = verdict(&ledger, &sink);
         assert_eq!((v.acked, v.lost, v.unique_at_sink), (2_000, 0, 4_000));
@@ -139,9 +147,13 @@ async fn records_stored_despite_a_failed_request_are_counted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_receiver_cannot_hide_its_delay_from_an_open_loop() {
-    let (sink, scratch) = (sink(Fault { stall: true, for_s: Some(0.6), ..Fault::default() }).await, Scratch::new());
+    let sink = sink(Fault { stall: true, for_s: Some(0.6), ..Fault::default() }).await;
+    let scratch = Scratch::new();
     let mut options = Options::new(endpoint(Protocol::Grpc, sink.otlp_grpc), Signal::Logs);
-    (options.rate, options.records, options.connections, options.in_flight) = (Some(20_000.0), Some(16_000), 1, 1);
+    options.rate = Some(20_000.0);
+    options.records = Some(16_000);
+    options.connections = 1;
+    options.in_flight = 1;
     let (summary, ledger) = send(options, &scratch).await;
     // Only one request is stalled, but the delay also counts for all that became due meanwhile.
     assert!(summary.acked_latency_us.p50 > 50_000, "{:?}", summary.acked_latency_us);
@@ -214,7 +226,8 @@ async fn an_invalid_push_is_malformed_and_the_sink_keeps_running() {
 async fn invalid_responses_can_be_turned_on_and_off() {
     let sink = sink(Fault { invalid: Some(InvalidResponse::Close), ..Fault::default() }).await;
     let mut options = Options::new(endpoint(Protocol::Http, sink.otlp_http), Signal::Logs);
-    (options.records, options.connections) = (Some(500), 1);
+    options.records = Some(500);
+    options.connections = 1;
     let (_stop, stopping) = watch::channel(false);
     let summary = run(options.clone(), stopping.clone()).await.expect("a run without a ledger cannot fail");
     assert_eq!((summary.calls_broken, summary.acked), (5, 0), "{summary:?}");

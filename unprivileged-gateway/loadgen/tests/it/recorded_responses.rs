@@ -44,7 +44,8 @@ struct HttpResponse {
 impl HttpResponse {
     /// Returns the body with every timestamp replaced by `TIME`.
     fn text(&self) -> String {
-        let (text, mut out) = (String::from_utf8_lossy(&self.body).into_owned(), String::new());
+        let text = String::from_utf8_lossy(&self.body).into_owned();
+        let mut out = String::new();
         let mut rest = text.as_str();
         while let Some(at) = rest.find("20") {
             let is_time = rest.as_bytes().get(at + 4) == Some(&b'-');
@@ -102,7 +103,8 @@ fn push(sink: &Sink, streams: &[(&str, &[Entry<'_>])]) -> (u16, String) {
         let mut stream = message(&[(1, labels.as_bytes())]);
         for (n, (offset, line, metadata)) in entries.iter().enumerate() {
             let at = now + offset * 1_000_000_000 + n as i64;
-            let (mut time, mut entry) = (Vec::new(), Vec::new());
+            let mut time = Vec::new();
+            let mut entry = Vec::new();
             put_int(&mut time, 1, (at / 1_000_000_000) as u64);
             put_int(&mut time, 2, (at % 1_000_000_000) as u64);
             put_bytes(&mut entry, 1, &time);
@@ -268,7 +270,8 @@ async fn loki_reports_only_the_last_stream_of_a_push() {
     };
     let sink = sink(loki(limits)).await;
     let line = "x".repeat(202);
-    let (busy, quiet): (Vec<Entry<'_>>, [Entry<'_>; 1]) = (vec![(0, &line, &[]); 3_000], [(0, "quiet", &[])]);
+    let busy: Vec<Entry<'_>> = vec![(0, &line, &[]); 3_000];
+    let quiet: [Entry<'_>; 1] = [(0, "quiet", &[])];
     let entry = |name: &str| {
         format!(
             "entry with timestamp TIME +0000 UTC ignored, reason: 'Per stream rate limit exceeded (limit: 100KB/sec) \
@@ -363,7 +366,8 @@ async fn loki_refuses_log_records_by_otlp_with_a_status_message() {
 const GOOD_SPAN: [(u32, &[u8]); 2] = [(1, &[7; 16]), (2, &[7; 8])];
 
 fn wrong_spans() -> Vec<(Vec<u8>, &'static str, bool)> {
-    let (trace, span) = ("unmarshal: invalid TraceID length", "unmarshal: invalid SpanID length");
+    let trace = "unmarshal: invalid TraceID length";
+    let span = "unmarshal: invalid SpanID length";
     let none = "trace ids must be 128 bit, received 0 bits";
     vec![
         (record(&[(1, &[7; 8]), (2, &[7; 8])]), trace, true),
@@ -439,9 +443,10 @@ async fn tempo_compresses_like_the_request_and_refuses_invalid_ids_over_grpc() {
         assert_eq!(call(&sink, encoding, &record(&GOOD_SPAN)).await, ("0".into(), String::new(), Some(flag)));
     }
     for (request, text, is_unmarshal) in wrong_spans() {
-        let expected = match is_unmarshal {
-            true => ("13".to_owned(), format!("grpc: error unmarshalling request: {text}"), None),
-            false => ("3".to_owned(), text.to_owned(), None),
+        let expected = if is_unmarshal {
+            ("13".to_owned(), format!("grpc: error unmarshalling request: {text}"), None)
+        } else {
+            ("3".to_owned(), text.to_owned(), None)
         };
         assert_eq!(call(&sink, "gzip", &request).await, expected);
     }
@@ -458,7 +463,9 @@ async fn tempo_compresses_like_the_request_and_refuses_invalid_ids_over_grpc() {
 
 /// Returns a gzipped CPU profile in the pprof format.
 fn pprof(age_s: i64, padding: usize) -> Vec<u8> {
-    let (mut kind, mut sample, mut profile) = (Vec::new(), Vec::new(), Vec::new());
+    let mut kind = Vec::new();
+    let mut sample = Vec::new();
+    let mut profile = Vec::new();
     put_int(&mut kind, 1, 1);
     put_int(&mut sample, 2, 10_000_000);
     put_bytes(&mut profile, 1, &kind);
@@ -509,7 +516,9 @@ async fn pyroscope_stores_the_good_profiles_of_a_push_that_it_refuses() {
         (response.status, response.text())
     };
     let error = |code: &str, text: &str| serde_json::json!({ "code": code, "message": text }).to_string();
-    let (good, old, new) = (pprof(0, 0), pprof(2 * HOUR, 0), pprof(-HOUR, 0));
+    let good = pprof(0, 0);
+    let old = pprof(2 * HOUR, 0);
+    let new = pprof(-HOUR, 0);
     assert_eq!(push(&[("d1", &good)]), (200, String::new()));
     let refused = |service: &str| {
         let text = outside(&format!("__name__=\"process_cpu\", service_name=\"{service}\""));

@@ -8,7 +8,7 @@
 //! boundary.
 
 use crate::chunk::join::OPEN_NS;
-use crate::chunk::split::{Origin, Slot, SplitLine, SplitOptions, Splitter, Wrapping};
+use crate::chunk::split::{LineStart, Slot, SplitLine, SplitOptions, Splitter, Wrapping};
 use crate::cri::Stream;
 use crate::multiline::{Joiner, Multiline, Rule};
 use crate::record::Record;
@@ -90,9 +90,9 @@ pub fn stream_index(stream: Option<Stream>) -> usize {
 #[derive(Debug, Default)]
 struct OpenRecord {
     /// The origin of the first line, or `None` if no record is open.
-    began: Option<Origin>,
+    began: Option<LineStart>,
     /// The position after the last line, and the clock at its arrival.
-    last: Origin,
+    last: LineStart,
     at: u64,
     stream: Option<Stream>,
     text: Vec<u8>,
@@ -120,9 +120,11 @@ impl RecordAssembler {
         times: Times,
         sink: &mut impl RecordSink,
     ) -> u64 {
-        let (start, mut rest, mut at) = (self.position, text, times.received_at);
+        let start = self.position;
+        let mut rest = text;
+        let mut at = times.received_at;
         while self.position < start + source_len {
-            let began = Origin { position: self.position, time: times.clock };
+            let began = LineStart { position: self.position, time: times.clock };
             let line = if rest.is_empty() { None } else { self.splitter.next(&mut rest, began, at, rules.split()) };
             self.position = (start + source_len).saturating_sub(rest.len() as u64);
             at = at.saturating_add(1);
@@ -150,7 +152,7 @@ impl RecordAssembler {
 
     /// Passes on the lines and records that have waited long enough.
     pub fn expire(&mut self, rules: AssemblyRules<'_>, clock: u64, sink: &mut impl RecordSink) {
-        let has_waited = |since: Origin, ns: u64| clock.saturating_sub(since.time) >= ns;
+        let has_waited = |since: LineStart, ns: u64| clock.saturating_sub(since.time) >= ns;
         for slot in Slot::ALL {
             if self.splitter.began(slot).is_some_and(|began| has_waited(began, OPEN_NS.max(rules.wait_ns()))) {
                 self.close_line(slot, rules, 0, sink);
@@ -184,8 +186,12 @@ impl RecordAssembler {
 
     /// Passes on everything, so that the current position is a boundary.
     pub fn flush(&mut self, rules: AssemblyRules<'_>, sink: &mut impl RecordSink) {
-        Slot::ALL.into_iter().for_each(|slot| self.close_line(slot, rules, 0, sink));
-        (0..self.streams.len()).for_each(|index| self.pass_on(index, false, rules, sink));
+        for slot in Slot::ALL {
+            self.close_line(slot, rules, 0, sink);
+        }
+        for index in 0..self.streams.len() {
+            self.pass_on(index, false, rules, sink);
+        }
         self.report_boundary(sink);
     }
 
@@ -205,7 +211,7 @@ impl RecordAssembler {
     fn make_space(&mut self, rules: AssemblyRules<'_>, clock: u64, sink: &mut impl RecordSink) {
         while self.holds_too_much(sink) {
             let Some(oldest) = self.oldest() else { return };
-            let is_oldest = |began: Option<Origin>| began.is_some_and(|began| began.position == oldest);
+            let is_oldest = |began: Option<LineStart>| began.is_some_and(|began| began.position == oldest);
             if let Some(index) = self.streams.iter().position(|open| is_oldest(open.began)) {
                 self.pass_on(index, false, rules, sink);
             } else if let Some(slot) = Slot::ALL.into_iter().find(|slot| is_oldest(self.splitter.began(*slot))) {
@@ -224,7 +230,7 @@ impl RecordAssembler {
     #[inline]
     fn add(&mut self, line: SplitLine<'_>, rules: AssemblyRules<'_>, clock: u64, sink: &mut impl RecordSink) {
         let index = stream_index(line.stream);
-        let last = Origin { position: self.position, time: clock };
+        let last = LineStart { position: self.position, time: clock };
         let open = &mut self.streams[index];
         let mut is_part = false;
         if let Some(began) = open.began {
@@ -234,7 +240,8 @@ impl RecordAssembler {
             if continues && is_young && self.position - began.position <= HELD_BYTES_MAX {
                 open.text.push(b'\n');
                 open.text.extend_from_slice(&line.text);
-                (open.cut, open.last) = (open.cut || line.cut, last);
+                open.cut = open.cut || line.cut;
+                open.last = last;
                 if open.joiner.has_ended() {
                     self.pass_on(index, false, rules, sink);
                 }
@@ -246,14 +253,19 @@ impl RecordAssembler {
             }
             self.pass_on(index, is_part, rules, sink);
         }
-        let (open, SplitLine { text, at, stream, cut, began }) = (&mut self.streams[index], line);
+        let open = &mut self.streams[index];
+        let SplitLine { text, at, stream, cut, began } = line;
         if !is_part && rules.multiline.is_none_or(|multiline| open.joiner.begin(&multiline.rule, &text)) {
             self.passed = self.position;
             let record = Record { at, stream, text, cut, ..Record::default() };
             return sink.record(Assembled { record, start: began.position, is_continued: false });
         }
         open.text.extend_from_slice(&text);
-        (open.began, open.last, open.at, open.stream, open.cut) = (Some(began), last, at, stream, cut);
+        open.began = Some(began);
+        open.last = last;
+        open.at = at;
+        open.stream = stream;
+        open.cut = cut;
     }
 
     #[inline]

@@ -29,7 +29,8 @@ pub struct FileLabels {
 impl FileLabels {
     /// Returns the stream labels and the structured metadata that all lines of the stream share. No value is empty.
     pub fn of(&self, source: &LogFileInfo, stream: Option<Stream>) -> (Pairs, Pairs) {
-        let (mut labels, mut metadata) = (Pairs::new(), Pairs::new());
+        let mut labels = Pairs::new();
+        let mut metadata = Pairs::new();
         if source.is_pods() {
             self.pod(source, stream, &mut labels);
             metadata.push(("filename".into(), source.path.clone()));

@@ -95,8 +95,12 @@ fn record(line: &Line<'_>, line_bytes: usize) -> Vec<u8> {
     for (name, value) in line.labels.iter().chain(line.metadata.iter()) {
         put_bytes(&mut record, log_record::ATTRIBUTES, &key_value(name, value));
     }
-    line.trace_id.iter().for_each(|id| put_bytes(&mut record, log_record::TRACE_ID, id));
-    line.span_id.iter().for_each(|id| put_bytes(&mut record, log_record::SPAN_ID, id));
+    if let Some(id) = &line.trace_id {
+        put_bytes(&mut record, log_record::TRACE_ID, id);
+    }
+    if let Some(id) = &line.span_id {
+        put_bytes(&mut record, log_record::SPAN_ID, id);
+    }
     record
 }
 
@@ -151,7 +155,8 @@ fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -
 }
 
 fn key_value(name: &str, value: &str) -> Vec<u8> {
-    let (mut any, mut pair) = (Vec::with_capacity(value.len() + 8), Vec::with_capacity(name.len() + value.len() + 16));
+    let mut any = Vec::with_capacity(value.len() + 8);
+    let mut pair = Vec::with_capacity(name.len() + value.len() + 16);
     put_bytes(&mut any, any_value::STRING_VALUE, value.as_bytes());
     put_bytes(&mut pair, key_value::KEY, name.as_bytes());
     put_bytes(&mut pair, key_value::VALUE, &any);
@@ -180,7 +185,8 @@ mod tests {
     fn lines_are_decoded_by_the_official_otlp_types() {
         let pod = source("pods", "shop_cart_0d1c2b3a-0000-4000-8000-00000000abcd/web/0.log");
         let file = source("sys", "/var/log/syslog");
-        let (labels, mut requests) = (FileLabels::default(), Requests::default());
+        let labels = FileLabels::default();
+        let mut requests = Requests::default();
         let lines = [
             line(&pod, Some(Stream::Stdout), 7, b"level=warn x"),
             line(&pod, Some(Stream::Stdout), 8, b"\xff"),
@@ -213,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_request_ends_before_it_is_too_large() {
-        let (labels, mut requests) = (FileLabels::default(), Requests::default());
+        let labels = FileLabels::default();
+        let mut requests = Requests::default();
         let file = source("sys", "/x");
         let text = [b'x'; 1000];
         let mut built: Vec<Request> =

@@ -25,7 +25,7 @@ pub enum Wrapping {
 
 /// The place and time at which a line began, in units that the splitter's owner chooses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct LineStart {
     pub position: u64,
     pub time: u64,
 }
@@ -47,7 +47,7 @@ pub struct SplitLine<'a> {
     pub stream: Option<Stream>,
     /// Whether the line was truncated.
     pub cut: bool,
-    pub began: Origin,
+    pub began: LineStart,
 }
 
 /// Selects one of the unfinished lines of a splitter.
@@ -78,7 +78,7 @@ pub struct Splitter {
 
 #[derive(Clone, Debug)]
 struct Unfinished {
-    began: Origin,
+    began: LineStart,
     /// The time of the last piece.
     at: u64,
     bytes: Vec<u8>,
@@ -92,7 +92,7 @@ impl Splitter {
     pub fn next<'a>(
         &mut self,
         rest: &mut &'a [u8],
-        began: Origin,
+        began: LineStart,
         at: u64,
         options: SplitOptions,
     ) -> Option<SplitLine<'a>> {
@@ -132,13 +132,13 @@ impl Splitter {
 
     /// Returns where an unfinished line began, if there is one.
     #[inline]
-    pub fn began(&self, slot: Slot) -> Option<Origin> {
+    pub fn began(&self, slot: Slot) -> Option<LineStart> {
         self.unfinished[slot.index()].as_ref().map(|line| line.began)
     }
 
     /// Returns the origin and the length of each unfinished line.
     #[inline]
-    pub fn unfinished(&self) -> impl Iterator<Item = (Origin, usize)> {
+    pub fn unfinished(&self) -> impl Iterator<Item = (LineStart, usize)> {
         self.unfinished.iter().flatten().map(|line| (line.began, line.bytes.len()))
     }
 
@@ -182,15 +182,19 @@ fn unwrap(line: &mut SplitLine<'_>, wrapping: Wrapping) -> bool {
         Wrapping::Cri => false,
     };
     let Some(record) = cri::parse(&line.text).filter(|record| record.at.is_some() || !needs_time) else { return false };
-    let (is_piece, start) = (record.partial, line.text.len() - record.content.len());
-    (line.at, line.stream) = (record.at.unwrap_or(line.at), Some(record.stream));
+    let is_piece = record.partial;
+    let start = line.text.len() - record.content.len();
+    line.at = record.at.unwrap_or(line.at);
+    line.stream = Some(record.stream);
     line.text = slice(std::mem::take(&mut line.text), |text| &text[start..]);
     is_piece
 }
 
 /// Docker marks a piece by omitting the line feed.
 fn unwrap_docker(line: &mut SplitLine<'_>) -> bool {
-    let (mut text, mut stream, mut at) = (None, None, None);
+    let mut text = None;
+    let mut stream = None;
+    let mut at = None;
     let is_json = json::members(&line.text, |key, value| match key {
         b"log" => text = Some(value.text().into_owned()),
         b"stream" => stream = Stream::named(&value.text()),
@@ -200,7 +204,9 @@ fn unwrap_docker(line: &mut SplitLine<'_>) -> bool {
     let (true, Some(mut text), Some(_), Some(at)) = (is_json, text, stream, at) else { return false };
     let is_piece = text.pop_if(|last| *last == b'\n').is_none();
     text.pop_if(|last| *last == b'\r' && !is_piece);
-    (line.text, line.stream, line.at) = (Cow::Owned(text), stream, at);
+    line.text = Cow::Owned(text);
+    line.stream = stream;
+    line.at = at;
     is_piece
 }
 

@@ -95,7 +95,8 @@ pub(super) fn encode(
 
 fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Parts<'a>, EncodeError> {
     let mut fields = entry::Record::default();
-    let (mut body, mut attributes) = (Any::Empty, Vec::new());
+    let mut body = Any::Empty;
+    let mut attributes = Vec::new();
     for field in Fields(record) {
         match field? {
             (log_record::BODY, Value::Bytes(any)) => body = Any::parse(any)?,
@@ -103,7 +104,8 @@ fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Par
             other => fields.take(other)?,
         }
     }
-    let (mut scope_name, mut scope_version): (&[u8], &[u8]) = (&[], &[]);
+    let mut scope_name: &[u8] = &[];
+    let mut scope_version: &[u8] = &[];
     for field in Fields(scope) {
         match field? {
             (instrumentation_scope::NAME, Value::Bytes(b)) => scope_name = b,

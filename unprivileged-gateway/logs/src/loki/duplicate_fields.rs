@@ -26,7 +26,9 @@ pub(super) fn entry(
     limits: &Limits,
 ) -> Result<EntrySize, EncodeError> {
     let record = otlp::merged_log_record(record)?;
-    let (mut fields, mut body, mut record_pairs) = (Record::default(), None, Vec::new());
+    let mut fields = Record::default();
+    let mut body = None;
+    let mut record_pairs = Vec::new();
     for field in Fields(&record) {
         match field? {
             (log_record::BODY, Value::Bytes(any)) => body = Some(any),
@@ -47,7 +49,8 @@ pub(super) fn entry(
         plain_pair(&mut record_pairs, "event_name", fields.event_name);
     }
     let pairs = merge_levels(&[&shared.resource.rendered, &shared.scope.rendered, &record_pairs]);
-    let (level_bytes, at) = (severity.level_bytes, fields.timestamp(shared.received_at));
+    let level_bytes = severity.level_bytes;
+    let at = fields.timestamp(shared.received_at);
     let mut totals = EntrySize { entries: pairs.entries(), size: pairs.size, level_bytes, at, ..EntrySize::default() };
 
     let start = open(out, stream_adapter::ENTRIES);

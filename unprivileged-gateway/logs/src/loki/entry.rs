@@ -160,7 +160,7 @@ pub(super) fn entry(
     }
     out.extend_from_slice(&shared.resource.rendered);
     out.extend_from_slice(&shared.scope.rendered);
-    field_metadata(out, &fields, &mut names, (&mut caches.severities, &caches.fields), &mut totals)?;
+    field_metadata(out, &fields, &mut names, &mut caches.severities, &caches.fields, &mut totals)?;
     totals.at = fields.timestamp(shared.received_at);
     patch_timestamp(out, stamp, totals.at);
     close(out, start);
@@ -196,7 +196,8 @@ fn field_metadata(
     out: &mut Vec<u8>,
     fields: &Record,
     names: &mut MetadataNames,
-    (severities, field_names): (&mut Severities, &FieldNames),
+    severities: &mut Severities,
+    field_names: &FieldNames,
     totals: &mut EntrySize,
 ) -> Result<(), EncodeError> {
     let severity = severities.get(fields.number, fields.text);

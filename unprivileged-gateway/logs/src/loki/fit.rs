@@ -17,7 +17,8 @@ const RECORD_FIELDS: [&[u8]; 6] =
 #[cold]
 pub(super) fn fit(out: &mut Vec<u8>, start: usize, limits: &Limits) {
     let Some(Ok((_, Value::Bytes(content)))) = Fields(&out[start..]).next() else { return };
-    let (mut fitted, mut metadata) = (Vec::with_capacity(content.len()), Vec::new());
+    let mut fitted = Vec::with_capacity(content.len());
+    let mut metadata = Vec::new();
     let mut fields = Fields(content);
     loop {
         let before = fields.0;
@@ -57,7 +58,8 @@ pub(super) fn fitting<'a>(pairs: Vec<(&'a [u8], &'a [u8])>, limits: &Limits) -> 
     let space = limits.metadata_bytes - names;
     let needed = |longest: usize| kept.iter().map(|i| pairs[*i].1.len().min(longest)).sum::<usize>();
     // Binary search for the maximum value length at which all pairs fit.
-    let (mut fits, mut over) = (0, kept.iter().map(|i| pairs[*i].1.len()).max().unwrap_or(0) + 1);
+    let mut fits = 0;
+    let mut over = kept.iter().map(|i| pairs[*i].1.len()).max().unwrap_or(0) + 1;
     while over - fits > 1 {
         let middle = fits + (over - fits) / 2;
         if needed(middle) <= space { fits = middle } else { over = middle }

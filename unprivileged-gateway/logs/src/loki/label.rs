@@ -134,7 +134,9 @@ mod tests {
     #[test]
     fn labels_are_counted_as_loki_counts_them() {
         let mut labels = Labels::default();
-        ["a", "b", "service_name"].into_iter().for_each(|name| labels.set(name, b"x"));
+        for name in ["a", "b", "service_name"] {
+            labels.set(name, b"x");
+        }
         let limits = |label_names| Limits { label_names, ..Limits::default() };
         assert_eq!(labels.violation(&limits(2)), None);
         assert!(labels.violation(&limits(1)).is_some());

@@ -44,9 +44,10 @@ impl<'a> LabelTable<'a> {
             return LabelTable { rows, is_otlp: false };
         }
         // Frames of earlier releases list no labels, nor do journal entries that another gateway forwards as OTLP.
-        match has_attribute(JOURNAL) {
-            true => LabelTable { rows: JOURNAL_LABELS.to_vec(), is_otlp: false },
-            false => LabelTable { rows: OTLP_LABELS.to_vec(), is_otlp: true },
+        if has_attribute(JOURNAL) {
+            LabelTable { rows: JOURNAL_LABELS.to_vec(), is_otlp: false }
+        } else {
+            LabelTable { rows: OTLP_LABELS.to_vec(), is_otlp: true }
         }
     }
 }

@@ -114,7 +114,8 @@ impl CachedName {
         self.rendered.clear();
         put_bytes(&mut self.rendered, label_pair_adapter::NAME, &clean);
         self.rendered.push(len_key(label_pair_adapter::VALUE));
-        (self.hash, self.size) = (name_hash(&clean), clean.len());
+        self.hash = name_hash(&clean);
+        self.size = clean.len();
     }
 }
 
@@ -139,7 +140,8 @@ pub(super) fn lone_string(any: &[u8]) -> Option<&[u8]> {
 
 /// Returns the name and value of a rendered pair.
 pub(super) fn read_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
+    let mut name: &[u8] = &[];
+    let mut value: &[u8] = &[];
     for field in Fields(pair) {
         match field.ok()? {
             (label_pair_adapter::NAME, Value::Bytes(b)) => name = b,
@@ -173,7 +175,8 @@ impl Bits {
     /// Sets the bit and returns whether it was set before.
     #[inline(always)]
     pub(super) fn set(&mut self, hash: u64) -> bool {
-        let (word, bit) = (hash as usize / 64 % (BITS / 64), 1 << (hash % 64));
+        let word = hash as usize / 64 % (BITS / 64);
+        let bit = 1 << (hash % 64);
         let was = self.0[word] & bit != 0;
         self.0[word] |= bit;
         was
@@ -256,7 +259,8 @@ impl MetadataLevel {
         self.rendered.shrink_to(KEPT_BYTES);
         self.names.bits = Bits::default();
         self.names.hashes.clear();
-        (self.size, self.has_duplicates) = (0, false);
+        self.size = 0;
+        self.has_duplicates = false;
     }
 }
 

@@ -117,7 +117,9 @@ impl RejectedRecord {
     /// Returns an `ExportLogsServiceRequest` with only this record, its scope and its enriched resource. It can be sent
     /// again once the limit is raised.
     pub fn request(&self) -> Vec<u8> {
-        let (mut scope_logs, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
+        let mut scope_logs = Vec::new();
+        let mut resource_logs = Vec::new();
+        let mut request = Vec::new();
         put_bytes(&mut scope_logs, scope_logs::SCOPE, &self.scope);
         put_bytes(&mut scope_logs, scope_logs::LOG_RECORDS, &self.record);
         put_bytes(

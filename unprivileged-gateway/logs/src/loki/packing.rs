@@ -41,12 +41,12 @@ impl Packing<'_> {
 
 /// The streams of one push.
 #[derive(Default)]
-struct Group<'s> {
+struct PushStreams<'s> {
     parts: Vec<Part<'s>>,
     bytes: usize,
 }
 
-impl<'s> Group<'s> {
+impl<'s> PushStreams<'s> {
     fn add(&mut self, part: Part<'s>) {
         if part.amount.entries > 0 {
             self.bytes += part.push_bytes();
@@ -57,7 +57,7 @@ impl<'s> Group<'s> {
 
 fn distribute(mut streams: Vec<Part<'_>>, push_bytes: usize) -> Vec<Vec<Part<'_>>> {
     let needed = streams.iter().map(Part::push_bytes).sum::<usize>().div_ceil(push_bytes);
-    let mut groups: Vec<Group<'_>> = (0..needed).map(|_| Group::default()).collect();
+    let mut groups: Vec<PushStreams<'_>> = (0..needed).map(|_| PushStreams::default()).collect();
     streams.sort_by_key(|stream| Reverse(stream.push_bytes()));
     for mut stream in streams {
         let emptiest = groups.iter_mut().min_by_key(|group| group.bytes);
@@ -69,11 +69,13 @@ fn distribute(mut streams: Vec<Part<'_>>, push_bytes: usize) -> Vec<Vec<Part<'_>
             group.add(stream.take_front(push_bytes.saturating_sub(group.bytes), group.parts.is_empty().into()));
         }
         while stream.amount.entries > 0 {
-            groups.push_mut(Group::default()).add(stream.take_front(push_bytes, 1));
+            groups.push_mut(PushStreams::default()).add(stream.take_front(push_bytes, 1));
         }
     }
     groups.retain(|group| !group.parts.is_empty());
-    groups.iter_mut().for_each(|group| group.parts.sort_by_key(|part| part.amount.raw_bytes));
+    for group in &mut groups {
+        group.parts.sort_by_key(|part| part.amount.raw_bytes);
+    }
     groups.into_iter().map(|group| group.parts).collect()
 }
 

@@ -82,12 +82,14 @@ const PHRASES: [(&str, &str, Selector); 16] = [
 
 /// Returns the entries that Loki reports it did not store, by reason. If there are any, the others are stored.
 pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
-    let (reported, named) = (bounded(reported), streams(bounded(reported)));
+    let reported = bounded(reported);
+    let named = streams(reported);
     let names_stream = push.streams().any(|(labels, ..)| named.iter().any(|name| name == labels));
     if !names_stream && !PHRASES.iter().any(|(phrase, ..)| reported.contains(phrase)) {
         return Vec::new();
     }
-    let (mut all, mut assigned): (Vec<Rejected>, BTreeSet<usize>) = (Vec::new(), BTreeSet::new());
+    let mut all: Vec<Rejected> = Vec::new();
+    let mut assigned: BTreeSet<usize> = BTreeSet::new();
     for (count, text) in statements(reported) {
         let (_, reason, selector) =
             PHRASES.into_iter().find(|(phrase, ..)| text.contains(phrase)).unwrap_or(("", "refused", Selector::Stream));
@@ -207,8 +209,12 @@ fn number_after(text: &str, marker: &str) -> Option<u64> {
 /// Parses a leading timestamp such as `2026-12-23T10:13:11Z` into Unix seconds.
 fn seconds(text: &str) -> Option<u64> {
     let part = |from: usize, to: usize| text.get(from..to)?.parse::<i64>().ok();
-    let (year, month, day) = (part(0, 4)?, part(5, 7)?, part(8, 10)?);
-    let (hour, minute, second) = (part(11, 13)?, part(14, 16)?, part(17, 19)?);
+    let year = part(0, 4)?;
+    let month = part(5, 7)?;
+    let day = part(8, 10)?;
+    let hour = part(11, 13)?;
+    let minute = part(14, 16)?;
+    let second = part(17, 19)?;
     let days = crate::cri::days(year, month, day);
     u64::try_from(((days * 24 + hour) * 60 + minute) * 60 + second).ok()
 }
@@ -245,7 +251,8 @@ const ADDED: [&str; 2] = ["service_name=", "__stream_shard__="];
 /// Loki adds `service_name` to streams that have none, and a shard label when it splits a busy stream. The shard label
 /// is removed, and each stream is listed with and without `service_name`, so that one form matches the pushed labels.
 fn streams(body: &str) -> Vec<String> {
-    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut rest = body;
     while let Some(start) = rest.find('{')
         && found.len() < STREAMS_MAX
@@ -268,7 +275,8 @@ fn streams(body: &str) -> Vec<String> {
 
 /// Parses `name="value", ...}`, and returns the verbatim pairs and the remaining text.
 pub(super) fn label_set(text: &str) -> Option<(Vec<&str>, &str)> {
-    let (mut labels, mut rest) = (Vec::new(), text);
+    let mut labels = Vec::new();
+    let mut rest = text;
     loop {
         let name = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|&n| n > 0)?;
         let value = rest.get(name..)?.strip_prefix("=\"")?;

@@ -74,7 +74,9 @@ impl Pushed {
 
     /// Builds a push of the entries whose index `chosen` accepts, or returns `None` if there are none.
     pub fn select(&self, change: Change<'_>, chosen: impl Fn(usize) -> bool) -> Option<Push> {
-        let (mut out, mut entries, mut labels) = (Vec::new(), 0, Vec::new());
+        let mut out = Vec::new();
+        let mut entries = 0;
+        let mut labels = Vec::new();
         for (text, first, all) in self.streams() {
             let mut content = Vec::new();
             let text = match change.label {
@@ -85,9 +87,10 @@ impl Pushed {
             let before = entries;
             for (_, entry) in all.iter().enumerate().filter(|(i, _)| chosen(first + i)) {
                 let whole = &self.raw[entry.content.clone()];
-                match change.without_metadata {
-                    true => put_bytes(&mut content, stream_adapter::ENTRIES, &without_metadata(whole)),
-                    false => put_bytes(&mut content, stream_adapter::ENTRIES, whole),
+                if change.without_metadata {
+                    put_bytes(&mut content, stream_adapter::ENTRIES, &without_metadata(whole));
+                } else {
+                    put_bytes(&mut content, stream_adapter::ENTRIES, whole);
                 }
                 entries += 1;
             }
@@ -191,7 +194,9 @@ pub(super) mod tests {
             let mut stream = Vec::new();
             put_bytes(&mut stream, 1, labels.finish(&Default::default()).0.as_bytes());
             for (second, line) in *lines {
-                let (mut stamp, mut pair, mut entry) = (vec![8], Vec::new(), Vec::new());
+                let mut stamp = vec![8];
+                let mut pair = Vec::new();
+                let mut entry = Vec::new();
                 put_varint(&mut stamp, *second);
                 put_bytes(&mut pair, 1, b"k");
                 put_bytes(&mut pair, 2, b"value");

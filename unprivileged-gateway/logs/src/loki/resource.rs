@@ -192,7 +192,8 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
     let has = |wanted: &str| attributes.iter().any(|kv| key_value(kv).is_ok_and(|(name, _)| name == wanted.as_bytes()));
     let LabelTable { rows: table, is_otlp } = LabelTable::of(at_receipt.named, has);
     let mut values: Vec<Option<Vec<u8>>> = vec![None; table.len()];
-    let (mut enriched, mut promoted) = (Vec::new(), Vec::new());
+    let mut enriched = Vec::new();
+    let mut promoted = Vec::new();
     let enrichment: Vec<Vec<u8>> = at_receipt.enrichment.iter().map(|(name, value)| encode(name, value)).collect();
     for kv in enrichment.iter().map(Vec::as_slice).chain(attributes) {
         let (name, any) = key_value(kv)?;
@@ -217,7 +218,9 @@ fn render(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -
         let [name, namespace] = [&values[0], &values[1]].map(|v| v.as_deref().unwrap_or_default());
         labels.set("job", &job(namespace, name));
     }
-    promoted.iter().for_each(|(name, value)| labels.set(name, value));
+    for (name, value) in &promoted {
+        labels.set(name, value);
+    }
     labels.add_external(&options.external_labels);
     let (labels, violation) = labels.finish(limits);
     Ok(EncodedResource {
@@ -250,7 +253,8 @@ fn label_value(any: &[u8]) -> Result<Vec<u8>, EncodeError> {
 
 /// Encodes a `KeyValue` with a string value.
 pub(super) fn encode(name: &str, value: &str) -> Vec<u8> {
-    let (mut any, mut kv) = (Vec::new(), Vec::new());
+    let mut any = Vec::new();
+    let mut kv = Vec::new();
     put_bytes(&mut any, any_value::STRING_VALUE, value.as_bytes());
     put_bytes(&mut kv, key_value::KEY, name.as_bytes());
     put_bytes(&mut kv, key_value::VALUE, &any);

@@ -65,7 +65,7 @@ pub(super) struct Stream {
 impl Stream {
     /// Counts an entry that was appended with the time `at`, and compresses the entries once they reach `block_bytes`.
     #[inline]
-    pub(super) fn added(&mut self, (at, counted_bytes): (u64, usize), block_bytes: usize, snappy: &mut Snappy) {
+    pub(super) fn added(&mut self, at: u64, counted_bytes: usize, block_bytes: usize, snappy: &mut Snappy) {
         self.open = self.open.plus(Amount { entries: 1, raw_bytes: 0, counted_bytes, oldest: at });
         if self.entries.len() >= block_bytes {
             self.end_block(snappy);

@@ -84,7 +84,8 @@ pub(super) fn access_log<'a>(line: &'a [u8], visit: Visit<'_, 'a>) -> bool {
     };
     let mut read = || {
         let mut rest = line;
-        let (client, _identity) = (until(&mut rest, b' ')?, until(&mut rest, b' ')?);
+        let client = until(&mut rest, b' ')?;
+        let _identity = until(&mut rest, b' ')?;
         let user = until(&mut rest, b'[')?.strip_suffix(b" ")?;
         let time = until(&mut rest, b']').filter(|time| time.get(2) == Some(&b'/'))?;
         let request = quoted(&mut rest)?.text();
@@ -106,7 +107,9 @@ pub(super) fn access_log<'a>(line: &'a [u8], visit: Visit<'_, 'a>) -> bool {
             && request.contains(&b' ')
         {
             let parts = ["method", "path", "protocol"].into_iter().zip(request.splitn(3, |byte| *byte == b' '));
-            parts.for_each(|(name, value)| visit(name.as_bytes(), Value::plain(value)));
+            for (name, value) in parts {
+                visit(name.as_bytes(), Value::plain(value));
+            }
         }
         for name in ["referer", "user_agent", "forwarded_for"] {
             let Some(value) = quoted(&mut rest) else { break };
@@ -163,7 +166,13 @@ static EXPRESSIONS: LazyLock<Vec<(Format, Search)>> = LazyLock::new(|| {
 /// Visits the named groups of an expression, and returns whether it matches.
 pub(super) fn groups<'a>(expression: &Search, text: &'a [u8], visit: Visit<'_, 'a>) -> bool {
     let groups = expression.named_groups(text);
-    groups.map(|groups| groups.for_each(|(name, value)| visit(name.as_bytes(), Value::plain(value)))).is_some()
+    groups
+        .map(|groups| {
+            for (name, value) in groups {
+                visit(name.as_bytes(), Value::plain(value));
+            }
+        })
+        .is_some()
 }
 
 /// Visits the fields of a format that has an expression, or of the first one that matches if `format` is `auto`.

@@ -22,7 +22,8 @@ pub fn id<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
 /// `traceparent`. Other runs of 32 digits are hashes or the IDs of requests.
 pub(super) fn in_text(line: &[u8]) -> Option<([u8; 16], Option<[u8; 8]>)> {
     hex_runs(line, 32).find_map(|start| {
-        let (before, after) = (&line[..start], &line[start + 32..]);
+        let before = &line[..start];
+        let after = &line[start + 32..];
         let next = hex_runs(&after[..after.len().min(18)], 16).next().filter(|_| b"-,/ ".contains(&after[0]));
         let is_paired = next.is_some() && (before.ends_with(b"00-") || matches!(before, [.., b'[' | b',']));
         if !is_paired && !is_named(before, b"trace") {

@@ -245,7 +245,8 @@ impl<'p> Reading<'p> {
         if is_flattened || value.is_nested() && wanted.is_some_and(|wanted| wanted.is_parent) {
             self.children(path, value, depth);
         }
-        let (text, mut is_stored) = (value.text(), is_flattened);
+        let text = value.text();
+        let mut is_stored = is_flattened;
         if text.is_empty() {
             return;
         }
@@ -261,7 +262,9 @@ impl<'p> Reading<'p> {
     /// Visits the fields below a nested value, except those with too long a path.
     fn children(&mut self, path: &[u8], value: Value<'_>, depth: usize) {
         let mut buffer = [b'.'; PATH_BYTES_MAX];
-        buffer.iter_mut().zip(path).for_each(|(to, from)| *to = *from);
+        for (to, from) in buffer.iter_mut().zip(path) {
+            *to = *from;
+        }
         value.children(|key, child| {
             let end = path.len() + 1 + key.len();
             if let Some(place) = buffer.get_mut(path.len() + 1..end) {

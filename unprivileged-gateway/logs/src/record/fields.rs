@@ -61,9 +61,12 @@ impl<'a> Fields<'a> {
     /// Sets all values of `other`.
     #[inline]
     pub fn extend(&mut self, other: Fields<'a>) {
-        match self.is_empty() {
-            true => *self = other,
-            false => other.pairs().for_each(|(name, value)| self.set(name, value)),
+        if self.is_empty() {
+            *self = other;
+        } else {
+            for (name, value) in other.pairs() {
+                self.set(name, value);
+            }
         }
     }
 
@@ -72,7 +75,9 @@ impl<'a> Fields<'a> {
         if self.get(name).is_some() {
             let mut kept = Vec::with_capacity(self.0.len());
             let others = self.pairs().filter(|(found, _)| *found != name);
-            others.flat_map(|(name, value)| [name, value]).for_each(|text| put(&mut kept, text));
+            for text in others.flat_map(|(name, value)| [name, value]) {
+                put(&mut kept, text);
+            }
             self.0 = Cow::Owned(kept);
         }
     }

@@ -49,7 +49,8 @@ impl Record<'_> {
     }
 
     pub fn into_owned(self) -> Record<'static> {
-        let (labels, metadata) = (self.labels.into_owned(), self.metadata.into_owned());
+        let labels = self.labels.into_owned();
+        let metadata = self.metadata.into_owned();
         Record { text: Cow::Owned(self.text.into_owned()), labels, metadata, ..self }
     }
 }

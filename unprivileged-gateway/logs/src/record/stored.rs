@@ -32,8 +32,12 @@ pub fn write(out: &mut Vec<u8>, record: &Record<'_>) {
         | flag(has_fields, FIELDS);
     out.extend_from_slice(&[flags, record.parsed_level.map_or(0, |level| level::index(level) as u8 + 1)]);
     out.extend_from_slice(&record.at.to_le_bytes());
-    record.trace_id.iter().for_each(|id| out.extend_from_slice(id));
-    record.span_id.iter().for_each(|id| out.extend_from_slice(id));
+    if let Some(id) = &record.trace_id {
+        out.extend_from_slice(id);
+    }
+    if let Some(id) = &record.span_id {
+        out.extend_from_slice(id);
+    }
     if has_fields {
         put(out, &record.labels.0);
         put(out, &record.metadata.0);
@@ -110,7 +114,9 @@ mod tests {
 
     fn fields(pairs: &[(&str, &str)]) -> Fields<'static> {
         let mut fields = Fields::default();
-        pairs.iter().for_each(|(name, value)| fields.set(name.as_bytes(), value.as_bytes()));
+        for (name, value) in pairs {
+            fields.set(name.as_bytes(), value.as_bytes());
+        }
         fields
     }
 
@@ -129,8 +135,11 @@ mod tests {
         };
         let stored = b"\x3e\x05\x02\x01\0\0\0\0\0\0ttttttttttttttttssssssss\x04\x01k\x01v\x03\x01m\0\x03a\nb\
             \0\0\0\0\0\0\0\0\0\0\0";
-        let (all, mut written) = ([full, Record::default()], Vec::new());
-        all.iter().for_each(|record| write(&mut written, record));
+        let all = [full, Record::default()];
+        let mut written = Vec::new();
+        for record in &all {
+            write(&mut written, record);
+        }
         assert_eq!(written, stored);
         assert_eq!(records(stored).collect::<Vec<_>>(), all);
         assert_eq!(check(stored), Ok(()));
@@ -139,10 +148,12 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn reading_arbitrary_bytes_never_panics(bytes in prop::collection::vec(0..64_u8, 0..120)) {
-            let _ = (check(&bytes), as_lines(&bytes));
-            records(&bytes).for_each(|record| _ = record.labels.iter().chain(record.metadata.iter()).count());
-        }
+            #[test]
+            fn reading_arbitrary_bytes_never_panics(bytes in prop::collection::vec(0..64_u8, 0..120)) {
+                let _ = (check(&bytes), as_lines(&bytes));
+    for record in records(&bytes) {
+    let _ = record.labels.iter().chain(record.metadata.iter()).count();
     }
+            }
+        }
 }

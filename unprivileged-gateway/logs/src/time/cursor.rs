@@ -83,9 +83,11 @@ impl Cursor<'_> {
 
     #[inline]
     pub(super) fn number(&mut self, min_digits: usize, max_digits: usize) -> Option<u32> {
-        let (mut number, mut digits) = (0, 0);
+        let mut number = 0;
+        let mut digits = 0;
         while let Some(digit @ b'0'..=b'9') = self.0.get(digits).filter(|_| digits < max_digits) {
-            (number, digits) = (number * 10 + u32::from(digit - b'0'), digits + 1);
+            number = number * 10 + u32::from(digit - b'0');
+            digits += 1;
         }
         self.0 = &self.0[digits..];
         (digits >= min_digits).then_some(number)
@@ -213,7 +215,8 @@ impl Cursor<'_> {
 
     /// Reads klog's `0301 10:00:00.123456`.
     pub(super) fn klog(&mut self) -> Option<Civil> {
-        let (month, day) = (self.number(2, 2)?, self.number(2, 2)?);
+        let month = self.number(2, 2)?;
+        let day = self.number(2, 2)?;
         self.one_of(b" ")?;
         self.clock(Civil { month, day, ..Civil::default() })
     }

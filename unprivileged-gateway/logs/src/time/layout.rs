@@ -95,7 +95,7 @@ const STRFTIME: [(&str, &[Item]); 17] = [
 
 impl Layout {
     /// Compiles a layout. The error is phrased to follow the layout, as in `has ...`.
-    pub fn new(text: &str) -> Result<Layout, String> {
+    pub(crate) fn new(text: &str) -> Result<Layout, String> {
         let items = match text.to_ascii_lowercase().as_str() {
             "auto" | "rfc3339" | "rfc3339nano" => return Ok(Layout(Kind::Usual)),
             "unix" | "%s" | "%s.%f" if !text.contains('S') => return Ok(Layout(Kind::Unix(1_000_000_000))),

@@ -104,7 +104,8 @@ pub(crate) fn in_text(line: &[u8]) -> Option<Written> {
 /// Without `unit_ns` the unit follows from the number of digits.
 fn unix(text: &[u8], unit_ns: Option<u64>) -> Option<Written> {
     let mut parts = text.splitn(2, |byte| b"eE".contains(byte));
-    let (number, exponent) = (parts.next()?, parts.next());
+    let number = parts.next()?;
+    let exponent = parts.next();
     let exponent = exponent.map_or(Some(0), |digits| str::from_utf8(digits).ok()?.parse::<u8>().ok())?;
     let whole = number.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let fraction = if whole == number.len() { &[] } else { number[whole..].strip_prefix(b".")? };

@@ -109,7 +109,8 @@ fn a_time_without_a_zone_takes_the_configured_one_or_the_one_that_the_runtime_sh
 #[test]
 fn records_get_distinct_times_and_those_without_one_follow_the_record_before() {
     const SECOND: u64 = 1_000_000_000;
-    let (mut timeline, now) = (Timeline::default(), read_at(NOW));
+    let mut timeline = Timeline::default();
+    let now = read_at(NOW);
     assert_eq!(timeline.place(None, now), now.at);
     let placed = [Some(5), Some(5), None, Some(6), Some(5)].map(|own| timeline.place(own.map(|s| s * SECOND), now));
     assert_eq!(placed, [5 * SECOND, 5 * SECOND + 1, 5 * SECOND + 2, 6 * SECOND, 5 * SECOND + 3]);

@@ -82,7 +82,8 @@ proptest! {
         let rng = &mut Prng(seed);
         let options = options(rng);
         let mut encoder = Encoder::new(options.clone());
-        let (mut added, mut expected) = (vec![], Expected::default());
+        let mut added = vec![];
+let mut expected = Expected::default();
         for seq in 0..1 + rng.below(4) as u64 {
             let intake_meta = intake_meta(rng);
             let mut bytes = fixtures::logs(rng).encode_to_vec();
@@ -108,7 +109,8 @@ proptest! {
     fn the_same_input_gives_the_same_bytes_whatever_came_before(seed in any::<u64>()) {
         let rng = &mut Prng(seed);
         let options = Options { line: rng.pick(&[LineFormat::Body, LineFormat::AlloyJson]), ..options(rng) };
-        let (mut fresh, mut used) = (Encoder::new(options.clone()), Encoder::new(options));
+        let mut fresh = Encoder::new(options.clone());
+let mut used = Encoder::new(options);
         for _ in 0..3 {
             used.add(9, &intake_meta(rng), &fixtures::logs(rng).encode_to_vec());
             used.finish(&Packing::default());
@@ -125,7 +127,9 @@ proptest! {
 
         // Smaller pushes hold the same entries in the same order, and discarded streams can be encoded again.
         let size = 1 + rng.below(2_000);
-        [&mut used, &mut fresh].into_iter().for_each(|encoder| encoder.set_push_bytes(size));
+        for encoder in [&mut used, &mut fresh] {
+encoder.set_push_bytes(size);
+}
         for (seq, intake_meta, bytes) in &batch {
             fresh.add(*seq, intake_meta, bytes);
             used.add(*seq, intake_meta, bytes);
@@ -141,11 +145,14 @@ proptest! {
     fn request_can_be_added_in_parts(seed in any::<u64>(), until in 1usize..2_000) {
         let rng = &mut Prng(seed);
         let options = options(rng);
-        let (intake_meta, bytes) = (intake_meta(rng), fixtures::logs(rng).encode_to_vec());
+        let intake_meta = intake_meta(rng);
+let bytes = fixtures::logs(rng).encode_to_vec();
         let mut encoder = Encoder::new(options);
         let whole = encoder.add(1, &intake_meta, &bytes);
         let whole = found(vec![whole], &encoder.finish(&Packing::default()));
-        let (mut resume_point, mut added, mut pushes) = (Some(ResumePoint::default()), vec![], vec![]);
+        let mut resume_point = Some(ResumePoint::default());
+let mut added = vec![];
+let mut pushes = vec![];
         while let Some(from) = resume_point {
             let one = encoder.add_from(1, &intake_meta, &bytes, from, until);
             resume_point = one.next;
@@ -161,10 +168,12 @@ proptest! {
         let rng = &mut Prng(seed);
         let options = Options { line: rng.pick(&[LineFormat::Body, LineFormat::AlloyJson]), ..options(rng) };
         let mut encoder = Encoder::new(options);
-        let (whole, other) = (fixtures::logs(rng).encode_to_vec(), fixtures::metrics(rng).encode_to_vec());
+        let whole = fixtures::logs(rng).encode_to_vec();
+let other = fixtures::metrics(rng).encode_to_vec();
         for _ in 0..4 {
             let bytes = if rng.one_in(3) { rng.many(80, |rng| rng.roll() as u8) } else { damage(rng, &whole, &other) };
-            let (intake_meta, until) = (intake_meta(rng), rng.below(500));
+            let intake_meta = intake_meta(rng);
+let until = rng.below(500);
             encoder.add_from(1, &intake_meta, &bytes, ResumePoint::default(), until);
         }
         for push in encoder.finish(&Packing::default()) {

@@ -234,7 +234,8 @@ fn pair(kv: &KeyValue) -> (String, String) {
 }
 
 fn severity(record: &LogRecord) -> Vec<(String, String)> {
-    let (number, text) = (record.severity_number, &record.severity_text);
+    let number = record.severity_number;
+    let text = &record.severity_text;
     if number == 0 && text.is_empty() {
         return vec![];
     }

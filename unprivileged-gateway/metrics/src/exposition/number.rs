@@ -27,12 +27,14 @@ pub fn leading(text: &[u8]) -> Option<(f64, usize)> {
     let digit = |at: usize| text.get(at).map(|byte| byte.wrapping_sub(b'0')).filter(|digit| *digit < 10);
     let negative = text.first() == Some(&b'-');
     let begin = usize::from(negative);
-    let (mut at, mut mantissa) = (begin, 0u64);
+    let mut at = begin;
+    let mut mantissa = 0u64;
     while let Some(digit) = digit(at) {
         mantissa = mantissa.wrapping_mul(10).wrapping_add(u64::from(digit));
         at += 1;
     }
-    let (mut digits, mut power) = (at - begin, 0i32);
+    let mut digits = at - begin;
+    let mut power = 0i32;
     if text.get(at) == Some(&b'.') {
         at += 1;
         let point = at;

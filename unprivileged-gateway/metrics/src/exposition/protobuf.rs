@@ -168,9 +168,15 @@ pub struct Metric<'a> {
 
 impl<'a> Metric<'a> {
     /// Decodes `raw` into `self`, replacing the previous metric.
-    pub fn read(&mut self, kind: FamilyKind, raw: &'a [u8], seed: u64) -> Result<(), &'static str> {
-        (self.raw, self.hash, self.at_ms, self.exemplar) = (raw, seed, None, None);
-        (self.value, self.count, self.sum, self.began_ms) = (0.0, 0.0, 0.0, None);
+    pub(crate) fn read(&mut self, kind: FamilyKind, raw: &'a [u8], seed: u64) -> Result<(), &'static str> {
+        self.raw = raw;
+        self.hash = seed;
+        self.at_ms = None;
+        self.exemplar = None;
+        self.value = 0.0;
+        self.count = 0.0;
+        self.sum = 0.0;
+        self.began_ms = None;
         self.steps.clear();
         self.exemplars.clear();
         let mut value = None;
@@ -202,7 +208,7 @@ impl<'a> Metric<'a> {
     }
 
     /// Returns the label names and values. Fails if a label is malformed or is not valid UTF-8.
-    pub fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
+    pub(crate) fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
         labels(self.raw)
     }
 
@@ -253,10 +259,12 @@ impl<'a> Metric<'a> {
 
     fn histogram(&mut self, raw: &'a [u8]) -> Result<(), &'static str> {
         let native = &mut self.native;
-        (native.schema, native.zero_threshold) = (0, 0.0);
+        native.schema = 0;
+        native.zero_threshold = 0.0;
         native.positive.clear();
         native.negative.clear();
-        let ([mut count, mut zeros], [mut count_float, mut zeros_float]) = ([0; 2], [0.0; 2]);
+        let [mut count, mut zeros] = [0; 2];
+        let [mut count_float, mut zeros_float] = [0.0; 2];
         let mut read_field = |number, value: Value<'a>| {
             match number {
                 histogram::SAMPLE_COUNT => count = varint(value)?,
@@ -293,11 +301,13 @@ impl<'a> Metric<'a> {
         self.count = if count_float > 0.0 { count_float } else { count as f64 };
         native.sum = self.sum;
         if count_float > 0.0 || zeros_float > 0.0 {
-            (native.count, native.zero_count) = (Count::Float(count_float), Count::Float(zeros_float));
+            native.count = Count::Float(count_float);
+            native.zero_count = Count::Float(zeros_float);
             native.positive.deltas.clear();
             native.negative.deltas.clear();
         } else {
-            (native.count, native.zero_count) = (Count::Whole(count), Count::Whole(zeros));
+            native.count = Count::Whole(count);
+            native.zero_count = Count::Whole(zeros);
             native.positive.counts.clear();
             native.negative.counts.clear();
         }
@@ -319,7 +329,7 @@ impl<'a> Exemplar<'a> {
     }
 
     /// Returns the label names and values. Fails if a label is malformed or is not valid UTF-8.
-    pub fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
+    pub(crate) fn labels(&self) -> Result<Vec<Pair<'a>>, &'static str> {
         labels(self.raw)
     }
 }
@@ -362,7 +372,8 @@ fn labels(raw: &[u8]) -> Result<Vec<Pair<'_>>, &'static str> {
     let mut pairs = Vec::new();
     for field in Fields(raw) {
         let (metric::LABEL, Value::Bytes(pair)) = field.map_err(WireError::text)? else { continue };
-        let (mut name, mut value) = ("", "");
+        let mut name = "";
+        let mut value = "";
         for field in Fields(pair) {
             match field.map_err(WireError::text)? {
                 (label_pair::NAME, Value::Bytes(raw)) => name = text(raw)?,

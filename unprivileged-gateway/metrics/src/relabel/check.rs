@@ -13,7 +13,8 @@ fn is_name_template(name: &str) -> bool {
             if !word(c) || first && c.is_ascii_digit() {
                 return false;
             }
-            (rest, first) = (&rest[1..], false);
+            rest = &rest[1..];
+            first = false;
             continue;
         };
         let inside = reference.strip_prefix('{').unwrap_or(reference);
@@ -22,7 +23,8 @@ fn is_name_template(name: &str) -> bool {
         if end == 0 || !closed {
             return false;
         }
-        (rest, first) = (&inside[end + usize::from(inside.len() < reference.len())..], false);
+        rest = &inside[end + usize::from(inside.len() < reference.len())..];
+        first = false;
     }
     !first
 }

@@ -171,7 +171,8 @@ impl Rules {
 
     /// Returns the labels after each rule. If a rule drops the set, its entry is `None` and is the last.
     pub fn steps(&self, labels: &Labels) -> Vec<Option<Labels>> {
-        let (mut builder, mut steps) = (labels.edit(), Vec::new());
+        let mut builder = labels.edit();
+        let mut steps = Vec::new();
         while steps.len() < self.len() && steps.last() != Some(&None) {
             steps.push(self.apply_one(steps.len(), &mut builder).then(|| builder.finish()));
         }
@@ -189,8 +190,8 @@ impl CompiledRule {
         let excerpt = || rule.regex.chars().take(60).collect::<String>();
         let pattern = Pattern::new(&rule.regex, budget).map_err(|why| format!("the regex `{}` {why}", excerpt()))?;
         let absent = rule.separator.repeat(rule.source_labels.len().saturating_sub(1));
-        let (target, replacement) =
-            (Template::new(&rule.target_label, &pattern), Template::new(&rule.replacement, &pattern));
+        let target = Template::new(&rule.target_label, &pattern);
+        let replacement = Template::new(&rule.replacement, &pattern);
         Ok(CompiledRule {
             action: rule.action,
             source_labels: rule.source_labels.clone(),
@@ -275,7 +276,8 @@ impl CompiledRule {
     }
 
     fn map(&self, labels: &mut LabelsBuilder) {
-        let (mut copies, mut bytes) = (Vec::new(), labels.bytes());
+        let mut copies = Vec::new();
+        let mut bytes = labels.bytes();
         for (name, value) in labels.iter() {
             let Some(groups) = self.pattern.groups(name, self.wants_groups) else { continue };
             let mut new = String::new();
@@ -285,7 +287,9 @@ impl CompiledRule {
                 copies.push((new, value.to_owned()));
             }
         }
-        copies.iter().for_each(|(name, value)| write(labels, name, value));
+        for (name, value) in &copies {
+            write(labels, name, value);
+        }
     }
 }
 

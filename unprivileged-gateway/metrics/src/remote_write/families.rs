@@ -41,7 +41,8 @@ impl Families {
 
     /// Returns the entries since the last call as parts that are ready to be sent.
     pub(super) fn take(&mut self) -> Vec<Part> {
-        let (mut parts, mut from) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut from = 0;
         for ends in self.ends.chunks(REQUEST_MAX as usize) {
             let to = ends.last().copied().unwrap_or(from);
             let raw = &self.written[from..to];

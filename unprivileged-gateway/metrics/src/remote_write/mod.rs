@@ -118,7 +118,9 @@ pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
     let (raw, packed) = parts.clone().fold((0, 0), |(raw, packed), p| (raw + p.raw_bytes, packed + p.packed.len()));
     let mut body = Vec::with_capacity(packed + 10);
     wire::put_varint(&mut body, raw as u64);
-    parts.for_each(|part| body.extend_from_slice(&part.packed));
+    for part in parts {
+        body.extend_from_slice(&part.packed);
+    }
     body
 }
 
@@ -148,7 +150,8 @@ impl SplitRecord {
 }
 
 fn labels_end(series: &[u8]) -> usize {
-    let (mut fields, mut end) = (Fields(series), 0);
+    let mut fields = Fields(series);
+    let mut end = 0;
     while let Some(Ok((number, _))) = fields.next() {
         if number == time_series::LABELS {
             end = series.len() - fields.0.len();
@@ -223,14 +226,17 @@ impl Encoder {
             self.symbols.begin(record);
         }
         self.walk(record, split_options, &mut result)?;
-        result.parts.iter_mut().for_each(|part| part.is_late = split_options.late);
+        for part in &mut result.parts {
+            part.is_late = split_options.late;
+        }
         Ok(result)
     }
 
     fn walk(&mut self, record: &[u8], split_options: SplitOptions, result: &mut SplitRecord) -> Result<(), Malformed> {
         let mut fields = Fields(record);
         loop {
-            let (before, at) = (fields.0, record.len() - fields.0.len());
+            let before = fields.0;
+            let at = record.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
             let whole = &before[..before.len() - fields.0.len()];
             if let Err(error) = field.and_then(|field| self.field(field, whole, split_options, result)) {
@@ -322,9 +328,12 @@ impl Encoder {
         }
         labels.sort_unstable();
         let mut builder = LabelsBuilder::default();
-        if !options.relabel.is_empty() || (options.names != Names::Utf8 && !labels.iter().copied().all(is_legacy_pair))
+        if !options.relabel.is_empty()
+            || (options.names != Names::Utf8 && !labels.iter().all(|(name, value)| is_legacy_pair(name, value)))
         {
-            labels.iter().for_each(|(name, value)| builder.set(name, value));
+            for (name, value) in &labels {
+                builder.set(name, value);
+            }
             if !options.relabel.apply(&mut builder) {
                 return Ok(false);
             }
@@ -411,7 +420,9 @@ fn fits(rules: HistogramRules, histogram: &[u8]) -> Result<Result<(), &'static s
 /// Writes a `prometheus.TimeSeries` with new labels, and copies its other fields.
 fn write_v1(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], rules: HistogramRules) -> Result<(), WireError> {
     let at = wire::open(out, write_request::TIMESERIES);
-    labels.iter().for_each(|(name, value)| put_label(out, name, value));
+    for (name, value) in labels {
+        put_label(out, name, value);
+    }
     for field in Fields(series) {
         match field? {
             (time_series::HISTOGRAMS, Value::Bytes(histogram)) if fits(rules, histogram)?.is_err() => {}
@@ -426,7 +437,8 @@ fn write_v1(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], rules: Hi
 }
 
 fn read_label(raw: &[u8]) -> Result<(&str, &str), WireError> {
-    let (mut name, mut value) = ("", "");
+    let mut name = "";
+    let mut value = "";
     for field in Fields(raw) {
         match field? {
             (label::NAME, Value::Bytes(bytes)) => name = text(bytes)?,

@@ -49,7 +49,8 @@ impl Part {
 
     /// Splits the part by the group number that `part_of` yields for each series, and returns one part per group.
     pub fn partition(&self, protocol: Protocol, part_of: &mut impl Iterator<Item = usize>) -> BTreeMap<usize, Part> {
-        let (raw, mut symbols) = (self.raw(), Vec::new());
+        let raw = self.raw();
+        let mut symbols = Vec::new();
         let mut parts: BTreeMap<usize, (Vec<u8>, ItemCounts)> = BTreeMap::new();
         let mut fields = Fields(&raw);
         loop {

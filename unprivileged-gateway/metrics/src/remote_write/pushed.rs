@@ -66,7 +66,8 @@ impl Encoder {
 
     /// Lists the first entry of every series, then the second ones, and so on, which needs the fewest parts.
     fn entries<'a>(&mut self, record: &'a [u8]) -> Result<Vec<SeriesEntry<'a>>, WireError> {
-        let (mut entries, mut rounds) = (Vec::new(), HashMap::<u64, u32>::new());
+        let mut entries = Vec::new();
+        let mut rounds = HashMap::<u64, u32>::new();
         let mut without_samples = Vec::new();
         let mut fields = Fields(record);
         loop {

@@ -133,7 +133,8 @@ impl RequestTwo {
 }
 
 fn options(protocol: Protocol) -> Options {
-    let (external_labels, relabel) = (BTreeMap::new(), Rules::default());
+    let external_labels = BTreeMap::new();
+    let relabel = Rules::default();
     Options { protocol, external_labels, relabel, names: Names::Utf8, native_histograms: true, samples_max: 1_000 }
 }
 
@@ -375,10 +376,13 @@ fn repeated_series_starts_a_new_part_if_once_is_set() {
 #[test]
 fn names_are_escaped_last_in_series_exemplars_and_families() {
     use crate::series::{self, Type, put_exemplar, put_family, put_sample};
-    let (mut record, mut trace) = (Vec::new(), Vec::new());
+    let mut record = Vec::new();
+    let mut trace = Vec::new();
     put_family(&mut record, "a.b", Type::Gauge, "Help.", "");
     let start = wire::open(&mut record, 1);
-    [("__name__", "a.b"), ("c.z", "1"), ("cA", "2")].iter().for_each(|(n, v)| put_label(&mut record, n, v));
+    for (n, v) in &[("__name__", "a.b"), ("c.z", "1"), ("cA", "2")] {
+        put_label(&mut record, n, v);
+    }
     put_sample(&mut record, 1, 1.0);
     put_label(&mut trace, "trace.id", "3");
     put_exemplar(&mut record, &trace, 1, 1.0);

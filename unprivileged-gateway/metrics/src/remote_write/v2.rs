@@ -115,7 +115,9 @@ impl Symbols {
             }
         }
         if let Some(Family { kind, help, unit }) = family.and_then(|at| self.families.get(at)) {
-            let (kind, help, unit) = (*kind, help.clone(), unit.clone());
+            let kind = *kind;
+            let help = help.clone();
+            let unit = unit.clone();
             let family = wire::open(out, remote_write_v2::time_series::METADATA);
             for (field, value) in [
                 (remote_write_v2::metadata::TYPE, kind),

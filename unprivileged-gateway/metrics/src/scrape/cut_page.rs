@@ -8,7 +8,8 @@ pub fn finish_truncated_response(page: &mut Vec<u8>, format: Format) {
     let length = match format {
         Format::Text | Format::OpenMetrics => memchr::memrchr(b'\n', page).map_or(0, |at| at + 1),
         Format::Protobuf => {
-            let (mut rest, mut length) = (&page[..], 0);
+            let mut rest = &page[..];
+            let mut length = 0;
             while wire::bytes(&mut rest).is_ok() {
                 length = page.len() - rest.len();
             }

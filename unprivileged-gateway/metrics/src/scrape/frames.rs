@@ -71,7 +71,8 @@ impl<'a> Iterator for Splitter<'a> {
                 wire::put_bytes(request, write_request::METADATA, family);
             }
         };
-        let (mut request, mut items) = (Vec::with_capacity(FRAME_BYTES + FRAME_BYTES / 8), 0);
+        let mut request = Vec::with_capacity(FRAME_BYTES + FRAME_BYTES / 8);
+        let mut items = 0;
         put_family(&mut request, self.family_before);
         while items == 0 || request.len() < FRAME_BYTES {
             let Some(Ok((number, Value::Bytes(content)))) = self.fields.next() else {
@@ -84,9 +85,10 @@ impl<'a> Iterator for Splitter<'a> {
                 continue;
             }
             let start = wire::open(&mut request, write_request::TIMESERIES);
-            match number == write_request::TIMESERIES {
-                true => request.extend_from_slice(content),
-                false => self.target.write(&mut request, content),
+            if number == write_request::TIMESERIES {
+                request.extend_from_slice(content);
+            } else {
+                self.target.write(&mut request, content);
             }
             wire::close(&mut request, start);
             items += 1;

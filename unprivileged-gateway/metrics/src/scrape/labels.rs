@@ -46,7 +46,8 @@ impl TargetLabels {
     /// Appends the output of [`encode`] with its placeholders expanded. Samples may follow the labels.
     #[inline]
     pub(super) fn write(&self, out: &mut Vec<u8>, labels: &[u8]) {
-        let (mut from, mut at) = (0, 0);
+        let mut from = 0;
+        let mut at = 0;
         while let Some(first) = labels.get(at) {
             if *first == PLACEHOLDER {
                 out.extend_from_slice(&labels[from..at]);
@@ -145,9 +146,10 @@ pub(super) fn resolve<'a>(
         options.names.escape_all(&mut labels);
     }
     check(&labels, &options.limits)?;
-    Ok(match fits_in_record(&labels) && !is_cut {
-        true => Resolved::Labels(encode(&labels, target)),
-        false => Resolved::TooLarge(shortened(labels.get(NAME))),
+    Ok(if fits_in_record(&labels) && !is_cut {
+        Resolved::Labels(encode(&labels, target))
+    } else {
+        Resolved::TooLarge(shortened(labels.get(NAME)))
     })
 }
 
@@ -159,11 +161,13 @@ fn sorted(mut pairs: Vec<Pair<'_>>, names: Names) -> Result<Vec<Pair<'_>>, Scrap
         let text = format!("the label {:?} occurs twice in a series of {series:?}", twice[0].0);
         return Err(ScrapeError { reason: FailureReason::Malformed, text });
     }
-    if names == Names::Utf8 || pairs.iter().all(|(name, value)| is_legacy_pair((name, value))) {
+    if names == Names::Utf8 || pairs.iter().all(|(name, value)| is_legacy_pair(name, value)) {
         return Ok(pairs);
     }
     let mut labels = LabelsBuilder::default();
-    pairs.iter().for_each(|(name, value)| labels.set(name, value));
+    for (name, value) in &pairs {
+        labels.set(name, value);
+    }
     names.escape_all(&mut labels);
     // With `honor_labels` an empty value removes a label of the target.
     let empty = pairs.iter().filter(|(_, value)| value.is_empty()).map(|(name, _)| names.label(name).into_owned());
@@ -179,10 +183,7 @@ fn join(labels: &mut LabelsBuilder, honor: bool, scraped: Vec<Pair<'_>>) {
         if honor {
             labels.set(&name, &value);
         } else if !value.is_empty() {
-            match labels.get(&name).is_empty() {
-                true => labels.set(&name, &value),
-                false => clashes.push((name, value)),
-            }
+            if labels.get(&name).is_empty() { labels.set(&name, &value) } else { clashes.push((name, value)) }
         }
     }
     // Shorter names go first, as in Prometheus, because both `a` and `exported_a` may conflict.
@@ -207,7 +208,8 @@ fn check(labels: &LabelsBuilder, limits: &Limits) -> Result<(), ScrapeError> {
     }
     let above = |length: usize, limit: u64| limit > 0 && length as u64 > limit;
     if above(labels.len(), limits.labels) {
-        let (count, limit) = (labels.len(), limits.labels);
+        let count = labels.len();
+        let limit = limits.labels;
         return fail(
             FailureReason::LabelLimit,
             format!("a series of {series:?} has {count} labels, the limit is {limit}"),
@@ -225,7 +227,8 @@ fn check(labels: &LabelsBuilder, limits: &Limits) -> Result<(), ScrapeError> {
             );
         }
         if above(value.len(), limits.label_value) {
-            let (length, limit) = (value.len(), limits.label_value);
+            let length = value.len();
+            let limit = limits.label_value;
             return fail(
                 FailureReason::LabelLimit,
                 format!("the label {name:?} of {series:?} has a value of {length} bytes, the limit is {limit}"),
@@ -304,24 +307,26 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn placeholders_change_only_the_size(
-            target in prop::collection::vec(("[a-dA]{1,2}", "(x{120,130})?[xy]{1,2}"), 0..6),
-            series in prop::collection::btree_map("[a-dA]{1,2}", "(x{120,130}|x{16380,16383})?[xy]{0,2}", 0..6),
-        ) {
-            let target = Labels::new(target.iter().map(|(n, v)| (n.as_str(), v.as_str())));
-            let mut all = vec![("__name__", "m")];
-            all.extend(series.iter().map(|(n, v)| (n.as_str(), v.as_str())));
-            let mut expected = LabelsBuilder::default();
-            all.iter().for_each(|(name, value)| expected.set(name, value));
-            for (name, value) in target.iter() {
-                if !series.contains_key(name) {
-                    expected.set(name, value);
-                }
-            }
-            let options = ScrapeOptions { honor_labels: true, ..ScrapeOptions::default() };
-            let expected_pairs: Vec<String> = expected.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            prop_assert_eq!(shown(&options, &target, &all), Ok(expected_pairs.join(" ")));
-        }
+            #[test]
+            fn placeholders_change_only_the_size(
+                target in prop::collection::vec(("[a-dA]{1,2}", "(x{120,130})?[xy]{1,2}"), 0..6),
+                series in prop::collection::btree_map("[a-dA]{1,2}", "(x{120,130}|x{16380,16383})?[xy]{0,2}", 0..6),
+            ) {
+                let target = Labels::new(target.iter().map(|(n, v)| (n.as_str(), v.as_str())));
+                let mut all = vec![("__name__", "m")];
+                all.extend(series.iter().map(|(n, v)| (n.as_str(), v.as_str())));
+                let mut expected = LabelsBuilder::default();
+                for (name, value) in &all {
+    expected.set(name, value);
     }
+                for (name, value) in target.iter() {
+                    if !series.contains_key(name) {
+                        expected.set(name, value);
+                    }
+                }
+                let options = ScrapeOptions { honor_labels: true, ..ScrapeOptions::default() };
+                let expected_pairs: Vec<String> = expected.iter().map(|(name, value)| format!("{name}={value}")).collect();
+                prop_assert_eq!(shown(&options, &target, &all), Ok(expected_pairs.join(" ")));
+            }
+        }
 }

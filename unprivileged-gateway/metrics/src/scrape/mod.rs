@@ -257,7 +257,9 @@ impl TargetCache {
 
     /// Restores the state before the last record, because the WAL refused that record.
     pub fn roll_back(&mut self) {
-        self.cache.flags.iter_mut().for_each(|flags| *flags = scrape_pass::rolled_back(*flags));
+        for flags in &mut self.cache.flags {
+            *flags = scrape_pass::rolled_back(*flags);
+        }
         self.vanished = 0;
         self.reported.0 = self.reported.1;
         // The last sample times are no longer known. Repeating a sample is better than losing one.
@@ -286,7 +288,9 @@ impl TargetCache {
             self.timestamps.truncate(self.cache.len());
             self.vanished = 0;
         }
-        self.cache.flags.iter_mut().for_each(|flags| *flags = scrape_pass::committed(*flags));
+        for flags in &mut self.cache.flags {
+            *flags = scrape_pass::committed(*flags);
+        }
         self.reported.1 = self.reported.0;
     }
 
@@ -304,7 +308,9 @@ impl TargetCache {
             rules && *limits == options.limits && *honor == options.honor_labels && *names == options.names
         });
         if !same {
-            self.cache.keys.iter_mut().for_each(|key| *key = key.wrapping_add(INVALIDATION_STEP));
+            for key in &mut self.cache.keys {
+                *key = key.wrapping_add(INVALIDATION_STEP);
+            }
             self.cache.lengths.fill(0);
             self.built_with = Some((options.rules.clone(), options.limits, options.honor_labels, options.names));
         }
@@ -314,9 +320,8 @@ impl TargetCache {
 /// Removes a byte order mark, trailing carriage returns and whitespace after a type. Returns `None` if there are none.
 fn normalized(body: &[u8]) -> Option<Vec<u8>> {
     let lines = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).split(|byte| *byte == b'\n');
-    let lines = lines.map(|line| match line.starts_with(b"# TYPE") {
-        true => line.trim_ascii_end(),
-        false => line.strip_suffix(b"\r").unwrap_or(line),
+    let lines = lines.map(|line| {
+        if line.starts_with(b"# TYPE") { line.trim_ascii_end() } else { line.strip_suffix(b"\r").unwrap_or(line) }
     });
     let len = lines.clone().map(|line| line.len() + 1).sum::<usize>() - 1;
     (len < body.len()).then(|| lines.flat_map(|line| line.iter().chain(b"\n")).copied().take(len).collect())

@@ -28,7 +28,8 @@ impl Target {
     }
 
     fn scrape(&mut self, body: &str) -> Result<(ScrapeCounts, Vec<String>), ScrapeError> {
-        let (stamp, mut out) = (self.stamp(), b"before".to_vec());
+        let stamp = self.stamp();
+        let mut out = b"before".to_vec();
         let counts = self.cache.scraped(&self.options, &self.labels, body.as_bytes(), self.format, stamp, &mut out);
         assert!(counts.is_ok() || out == b"before", "a failure must not write");
         Ok((counts?, self.shown(&out[6..])))
@@ -40,13 +41,15 @@ impl Target {
     }
 
     fn failed(&mut self) -> Vec<String> {
-        let (stamp, mut out) = (self.stamp(), Vec::new());
+        let stamp = self.stamp();
+        let mut out = Vec::new();
         self.cache.failed(&self.options, &self.labels, stamp, &mut out);
         self.shown(&out)
     }
 
     fn ended(&mut self) -> Vec<String> {
-        let (stamp, mut out) = (self.stamp(), Vec::new());
+        let stamp = self.stamp();
+        let mut out = Vec::new();
         self.cache.end_series(&self.options, &self.labels, stamp.at_ms, &mut out);
         self.shown(&out)
     }
@@ -232,7 +235,9 @@ fn only_series_above_the_record_limits_are_skipped() {
 fn a_target_with_hundreds_of_labels_has_all_of_them_in_its_report() {
     let mut target = Target::new(ScrapeOptions::default());
     let mut labels = target.labels.edit();
-    (0..300).for_each(|n| labels.set(&format!("a{n}"), "v"));
+    for n in 0..300 {
+        labels.set(&format!("a{n}"), "v");
+    }
     target.labels = labels.finish();
     assert!(target.rows("m 1\n").iter().all(|row| row.matches("=v").count() == 300));
 }
@@ -323,7 +328,8 @@ fn cached_series_takes_about_thirty_bytes() {
 
 /// Encodes a protobuf family with one metric that has `value` in `field`.
 fn family(name: &str, kind: u8, field: u32, value: &[u8]) -> Vec<u8> {
-    let (mut raw, mut out) = (Vec::new(), Vec::new());
+    let mut raw = Vec::new();
+    let mut out = Vec::new();
     wire::put_bytes(&mut raw, 1, name.as_bytes());
     raw.extend([3 << 3 | wire::VARINT, kind]);
     let metric = wire::open(&mut raw, 4);
@@ -347,7 +353,8 @@ fn created_timestamp_is_written_where_requested() {
     let body = [family("a_total", 0, 3, &counter), family("h", 4, 7, &histogram)].concat();
     for (start_timestamps, expected) in [(false, vec![]), (true, vec![1_600_000_000_250; 2])] {
         let mut target = Target::new(ScrapeOptions { start_timestamps, ..ScrapeOptions::default() });
-        let (stamp, mut out) = (target.stamp(), Vec::new());
+        let stamp = target.stamp();
+        let mut out = Vec::new();
         target.cache.scraped(&target.options, &target.labels, &body, Format::Protobuf, stamp, &mut out).unwrap();
         assert_eq!(target.shown(&out)[..2], ["a_total{} 5", "h{} histogram of 1 sum 0 in 0"]);
         let mut found = Vec::new();
@@ -378,9 +385,13 @@ fn bodies_from_windows_give_the_same_series() {
 /// Scrapes a large body, and checks that each frame has complete series and their help text. Returns the counts, the
 /// size in memory, and the total size of the frames.
 fn in_frames(target: &mut Target, series: &str) -> (ScrapeCounts, usize, usize) {
-    let (body, stamp, mut out) = (format!("# HELP a Its help.\n{series}"), target.stamp(), Vec::new());
+    let body = format!("# HELP a Its help.\n{series}");
+    let stamp = target.stamp();
+    let mut out = Vec::new();
     let counts = target.cache.scraped(&target.options, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out);
-    let (counts, mut items, mut bytes) = (counts.expect("the scrape succeeds"), 0, 0);
+    let counts = counts.expect("the scrape succeeds");
+    let mut items = 0;
+    let mut bytes = 0;
     for Frame { request, items: stated } in frames(&out, counts.items, &target.labels) {
         assert!(request.len() < 9 << 20 && memchr::memmem::find(&request, b"Its help.").is_some());
         let is_whole = |series: &crate::series::Series<'_>| {
@@ -388,7 +399,8 @@ fn in_frames(target: &mut Target, series: &str) -> (ScrapeCounts, usize, usize) 
         };
         let whole = parts(&request).filter(|part| matches!(part, Ok(Part::Series(series)) if is_whole(series)));
         assert_eq!(whole.count(), stated as usize);
-        (items, bytes) = (items + stated, bytes + request.len());
+        items += stated;
+        bytes += request.len();
     }
     assert_eq!(items, counts.items);
     (counts, out.len(), bytes)
@@ -422,8 +434,10 @@ fn series_beyond_the_memory_limit_are_skipped_and_counted() {
 
 #[test]
 fn oversized_help_text_is_truncated() {
-    let (mut target, mut out) = (Target::new(ScrapeOptions::default()), Vec::new());
-    let (body, stamp) = (format!("# HELP a {}\na 1\n", "é".repeat(1 << 20)), target.stamp());
+    let mut target = Target::new(ScrapeOptions::default());
+    let mut out = Vec::new();
+    let body = format!("# HELP a {}\na 1\n", "é".repeat(1 << 20));
+    let stamp = target.stamp();
     target.cache.scraped(&target.options, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out).unwrap();
     assert!(out.len() < 300 << 10 && target.shown(&out)[0] == "a{} 1");
 }

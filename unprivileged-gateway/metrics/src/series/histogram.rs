@@ -116,17 +116,17 @@ impl Buckets {
         }
         let mut counts = std::mem::take(&mut self.deltas);
         let mut count = 0i64;
-        counts.iter_mut().for_each(|delta| {
+        for delta in &mut counts {
             count = count.wrapping_add(*delta);
             *delta = count;
-        });
+        }
         self.deltas = regrouped(&mut self.spans, &counts, shift);
         let mut before = 0i64;
-        self.deltas.iter_mut().for_each(|count| {
+        for count in &mut self.deltas {
             let delta = count.wrapping_sub(before);
             before = *count;
             *count = delta;
-        });
+        }
     }
 
     /// Validates the spans and counts, and returns the sum of the counts.
@@ -160,7 +160,9 @@ fn regrouped<T: Copy + Default + PartialEq + std::ops::AddAssign>(
 ) -> Vec<T> {
     let mut merged: Vec<T> = Vec::with_capacity(counts.len());
     let mut rows: Vec<Span> = Vec::with_capacity(spans.len());
-    let (mut counts, mut index, mut last) = (counts.iter(), 0i32, None);
+    let mut counts = counts.iter();
+    let mut index = 0i32;
+    let mut last = None;
     for span in spans.iter() {
         index = index.wrapping_add(span.offset);
         for _ in 0..span.length {
@@ -218,7 +220,7 @@ impl Histogram {
     }
 
     /// Checks that Prometheus would accept the histogram.
-    pub fn check(&self) -> Result<(), &'static str> {
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
         if self.schema != CUSTOM_BUCKETS && !(SCHEMA_MIN..=SCHEMA_DEFINED_MAX).contains(&self.schema) {
             return Err("a histogram has an invalid schema");
         }
@@ -307,7 +309,9 @@ impl Histogram {
 
 fn put_doubles(out: &mut Vec<u8>, values: &[f64]) {
     wire::put_varint(out, values.len() as u64 * 8);
-    values.iter().for_each(|value| out.extend(value.to_le_bytes()));
+    for value in values {
+        out.extend(value.to_le_bytes());
+    }
 }
 
 /// Appends the spans, deltas and counts as three consecutive fields, starting at `field`.
@@ -320,7 +324,9 @@ fn put_buckets(out: &mut Vec<u8>, field: u32, buckets: &Buckets) {
     }
     if !buckets.deltas.is_empty() {
         let packed = wire::open(out, field + 1);
-        buckets.deltas.iter().for_each(|delta| wire::put_varint(out, zigzag(*delta)));
+        for delta in &buckets.deltas {
+            wire::put_varint(out, zigzag(*delta));
+        }
         wire::close(out, packed);
     }
     if !buckets.counts.is_empty() {

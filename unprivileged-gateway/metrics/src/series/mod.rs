@@ -231,7 +231,11 @@ pub fn put_exemplar(out: &mut Vec<u8>, labels: &[u8], at_ms: i64, value: f64) {
 /// Appends a `prometheus.TimeSeries`. The labels must be sorted.
 fn put_series(out: &mut Vec<u8>, labels: &[(&str, &str)], samples: &[(i64, f64)]) {
     let series = wire::open(out, write_request::TIMESERIES);
-    labels.iter().for_each(|(name, value)| put_label(out, name, value));
-    samples.iter().for_each(|(at_ms, value)| put_sample(out, *at_ms, *value));
+    for (name, value) in labels {
+        put_label(out, name, value);
+    }
+    for (at_ms, value) in samples {
+        put_sample(out, *at_ms, *value);
+    }
     wire::close(out, series);
 }

@@ -133,7 +133,8 @@ fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
 }
 
 fn read_label(raw: &[u8]) -> Result<(&str, &str), &'static str> {
-    let (mut name, mut value) = ("", "");
+    let mut name = "";
+    let mut value = "";
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {
             (label::NAME, Value::Bytes(bytes)) => name = text(bytes)?,
@@ -185,7 +186,9 @@ fn read_histogram(raw: &[u8]) -> Result<NativeHistogram<'_>, &'static str> {
 }
 
 fn read_sample(raw: &[u8]) -> Result<(i64, f64, Option<i64>), &'static str> {
-    let (mut at_ms, mut value, mut start_ms) = (0, 0.0, None);
+    let mut at_ms = 0;
+    let mut value = 0.0;
+    let mut start_ms = None;
     for field in Fields(raw) {
         match field.map_err(wire::WireError::text)? {
             (sample::VALUE, Value::Fixed64(bits)) => value = f64::from_bits(bits),

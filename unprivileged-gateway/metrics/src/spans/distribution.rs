@@ -67,11 +67,14 @@ impl Distribution {
     fn exponential(&mut self, value: f64, buckets_max: usize) -> &mut u64 {
         let finest = (value.log2() * f64::from(1 << SCALE_MAX)).ceil() as i32 - 1;
         if self.buckets.is_empty() {
-            (self.offset, self.buckets) = (finest, vec![0]);
+            self.offset = finest;
+            self.buckets = vec![0];
         }
-        let (index, last) = (finest >> self.merges, self.offset + self.buckets.len() as i32 - 1);
+        let index = finest >> self.merges;
+        let last = self.offset + self.buckets.len() as i32 - 1;
         if !(self.offset..=last).contains(&index) {
-            let (low, high) = (index.min(self.offset), index.max(last));
+            let low = index.min(self.offset);
+            let high = index.max(last);
             let size = |merges: i32| ((high >> merges) - (low >> merges)) as usize + 1;
             let merges = (0..31).find(|merges| size(*merges) <= buckets_max).unwrap_or(31);
             let mut buckets = vec![0u64; size(merges)];
@@ -79,7 +82,9 @@ impl Distribution {
                 let merged = &mut buckets[((index >> merges) - (low >> merges)) as usize];
                 *merged = merged.saturating_add(*count);
             }
-            (self.buckets, self.offset, self.merges) = (buckets, low >> merges, self.merges + merges);
+            self.buckets = buckets;
+            self.offset = low >> merges;
+            self.merges += merges;
         }
         &mut self.buckets[((finest >> self.merges) - self.offset) as usize]
     }

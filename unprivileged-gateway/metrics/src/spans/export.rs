@@ -95,7 +95,9 @@ impl Table {
         let is_cumulative = !self.settings.is_delta;
         for mut series in all.into_iter().filter(|series| is_cumulative && !is_idle(series)) {
             series.is_new = false;
-            series.distributions.iter_mut().for_each(|distribution| distribution.exemplars = None);
+            for distribution in &mut series.distributions {
+                distribution.exemplars = None;
+            }
             self.push(series);
         }
     }
@@ -138,12 +140,14 @@ impl Writer<'_> {
         if metric.distribution.is_some() {
             put_bytes(out, metric::UNIT, self.table.unit.0.as_bytes());
         }
-        let (data, is_cumulative, mut points) = (open(out, layout.data), !self.table.settings.is_delta, 0);
+        let data = open(out, layout.data);
+        let is_cumulative = !self.table.settings.is_delta;
+        let mut points = 0;
         for series in all {
             let zero = (is_cumulative && series.is_new).then_some(Point::Zero);
             let stale = (is_cumulative && (self.is_idle)(series)).then_some(Point::Stale);
             for point in [zero, Some(Point::Current), stale].into_iter().flatten() {
-                self.point(series, point, (metric, layout), out);
+                self.point(series, point, metric, layout, out);
                 points += 1;
             }
         }
@@ -157,8 +161,9 @@ impl Writer<'_> {
         points
     }
 
-    fn point(&self, series: &Series, point: Point, (metric, layout): (&Metric, &Layout), out: &mut Vec<u8>) {
-        let (empty, unit_ns) = (Distribution::default(), self.table.unit.1);
+    fn point(&self, series: &Series, point: Point, metric: &Metric, layout: &Layout, out: &mut Vec<u8>) {
+        let empty = Distribution::default();
+        let unit_ns = self.table.unit.1;
         let (at, count, distribution) = match point {
             Point::Zero => (series.started_at + STEP_NS, 0, &empty),
             Point::Current => {
@@ -213,7 +218,9 @@ impl Writer<'_> {
         let positive = open(out, exponential_histogram_data_point::POSITIVE);
         put_number(out, buckets::OFFSET, zigzag(distribution.offset.into()));
         let counts = open(out, buckets::BUCKET_COUNTS);
-        distribution.buckets.iter().for_each(|count| put_varint(out, *count));
+        for count in &distribution.buckets {
+            put_varint(out, *count);
+        }
         close(out, counts);
         close(out, positive);
     }

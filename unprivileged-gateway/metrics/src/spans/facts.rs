@@ -61,7 +61,8 @@ impl Facts {
 
     pub(super) fn add_span(&mut self, service: &Arc<str>, span: &Span<'_>, received_at: u64) {
         let Span { kind, duration_ns, .. } = *span;
-        let (is_root, has_failed) = (span.parent == [0; 8], span.status == Status::Error);
+        let is_root = span.parent == [0; 8];
+        let has_failed = span.status == Status::Error;
         let is_request = is_root || matches!(kind, Kind::Server | Kind::Consumer);
         if is_request && self.reserve(size_of::<HeldRequest>() + service.len() + span.name.len()) {
             let start = self.names.len();

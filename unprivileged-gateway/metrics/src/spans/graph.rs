@@ -3,7 +3,7 @@
 use super::call::{Call, Connection};
 use super::distribution::Observation;
 use super::half::Half;
-use super::table::{Key, Labels, Metric, Table, put_attribute};
+use super::table::{Labels, Metric, SeriesKey, Table, put_attribute};
 use super::{GraphSettings, mix};
 use model::any_value::Any;
 use model::attributes::put;
@@ -82,11 +82,12 @@ impl Graph {
         };
         let observations =
             sides.map(|side| Observation { duration_ns: side.duration_ns, weight: 1, id: side.id.as_ref() });
-        self.table.add(Key { id, group: client.tenant_hash, class, metrics }, describe, observations, now)
+        self.table.add(SeriesKey { id, group: client.tenant_hash, class, metrics }, describe, observations, now)
     }
 
     pub(super) fn count_loss(&mut self, half: &Half, loss: Loss, now: u64) {
-        let (party, side) = (&*half.party, if half.kind.is_caller() { "client" } else { "server" });
+        let party = &*half.party;
+        let side = if half.kind.is_caller() { "client" } else { "server" };
         let id = xxh3_64_with_seed(side.as_bytes(), mix(!party.tenant_hash, loss as u64));
         let id = xxh3_64_with_seed(party.service.as_bytes(), id);
         let describe = |is_overflow: bool| {
@@ -96,6 +97,6 @@ impl Graph {
             }
             labels
         };
-        self.table.add(Key { id, group: party.tenant_hash, class: 0, metrics: loss as u8 }, describe, [], now);
+        self.table.add(SeriesKey { id, group: party.tenant_hash, class: 0, metrics: loss as u8 }, describe, [], now);
     }
 }

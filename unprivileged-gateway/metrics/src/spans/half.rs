@@ -158,7 +158,9 @@ impl Parties {
 
 fn new_party(seed: u64, [tenant, service, peer, system, encoded]: [&[u8]; 5]) -> Party {
     let text = |bytes| String::from_utf8_lossy(read::cut(bytes)).into_owned();
-    let (tenant, service, system) = (text(tenant), text(service), text(system));
+    let tenant = text(tenant);
+    let service = text(service);
+    let system = text(system);
     let peer = if peer.is_empty() { UNKNOWN.to_owned() } else { text(peer) };
     // The dimensions may come from another member, so they are encoded anew.
     let mut dimensions = Vec::new();
@@ -167,13 +169,15 @@ fn new_party(seed: u64, [tenant, service, peer, system, encoded]: [&[u8]; 5]) ->
     }
     let tenant_hash = xxh3_64_with_seed(tenant.as_bytes(), seed);
     let hash = |name: &str, dimensions| xxh3_64_with_seed(dimensions, xxh3_64_with_seed(name.as_bytes(), tenant_hash));
-    let (own_hash, peer_hash) = (hash(&service, &dimensions), hash(&peer, &[]));
+    let own_hash = hash(&service, &dimensions);
+    let peer_hash = hash(&peer, &[]);
     Party { tenant, service, peer, system, dimensions, tenant_hash, own_hash, peer_hash, is_admitted: false }
 }
 
 /// Returns the name that a client span gives its callee, or else the callee's address.
 fn callee<'a>(slots: &Slots, own: &Attributes<'a>, address: &'a mut Vec<u8>, buffer: &mut Vec<u8>) -> &'a [u8] {
-    let (name, host) = (own.first_text(&slots.peer), own.first_text(&slots.host));
+    let name = own.first_text(&slots.peer);
+    let host = own.first_text(&slots.host);
     if !name.is_empty() {
         return name;
     }
@@ -184,7 +188,9 @@ fn callee<'a>(slots: &Slots, own: &Attributes<'a>, address: &'a mut Vec<u8>, buf
         None | Some(b"80" | b"443") => host,
         Some(port) => {
             address.clear();
-            [host, b":", port].iter().for_each(|part| address.extend_from_slice(part));
+            for part in &[host, b":", port] {
+                address.extend_from_slice(part);
+            }
             address
         }
     }
@@ -222,8 +228,10 @@ pub(super) struct Half {
 impl Half {
     pub(super) fn new(
         span: &Span<'_>,
-        (party, is_database): (Arc<Party>, bool),
-        [received_at, expires_at]: [u64; 2],
+        party: Arc<Party>,
+        is_database: bool,
+        received_at: u64,
+        expires_at: u64,
         is_example: bool,
         is_exported: bool,
     ) -> Half {
@@ -263,7 +271,8 @@ impl Batch {
 /// Encodes pairs of a member and a half. Each party is written once per batch.
 pub(super) fn batches(mut halves: Vec<(usize, Half)>, bytes_max: usize, now: u64) -> Vec<Batch> {
     halves.sort_unstable_by_key(|(member, half)| (*member, Arc::as_ptr(&half.party)));
-    let (mut batches, mut last) = (Vec::<Batch>::new(), None);
+    let mut batches = Vec::<Batch>::new();
+    let mut last = None;
     for (member, half) in &halves {
         let open = batches.pop_if(|batch| batch.member == *member && batch.bytes.len() + ENTRY_BYTES_MAX <= bytes_max);
         let has_party = last.replace(Arc::as_ptr(&half.party)) != Some(Arc::as_ptr(&half.party)) || open.is_none();
@@ -275,7 +284,9 @@ pub(super) fn batches(mut halves: Vec<(usize, Half)>, bytes_max: usize, now: u64
             put_varint(out, part.len() as u64);
             out.extend_from_slice(part);
         }
-        [&half.id.trace[..], &half.id.span, &half.link].iter().for_each(|id| out.extend_from_slice(id));
+        for id in &[&half.id.trace[..], &half.id.span, &half.link] {
+            out.extend_from_slice(id);
+        }
         put_varint(out, half.duration_ns);
         put_varint(out, half.expires_at.saturating_sub(now) / 1_000_000);
         batch.halves += 1;
@@ -289,7 +300,8 @@ pub(super) fn read_batch(batch: &[u8], parties: &mut Parties, wait_ns: u64, now:
     fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
         wire::take(rest, N as u64).ok()?.try_into().ok()
     }
-    let (rest, mut halves) = (&mut batch.strip_prefix(Batch::EMPTY)?, Vec::<Half>::new());
+    let rest = &mut batch.strip_prefix(Batch::EMPTY)?;
+    let mut halves = Vec::<Half>::new();
     while !rest.is_empty() {
         let [flags, kind, hops] = take(rest)?;
         let [has_party, has_failed, is_example, is_exported, is_paired] =

@@ -123,7 +123,8 @@ pub struct Analyzer {
 impl Analyzer {
     /// `seed` must be random, so that senders cannot choose colliding names.
     pub fn new(seed: u64, has_facts: bool) -> Analyzer {
-        let (settings, mut names) = (Settings::default(), Names::default());
+        let settings = Settings::default();
+        let mut names = Names::default();
         let mut parties = Parties::new(seed);
         parties.configure(&settings.calls, &mut names);
         let outputs = Outputs { facts: has_facts.then(Facts::default), ..Outputs::default() };
@@ -166,9 +167,10 @@ impl Analyzer {
             .stored
             .map(|stored| read::resources(stored).flat_map(read::spans).map(|span| id_of(&Span::read(span))).collect());
         let received_at = input.intake_meta.received_at;
-        let (mut resource, mut attributes) = (Resource::default(), Attributes::default());
+        let mut resource = Resource::default();
+        let mut attributes = Attributes::default();
         for (index, content) in read::resources(input.request).enumerate() {
-            resource.read(content, (input.intake_meta, index), names, *seed);
+            resource.read(content, input.intake_meta, index, names, *seed);
             if resource.service.is_empty() {
                 outputs.statistics.without_service += read::spans(content).count() as u64;
                 continue;
@@ -189,9 +191,9 @@ impl Analyzer {
                     facts.add_span(&resource.service, &span, received_at);
                 }
                 if is_half {
-                    let party = parties.of_span(span.kind, &resource, &attributes);
+                    let (party, is_database) = parties.of_span(span.kind, &resource, &attributes);
                     let expires_at = now.saturating_add(settings.calls.wait_ns);
-                    let half = Half::new(&span, party, [received_at, expires_at], is_example, is_exported);
+                    let half = Half::new(&span, party, is_database, received_at, expires_at, is_example, is_exported);
                     pairing.add(half, &settings.calls, outputs, now);
                 }
             }
@@ -224,7 +226,9 @@ impl Analyzer {
         if self.outputs.graph.is_none() && (is_exported || self.outputs.facts.is_none()) {
             return false;
         }
-        halves.into_iter().for_each(|half| self.pairing.add(half, &self.settings.calls, &mut self.outputs, now));
+        for half in halves {
+            self.pairing.add(half, &self.settings.calls, &mut self.outputs, now);
+        }
         true
     }
 
@@ -235,12 +239,16 @@ impl Analyzer {
 
     /// Appends the current values of span metrics to `out`, and removes idle series.
     pub fn export_span_metrics(&mut self, now: u64, out: &mut Vec<Export>) {
-        self.span_metrics.iter_mut().for_each(|span_metrics| span_metrics.table.export(now, out));
+        if let Some(span_metrics) = &mut self.span_metrics {
+            span_metrics.table.export(now, out);
+        }
     }
 
     /// Does the same for the service graph.
     pub fn export_graph(&mut self, now: u64, out: &mut Vec<Export>) {
-        self.outputs.graph.iter_mut().for_each(|graph| graph.table.export(now, out));
+        if let Some(graph) = &mut self.outputs.graph {
+            graph.table.export(now, out);
+        }
     }
 
     pub fn statistics(&self) -> Statistics {

@@ -66,7 +66,9 @@ impl Pairing {
             }
             (false, true) => {
                 self.others -= waiting.others.len();
-                entry.remove().into_halves().for_each(|server| pair(&mut half, server, outputs, now));
+                for server in entry.remove().into_halves() {
+                    pair(&mut half, server, outputs, now);
+                }
                 if half.kind == Kind::Producer && half.party.is_admitted {
                     self.by_link.insert(key, Waiting { first: half, others: Vec::new() });
                 }
@@ -83,7 +85,9 @@ impl Pairing {
     pub(super) fn expire(&mut self, until: u64, now: u64, outputs: &mut Outputs) {
         for (_, waiting) in self.by_link.extract_if(|_, waiting| waiting.first.expires_at <= until) {
             self.others -= waiting.others.len();
-            waiting.into_halves().for_each(|half| alone(half, outputs, now));
+            for half in waiting.into_halves() {
+                alone(half, outputs, now);
+            }
         }
         // A table that was large once would make every later visit slow.
         if self.by_link.is_empty() {

@@ -86,7 +86,10 @@ pub(super) struct Span<'a> {
 impl<'a> Span<'a> {
     #[inline]
     pub(super) fn read(content: &'a [u8]) -> Span<'a> {
-        let (mut span, mut fields, mut start, mut end) = (Span::default(), Fields(content), 0u64, 0u64);
+        let mut span = Span::default();
+        let mut fields = Fields(content);
+        let mut start = 0u64;
+        let mut end = 0u64;
         loop {
             let rest = fields.0;
             let Some(Ok(field)) = fields.next() else { break };
@@ -294,11 +297,18 @@ pub(super) struct Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    pub(super) fn read(&mut self, content: &'a [u8], at: (&'a IntakeMetadata, usize), names: &Names, seed: u64) {
-        let (intake_meta, index) = at;
+    pub(super) fn read(
+        &mut self,
+        content: &'a [u8],
+        intake_meta: &'a IntakeMetadata,
+        index: usize,
+        names: &Names,
+        seed: u64,
+    ) {
         self.attributes.found = 0;
-        children(content, resource_spans::RESOURCE)
-            .for_each(|resource| self.attributes.add(resource, resource::ATTRIBUTES, names));
+        for resource in children(content, resource_spans::RESOURCE) {
+            self.attributes.add(resource, resource::ATTRIBUTES, names);
+        }
         self.attributes.add(intake_meta.resources.of(index), resource::ATTRIBUTES, names);
         let service = self.attributes.text(SERVICE_NAME);
         if self.service.as_bytes() != service {

@@ -5,7 +5,7 @@
 
 use super::distribution::Observation;
 use super::read::{self, Attributes, Names, Resource, SERVICE_INSTANCE, SERVICE_NAMESPACE, Slot, Span};
-use super::table::{Key, Labels, Metric, Table, put_attribute};
+use super::table::{Labels, Metric, SeriesKey, Table, put_attribute};
 use super::{DEFAULT_DIMENSIONS, SpanMetricsSettings, mix};
 use model::any_value::Any;
 use model::attributes::put;
@@ -122,7 +122,8 @@ impl SpanMetrics {
             let value = attributes.get(*slot).or_else(|| event?.get(*slot)).or_else(|| resource.attributes.get(*slot));
             (name, value.unwrap_or(Any::Text(default.as_bytes())))
         });
-        let (kind, status) = (span.kind as usize, span.status as usize);
+        let kind = span.kind as usize;
+        let status = span.status as usize;
         let class = (usize::from(included.kind) * kind * STATUSES.len() + usize::from(included.status) * status) as u64;
         let name = if included.name { span.name } else { &[] };
         let mut id = xxh3_64_with_seed(name, mix(!group, class << 8 | u64::from(metrics)));
@@ -150,7 +151,7 @@ impl SpanMetrics {
             }
             labels
         };
-        table.add(Key { id, group, class, metrics }, describe, [observation], now)
+        table.add(SeriesKey { id, group, class, metrics }, describe, [observation], now)
     }
 }
 

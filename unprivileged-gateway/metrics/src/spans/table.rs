@@ -26,7 +26,7 @@ pub(super) struct Metric {
 
 /// Identifies a series by hashes.
 #[derive(Clone, Copy)]
-pub(super) struct Key {
+pub(super) struct SeriesKey {
     pub(super) id: u64,
     /// The hash of the tenant and the resource.
     pub(super) group: u64,
@@ -52,7 +52,8 @@ impl Labels {
 
 /// Appends an attribute. Numbers and booleans keep their type, and other values become text.
 pub(super) fn put_attribute(out: &mut Vec<u8>, name: &str, value: Any<'_>) {
-    let (mut any, mut pair) = (Vec::new(), Vec::new());
+    let mut any = Vec::new();
+    let mut pair = Vec::new();
     match value {
         Any::Bool(value) => put_number(&mut any, any_value::BOOL_VALUE, value.into()),
         Any::Int(value) => put_number(&mut any, any_value::INT_VALUE, value as u64),
@@ -65,7 +66,7 @@ pub(super) fn put_attribute(out: &mut Vec<u8>, name: &str, value: Any<'_>) {
 }
 
 pub(super) struct Series {
-    pub(super) key: Key,
+    pub(super) key: SeriesKey,
     pub(super) labels: Labels,
     pub(super) count: u64,
     pub(super) distributions: [Distribution; 2],
@@ -111,7 +112,7 @@ impl Table {
     #[inline]
     pub(super) fn add<const N: usize>(
         &mut self,
-        key: Key,
+        key: SeriesKey,
         describe: impl FnOnce(bool) -> Labels,
         observations: [Observation<'_>; N],
         now: u64,
@@ -131,13 +132,14 @@ impl Table {
 
     /// Returns the position of a new series, or of the overflow series that replaces it.
     #[cold]
-    fn admit(&mut self, key: Key, describe: impl FnOnce(bool) -> Labels, now: u64) -> usize {
+    fn admit(&mut self, key: SeriesKey, describe: impl FnOnce(bool) -> Labels, now: u64) -> usize {
         let has_room = |max: usize| self.series.len() < max && self.bytes < max * BYTES_PER_SERIES;
         let is_group_full = self.group_sizes.get(&key.group).is_some_and(|size| *size >= self.per_group_max);
         if has_room(self.settings.series_max) && !is_group_full {
             return self.insert(key, describe(false), now);
         }
-        let overflow = |group, class: u64| Key { id: mix(group, class << 8 | u64::from(key.metrics)), group, ..key };
+        let overflow =
+            |group, class: u64| SeriesKey { id: mix(group, class << 8 | u64::from(key.metrics)), group, ..key };
         let own = overflow(key.group, key.class);
         let has_own = self.index.contains_key(&own.id) || has_room(self.settings.series_max + OVERFLOW_SERIES_MAX);
         let key = if has_own { own } else { overflow(0, 0) };
@@ -149,7 +151,7 @@ impl Table {
         self.insert(key, labels, now)
     }
 
-    fn insert(&mut self, key: Key, labels: Labels, now: u64) -> usize {
+    fn insert(&mut self, key: SeriesKey, labels: Labels, now: u64) -> usize {
         // The series was zero at the last export. It begins after the stale marker of a predecessor.
         let started_at = self.exported_at + if self.settings.is_delta { 0 } else { 2 * STEP_NS };
         let distributions = Default::default();

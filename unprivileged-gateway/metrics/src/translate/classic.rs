@@ -21,14 +21,16 @@ pub(super) struct ExplicitHistogram {
 
 impl ExplicitHistogram {
     pub(super) fn clear(&mut self) {
-        (self.count, self.sum) = (0, None);
+        self.count = 0;
+        self.sum = None;
         self.bounds.clear();
         self.counts.clear();
     }
 
     /// Returns a histogram with the same series and no observations.
     pub(super) fn zeroed(&self) -> ExplicitHistogram {
-        let (bounds, counts) = (self.bounds.clone(), vec![0; self.counts.len()]);
+        let bounds = self.bounds.clone();
+        let counts = vec![0; self.counts.len()];
         ExplicitHistogram { count: 0, sum: self.sum.map(|_| 0.0), bounds, counts }
     }
 
@@ -55,17 +57,18 @@ impl ExplicitHistogram {
         name: &str,
         point: &Common<'_>,
     ) -> Result<(), EncodeError> {
-        let (mut floor, mut below) = (f64::NEG_INFINITY, 0_u64);
+        let mut floor = f64::NEG_INFINITY;
+        let mut below = 0_u64;
         for (bound, count) in self.bounds.iter().zip(&self.counts) {
             below = below.saturating_add(*count);
             // A duplicate or unordered bound would duplicate a series. `+Inf` is always written below.
             if *bound > floor && bound.is_finite() {
                 let le = bound.to_string();
-                bucket(writer, name, &le, below, point, (floor, *bound))?;
+                bucket(writer, name, &le, below, point, floor, *bound)?;
                 floor = *bound;
             }
         }
-        bucket(writer, name, "+Inf", self.count, point, (floor, f64::INFINITY))?;
+        bucket(writer, name, "+Inf", self.count, point, floor, f64::INFINITY)?;
         writer.totals(name, self.count, self.sum, point);
         Ok(())
     }
@@ -77,7 +80,8 @@ fn bucket(
     le: &str,
     count: u64,
     point: &Common<'_>,
-    (above, up_to): (f64, f64),
+    above: f64,
+    up_to: f64,
 ) -> Result<(), EncodeError> {
     let series = writer.begin((name, "_bucket"), Some(("le", le)));
     writer.value(point.unless_ended(count as f64), point.at_ms);

@@ -16,15 +16,15 @@ const IDLE_MS: i64 = 3_600_000;
 
 /// The XXH3-128 hash of a label set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Key(u64, u64);
+pub(super) struct LabelsHash(u64, u64);
 
-impl From<u128> for Key {
-    fn from(hash: u128) -> Key {
-        Key((hash >> 64) as u64, hash as u64)
+impl From<u128> for LabelsHash {
+    fn from(hash: u128) -> LabelsHash {
+        LabelsHash((hash >> 64) as u64, hash as u64)
     }
 }
 
-impl Hash for Key {
+impl Hash for LabelsHash {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.1);
     }
@@ -35,7 +35,7 @@ pub(super) trait Weight {
     fn weight(&self) -> usize;
 }
 
-type Generation<V> = HashMap<Key, V, BuildHasherDefault<PassthroughHasher>>;
+type Generation<V> = HashMap<LabelsHash, V, BuildHasherDefault<PassthroughHasher>>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct TwoGenerationMap<V> {
@@ -76,16 +76,16 @@ impl<V: Weight> TwoGenerationMap<V> {
     }
 
     /// Looks an entry up without counting it as used.
-    pub(super) fn get(&self, key: Key) -> Option<&V> {
+    pub(super) fn get(&self, key: LabelsHash) -> Option<&V> {
         self.new.get(&key).or_else(|| self.last.get(&key))
     }
 
     /// Returns an entry of the new generation. The caller must not change its weight.
-    pub(super) fn recent(&mut self, key: Key) -> Option<&mut V> {
+    pub(super) fn recent(&mut self, key: LabelsHash) -> Option<&mut V> {
         self.new.get_mut(&key)
     }
 
-    pub(super) fn take(&mut self, key: Key) -> Option<V> {
+    pub(super) fn take(&mut self, key: LabelsHash) -> Option<V> {
         if let Some(value) = self.new.remove(&key) {
             self.new_bytes = self.new_bytes.saturating_sub(value.weight());
             return Some(value);
@@ -94,7 +94,7 @@ impl<V: Weight> TwoGenerationMap<V> {
     }
 
     /// Inserts an entry, and returns the number of entries that were evicted to make space.
-    pub(super) fn put(&mut self, key: Key, value: V, capacity: usize) -> usize {
+    pub(super) fn put(&mut self, key: LabelsHash, value: V, capacity: usize) -> usize {
         let weight = value.weight();
         let full = !self.new.is_empty() && self.new_bytes + weight > capacity;
         let evicted = if full { self.close() } else { 0 };

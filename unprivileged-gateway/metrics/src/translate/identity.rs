@@ -4,7 +4,7 @@
 //! [`super::writers`] decides whether the qualifier is added to `instance`.
 
 use super::TranslateOptions;
-use super::generations::Key;
+use super::generations::LabelsHash;
 use super::label_builder::cut;
 use crate::series::LABEL_BYTES_MAX;
 use model::any_value::{Any, EncodeError, key_value, text};
@@ -117,7 +117,8 @@ impl Identity {
         enrichment: impl Iterator<Item = (&'a str, &'a str)>,
         options: &TranslateOptions,
     ) -> Result<Identity, EncodeError> {
-        let (mut found, mut label) = (Collected::default(), Vec::new());
+        let mut found = Collected::default();
+        let mut label = Vec::new();
         let mut configured = |name: &[u8]| {
             let is_named = |wanted: &String| {
                 label.clear();
@@ -138,7 +139,8 @@ impl Identity {
 
     fn of(Collected { service, origin, qualifiers }: Collected) -> Identity {
         let [namespace, pod, container, uid, host, container_id] = origin;
-        let (has_id, has_pod) = (!service[2].is_empty(), !pod.is_empty());
+        let has_id = !service[2].is_empty();
+        let has_pod = !pod.is_empty();
         // OpenTelemetry's conventions for Kubernetes name an instance `namespace.pod.container`.
         let in_pod: Vec<&[u8]> =
             [&namespace[..], &pod, &container].into_iter().filter(|part| has_pod && !part.is_empty()).collect();
@@ -181,7 +183,7 @@ impl Identity {
     }
 
     /// Identifies `job` and `instance`, with or without the qualifier.
-    pub(super) fn key(&self, is_qualified: bool) -> Key {
+    pub(super) fn key(&self, is_qualified: bool) -> LabelsHash {
         let qualifier = if is_qualified { self.qualifier() } else { 0 };
         xxh3_128_with_seed(&self.instance, xxh3_64_with_seed(&self.job, qualifier)).into()
     }

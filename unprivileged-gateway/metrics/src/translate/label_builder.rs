@@ -129,7 +129,8 @@ impl LabelBuilder {
     /// many. The labels named in `kept` are never skipped.
     pub(super) fn sort_and_cut(&mut self, kept: &[&str]) {
         self.resolve();
-        let (mut sorted, mut remaining) = (std::mem::take(&mut self.sorted), OWN_LABELS_MAX - kept.len());
+        let mut sorted = std::mem::take(&mut self.sorted);
+        let mut remaining = OWN_LABELS_MAX - kept.len();
         sorted.retain_mut(|pair| {
             let length = cut(self.value(*pair), LABEL_BYTES_MAX.saturating_sub(self.name(*pair).len())).len();
             pair.end = pair.value + length as u32;
@@ -150,7 +151,8 @@ impl LabelBuilder {
         sorted.extend_from_slice(&self.pairs);
         // The sort is stable, so the last of several equal names stays last.
         sorted.sort_by(|a, b| self.name(*a).cmp(self.name(*b)));
-        let (mut kept, mut at) = (0, 0);
+        let mut kept = 0;
+        let mut at = 0;
         while let Some(&first) = sorted.get(at) {
             let more = sorted[at + 1..].iter().take_while(|next| self.name(**next) == self.name(first)).count();
             let pair = if more == 0 { first } else { self.joined(&mut sorted[at..=at + more]) };
@@ -188,14 +190,16 @@ impl LabelBuilder {
     }
 
     fn write(&mut self) {
-        let (mut written, mut ends) = (std::mem::take(&mut self.written), std::mem::take(&mut self.ends));
+        let mut written = std::mem::take(&mut self.written);
+        let mut ends = std::mem::take(&mut self.ends);
         written.clear();
         ends.clear();
         ends.extend(self.sorted.iter().map(|pair| {
             put_pair(&mut written, self.name(*pair), self.value(*pair), b"");
             written.len()
         }));
-        (self.written, self.ends) = (written, ends);
+        self.written = written;
+        self.ends = ends;
     }
 
     /// Returns the size that [`LabelBuilder::put`] writes, excluding the metric name and the extra label.
@@ -205,7 +209,8 @@ impl LabelBuilder {
 
     /// Writes the result of [`LabelBuilder::sort_and_dedup`] as labels, with the metric's name and `more` in
     /// sorted order. `more` replaces a label of its name, which must sort after `__name__`.
-    pub(super) fn put(&self, out: &mut Vec<u8>, (first, second): Name<'_>, more: Option<(&str, &str)>) {
+    pub(super) fn put(&self, out: &mut Vec<u8>, name: Name<'_>, more: Option<(&str, &str)>) {
+        let (first, second) = name;
         let position_of = |name: &str| self.sorted.partition_point(|pair| self.name(*pair) < name.as_bytes());
         let end = |pairs: usize| pairs.checked_sub(1).and_then(|last| self.ends.get(last)).copied().unwrap_or(0);
         let labels = |from: usize, to: usize| self.written.get(end(from)..end(to)).unwrap_or_default();

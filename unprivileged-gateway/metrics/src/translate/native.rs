@@ -93,7 +93,9 @@ impl ExponentialHistogram {
         }
         self.scale -= levels;
         for side in [&mut self.positive, &mut self.negative] {
-            side.iter_mut().for_each(|bucket| bucket.0 >>= levels.min(31));
+            for bucket in side.iter_mut() {
+                bucket.0 >>= levels.min(31);
+            }
             side.dedup_by(|next, kept| {
                 let same = next.0 == kept.0;
                 kept.1 = if same { kept.1.saturating_add(next.1) } else { kept.1 };
@@ -215,7 +217,9 @@ fn put_side(out: &mut Vec<u8>, side: &[(i32, u64)], field: u32) {
     };
     for (at, bucket) in side.iter().enumerate() {
         let zeros = if at == 0 || gap(at) > GAP_MAX { 0 } else { gap(at) };
-        (0..zeros).for_each(|_| put(0));
+        for _ in 0..zeros {
+            put(0);
+        }
         put(bucket.1);
     }
     put_varint(out, deltas.len() as u64);

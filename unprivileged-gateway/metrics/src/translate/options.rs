@@ -34,7 +34,9 @@ impl TranslateOptions {
     /// Returns the same options with each attribute named as its label.
     pub(super) fn with_label_names(mut self) -> TranslateOptions {
         let names = self.promoted.iter_mut().chain(&mut self.ignored).chain(&mut self.identifying);
-        names.filter(|name| *name != ALL_ATTRIBUTES).for_each(|name| *name = model::metric_names::label(name));
+        for name in names.filter(|name| *name != ALL_ATTRIBUTES) {
+            *name = model::metric_names::label(name);
+        }
         self
     }
 

@@ -1,7 +1,7 @@
 //! Translates data points. Each is read in place, compared with the state of its series, and written.
 
 use super::classic::{ExplicitHistogram, numbers};
-use super::generations::Key;
+use super::generations::LabelsHash;
 use super::native::{ExponentialHistogram, Reset, unzigzag};
 use super::series_state::{Added, CumulativeSum, Order};
 use super::series_writer::{Exemplar, milliseconds};
@@ -101,7 +101,7 @@ impl Walk<'_, '_> {
     }
 
     /// Returns the key of the point's series in the state.
-    fn key(&mut self, family: &Family<'_>) -> Key {
+    fn key(&mut self, family: &Family<'_>) -> LabelsHash {
         let series = self.writer.begin((family.name, ""), None);
         let key = self.writer.key(&series, family.kind);
         self.writer.discard(series);
@@ -109,7 +109,7 @@ impl Walk<'_, '_> {
     }
 
     /// Records a non-delta point. Returns `None` for a duplicate. A late point is written separately from the others.
-    fn record(&mut self, key: Key, family: &Family<'_>, point: &Common<'_>) -> Option<Recorded> {
+    fn record(&mut self, key: LabelsHash, family: &Family<'_>, point: &Common<'_>) -> Option<Recorded> {
         let (order, before) = self.series_state.observe(key, point.at_ms);
         self.state.note_writer(before, point.at_ms);
         self.writer.is_late = order == Order::Late;
@@ -125,12 +125,14 @@ impl Walk<'_, '_> {
     /// this delta. Returns `None` if the delta produces no sample, because a later sample will include it.
     fn add_delta(
         &mut self,
-        key: Key,
+        key: LabelsHash,
         family: &Family<'_>,
         point: &mut Common<'_>,
         add: impl FnOnce(Option<CumulativeSum>) -> (CumulativeSum, bool),
     ) -> Option<Recorded> {
-        let (own_ms, mut begins, mut was_running) = (point.at_ms, false, false);
+        let own_ms = point.at_ms;
+        let mut begins = false;
+        let mut was_running = false;
         let Added { is_written, before, evicted } = self.series_state.add(key, &mut point.at_ms, |before| {
             was_running = before.as_ref().is_some_and(|before| !matches!(before, CumulativeSum::Ended));
             let sum;
@@ -276,8 +278,12 @@ impl Walk<'_, '_> {
         point: &[u8],
         histogram: &mut ExponentialHistogram,
     ) -> Result<(), EncodeError> {
-        (histogram.zero, histogram.sum, histogram.zero_threshold) = (0, 0.0, 0.0);
-        let (mut scale, mut positive, mut negative) = (0, Vec::new(), Vec::new());
+        histogram.zero = 0;
+        histogram.sum = 0.0;
+        histogram.zero_threshold = 0.0;
+        let mut scale = 0;
+        let mut positive = Vec::new();
+        let mut negative = Vec::new();
         let field_numbers = FieldNumbers {
             attributes: exponential_histogram_data_point::ATTRIBUTES,
             exemplars: exponential_histogram_data_point::EXEMPLARS,
@@ -329,9 +335,10 @@ impl Walk<'_, '_> {
             _ => &*histogram,
         };
         let series = self.writer.begin((family.name, ""), None);
-        match common.ended {
-            true => ExponentialHistogram::put_stale(self.writer.out, common.at_ms),
-            false => output.put(self.writer.out, reset, common.at_ms),
+        if common.ended {
+            ExponentialHistogram::put_stale(self.writer.out, common.at_ms);
+        } else {
+            output.put(self.writer.out, reset, common.at_ms);
         }
         self.writer.exemplars(&common, |_| true)?;
         self.writer.end(series);
@@ -340,7 +347,9 @@ impl Walk<'_, '_> {
     }
 
     pub(super) fn summary(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
-        let (mut count, mut sum, mut quantiles) = (0, 0.0, Vec::new());
+        let mut count = 0;
+        let mut sum = 0.0;
+        let mut quantiles = Vec::new();
         let field_numbers = FieldNumbers {
             attributes: summary_data_point::ATTRIBUTES,
             exemplars: u32::MAX,
@@ -384,7 +393,8 @@ impl Walk<'_, '_> {
 
 /// Decodes a `ValueAtQuantile`.
 fn read_quantile(quantile: &[u8]) -> Result<(f64, f64), WireError> {
-    let (mut level, mut value) = (0.0, 0.0);
+    let mut level = 0.0;
+    let mut value = 0.0;
     for field in Fields(quantile) {
         match field? {
             (value_at_quantile::QUANTILE, Value::Fixed64(bits)) => level = f64::from_bits(bits),

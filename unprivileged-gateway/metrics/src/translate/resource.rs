@@ -3,7 +3,7 @@
 //! Invariant: a resource changes the state once, in the round that first reaches it. Later rounds only rebuild its
 //! labels.
 
-use super::generations::Key;
+use super::generations::LabelsHash;
 use super::identity::{Identity, SERVICE, each_attribute};
 use super::label_builder::{LayerEnd, cut};
 use super::series_state::{Before, Order};
@@ -26,7 +26,7 @@ const COLLISIONS_MAX: usize = 16;
 
 /// Maps each `job` and plain `instance` of a request to its qualifier, or to `None` if its resources have several.
 #[derive(Debug, Default)]
-pub(super) struct Rivals(HashMap<Key, Option<u64>>);
+pub(super) struct Rivals(HashMap<LabelsHash, Option<u64>>);
 
 impl Rivals {
     /// Damaged resources are skipped here, and reported when the walk reaches them.
@@ -76,7 +76,8 @@ impl Walk<'_, '_> {
     pub(super) fn begin_resource(
         &mut self,
         metrics: &[u8],
-        (intake_meta, index): (&IntakeMetadata, usize),
+        intake_meta: &IntakeMetadata,
+        index: usize,
     ) -> Result<(), EncodeError> {
         let resource = head(metrics)?;
         let identity = Identity::read(&resource, intake_meta.enrichment_of(index), self.options)?;
@@ -99,7 +100,9 @@ impl Walk<'_, '_> {
             &resource,
             |pair| if is_service(key_value(pair)?.0) { Ok(()) } else { point_labels.attribute(pair) },
         )?;
-        identifying.iter().for_each(|(name, value)| point_labels.set(name, value));
+        for (name, value) in &identifying {
+            point_labels.set(name, value);
+        }
         point_labels.sort_and_cut(&identifying.map(|(name, _)| name));
         let promoted = self.promoted(&identity, intake_meta);
 
@@ -113,8 +116,12 @@ impl Walk<'_, '_> {
             self.state.resource = Some(CurrentResource { index, is_qualified, collision, alternates });
         }
         self.writer.point_labels.back_to(LayerEnd::default());
-        promoted.iter().for_each(|(name, value)| self.writer.point_labels.set(name, value));
-        identifying.iter().for_each(|(name, value)| self.writer.point_labels.set(name, value));
+        for (name, value) in &promoted {
+            self.writer.point_labels.set(name, value);
+        }
+        for (name, value) in &identifying {
+            self.writer.point_labels.set(name, value);
+        }
         Ok(())
     }
 
@@ -145,7 +152,7 @@ impl Walk<'_, '_> {
     }
 
     /// Writes `target_info` with the current labels, and marks that of a predecessor as stale.
-    fn target_info(&mut self, instance: Key, naming: Naming) -> Option<Change> {
+    fn target_info(&mut self, instance: LabelsHash, naming: Naming) -> Option<Change> {
         let series = self.writer.begin((TARGET_INFO, ""), None);
         let labels = self.writer.labels(&series).to_vec();
         self.writer.discard(series);

@@ -3,7 +3,7 @@
 //! The state depends only on the records read so far, so a checkpoint and the later records reproduce it.
 
 use super::classic::ExplicitHistogram;
-use super::generations::{Key, TwoGenerationMap, Weight};
+use super::generations::{LabelsHash, TwoGenerationMap, Weight};
 use super::native::ExponentialHistogram;
 use super::writers::Writers;
 use crate::scrape::AHEAD_MAX_MS;
@@ -93,7 +93,8 @@ impl Times {
         let distance = u32::try_from(at_ms.abs_diff(self.last)).unwrap_or(0);
         if at_ms > self.last {
             let further = |earlier: u32| if earlier == 0 { 0 } else { earlier.checked_add(distance).unwrap_or(0) };
-            (self.last, self.earlier) = (at_ms, [distance, further(self.earlier[0])]);
+            self.last = at_ms;
+            self.earlier = [distance, further(self.earlier[0])];
             return Order::Newer;
         }
         if at_ms == self.last || distance > 0 && self.earlier.contains(&distance) {
@@ -200,8 +201,9 @@ impl SeriesState {
     }
 
     /// Compares the time of a non-delta point with those of its series, and records it.
-    pub(super) fn observe(&mut self, key: Key, at_ms: i64) -> (Order, Option<Before>) {
-        let (mark, horizon_ms) = (self.mark, self.horizon_ms());
+    pub(super) fn observe(&mut self, key: LabelsHash, at_ms: i64) -> (Order, Option<Before>) {
+        let mark = self.mark;
+        let horizon_ms = self.horizon_ms();
         let observe = |times: &mut Times| {
             let before = mark.after(std::mem::replace(&mut times.mark, mark), times.last);
             if times.last > horizon_ms {
@@ -225,7 +227,7 @@ impl SeriesState {
     /// `add` maps the old sum to the new one. `at_ms` becomes the time of the sample, which is later than the last.
     pub(super) fn add(
         &mut self,
-        key: Key,
+        key: LabelsHash,
         at_ms: &mut i64,
         add: impl FnOnce(Option<CumulativeSum>) -> CumulativeSum,
     ) -> Added {
@@ -239,7 +241,7 @@ impl SeriesState {
         Added { is_written, before, evicted }
     }
 
-    pub(super) fn sum(&self, key: Key) -> Option<&CumulativeSum> {
+    pub(super) fn sum(&self, key: LabelsHash) -> Option<&CumulativeSum> {
         self.sums.get(key).map(|running| &running.sum)
     }
 

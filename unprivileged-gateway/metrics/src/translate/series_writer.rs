@@ -4,7 +4,7 @@
 //! in afterwards, and always take three bytes.
 
 use super::TranslateCounts;
-use super::generations::Key;
+use super::generations::LabelsHash;
 use super::label_builder::{LabelBuilder, LayerEnd, Name};
 use super::point::Common;
 use crate::series::Type;
@@ -56,7 +56,7 @@ impl TimeSeriesWriter<'_, '_> {
     }
 
     /// Hashes the labels of a series that was just begun. `kind` distinguishes metric types that share a name.
-    pub(super) fn key(&self, series: &OpenSeries, kind: u32) -> Key {
+    pub(super) fn key(&self, series: &OpenSeries, kind: u32) -> LabelsHash {
         xxh3_128_with_seed(self.labels(series), u64::from(kind)).into()
     }
 

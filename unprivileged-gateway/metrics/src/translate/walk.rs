@@ -45,7 +45,8 @@ pub(super) fn request(
     from: ResumePoint,
     out: &mut Vec<u8>,
 ) -> Result<TranslateCounts, Malformed> {
-    let (begin, until) = (out.len(), out.len() + ROUND_BYTES);
+    let begin = out.len();
+    let until = out.len() + ROUND_BYTES;
     let received_ms = (intake_meta.received_at / 1_000_000) as i64;
     let Translator {
         options,
@@ -88,11 +89,12 @@ pub(super) fn request(
         full: false,
     };
     let mut fields = Fields(raw);
-    let (mut resource, mut at) = (0, 0);
+    let mut resource = 0;
+    let mut at = 0;
     while let Some(field) = fields.next() {
         let walked = field.map_err(EncodeError::from).and_then(|field| match field {
             (metrics_data::RESOURCE_METRICS, Value::Bytes(metrics)) => {
-                walk.resource(metrics, (intake_meta, resource)).map(|()| resource += 1)
+                walk.resource(metrics, intake_meta, resource).map(|()| resource += 1)
             }
             _ => Ok(()),
         });
@@ -108,7 +110,8 @@ pub(super) fn request(
     let TimeSeriesWriter { out, zeros, late, mut counts, .. } = walk.writer;
     out.splice(begin..begin, zeros.iter().copied());
     out.extend_from_slice(late);
-    (counts.zero_bytes, counts.late_bytes) = (zeros.len(), late.len());
+    counts.zero_bytes = zeros.len();
+    counts.late_bytes = late.len();
     Ok(counts)
 }
 
@@ -167,11 +170,11 @@ impl Walk<'_, '_> {
         self.full
     }
 
-    fn resource(&mut self, metrics: &[u8], enrichment: (&IntakeMetadata, usize)) -> Result<(), EncodeError> {
+    fn resource(&mut self, metrics: &[u8], intake_meta: &IntakeMetadata, index: usize) -> Result<(), EncodeError> {
         if !has_points(metrics)? || self.is_full() {
             return Ok(());
         }
-        self.begin_resource(metrics, enrichment)?;
+        self.begin_resource(metrics, intake_meta, index)?;
         let base = self.writer.point_labels.mark();
         for field in Fields(metrics) {
             if let (resource_metrics::SCOPE_METRICS, Value::Bytes(scope)) = field? {
@@ -281,7 +284,8 @@ struct Metric<'a> {
 
 impl<'a> Metric<'a> {
     fn read(bytes: &'a [u8]) -> Result<Metric<'a>, WireError> {
-        let (mut metric, mut data) = (Metric::default(), None);
+        let mut metric = Metric::default();
+        let mut data = None;
         for field in Fields(bytes) {
             match field? {
                 (metric::NAME, Value::Bytes(name)) => metric.name = name,
@@ -297,7 +301,8 @@ impl<'a> Metric<'a> {
                 ) => {
                     // If several kinds are present, the last one wins.
                     if kind != metric.kind {
-                        (metric.kind, data) = (kind, None);
+                        metric.kind = kind;
+                        data = None;
                     }
                     merge(&mut data, points);
                 }
@@ -341,7 +346,8 @@ pub(super) fn point_times(metrics: &[u8], received_ms: i64) -> PointTimes {
             .into_iter()
             .flat_map(|kind| messages(metric, kind));
         let Some(point) = data.find_map(|data| messages(data, metric_data::DATA_POINTS).next()) else { continue };
-        let (mut start_ms, mut at_ms) = (None, received_ms);
+        let mut start_ms = None;
+        let mut at_ms = received_ms;
         for field in Fields(point).map_while(Result::ok) {
             match field {
                 (data_point::START_TIME_UNIX_NANO, Value::Fixed64(ns)) => start_ms = milliseconds(ns),

@@ -7,7 +7,7 @@
 //! Limitation: a gateway knows only the resources that send to it. Two replicas that each see one of two resources give
 //! both the plain name; [`super::TranslateOptions::identifying`] does not depend on what a gateway has seen.
 
-use super::generations::{Key, TwoGenerationMap, Weight};
+use super::generations::{LabelsHash, TwoGenerationMap, Weight};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -117,7 +117,8 @@ pub(super) struct Writers {
 impl Writers {
     /// Advances the time to that of the next request. Each generation of each map may take `generation_bytes`.
     pub(super) fn at(&mut self, received_ms: i64, generation_bytes: usize) {
-        (self.received_ms, self.generation_bytes) = (received_ms, generation_bytes);
+        self.received_ms = received_ms;
+        self.generation_bytes = generation_bytes;
         self.claims.at(received_ms);
         self.descriptions.at(received_ms);
     }
@@ -131,7 +132,7 @@ impl Writers {
     }
 
     /// Decides how a resource is named. `key` identifies its `job` and plain `instance`.
-    pub(super) fn claim(&mut self, key: Key, claim: &Claim, has_replicas: bool) -> Naming {
+    pub(super) fn claim(&mut self, key: LabelsHash, claim: &Claim, has_replicas: bool) -> Naming {
         let mut claims = self.claims.take(key).unwrap_or_default();
         let last = claims.last.replace((claim.qualifier, self.received_ms));
         let follows_another = last.is_some_and(|(other, at_ms)| other != claim.qualifier && self.is_recent(at_ms));
@@ -159,7 +160,7 @@ impl Writers {
     }
 
     /// Records the labels of a resource's `target_info`. `key` identifies its `job` and final `instance`.
-    pub(super) fn describe(&mut self, key: Key, labels: &[u8], naming: Naming) -> Option<Change> {
+    pub(super) fn describe(&mut self, key: LabelsHash, labels: &[u8], naming: Naming) -> Option<Change> {
         let known = self.descriptions.take(key);
         let mut known = known.unwrap_or_else(|| Description { labels: labels.to_vec(), ..Description::default() });
         let change = (known.labels != labels).then(|| {

@@ -36,7 +36,8 @@ fn scrape(
 
 /// Unescapes a body from the table.
 fn body(text: &str) -> Vec<u8> {
-    let (mut out, mut rest) = (Vec::new(), text.as_bytes());
+    let mut out = Vec::new();
+    let mut rest = text.as_bytes();
     while let Some((&first, rest_after)) = rest.split_first() {
         let (byte, taken) = match (first, rest_after) {
             (b'\\', [b'n', ..]) => (b'\n', 2),
@@ -58,7 +59,8 @@ fn body(text: &str) -> Vec<u8> {
 #[test]
 fn results_match_prometheus() {
     let mut mismatches = Vec::new();
-    let (mut cases, mut differences) = (0, 0);
+    let mut cases = 0;
+    let mut differences = 0;
     for line in include_str!("expositions.txt").lines().filter(|line| !line.starts_with('#')) {
         let columns: Vec<&str> = line.split('\t').collect();
         let format = if columns[0] == "text" { Format::Text } else { Format::OpenMetrics };

@@ -77,7 +77,8 @@ impl RequestV2 {
                 timestamp: it.timestamp,
             };
             let exemplars = series.exemplars.iter().map(exemplar).collect();
-            let (samples, histograms) = (series.samples.iter().map(sample).collect(), series.histograms.clone());
+            let samples = series.samples.iter().map(sample).collect();
+            let histograms = series.histograms.clone();
             request.series.push(SeriesV2 { labels, samples, histograms, exemplars, ..SeriesV2::default() });
         }
         request
@@ -217,7 +218,9 @@ proptest! {
         capacity in 0..2_000usize,
     ) {
         let mut body = encode(protocol, &sent);
-        damage.into_iter().for_each(|(at, byte)| *at.get_mut(&mut body) = byte);
+        for (at, byte) in damage {
+*at.get_mut(&mut body) = byte;
+}
         if let Ok(Ok(decoded)) = Request::open(protocol, &body).map(|request| request.decode(capacity)) {
             prop_assert!(decoded.body.len() <= capacity);
             prop_assert!(parts(&decoded.body).all(|part| part.is_ok()));
@@ -299,11 +302,13 @@ fn families(frame: &[u8]) -> Vec<(String, Type, String)> {
 #[test]
 fn metadata_and_start_times_of_protocol_2_reach_a_destination() {
     let mut request = RequestV2::of(&[series("lag_bucket", &[9]), series("lag_sum", &[9]), series("rows_count", &[9])]);
-    let (help, unit) = (request.symbol("Help."), request.symbol("seconds"));
+    let help = request.symbol("Help.");
+    let unit = request.symbol("seconds");
     for (series, kind) in request.series.iter_mut().zip([Type::Histogram, Type::Histogram, Type::Gauge]) {
         series.metadata = Some(MetadataV2 { kind: kind as i32, help, unit });
     }
-    (request.series[0].samples[0].start, request.series[1].created) = (5, 6);
+    request.series[0].samples[0].start = 5;
+    request.series[1].created = 6;
     let body = request.encode_to_vec();
     let frame = decode(Protocol::Two, &body).body;
     let described = |name: &str, kind| (name.to_owned(), kind, "Help.".to_owned());
@@ -324,7 +329,8 @@ fn metadata_of_protocol_1_is_added_to_later_frames_of_its_series() {
     let described =
         |name: &str| Metadata { kind: 3, metric_family_name: name.into(), help: "Help.".into(), unit: "".into() };
     let alone = WriteRequest { timeseries: Vec::new(), metadata: vec![described("lag"), described("unused")] };
-    let (mut catalog, alone) = (Catalog::default(), alone.encode_to_vec());
+    let mut catalog = Catalog::default();
+    let alone = alone.encode_to_vec();
     let decoded = decode(Protocol::One, &alone);
     assert_eq!((decoded.written.families, catalog.complete(&decoded).len()), (2, 0));
     let later = encode(Protocol::One, &[series("lag_bucket", &[1]), series("lag_sum", &[1]), series("up", &[1])]);
@@ -346,8 +352,8 @@ fn separate_exemplar_joins_a_sample_of_its_series() {
     let joined =
         |name, sample_at, at| TimeSeries { exemplars: exemplar_of(name, at).exemplars, ..series(name, &[sample_at]) };
     let frame = |series: &[TimeSeries]| decode(Protocol::One, &encode(Protocol::One, series)).body;
-    let (first, second) =
-        (frame(&[series("a", &[1]), exemplar_of("a", 1), exemplar_of("b", 1)]), frame(&[series("b", &[2])]));
+    let first = frame(&[series("a", &[1]), exemplar_of("a", 1), exemplar_of("b", 1)]);
+    let second = frame(&[series("b", &[2])]);
     assert_eq!(delivered(&mut encoder(Protocol::One), &first), [[joined("a", 1, 1), exemplar_of("b", 1)]]);
     // Protocol 2 has no series without samples.
     let mut two = encoder(Protocol::Two);

@@ -26,7 +26,8 @@ fn scrape(
 
 /// Returns each sample as `name{labels} value`, and the native histograms.
 fn read(raw: &[u8]) -> (Vec<String>, Vec<(String, series::Histogram)>) {
-    let (mut rows, mut histograms) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut histograms = Vec::new();
     for part in parts(raw) {
         let Part::Series(series) = part.unwrap() else { continue };
         if REPORT.contains(&series.name()) {

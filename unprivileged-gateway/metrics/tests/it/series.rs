@@ -11,7 +11,8 @@ fn pairs(series: &TimeSeries) -> Vec<(&str, &str)> {
     series.labels.iter().map(|label| (label.name.as_str(), label.value.as_str())).collect()
 }
 
-fn label((name, value): (&str, &str)) -> Label {
+fn label(pair: (&str, &str)) -> Label {
+    let (name, value) = pair;
     Label { name: name.to_owned(), value: value.to_owned() }
 }
 
@@ -115,7 +116,8 @@ fn samples_over_a_limit_are_skipped_and_counted() {
     for _ in 0..1000 {
         writer.sample("a", &[("x", &long)], 0.0, 0);
     }
-    let (samples, cut) = (writer.samples(), writer.cut());
+    let samples = writer.samples();
+    let cut = writer.cut();
     assert_eq!(samples + cut, 1003);
     assert!(cut > 3 && samples > 700, "{samples} written, {cut} skipped");
     let raw = writer.finish();
@@ -144,7 +146,8 @@ fn pair() -> impl Strategy<Value = (String, String)> {
 
 fn buckets() -> impl Strategy<Value = series::Buckets> {
     let spans = prop::collection::vec((any::<i32>(), any::<u32>()), 0..4);
-    let (deltas, counts) = (prop::collection::vec(any::<i64>(), 0..5), prop::collection::vec(any::<f64>(), 0..5));
+    let deltas = prop::collection::vec(any::<i64>(), 0..5);
+    let counts = prop::collection::vec(any::<f64>(), 0..5);
     (spans, deltas, counts).prop_map(|(spans, deltas, counts)| {
         let spans = spans.into_iter().map(|(offset, length)| series::Span { offset, length }).collect();
         series::Buckets { spans, deltas, counts }
@@ -205,7 +208,8 @@ proptest! {
             let labels: Vec<(&str, &str)> = labels.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
             writer.sample("m", &labels, *value, *at_ms);
         }
-        let (samples, cut) = (writer.samples(), writer.cut());
+        let samples = writer.samples();
+let cut = writer.cut();
         prop_assert_eq!((samples + cut) as usize, rows.len());
         let raw = writer.finish();
         let theirs = WriteRequest::decode(&raw[..]).unwrap();
@@ -225,7 +229,9 @@ proptest! {
     ) {
         let mut writer = SeriesWriter::new(&[("job", "j")]);
         writer.family("m", Type::Counter, "Help.");
-        (0..5).for_each(|i| writer.sample("m", &[("cpu", &i.to_string())], f64::from(i), 7));
+        for i in 0..5 {
+writer.sample("m", &[("cpu", &i.to_string())], f64::from(i), 7);
+}
         let mut raw = writer.finish();
         let at = at % raw.len();
         raw[at] = to;

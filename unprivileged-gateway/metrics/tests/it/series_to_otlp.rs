@@ -2,7 +2,7 @@
 
 use metrics::scrape::{Format, ScrapeOptions, ScrapeTime, TargetCache};
 use metrics::series::{self, Buckets, CUSTOM_BUCKETS, Count, Histogram, Reset, STALE, Span};
-use metrics::translate::to_otlp::{Origin, SeriesTranslator, samples_in};
+use metrics::translate::to_otlp::{SeriesSource, SeriesTranslator, samples_in};
 use model::labels::Labels;
 use model::wire;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -99,14 +99,17 @@ struct Target {
 
 impl Target {
     fn scrape(&mut self, at_ms: i64, format: Format, page: &str) -> ExportMetricsServiceRequest {
-        let (labels, mut record) = (Labels::new([("instance", "a:80"), ("job", "shop")]), Vec::new());
+        let labels = Labels::new([("instance", "a:80"), ("job", "shop")]);
+        let mut record = Vec::new();
         let time = ScrapeTime { at_ms, duration: Default::default() };
         let scraped =
             self.cache.scraped(&ScrapeOptions::default(), &labels, page.as_bytes(), format, time, &mut record);
         let counts = scraped.expect("the body is valid");
         let mut translator = SeriesTranslator::default();
-        self.checkpoint.iter().for_each(|checkpoint| translator.restore(checkpoint).expect("the checkpoint is valid"));
-        let round = translator.round(&record, (Origin::Scrape, at_ms), 0, usize::MAX).expect("the record is valid");
+        for checkpoint in &self.checkpoint {
+            translator.restore(checkpoint).expect("the checkpoint is valid");
+        }
+        let round = translator.round(&record, SeriesSource::Scrape, at_ms, 0, usize::MAX).expect("the record is valid");
         self.checkpoint = Some(translator.checkpoint());
         let infos = page.matches("\ntarget_info").count() as u64;
         assert_eq!(samples_in(&round.request) + infos, u64::from(counts.items), "every sample is in a point");
@@ -204,23 +207,27 @@ fn a_histogram_that_does_not_add_up_is_sent_as_its_series() {
 /// Appends a series of the job `shop` whose samples `put` writes. The names of `labels` sort after `job`.
 fn put_series(record: &mut Vec<u8>, name: &str, labels: &[(&str, &str)], put: impl FnOnce(&mut Vec<u8>)) {
     let message = wire::open(record, 1);
-    [("__name__", name), ("job", "shop")]
-        .iter()
-        .chain(labels)
-        .for_each(|(name, value)| series::put_label(record, name, value));
+    for (name, value) in [("__name__", name), ("job", "shop")].iter().chain(labels) {
+        series::put_label(record, name, value);
+    }
     put(record);
     wire::close(record, message);
 }
 
 /// Returns the lines of each round, and the number of samples that OTLP cannot represent.
 fn pushed(record: &[u8], max_bytes: usize) -> (Vec<Vec<String>>, u32) {
-    let (mut translator, mut next, mut rounds, mut unfit) = (SeriesTranslator::default(), Some(0), Vec::new(), 0);
+    let mut translator = SeriesTranslator::default();
+    let mut next = Some(0);
+    let mut rounds = Vec::new();
+    let mut unfit = 0;
     while let Some(from) = next {
-        let round = translator.round(record, (Origin::RemoteWrite, 1), from, max_bytes).expect("the record is valid");
+        let round =
+            translator.round(record, SeriesSource::RemoteWrite, 1, from, max_bytes).expect("the record is valid");
         rounds.push(lines(
             &ExportMetricsServiceRequest::decode(&round.request[..]).expect("the output is a valid request"),
         ));
-        (next, unfit) = (round.next, unfit + round.unfit);
+        next = round.next;
+        unfit += round.unfit;
     }
     (rounds, unfit)
 }
@@ -232,7 +239,11 @@ fn remote_written_series_are_translated_alone_in_rounds_of_any_size() {
     put_series(&mut record, "n_total", &[], |out| series::put_sample(out, 10, 1.0));
     put_series(&mut record, "h_count", &[], |out| series::put_sample(out, 10, 3.0));
     put_series(&mut record, "target_info", &[("zone", "a")], |out| series::put_sample(out, 10, 1.0));
-    put_series(&mut record, "n_total", &[], |out| [20, 0].into_iter().for_each(|at| series::put_sample(out, at, 2.0)));
+    put_series(&mut record, "n_total", &[], |out| {
+        for at in [20, 0] {
+            series::put_sample(out, at, 2.0);
+        }
+    });
     put_series(&mut record, "n_total", &[], |out| series::put_exemplar(out, &[], 15, 1.0));
     put_series(&mut record, "stated_total", &[], |out| series::put_sample_with_start(out, 10, 1.0, 4));
     series::put_family(&mut record, "h", series::Type::Histogram, "", "");

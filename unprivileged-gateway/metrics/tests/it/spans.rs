@@ -46,7 +46,8 @@ fn settings() -> Settings {
 }
 
 fn analyzer(seed: u64, change: impl FnOnce(&mut SpanMetricsSettings)) -> Analyzer {
-    let (mut analyzer, mut settings) = (Analyzer::for_view(seed), settings());
+    let mut analyzer = Analyzer::for_view(seed);
+    let mut settings = settings();
     settings.span_metrics.as_mut().map(change);
     analyzer.configure(settings, NOW);
     analyzer
@@ -154,7 +155,8 @@ fn bounds_are_inclusive_and_exemplars_are_stored_spans() {
     let mut analyzer = analyzer(1, |_| {});
     let spans = [10 * MS, 10 * MS + 1, 90 * MS, 500 * MS].into_iter().zip(1..).map(|(ns, id)| lasting(id, ns));
     let spans: Vec<Span> = spans.collect();
-    let (all, stored) = (request("cart", spans.clone()), request("cart", spans[1..3].to_vec()));
+    let all = request("cart", spans.clone());
+    let stored = request("cart", spans[1..3].to_vec());
     analyzer.read(&Input { stored: Some(&stored), ..Input::new(&all, &IntakeMetadata::default()) }, NOW);
     let [Data::Histogram(histogram)] = &data(&export(&mut analyzer, LATER), "duration")[..] else { panic!() };
     let point = &histogram.data_points[1];
@@ -172,7 +174,9 @@ fn series_beyond_the_limits_keep_their_totals() {
     let expected = ["cart a 2", "cart b 1", "cart otel.metric.overflow=true 2", "shop a 1"];
     assert_eq!(counts(&export(&mut analyzer, LATER), CALLS), expected);
     assert_eq!(analyzer.statistics().overflowed, [2, 0]);
-    (0..5000).for_each(|n| read(&mut analyzer, &format!("service-{n}"), vec![named("a")]));
+    for n in 0..5000 {
+        read(&mut analyzer, &format!("service-{n}"), vec![named("a")]);
+    }
     let lines = counts(&export(&mut analyzer, LATER), CALLS);
     let total: u64 = lines.iter().filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum();
     assert_eq!((lines.len(), total), (2101, 5006));
@@ -248,7 +252,9 @@ proptest! {
                 forward(&mut members, member);
             }
         }
-        (1..3).for_each(|member| forward(&mut members, member));
+        for member in 1..3 {
+forward(&mut members, member);
+}
         let exports: Vec<Export> = members.iter_mut().flat_map(|member| export(member, LATER)).collect();
         prop_assert_eq!(counts(&exports, REQUESTS), CALLS_OF_TRACE);
         prop_assert_eq!(counts(&exports, "traces_service_graph_unpaired_spans_total"), ["cart 1"]);
@@ -290,7 +296,8 @@ proptest! {
 
 #[test]
 fn waiting_halves_are_bounded_and_batches_fit_their_limit() {
-    let (mut analyzer, mut settings) = (Analyzer::new(1, false), settings());
+    let mut analyzer = Analyzer::new(1, false);
+    let mut settings = settings();
     assert!(!analyzer.receive(Batch::EMPTY, NOW), "a member that pairs nothing must decline");
     settings.calls.waiting_max = 5000;
     analyzer.configure(settings, NOW);

@@ -4,12 +4,12 @@
 
 use super::NAME;
 
-pub(crate) fn is_legacy_char((at, c): (usize, char), is_metric: bool) -> bool {
+pub(crate) fn is_legacy_char(at: usize, c: char, is_metric: bool) -> bool {
     c.is_ascii_alphabetic() || c == '_' || (c == ':' && is_metric) || (c.is_ascii_digit() && at > 0)
 }
 
 pub(crate) fn is_legacy(name: &str, is_metric: bool) -> bool {
-    name.bytes().enumerate().all(|(at, byte)| is_legacy_char((at, byte.into()), is_metric))
+    name.bytes().enumerate().all(|(at, byte)| is_legacy_char(at, byte.into(), is_metric))
 }
 
 /// Whether every receiver accepts this as the name of a label.
@@ -18,6 +18,6 @@ pub fn is_legacy_label(name: &str) -> bool {
 }
 
 /// Whether every receiver accepts the name of this label or, if it is `__name__`, its value.
-pub fn is_legacy_pair((name, value): (&str, &str)) -> bool {
+pub fn is_legacy_pair(name: &str, value: &str) -> bool {
     if name == NAME { is_legacy(value, true) } else { is_legacy(name, false) }
 }

@@ -29,7 +29,9 @@ impl Labels {
     /// Sorts the pairs. The last value of a duplicate name wins, and empty values are omitted.
     pub fn new<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Labels {
         let mut builder = LabelsBuilder::default();
-        pairs.into_iter().for_each(|(name, value)| builder.set(name, value));
+        for (name, value) in pairs {
+            builder.set(name, value);
+        }
         builder.finish()
     }
 
@@ -42,7 +44,8 @@ impl Labels {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         let mut from = 0;
         self.ends.chunks_exact(2).map(move |ends| {
-            let (name, value) = (ends[0] as usize, ends[1] as usize);
+            let name = ends[0] as usize;
+            let value = ends[1] as usize;
             let pair = (self.text.get(from..name), self.text.get(name..value));
             from = value;
             (pair.0.unwrap_or_default(), pair.1.unwrap_or_default())
@@ -153,7 +156,8 @@ impl LabelsBuilder {
 
     /// Keeps the labels whose name `keeps` accepts.
     pub fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
-        let (text, garbage) = (&self.text, &mut self.garbage);
+        let text = &self.text;
+        let garbage = &mut self.garbage;
         self.pairs.retain(|pair| {
             let keep = keeps(pair.name.of(text));
             *garbage += if keep { 0 } else { pair.name.len() + pair.value.len() };

@@ -13,9 +13,10 @@ impl fmt::Display for Labels {
         f.write_str("{")?;
         for (at, (name, value)) in self.iter().enumerate() {
             f.write_str(if at > 0 { ", " } else { "" })?;
-            match is_legacy_label(name) {
-                true => f.write_str(name)?,
-                false => quote(name, |c| !is_invisible(c), f)?,
+            if is_legacy_label(name) {
+                f.write_str(name)?;
+            } else {
+                quote(name, |c| !is_invisible(c), f)?;
             }
             f.write_char('=')?;
             quote(value, |c| !is_invisible(c), f)?;

@@ -96,7 +96,10 @@ impl Walk {
             match self.field(&mut b, shape, levels) {
                 Ok((_, 0)) => {}
                 // A oneof keeps the last variant: the count of an earlier one is discarded.
-                Ok((number, n)) if shape.oneof && number != chosen => (chosen, items) = (number, n),
+                Ok((number, n)) if shape.oneof && number != chosen => {
+                    chosen = number;
+                    items = n;
+                }
                 Ok((_, n)) => items = items.saturating_add(n),
                 Err(error) => {
                     self.stopped.get_or_insert((shape.name, b.as_ptr() as usize));

@@ -41,15 +41,18 @@ struct Copier<'a> {
 impl Copier<'_> {
     /// Copies a message. Returns `false` if it lacks a required ID.
     fn message(&mut self, bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<bool, WireError> {
-        let (mut fields, mut ids) = (wire::Fields(bytes), 0);
+        let mut fields = wire::Fields(bytes);
+        let mut ids = 0;
         loop {
-            let (before, start) = (fields.0, self.out.len());
+            let before = fields.0;
+            let start = self.out.len();
             let Some((number, value)) = fields.next().transpose()? else { return Ok(ids & shape.ids == shape.ids) };
             match (shape.fields.get(number as usize), value) {
                 (Some(FieldType::Message(inner)), Value::Bytes(content)) => {
-                    match self.inner(content, inner, levels.checked_sub(1).ok_or(WireError::Depth)?)? {
-                        true => self.close(number, start),
-                        false => self.out.truncate(start),
+                    if self.inner(content, inner, levels.checked_sub(1).ok_or(WireError::Depth)?)? {
+                        self.close(number, start)
+                    } else {
+                        self.out.truncate(start)
                     }
                 }
                 (Some(FieldType::Text), Value::Bytes(text)) => {

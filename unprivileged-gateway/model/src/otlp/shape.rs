@@ -101,7 +101,8 @@ impl Pruner {
             return Ok(());
         };
         let levels = levels.checked_sub(1).ok_or(WireError::Depth)?;
-        let (start, mut seen) = (self.out.len(), 0_u32);
+        let start = self.out.len();
+        let mut seen = 0_u32;
         for field in Fields(content) {
             let (number, value) = field?;
             let bit = 1_u32.checked_shl(number).unwrap_or(0);

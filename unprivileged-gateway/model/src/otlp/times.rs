@@ -29,7 +29,8 @@ pub fn with_possible_times(kind: RequestKind, request: &[u8], counts: Counts, no
     if !has_impossible_times(counts, now) {
         return None;
     }
-    let (possible, mut replacement) = (EARLIEST_NS..=now.saturating_add(AHEAD_NS_MAX), now);
+    let possible = EARLIEST_NS..=now.saturating_add(AHEAD_NS_MAX);
+    let mut replacement = now;
     let repaired = match kind {
         RequestKind::Logs => rewrite(
             request,
@@ -76,8 +77,8 @@ fn rewrite(message: &[u8], path: &[&[u32]], change: Change<'_>) -> Result<Option
 }
 
 fn log_record(record: &[u8], possible: &RangeInclusive<u64>, received_at: u64) -> Option<Vec<u8>> {
-    let (time, observed) =
-        (time_of(record, log_record::TIME_UNIX_NANO), time_of(record, log_record::OBSERVED_TIME_UNIX_NANO));
+    let time = time_of(record, log_record::TIME_UNIX_NANO);
+    let observed = time_of(record, log_record::OBSERVED_TIME_UNIX_NANO);
     let original = Some(if time > 0 { time } else { observed }).filter(|at| *at > 0 && !possible.contains(at))?;
     let mut out = with_time(
         record,
@@ -89,7 +90,8 @@ fn log_record(record: &[u8], possible: &RangeInclusive<u64>, received_at: u64) -
 }
 
 fn data_point(point: &[u8], recent: &RangeInclusive<u64>) -> Option<Vec<u8>> {
-    let (start, time) = (time_of(point, data_point::START_TIME_UNIX_NANO), time_of(point, data_point::TIME_UNIX_NANO));
+    let start = time_of(point, data_point::START_TIME_UNIX_NANO);
+    let time = time_of(point, data_point::TIME_UNIX_NANO);
     let unit =
         [1_000, 1_000_000, 1_000_000_000].into_iter().find(|unit| recent.contains(&time.saturating_mul(*unit)))?;
     let point = with_time(point, data_point::TIME_UNIX_NANO, time * unit);

@@ -6,7 +6,10 @@
 //! Limitation: the size of a compiled expression cannot be measured, only limited. Increasing limits are therefore
 //! tried, and the smallest one that fits is charged to the [`Budget`] of the rule list.
 
+mod error;
 mod re2;
+
+pub use error::PatternError;
 
 use regex::{Captures, Regex, RegexBuilder};
 
@@ -34,7 +37,7 @@ impl Budget {
     }
 
     /// Tries small limits first and charges the smallest that the expression fits.
-    fn compile<T>(&mut self, build: impl Fn(usize) -> Result<T, regex::Error>) -> Result<T, String> {
+    fn compile<T>(&mut self, build: impl Fn(usize) -> Result<T, regex::Error>) -> Result<T, PatternError> {
         for size in SIZES {
             match build(size) {
                 Ok(_) if size > self.bytes => break,
@@ -47,12 +50,11 @@ impl Budget {
                 Err(e) => {
                     let text = e.to_string();
                     let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
-                    return Err(format!("cannot be compiled: {why}"));
+                    return Err(PatternError::Unsupported { why });
                 }
             }
         }
-        Err("needs too much memory when compiled; use fewer repetitions, or split the rules into several lists"
-            .to_owned())
+        Err(PatternError::TooLarge)
     }
 }
 
@@ -65,12 +67,12 @@ pub struct Search {
 }
 
 impl Search {
-    /// Compiles an expression. The error is phrased to follow the expression, as in `has ...`.
-    pub fn new(expression: &str, budget: &mut Budget) -> Result<Search, String> {
+    /// Compiles an expression.
+    pub fn new(expression: &str, budget: &mut Budget) -> Result<Search, PatternError> {
         if expression.len() > EXPRESSION_BYTES_MAX {
-            return Err(format!("is longer than {} KiB; split it into several stages", EXPRESSION_BYTES_MAX / 1024));
+            return Err(PatternError::SearchTooLong);
         }
-        let re2::Translated { text, names } = re2::translate(expression)?;
+        let re2::Translated { text, names } = re2::translate(expression).map_err(|why| PatternError::Syntax { why })?;
         let build = |size: usize| {
             regex::bytes::RegexBuilder::new(&text).size_limit(size).dfa_size_limit(size.max(64 << 10)).build()
         };
@@ -148,18 +150,15 @@ impl Groups<'_> {
 }
 
 impl Pattern {
-    /// Compiles an expression. The error is phrased to follow the expression, as in `has ...`.
-    pub fn new(expression: &str, budget: &mut Budget) -> Result<Pattern, String> {
+    /// Compiles an expression.
+    pub fn new(expression: &str, budget: &mut Budget) -> Result<Pattern, PatternError> {
         if let Some(matcher) = words(expression).or_else(|| around(expression)) {
             return Ok(Pattern(matcher));
         }
         if expression.len() > EXPRESSION_BYTES_MAX {
-            let max_kib = EXPRESSION_BYTES_MAX / 1024;
-            return Err(format!(
-                "is longer than {max_kib} KiB and is not a plain list of words; split it into several rules"
-            ));
+            return Err(PatternError::PatternTooLong);
         }
-        let re2::Translated { text, names } = re2::translate(expression)?;
+        let re2::Translated { text, names } = re2::translate(expression).map_err(|why| PatternError::Syntax { why })?;
         let anchored = format!("^(?s:{text})$");
         let regex = budget
             .compile(|size| RegexBuilder::new(&anchored).size_limit(size).dfa_size_limit(size.max(64 << 10)).build())?;

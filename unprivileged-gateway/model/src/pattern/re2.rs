@@ -199,7 +199,10 @@ impl PatternTranslator<'_> {
 
     /// Parses the flags after `(?`, and returns whether they open a group.
     fn flags(&mut self) -> TranslateResult<bool> {
-        let (mut on, mut off, mut minus, mut fresh) = (Vec::new(), Vec::new(), false, true);
+        let mut on = Vec::new();
+        let mut off = Vec::new();
+        let mut minus = false;
+        let mut fresh = true;
         let begins = loop {
             match self.next() {
                 Some(flag @ ('i' | 'm' | 's' | 'U')) => {
@@ -208,7 +211,10 @@ impl PatternTranslator<'_> {
                     if minus { &mut off } else { &mut on }.push(flag);
                     fresh = false;
                 }
-                Some('-') if !minus => (minus, fresh) = (true, true),
+                Some('-') if !minus => {
+                    minus = true;
+                    fresh = true;
+                }
                 Some(end @ (':' | ')')) if !minus || !fresh => break end == ':',
                 _ => {
                     let supported = "(?:...), (?P<name>...) and the flags i, m, s, U";
@@ -246,11 +252,14 @@ impl PatternTranslator<'_> {
             let Some((plain, rest)) = self.rest.split_once("\\E") else {
                 return Err("has a \\Q without \\E; add \\E at the end of the literal text".to_owned());
             };
-            plain.chars().for_each(|c| self.literal(c));
+            for c in plain.chars() {
+                self.literal(c);
+            }
             self.rest = rest;
             return Ok(());
         }
-        let (boundary, rest) = (self.rest.chars().next(), self.rest.get(1..).unwrap_or_default());
+        let boundary = self.rest.chars().next();
+        let rest = self.rest.get(1..).unwrap_or_default();
         let written = match boundary {
             Some('A') => Some("\\A"),
             Some('z') => Some("\\z"),

@@ -38,17 +38,23 @@ fn expected(kind: RequestKind, bytes: &[u8], table: &ResourceAttributes) -> Opti
     Some(match kind {
         RequestKind::Logs => {
             let mut request = Logs::decode(bytes).ok()?;
-            request.resource_logs.iter_mut().enumerate().for_each(|(i, r)| add(&mut r.resource, table.of(i)));
+            for (i, r) in request.resource_logs.iter_mut().enumerate() {
+                add(&mut r.resource, table.of(i));
+            }
             format!("{request:?}")
         }
         RequestKind::Traces => {
             let mut request = Traces::decode(bytes).ok()?;
-            request.resource_spans.iter_mut().enumerate().for_each(|(i, r)| add(&mut r.resource, table.of(i)));
+            for (i, r) in request.resource_spans.iter_mut().enumerate() {
+                add(&mut r.resource, table.of(i));
+            }
             format!("{request:?}")
         }
         RequestKind::Metrics => {
             let mut request = Metrics::decode(bytes).ok()?;
-            request.resource_metrics.iter_mut().enumerate().for_each(|(i, r)| add(&mut r.resource, table.of(i)));
+            for (i, r) in request.resource_metrics.iter_mut().enumerate() {
+                add(&mut r.resource, table.of(i));
+            }
             format!("{request:?}")
         }
     })
@@ -73,7 +79,9 @@ proptest! {
             bytes = damage(rng, &bytes, &other);
         }
         let table = table(rng);
-        let (mut resume_point, mut whole, mut items) = (Some(ResumePoint::default()), Vec::new(), 0);
+        let mut resume_point = Some(ResumePoint::default());
+let mut whole = Vec::new();
+let mut items = 0;
         let checked = check(kind, &bytes);
         while let Some(from) = resume_point {
             let mut part = Vec::new();

@@ -86,10 +86,12 @@ proptest! {
 #[test]
 fn damaged_corpus_has_accepted_and_rejected_requests() {
     // A corpus in which everything or nothing is rejected would prove little.
-    let (mut accepted, mut rejected) = (0, 0);
+    let mut accepted = 0;
+    let mut rejected = 0;
     for seed in 0..2_000 {
         let rng = &mut Prng(seed);
-        let (whole, other) = (fixtures::logs(rng).encode_to_vec(), fixtures::logs(rng).encode_to_vec());
+        let whole = fixtures::logs(rng).encode_to_vec();
+        let other = fixtures::logs(rng).encode_to_vec();
         let verdict = ours(RequestKind::Logs, &damage(rng, &whole, &other));
         *(if verdict.is_some() { &mut accepted } else { &mut rejected }) += 1;
     }

@@ -34,7 +34,8 @@ pub fn expiry(der: &[u8]) -> Option<i64> {
 /// Returns the DNS and URI names of a certificate.
 pub fn names(der: &[u8]) -> Vec<String> {
     let all = X509::from_der(der).ok().and_then(|certificate| certificate.subject_alt_names());
-    let (dns, uris) = (all.iter().flatten(), all.iter().flatten());
+    let dns = all.iter().flatten();
+    let uris = all.iter().flatten();
     dns.filter_map(|name| name.dnsname()).chain(uris.filter_map(|name| name.uri())).map(str::to_owned).collect()
 }
 

@@ -28,9 +28,10 @@ impl Pem {
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let bytes = self.bytes()?;
         PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| {
-            match String::from_utf8_lossy(&bytes).contains("ENCRYPTED") {
-                true => self.missing("private key", "the key is encrypted; decrypt it with `openssl pkey`"),
-                false => self.missing("private key", error),
+            if String::from_utf8_lossy(&bytes).contains("ENCRYPTED") {
+                self.missing("private key", "the key is encrypted; decrypt it with `openssl pkey`")
+            } else {
+                self.missing("private key", error)
             }
         })
     }

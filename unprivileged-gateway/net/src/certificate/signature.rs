@@ -116,7 +116,9 @@ fn verify(
     let is_rsa = key.id() == Id::RSA && key.bits() >= RSA_BITS_MIN;
     let is_on = |wanted| curve(&key).is_some_and(|curve| curve == wanted || !is_tls13 && key.bits() >= 256);
     let is_pss = matches!(scheme, S::RSA_PSS_SHA256 | S::RSA_PSS_SHA384 | S::RSA_PSS_SHA512);
-    let (sha256, sha384, sha512) = (MessageDigest::sha256(), MessageDigest::sha384(), MessageDigest::sha512());
+    let sha256 = MessageDigest::sha256();
+    let sha384 = MessageDigest::sha384();
+    let sha512 = MessageDigest::sha512();
     let verifier = match scheme {
         S::ED25519 if key.id() == Id::ED25519 => Verifier::new_without_digest(&key),
         S::ECDSA_NISTP256_SHA256 if is_on(Nid::X9_62_PRIME256V1) => Verifier::new(sha256, &key),

@@ -120,9 +120,10 @@ impl Trust {
                 untrusted.push(X509::from_der(certificate)?)?;
             }
             X509StoreContext::new()?.init(&*self.store(purpose)?, leaf, &untrusted, |context| {
-                Ok(match context.verify_cert()? {
-                    true => Ok(()),
-                    false => Err(self.explain(context.error(), leaf, context.current_cert().unwrap_or(leaf))),
+                Ok(if context.verify_cert()? {
+                    Ok(())
+                } else {
+                    Err(self.explain(context.error(), leaf, context.current_cert().unwrap_or(leaf)))
                 })
             })
         };
@@ -146,7 +147,8 @@ impl Trust {
 
     /// `culprit` is the certificate of the chain at which verification stopped.
     fn explain(&self, error: X509VerifyResult, leaf: &X509Ref, culprit: &X509Ref) -> String {
-        let (origin, issuer) = (&self.origin, quoted(culprit.issuer_name()));
+        let origin = &self.origin;
+        let issuer = quoted(culprit.issuer_name());
         let why = match error.as_raw() {
             code::SELF_SIGNED => {
                 return format!("is self-signed and is not in {origin}; set `tls.ca_file` to a copy of it");
@@ -195,7 +197,8 @@ mod code {
 
 fn verify_dates(certificate: &X509Ref) -> Result<(), String> {
     let now = UnixTime::now().as_secs() as i64;
-    let (begin, end) = (certificate.not_before(), certificate.not_after());
+    let begin = certificate.not_before();
+    let end = certificate.not_after();
     match unix_seconds(begin).zip(unix_seconds(end)) {
         None => Err("has invalid validity dates; reissue it".into()),
         Some((from, _)) if now < from => Err(format!("is not valid before {begin}; check the clocks of both machines")),

@@ -26,9 +26,11 @@ const TLS12: usize = 2;
 const TLS13: usize = 3;
 
 pub(super) fn build(settings: &TlsSettings) -> Result<SslContext, ClientTlsError> {
-    let (min, max) = (version(&settings.min_version, TLS12)?, version(&settings.max_version, TLS13)?);
+    let min = version(&settings.min_version, TLS12)?;
+    let max = version(&settings.max_version, TLS13)?;
     if min > max {
-        let (min, max) = (VERSIONS[min].0, VERSIONS[max].0);
+        let min = VERSIONS[min].0;
+        let max = VERSIONS[max].0;
         return Err(ClientTlsError::Other(format!("min_version ({min}) is above max_version ({max}); lower it")));
     }
     let mut context = with_versions(min, max).map_err(|error| ClientTlsError::Other(error.to_string()))?;

@@ -100,7 +100,8 @@ impl TlsClient {
     {
         let name = self.0.settings.server_name.as_deref().filter(|name| !name.is_empty()).unwrap_or(host);
         let name = name.trim_matches(['[', ']']).trim_end_matches('.');
-        let (loaded, verdict) = (self.current(), Verdict::default());
+        let loaded = self.current();
+        let verdict = Verdict::default();
         let mut stream = (loaded.session(name, alpn, &verdict).and_then(|session| TlsStream::new(session, stream)))
             .map_err(|error| HandshakeError { text: explain::of_stack(&error), kind: HandshakeFailure::Other })?;
         let result = Pin::new(&mut stream).connect().await;
@@ -153,7 +154,8 @@ impl Loaded {
             session.set_hostname(name)?;
         }
         if let Some(trust) = self.trust.clone() {
-            let (name, verdict) = (name.to_owned(), verdict.clone());
+            let name = name.to_owned();
+            let verdict = verdict.clone();
             // The context holds no CA, so OpenSSL's own result is ignored.
             session.set_verify_callback(SslVerifyMode::PEER, move |_, context| {
                 verdict.get_or_init(|| verify(&trust, context, &name)).is_ok()

@@ -57,11 +57,13 @@ async fn connect(settings: TlsSettings, server: SslContextBuilder) -> Result<(),
 
 #[tokio::test]
 async fn certificates_that_go_accepts_are_accepted() {
-    let (server, ca) = (Request::server, Request::ca("ca").self_signed());
+    let server = Request::server;
+    let ca = Request::ca("ca").self_signed();
     let p521_ca = Request { key: KeyAlgorithm::P521, ..Request::ca("ca") }.self_signed();
     let namesake = Request::ca("backend").self_signed();
     let middle = Request { key: KeyAlgorithm::P521, ..Request::ca("middle") }.signed_by(&ca);
-    let (own, ordinary) = (Request { is_ca: true, ..server() }.self_signed(), server().signed_by(&ca));
+    let own = Request { is_ca: true, ..server() }.self_signed();
+    let ordinary = server().signed_by(&ca);
     let cases = [
         ("usual", trusting(&ca), ordinary.clone()),
         ("self-signed", trusting(&own), own),
@@ -87,8 +89,10 @@ async fn certificates_that_go_accepts_are_accepted() {
 
 #[tokio::test]
 async fn a_rejected_certificate_is_named_with_the_reason_and_the_remedy() {
-    let (server, ca) = (Request::server, Request::ca("Our CA").self_signed());
-    let (other, impostor) = (Request::ca("Other\x1b CA").self_signed(), Request::ca("Our CA").self_signed());
+    let server = Request::server;
+    let ca = Request::ca("Our CA").self_signed();
+    let other = Request::ca("Other\x1b CA").self_signed();
+    let impostor = Request::ca("Our CA").self_signed();
     let namesake = Request::ca("backend").self_signed();
     let expired = Request { days: (-9, -1), is_ca: true, ..server() }.self_signed();
     let elsewhere = Request { names: &["a.example", "10.0.0.1"], is_ca: true, ..server() }.self_signed();
@@ -138,7 +142,8 @@ async fn the_server_name_is_sent_and_expected_and_an_address_is_not_sent() {
 
 #[tokio::test]
 async fn a_client_certificate_is_shown_only_to_a_trusted_server_and_a_missing_one_is_explained() {
-    let (own, stranger) = (Request::server().self_signed(), Request::server().self_signed());
+    let own = Request::server().self_signed();
+    let stranger = Request::server().self_signed();
     let version_1 = Request { names: &[], ..Request::server() }.self_signed();
     let demanding = |own| {
         let mut server = serving(own);
@@ -202,7 +207,8 @@ fn write(dir: &Path, name: &str, text: &str) -> std::path::PathBuf {
 #[tokio::test(start_paused = true)]
 async fn changed_files_are_used_if_they_are_valid() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (Request::server().self_signed(), Request::server().self_signed());
+    let old = Request::server().self_signed();
+    let new = Request::server().self_signed();
     let ca = Some(Pem::File(write(dir.path(), "ca", &old.certificate_text())));
     let client = TlsClient::new(TlsSettings { ca, ..TlsSettings::default() }).unwrap();
     for (text, generation, trusted, untrusted) in
@@ -219,7 +225,8 @@ async fn changed_files_are_used_if_they_are_valid() {
 #[test]
 fn settings_that_cannot_be_used_are_named() {
     let dir = tempfile::tempdir().unwrap();
-    let (own, other) = (Request::server().self_signed(), Request::server().self_signed());
+    let own = Request::server().self_signed();
+    let other = Request::server().self_signed();
     let file = |name, text| Some(Pem::File(write(dir.path(), name, text)));
     let good = TlsSettings { cert: own.certificate_pem(), key: own.key_pem(), ..trusting(&own) };
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
@@ -258,7 +265,8 @@ async fn listener_accepts(own: &Issued, client: &Issued, client_ca: &Issued) -> 
 
 #[tokio::test]
 async fn listeners_and_quic_follow_the_same_rules() {
-    let (server, ca) = (Request::server, Request::ca("ca").self_signed());
+    let server = Request::server;
+    let ca = Request::ca("ca").self_signed();
     let own = Request { is_ca: true, ..server() }.self_signed();
     let p521 = Request { key: KeyAlgorithm::P521, ..server() }.signed_by(&ca);
     let version_1 = Request { names: &[], key: KeyAlgorithm::Rsa(2048), ..server() }.signed_by(&ca);

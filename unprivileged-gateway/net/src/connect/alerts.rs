@@ -37,7 +37,9 @@ impl<S: ByteStream> AsyncRead for Watched<S> {
         let alert = self.alert.take();
         Poll::Ready(result.map_err(|error| {
             let Some(text) = explain(&error) else { return error };
-            alert.iter().for_each(|alert| _ = alert.0.set(text.clone()));
+            if let Some(alert) = &alert {
+                let _ = alert.0.set(text.clone());
+            }
             io::Error::other(text)
         }))
     }

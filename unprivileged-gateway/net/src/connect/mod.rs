@@ -195,7 +195,9 @@ impl Dialer<'_> {
         let (host, port) = split(address).map_err(because(Cause::Name))?;
         let found = self.connector.names.resolve(host, self.connector.family, freshness).await;
         let mut addresses = found.map_err(because(Cause::Name))?.to_vec();
-        addresses.iter_mut().for_each(|address| address.set_port(port));
+        for address in &mut addresses {
+            address.set_port(port);
+        }
         Ok(addresses)
     }
 

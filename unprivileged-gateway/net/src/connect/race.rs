@@ -22,8 +22,12 @@ pub(super) async fn connect(
     report: &mut (dyn FnMut(Progress) + Send),
 ) -> Result<(TcpStream, SocketAddr), String> {
     let order = alternate_families(addresses);
-    let (mut attempts, mut started, mut failures) = (FuturesUnordered::new(), 0, Vec::new());
-    order.first().into_iter().for_each(|first| report(Progress::Began(Step::Connect, *first)));
+    let mut attempts = FuturesUnordered::new();
+    let mut started = 0;
+    let mut failures = Vec::new();
+    if let Some(first) = order.first() {
+        report(Progress::Began(Step::Connect, *first));
+    }
     while failures.len() < order.len() {
         if let Some(&address) = order.get(started).filter(|_| attempts.len() < ATTEMPTS_MAX) {
             attempts.push(async move { (started, TcpStream::connect(address).await) });

@@ -149,9 +149,10 @@ impl DnsResolver {
                 last => (self.start(&mut state, name.clone())?, last.is_some()),
             }
         };
-        let outcome = match has_earlier {
-            true => timeout_at(running.requested + WAIT_MAX, running.finished()).await.ok(),
-            false => Some(running.finished().await),
+        let outcome = if has_earlier {
+            timeout_at(running.requested + WAIT_MAX, running.finished()).await.ok()
+        } else {
+            Some(running.finished().await)
         };
         let last = self.0.state.lock().entries.get(&name).and_then(|entry| Some(entry.last.clone()?.1));
         last.or(outcome).unwrap_or_else(|| Err(ResolveError::lookup(host, family, LookupError::NoResponse)))
@@ -180,7 +181,8 @@ impl DnsResolver {
             return Err(ResolveError::QueueFull { host: name.0 });
         }
         if pool.threads < THREADS_MAX[index] {
-            let (shared, thread) = (self.0.clone(), std::thread::Builder::new().name("resolver".to_owned()));
+            let shared = self.0.clone();
+            let thread = std::thread::Builder::new().name("resolver".to_owned());
             match thread.stack_size(STACK_BYTES).spawn(move || shared.work(index)) {
                 Ok(_) => pool.threads += 1,
                 Err(error) if pool.threads == 0 => {
@@ -213,7 +215,8 @@ impl Resolver {
             let is_certain = matches!(found, Ok(_) | Err(LookupError::Unknown));
             let outcome = found.map(Addresses::from).map_err(|error| ResolveError::lookup(&name.0, name.1, error));
             if let Some(entry) = self.state.lock().entries.get_mut(&name) {
-                (entry.running, entry.is_slow) = (None, begun.elapsed() >= WAIT_MAX);
+                entry.running = None;
+                entry.is_slow = begun.elapsed() >= WAIT_MAX;
                 if is_certain {
                     entry.confirmed = outcome.is_ok().then_some(requested);
                 }

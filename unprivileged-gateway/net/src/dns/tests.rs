@@ -41,8 +41,10 @@ async fn a_result_is_renewed_by_its_age_and_outlasts_an_outage_but_not_a_deletio
 #[tokio::test]
 #[expect(clippy::await_holding_lock, reason = "the lock is what blocks the lookups")]
 async fn more_dead_names_than_threads_delay_neither_another_name_nor_their_own_callers() {
-    let (gate, calls) = (Arc::new(RwLock::new(())), Arc::new(AtomicUsize::new(0)));
-    let (shared_gate, shared_calls) = (gate.clone(), calls.clone());
+    let gate = Arc::new(RwLock::new(()));
+    let calls = Arc::new(AtomicUsize::new(0));
+    let shared_gate = gate.clone();
+    let shared_calls = calls.clone();
     let resolver = DnsResolver::with(move |name, _| {
         shared_calls.fetch_add(1, Ordering::Relaxed);
         if name != "good" {

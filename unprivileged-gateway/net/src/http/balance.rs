@@ -78,7 +78,8 @@ mod tests {
     #[test]
     fn the_best_addresses_take_turns_and_a_failing_one_is_tried_less_and_less() {
         let all: [SocketAddr; 3] = ["127.0.0.2:1", "[::1]:1", "127.0.0.1:1"].map(|text| text.parse().expect(text));
-        let ([two, other_family, one], start) = (all, Instant::now());
+        let [two, other_family, one] = all;
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let used = |balancer: &mut Balancer, seconds| {
             let first = |_| {

@@ -127,7 +127,8 @@ impl HttpClient {
 
     /// Sends a request and returns the head of the response. The caller limits the size and the time of the body.
     pub async fn stream(&self, request: Request<Bytes>) -> Result<Response<Incoming>, NoReply> {
-        let (mut attempt, (head, body)) = (Attempt::default(), request.into_parts());
+        let mut attempt = Attempt::default();
+        let (head, body) = request.into_parts();
         let url = head.uri.to_string();
         let result =
             timeout(self.options.timeout, self.send(head.method, &url, head.headers, body, &mut attempt)).await;
@@ -162,14 +163,15 @@ impl HttpClient {
         let dialer = self.connector.dialer(&origin, protocol)?;
         attempt.proxy = dialer.proxy().cloned();
         let mut request = Request::new(Full::new(body));
-        (*request.method_mut(), *request.headers_mut()) = (method, headers);
+        *request.method_mut() = method;
+        *request.headers_mut() = headers;
         address(&mut request, &url, protocol, dialer.forwarding_proxy().is_some()).map_err(NoReply::not_sent)?;
         if let Some(proxy) = dialer.forwarding_proxy() {
             proxy.authorize(request.headers_mut()).map_err(NoReply::not_sent)?;
         }
         let addresses = timeout(connect_timeout, self.addresses(&dialer, &origin)).await;
-        let (addresses, generation) =
-            (addresses.map_err(|_| attempt.timed_out(connect_timeout))??, dialer.generation());
+        let addresses = addresses.map_err(|_| attempt.timed_out(connect_timeout))??;
+        let generation = dialer.generation();
         while let Some(connection) = self.pool.take(&origin, addresses[0], generation, idle_max) {
             let link = attempt.link.insert(connection.link.clone());
             match self.pool.send(connection, request).await {
@@ -187,7 +189,7 @@ impl HttpClient {
         let connection = timeout(connect_timeout, dialer.connect(&addresses, &mut report)).await;
         let connection = connection.map_err(|_| attempt.timed_out(connect_timeout))??;
         let alert = connection.alert.clone();
-        let connection = self.pool.add(connection, (origin.clone(), generation), protocol).await;
+        let connection = self.pool.add(connection, origin.clone(), generation, protocol).await;
         let unsent = |error: &hyper::Error| match alert.text() {
             Some(text) => rejected(&origin, text),
             None => NoReply { stage: Stage::NotSent, ..broken(error) },
@@ -210,7 +212,8 @@ impl HttpClient {
     }
 
     async fn read(&self, response: Response<Incoming>) -> Result<Reply, NoReply> {
-        let ((head, mut incoming), limit) = (response.into_parts(), self.options.response_bytes_max);
+        let (head, mut incoming) = response.into_parts();
+        let limit = self.options.response_bytes_max;
         let mut reply = Reply { status: head.status.as_u16(), headers: head.headers, body: Vec::new() };
         while reply.body.len() < limit
             && let Some(frame) = incoming.frame().await
@@ -254,8 +257,8 @@ fn parse(text: &str) -> Result<(Url, ServerOrigin), NoReply> {
 
 /// Sets the target of a request, and the headers that it lacks.
 fn address(request: &mut Outgoing, url: &Url, protocol: Alpn, is_forwarded: bool) -> http::Result<()> {
-    let (host, path) =
-        (&url[Position::BeforeHost..Position::AfterPort], &url[Position::BeforePath..Position::AfterQuery]);
+    let host = &url[Position::BeforeHost..Position::AfterPort];
+    let path = &url[Position::BeforePath..Position::AfterQuery];
     let is_absolute = protocol == Alpn::Http2 || is_forwarded;
     *request.uri_mut() = if is_absolute { format!("{}://{host}{path}", url.scheme()).parse()? } else { path.parse()? };
     let headers = request.headers_mut();

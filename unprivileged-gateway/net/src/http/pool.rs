@@ -52,10 +52,12 @@ impl Pool {
     pub(super) async fn add(
         &self,
         Connection { stream, peer, alert }: Connection,
-        (origin, generation): (ServerOrigin, u64),
+        origin: ServerOrigin,
+        generation: u64,
         alpn: Alpn,
     ) -> hyper::Result<Pooled> {
-        let (stream, opened) = (TokioIo::new(stream), Instant::now());
+        let stream = TokioIo::new(stream);
+        let opened = Instant::now();
         let link = Arc::new(Link { origin, peer, opened, alert, generation });
         let (sender, mut driver) = match alpn {
             Alpn::Http1 => {
@@ -70,11 +72,14 @@ impl Pool {
                 (Sender::Http2(sender), driver.boxed())
             }
         };
-        let (pool, own) = (Arc::downgrade(&self.0), link.clone());
+        let pool = Arc::downgrade(&self.0);
+        let own = link.clone();
         // The errors of a connection are reported by its requests.
         tokio::spawn(async move {
             let has_ended = timeout(CONNECTION_AGE_MAX, &mut driver).await.is_ok();
-            pool.upgrade().into_iter().for_each(|pool| Pool(pool).close(|link| std::ptr::eq(link, &*own)));
+            if let Some(pool) = pool.upgrade() {
+                Pool(pool).close(|link| std::ptr::eq(link, &*own));
+            }
             if !has_ended {
                 let _ = driver.await;
             }
@@ -90,7 +95,8 @@ impl Pool {
         generation: u64,
         idle_max: Duration,
     ) -> Option<Pooled> {
-        let (mut all, now) = (self.0.lock(), Instant::now());
+        let mut all = self.0.lock();
+        let now = Instant::now();
         all.retain(|Pooled { link, used, .. }| now < link.opened + CONNECTION_AGE_MAX && now < *used + idle_max);
         let index = all.iter().rposition(|Pooled { link, sender, .. }| {
             (link.peer, link.generation) == (peer, generation) && link.origin == *origin && sender.is_ready()

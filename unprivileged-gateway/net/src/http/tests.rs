@@ -57,11 +57,14 @@ struct Server {
 }
 
 async fn server(host: u8, port: u16, protocol: Alpn, tls: Option<SslContext>) -> Server {
-    let (status, connections) = (Arc::new(Mutex::new(200)), Recorded::default());
-    let (current, count) = (status.clone(), Arc::clone(&connections));
+    let status = Arc::new(Mutex::new(200));
+    let connections = Recorded::default();
+    let current = status.clone();
+    let count = Arc::clone(&connections);
     let serve = move |stream| {
         *count.lock().unwrap() += 1;
-        let (current, stream) = (current.clone(), TokioIo::new(stream));
+        let current = current.clone();
+        let stream = TokioIo::new(stream);
         let service = hyper::service::service_fn(move |_| {
             let response = http::Response::builder().status(*current.lock().unwrap());
             std::future::ready(response.body(Full::new(Bytes::from(vec![host]))))
@@ -138,7 +141,8 @@ async fn requests_follow_a_name_within_a_minute_and_at_once_after_an_error() {
         *client.hosts.lock().unwrap() = vec![2];
         skip(Duration::from_secs(30)).await;
         assert_eq!(client.reached(first.port, 2).await, [2, 2], "{protocol:?}");
-        (*client.hosts.lock().unwrap(), *second.status.lock().unwrap()) = (vec![1], 404);
+        *client.hosts.lock().unwrap() = vec![1];
+        *second.status.lock().unwrap() = 404;
         skip(Duration::from_secs(1)).await;
         assert_eq!(client.reached(first.port, 3).await, [1, 1, 2], "{protocol:?}");
         skip(Duration::from_secs(30)).await;
@@ -156,8 +160,8 @@ async fn a_silent_and_a_closed_address_fail_no_request() {
     let _silent = (silent.listen(0).unwrap(), TcpStream::connect(at(1, good.port)).await.unwrap());
     let connector = Connector::new(ConnectSettings::default(), DnsResolver::system());
     let origin = crate::connect::ServerOrigin { https: false, address: "backend.example:1".into() };
-    let (dialer, addresses) =
-        (connector.dialer(&origin, Alpn::Http1).unwrap(), [1, 2, 3].map(|host| at(host, good.port)));
+    let dialer = connector.dialer(&origin, Alpn::Http1).unwrap();
+    let addresses = [1, 2, 3].map(|host| at(host, good.port));
     let connection = tokio::time::timeout(Duration::from_secs(4), dialer.connect(&addresses, &mut drop)).await;
     assert_eq!(connection.unwrap().unwrap().peer, addresses[2]);
     let client = Client::new(&[1, 2, 3], Alpn::Http1, ConnectSettings::default());
@@ -166,7 +170,8 @@ async fn a_silent_and_a_closed_address_fail_no_request() {
 
 #[tokio::test]
 async fn a_failure_reports_the_stage_of_the_request() {
-    let (own, other) = (Certificate::server().self_signed(), Certificate::server().self_signed());
+    let own = Certificate::server().self_signed();
+    let other = Certificate::server().self_signed();
     let trusting = ConnectSettings {
         tls: TlsSettings { ca: own.certificate_pem(), ..TlsSettings::default() },
         ..ConnectSettings::default()
@@ -186,7 +191,8 @@ async fn a_failure_reports_the_stage_of_the_request() {
             let failure = Client::new(hosts, protocol, trusting.clone()).post(scheme, port).await.err().expect(text);
             assert!(failure.stage == stage && failure.text.contains(text), "{protocol:?}: {failure:?}");
         }
-        let (mute, client) = (listen(at(1, 0), None, mute).await, Client::new(&[1], protocol, trusting.clone()));
+        let mute = listen(at(1, 0), None, mute).await;
+        let client = Client::new(&[1], protocol, trusting.clone());
         assert_eq!(client.post("http", mute).await.err().map(|failure| failure.stage), Some(Stage::Sent));
     }
 }
@@ -223,9 +229,10 @@ async fn http_proxy(port: u16, tls: Option<SslContext>) -> (u16, Recorded<String
                 return stream.write_all(b"HTTP/1.1 407 not hunter2\r\ncontent-length: 7\r\n\r\nhunter2").await;
             }
             let mut server = TcpStream::connect(at(1, port)).await?;
-            match head.starts_with("CONNECT") {
-                true => stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").await?,
-                false => server.write_all(head.as_bytes()).await?,
+            if head.starts_with("CONNECT") {
+                stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").await?;
+            } else {
+                server.write_all(head.as_bytes()).await?;
             }
             copy_bidirectional(&mut stream, &mut server).await.map(drop)
         }
@@ -253,7 +260,8 @@ async fn an_http_or_https_proxy_gets_decoded_credentials_and_is_named_in_errors(
         assert_eq!(post("p%40ss").await, "\u{1}", "{scheme} through {proxy_scheme}");
         let head = heads.lock().unwrap().clone();
         assert!(head.starts_with(start) && head.contains("X-Team: blue") == start.starts_with("CONNECT"), "{head}");
-        let (file, url) = (tempfile::NamedTempFile::new().unwrap(), format!("{proxy_scheme}://u@proxy.example:{port}"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let url = format!("{proxy_scheme}://u@proxy.example:{port}");
         let mut settings = through(url, Some(&own));
         settings.proxy.password_file = Some(file.path().into());
         std::fs::write(&file, "p@ss\n").unwrap();

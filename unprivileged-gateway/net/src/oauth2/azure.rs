@@ -12,7 +12,8 @@ const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-be
 const DESCRIPTION_CHARS_MAX: usize = 450;
 
 pub(super) async fn fetch(azure: &AzureAd, client: &HttpClient) -> Result<IssuedToken, TokenError> {
-    let (url, scope) = (azure.token_url(), azure.scope());
+    let url = azure.token_url();
+    let scope = azure.scope();
     let mut secrets = SecretMask::default();
     let mut post = |client_id: &str, name: &str, source: &SecretSource, more: &[(&str, &str)]| {
         let secret = source.read()?;

@@ -84,7 +84,9 @@ impl ClientCredentials {
         secrets.add(secret);
         secrets.add(&pair);
         secrets.add_url(token_url);
-        endpoint_params.iter().for_each(|(name, value)| secrets.add_parameter(name, value));
+        for (name, value) in endpoint_params {
+            secrets.add_parameter(name, value);
+        }
         request::send(client, request, &secrets).await
     }
 }

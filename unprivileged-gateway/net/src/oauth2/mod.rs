@@ -61,7 +61,8 @@ struct CachedToken {
 impl TokenSource {
     /// Fails if the certificates cannot be used. Nothing is fetched yet.
     pub fn new(oauth2: OAuth2) -> Result<TokenSource, ClientTlsError> {
-        let (url, settings) = (oauth2.token_url.clone(), oauth2.connection.clone());
+        let url = oauth2.token_url.clone();
+        let settings = oauth2.connection.clone();
         TokenSource::with(&url, settings, Grant::ClientCredentials(oauth2.into()))
     }
 
@@ -159,7 +160,8 @@ impl TokenSource {
 /// The backend's `no_proxy` applies in either case.
 fn inherit_proxy(own: &mut ProxySettings, token_url: &str, backend: &ProxySettings) {
     if matches!(backend.choice, ProxyChoice::Url(_)) && !is_this_machine(&host_of(token_url)) {
-        (own.choice, own.password_file) = (backend.choice.clone(), backend.password_file.clone());
+        own.choice = backend.choice.clone();
+        own.password_file = backend.password_file.clone();
     }
     own.no_proxy = own.no_proxy.take().or_else(|| backend.no_proxy.clone());
 }

@@ -9,7 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 async fn read_request(socket: &mut (impl AsyncRead + Unpin)) -> String {
-    let (mut request, mut chunk) = (String::new(), [0; 4096]);
+    let mut request = String::new();
+    let mut chunk = [0; 4096];
     while !(request.contains("grant_type=") || request.starts_with("GET") && request.ends_with("\r\n\r\n")) {
         let n = socket.read(&mut chunk).await.expect("failed to read the request");
         assert!(n > 0, "incomplete request: {request}");
@@ -265,7 +266,8 @@ async fn tls_token_server(name: &str) -> (String, tempfile::NamedTempFile) {
 
 #[tokio::test]
 async fn the_tls_of_a_backend_does_not_shut_out_its_token_server() {
-    let ((url, ca), (named_url, named_ca)) = (tls_token_server("127.0.0.1").await, tls_token_server("inner").await);
+    let (url, ca) = tls_token_server("127.0.0.1").await;
+    let (named_url, named_ca) = tls_token_server("inner").await;
     let trusting = |ca: &tempfile::NamedTempFile, name: Option<&str>| ClientTls {
         ca_file: Some(ca.path().into()),
         server_name: name.map(Into::into),
@@ -296,7 +298,8 @@ async fn the_tls_of_a_backend_does_not_shut_out_its_token_server() {
 
 #[tokio::test]
 async fn a_token_server_is_reached_through_the_proxy_of_its_backend_unless_it_has_its_own() {
-    let (inherited, own) = (token_server(vec![token("a", 1)]).await, token_server(vec![token("b", 1)]).await);
+    let inherited = token_server(vec![token("a", 1)]).await;
+    let own = token_server(vec![token("b", 1)]).await;
     let (local, _) = token_server(vec![token("c", 1)]).await;
     let route = Route { proxy: Some(inherited.0), ..Route::default() };
     let backend = ConnectSettings::new(None, &route, ProxyChoice::Off);

@@ -34,7 +34,8 @@ impl Exemptions {
     }
 
     pub(super) fn contain(&self, host: &str, port: u16) -> bool {
-        let (ip, name) = (host.parse::<IpAddr>().ok(), host.trim_end_matches('.').to_ascii_lowercase());
+        let ip = host.parse::<IpAddr>().ok();
+        let name = host.trim_end_matches('.').to_ascii_lowercase();
         self.0.iter().filter(|(_, only)| only.is_none_or(|only| only == port)).any(|(hosts, _)| match (hosts, ip) {
             (Hosts::All, _) => true,
             (Hosts::Network(network), Some(ip)) => network.contains(&ip),

@@ -82,9 +82,15 @@ impl Proxy {
     fn mask(&self) -> SecretMask {
         let mut mask = SecretMask::default();
         mask.add_url(self.written.expose());
-        self.settings.password_file.iter().for_each(|path| mask.add_source(&SecretSource::File(path.clone())));
-        self.authorization().iter().flatten().for_each(|value| mask.add_header("proxy-authorization", value));
-        self.settings.connect_headers.iter().for_each(|(name, value)| mask.add_header(name, value.expose()));
+        if let Some(path) = &self.settings.password_file {
+            mask.add_source(&SecretSource::File(path.clone()));
+        }
+        for value in self.authorization().iter().flatten() {
+            mask.add_header("proxy-authorization", value);
+        }
+        for (name, value) in &self.settings.connect_headers {
+            mask.add_header(name, value.expose());
+        }
         mask
     }
 

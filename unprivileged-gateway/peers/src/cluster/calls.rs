@@ -66,9 +66,13 @@ impl CallForwarder {
         let numbers: BTreeMap<&str, usize> = accepting.iter().map(|(_, candidate)| &*candidate.name).zip(0..).collect();
         let owner = |trace| numbers.get(self.owners.owner(trace)?).copied();
         let batches = self.store.take_foreign_halves(owner, CALLS_BYTES_MAX);
-        let (cluster, store, counters, batches) = (&self.cluster, &self.store, self.telemetry.span_metrics(), &batches);
+        let cluster = &self.cluster;
+        let store = &self.store;
+        let counters = self.telemetry.span_metrics();
+        let batches = &batches;
         let send_to = |(member, ((address, _), candidate)): (usize, (&(SocketAddr, u64), &mut Candidate))| {
-            let (address, name) = (*address, candidate.name.clone());
+            let address = *address;
+            let name = candidate.name.clone();
             async move {
                 let mut is_accepting = true;
                 for batch in batches.iter().filter(|batch| batch.member == member) {
@@ -86,7 +90,9 @@ impl CallForwarder {
         let sends: Vec<_> = accepting.into_iter().enumerate().map(send_to).collect();
         for name in join_all(sends).await.into_iter().flatten() {
             tracing::debug!("cluster: {name} did not accept halves of calls; pairing its traces elsewhere");
-            self.candidates.values_mut().filter(|it| it.name == name).for_each(|it| it.record(false));
+            for it in self.candidates.values_mut().filter(|it| it.name == name) {
+                it.record(false);
+            }
         }
     }
 

@@ -113,7 +113,8 @@ impl Engine {
 
     /// Waits for one event and handles it.
     async fn step(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) {
-        let (node, origin) = (&membership.node, membership.origin);
+        let node = &membership.node;
+        let origin = membership.origin;
         let wake = origin + node.lock().next_deadline();
         tokio::select! {
             () = membership.wakeup.notified() => {}
@@ -123,7 +124,7 @@ impl Engine {
                 if let Err(why) = &response {
                     tracing::debug!("cluster: exchange with {to} failed: {why}");
                 }
-                node.lock().exchanged(origin.elapsed(), to, response.as_deref().map_err(Clone::clone));
+                node.lock().exchanged(origin.elapsed(), to, response.as_deref().ok());
                 membership.received.send_modify(|count| *count += 1);
             }
             Some(Ok(found)) = self.lookups.join_next(), if !self.lookups.is_empty() => {
@@ -258,7 +259,8 @@ impl Engine {
 
     fn enter(&mut self, membership: &Membership, state: MemberState) {
         if self.state != state {
-            (self.state, self.state_since) = (state, Instant::now());
+            self.state = state;
+            self.state_since = Instant::now();
             membership.node.lock().set_state(membership.origin.elapsed(), state);
             self.apply_effects(membership);
         }
@@ -271,7 +273,9 @@ impl Engine {
         self.report_backlog(membership);
         membership.has_left.store(true, Ordering::SeqCst);
         membership.node.lock().leave(membership.origin.elapsed());
-        self.cluster.0.hand_over.iter().for_each(|hand_over| hand_over.orphans.save());
+        if let Some(hand_over) = &self.cluster.0.hand_over {
+            hand_over.orphans.save();
+        }
         self.run_for(membership, buffer, ANNOUNCE_LEAVE).await;
     }
 

@@ -16,7 +16,8 @@ impl EventLog {
         let by_name = |members: &[Member]| -> BTreeMap<Name, MemberState> {
             members.iter().map(|member| (member.info.name.clone(), member.info.state)).collect()
         };
-        let (before, after) = (by_name(before), by_name(after));
+        let before = by_name(before);
+        let after = by_name(after);
         for (name, state) in &after {
             match before.get(name) {
                 None => self.note(now_ms, name, "joined"),

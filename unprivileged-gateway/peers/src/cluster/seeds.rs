@@ -86,7 +86,9 @@ impl Seeds {
     /// Returns `None` if no entry selects pods.
     async fn find_pods(&self, port: u16) -> Result<Option<Lookup>, String> {
         let list = |(seed, (namespace, selector)): (&Seed, (&str, &str))| {
-            let (port, namespace, selector) = (seed.port.unwrap_or(port), namespace.to_owned(), selector.to_owned());
+            let port = seed.port.unwrap_or(port);
+            let namespace = namespace.to_owned();
+            let selector = selector.to_owned();
             async move {
                 let pods = timeout(LOOKUP_MAX, list_peer_pods(&self.kubernetes, &namespace, &selector)).await;
                 let late = |_| format!("the Kubernetes API did not respond within {} s", LOOKUP_MAX.as_secs());

@@ -70,8 +70,10 @@ impl Cluster {
     /// Iterates over all known targets, so it must be called where blocking is allowed.
     pub fn shown(&self) -> ClusterResponse {
         let table = self.0.table.load_full();
-        let (members, ring) = (self.members(), &*table.ring);
-        let (mut owned, mut targets) = (HashMap::<&str, usize>::new(), 0);
+        let members = self.members();
+        let ring = &*table.ring;
+        let mut owned = HashMap::<&str, usize>::new();
+        let mut targets = 0;
         self.each_target(|job, target| {
             if job.settings.clustered {
                 targets += 1;
@@ -110,7 +112,9 @@ impl Cluster {
     fn each_target(&self, mut visit: impl FnMut(&Job, &Target)) {
         let registries: Vec<_> = self.0.registries.lock().iter().map(|(registry, _)| registry.clone()).collect();
         for job in registries.iter().flat_map(|registry| registry.jobs().into_values()) {
-            job.targets.iter().for_each(|target| visit(&job, target));
+            for target in &job.targets {
+                visit(&job, target);
+            }
         }
     }
 
@@ -180,7 +184,8 @@ impl Cluster {
     pub fn owners(&self, labels: &Labels) -> OwnersResponse {
         let table = self.0.table.load_full();
         let owner = |key| table.ring.owner(key).map(Name::from);
-        let (mut matches, mut total) = (Vec::new(), 0);
+        let mut matches = Vec::new();
+        let mut total = 0;
         self.each_target(|job, target| {
             let has = |(name, value): (&str, &str)| match name {
                 "__address__" => *target.address == *value,
@@ -190,8 +195,8 @@ impl Cluster {
                 total += 1;
                 if matches.len() < MATCHES_MAX {
                     let clustered = job.settings.clustered;
-                    let (url, labels) =
-                        (target.masked_url(), config::SecretMask::default().apply(&target.labels.to_string()));
+                    let url = target.masked_url();
+                    let labels = config::SecretMask::default().apply(&target.labels.to_string());
                     let owner = if clustered { owner(target.key) } else { None };
                     matches.push(TargetOwner { owner, clustered, job: job.id.clone(), url, labels });
                 }
@@ -205,7 +210,8 @@ impl Cluster {
     pub async fn compare(&self) -> Vec<PeerViewDiff> {
         let Some(membership) = &self.0.membership else { return Vec::new() };
         let mut received = membership.received.subscribe();
-        let (requested, end) = (membership.origin.elapsed(), Instant::now() + COMPARE_MAX);
+        let requested = membership.origin.elapsed();
+        let end = Instant::now() + COMPARE_MAX;
         membership.node.lock().request_views(requested);
         membership.wakeup.notify_one();
         loop {

@@ -78,7 +78,8 @@ async fn every_target_has_one_owner_as_members_change() {
     let registry = registry();
     let keys: Vec<u64> = registry.jobs().values().flat_map(|job| job.targets.iter().map(|t| t.key)).collect();
     assert!(keys.len() == TARGETS && keys.iter().all(|key| first.cluster.owns(*key)));
-    let (second, third) = (start_member("n2", &[&first], ""), start_member("n3", &[&first], ""));
+    let second = start_member("n2", &[&first], "");
+    let third = start_member("n3", &[&first], "");
     let all = [&first, &second, &third];
     for member in all {
         member.sees(3).await;

@@ -89,7 +89,8 @@ impl GossipTransport {
             }
             Backend::Http { client, scheme, posts } => {
                 let Ok(permit) = posts.clone().try_acquire_owned() else { return false };
-                let (client, url) = (client.clone(), format!("{scheme}://{to}{PACKET_PATH}"));
+                let client = client.clone();
+                let url = format!("{scheme}://{to}{PACKET_PATH}");
                 tokio::spawn(async move {
                     if let Err(error) = client.post(&url, Default::default(), bytes.into()).await {
                         tracing::trace!("a packet to {to} was lost: {error}");

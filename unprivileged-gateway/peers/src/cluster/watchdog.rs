@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn a_late_member_stays_out_until_it_kept_up_for_a_while() {
-        let (mut watchdog, start) = (Watchdog::default(), Instant::now());
+        let mut watchdog = Watchdog::default();
+        let start = Instant::now();
         let mut update = |seconds, behind| watchdog.update(start + Duration::from_secs(seconds), behind);
         assert_eq!([update(0, false), update(1, true), update(2, false), update(29, true)], [false, true, true, true]);
         assert_eq!(

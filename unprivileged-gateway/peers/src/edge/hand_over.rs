@@ -121,7 +121,8 @@ impl SuccessorConnection {
         let log_sources = self.log_sources(store, scope);
         let results =
             join_all(log_sources.iter().map(|(log_source, to)| transfer_wal(log_source, &to.connection))).await;
-        let (mut outcome, mut why) = (HandOverOutcome::All, Vec::new());
+        let mut outcome = HandOverOutcome::All;
+        let mut why = Vec::new();
         for ((log_source, _), result) in log_sources.iter().zip(results) {
             let Err(TransferError { broken, text }) = result else { continue };
             why.push(format!("{}: {text}", log_source.log().name()));
@@ -142,7 +143,8 @@ impl SuccessorConnection {
     /// Returns each WAL with its connection.
     fn log_sources<'a>(&self, store: &'a Store, scope: HandOverScope) -> Vec<(LogSource<'a>, &ShardConnection)> {
         let of_shard = |to: &'_ ShardConnection| {
-            let (shard, quarantine) = (to.shard, LogSource::Quarantine(store.quarantine().log()));
+            let shard = to.shard;
+            let quarantine = LogSource::Quarantine(store.quarantine().log());
             let quarantine = (scope == HandOverScope::Quarantine && shard == 0).then_some(quarantine);
             store.logs().filter(move |log| log.shard == shard).map(LogSource::Of).chain(quarantine)
         };

@@ -110,8 +110,8 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 })),
             };
         };
-        let (permit, wanted) =
-            (self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest)), (bulk + open) as u64);
+        let permit = self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest));
+        let wanted = (bulk + open) as u64;
         while permit.bytes() < wanted {
             match permit.grow(wanted - permit.bytes(), SPACE_TIMEOUT).await {
                 Ok(()) => self.progressed_at = Instant::now(),
@@ -134,14 +134,15 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
             let space = wanted - self.bytes.len();
             let mut into = (&mut self.bytes).limit(space);
             let reading = self.from.read_buf(&mut into);
-            let read = match idle {
-                true => reading.await,
-                false => match timeout_at(self.progressed_at + STALL_MAX, reading).await {
+            let read = if idle {
+                reading.await
+            } else {
+                match timeout_at(self.progressed_at + STALL_MAX, reading).await {
                     Ok(read) => read,
                     Err(_) => {
                         return Err(ReadFailure::Gone(format!("a partly received message stalled for {STALL_MAX:?}")));
                     }
-                },
+                }
             };
             self.progressed_at = Instant::now();
             match read {

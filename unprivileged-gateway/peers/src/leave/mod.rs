@@ -123,11 +123,13 @@ impl HandOverListener {
         let at = SocketAddr::new(ip, cluster.hand_over_port);
         let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), parts)?;
         let port = listener.local_addr().map_or(0, |at| at.port());
-        let (store, is_ephemeral) = (parts.store.clone(), config.storage.ephemeral);
+        let store = parts.store.clone();
+        let is_ephemeral = config.storage.ephemeral;
         // An ephemeral disk is deleted with the member, so it never holds an orphaned backlog.
-        let backlog = move || match is_ephemeral {
-            true => (0, 0),
-            false => {
+        let backlog = move || {
+            if is_ephemeral {
+                (0, 0)
+            } else {
                 let UndeliveredRest { records, bytes, .. } = waiting(&store);
                 (records, bytes)
             }
@@ -183,7 +185,8 @@ impl LeavingNode<'_> {
         let begun = Instant::now();
         let hand_over_file = HandOverFile::of(self.config);
         let successors = || self.reason.rank_successors(self.cluster.successors());
-        let (ephemeral, time) = (self.config.storage.ephemeral, until.duration_since(begun));
+        let ephemeral = self.config.storage.ephemeral;
+        let time = until.duration_since(begun);
         let mut leaving = LeavePlan::new(successors(), hand_over_file.read(), ephemeral, time)
             .expecting_newcomers(self.reason != LeaveReason::ScaledDown { wanted: 0 });
         let mut is_wait_logged = false;
@@ -220,7 +223,8 @@ impl LeavingNode<'_> {
                     if let Some(outcome) = self.give(successor, until).await {
                         leaving.finished_attempt(begun.elapsed(), outcome);
                     }
-                    let (before, rest) = (rest.records, waiting(self.store).records);
+                    let before = rest.records;
+                    let rest = waiting(self.store).records;
                     tracing::info!(records = before.saturating_sub(rest), rest, "handed over to {}", successor.name);
                 }
                 LeaveStep::Wait(pause) => {
@@ -315,7 +319,8 @@ impl HandOverFile {
 /// Marks the frames that a successor accepted before the restart as delivered. It must run at startup before anything
 /// is sent, and does nothing without a hand-over record.
 pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_auth: &ClusterAuth) {
-    let (hand_over_file, until) = (HandOverFile::of(config), Instant::now() + RECONCILE_TIMEOUT);
+    let hand_over_file = HandOverFile::of(config);
+    let until = Instant::now() + RECONCILE_TIMEOUT;
     let mut returning = ReturnPlan::new(hand_over_file.read());
     loop {
         match returning.step() {

@@ -47,7 +47,8 @@ impl Links {
         forwards: Option<Signals>,
         channel: Result<Channel, String>,
     ) -> Registration {
-        let (key, connection) = ((node, forwards.is_some()), fastrand::u64(..));
+        let key = (node, forwards.is_some());
+        let connection = fastrand::u64(..);
         let entry = Entry { name: shown(name), connection, forwards, channel, expires: None };
         insert(&mut self.0.lock(), key.clone(), entry);
         Registration { links: self.clone(), key, connection }
@@ -55,9 +56,11 @@ impl Links {
 
     /// Lists a collector that has sent a report, unless it is connected.
     pub fn reported(&self, node: String, name: &str) {
-        let (mut links, key) = (self.0.lock(), (node, false));
+        let mut links = self.0.lock();
+        let key = (node, false);
         if links.get(&key).is_none_or(|entry| entry.expires.is_some()) {
-            let (channel, expires) = (Err(ONLY_REPORTS.to_owned()), Some(Instant::now() + MISSED_FOR));
+            let channel = Err(ONLY_REPORTS.to_owned());
+            let expires = Some(Instant::now() + MISSED_FOR);
             insert(&mut links, key, Entry { name: shown(name), connection: 0, forwards: None, channel, expires });
         }
     }
@@ -70,7 +73,8 @@ impl Links {
     }
 
     pub(super) fn list(&self) -> Vec<Link> {
-        let (mut links, now) = (self.0.lock(), Instant::now());
+        let mut links = self.0.lock();
+        let now = Instant::now();
         links.retain(|_, entry| entry.expires.is_none_or(|at| at > now));
         let link = |((node, _), entry): (&LinkKey, &Entry)| Link {
             node: node.clone(),
@@ -99,7 +103,8 @@ impl Drop for Registration {
     fn drop(&mut self) {
         // The node may have reconnected before its old connection was found dead.
         if let Some(entry) = self.links.0.lock().get_mut(&self.key).filter(|it| it.connection == self.connection) {
-            (entry.channel, entry.expires) = (Err(DISCONNECTED.to_owned()), Some(Instant::now() + MISSED_FOR));
+            entry.channel = Err(DISCONNECTED.to_owned());
+            entry.expires = Some(Instant::now() + MISSED_FOR);
         }
     }
 }

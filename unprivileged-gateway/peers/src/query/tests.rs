@@ -21,7 +21,8 @@ impl Drop for Running {
 
 /// A node that responds with its number, with `query` bytes for the path `/size`, and never for `/hang`.
 fn node(number: u8, running: &Arc<AtomicUsize>) -> Queries {
-    let (queries, running) = (Queries::new(NodeId([number; 16]), None), running.clone());
+    let queries = Queries::new(NodeId([number; 16]), None);
+    let running = running.clone();
     queries.set_handler(Box::new(move |request| {
         running.fetch_add(1, Ordering::SeqCst);
         let running = Running(running.clone());
@@ -44,12 +45,14 @@ fn nodes<const N: usize>() -> [Queries; N] {
 /// Lists `edge` at `core` as an edge that forwards logs, and returns the edge's end of the connection.
 async fn list(core: &Queries, edge: &Queries) -> (Registration, quinn::Connection) {
     let (at_core, at_edge) = connected_pair().await;
-    let (id, logs) = (&edge.0.node, Some(Signals::of(&[Signal::Logs])));
+    let id = &edge.0.node;
+    let logs = Some(Signals::of(&[Signal::Logs]));
     (core.links().register(id.clone(), &format!("n{}", &id[..2]), logs, Ok(Channel::Quic(at_core))), at_edge)
 }
 
 async fn link(core: &Queries, edge: &Queries) -> Registration {
-    let ((listed, connection), edge) = (list(core, edge).await, edge.clone());
+    let (listed, connection) = list(core, edge).await;
+    let edge = edge.clone();
     tokio::spawn(async move { quic::serve(&edge, &connection).await });
     listed
 }
@@ -85,7 +88,8 @@ async fn a_node_answers_once_despite_two_routes_a_loop_and_a_lost_link() {
 
 #[tokio::test]
 async fn a_chain_of_edges_ends_at_the_hop_limit() {
-    let (chain, mut links) = (nodes::<8>(), Vec::new());
+    let chain = nodes::<8>();
+    let mut links = Vec::new();
     for pair in chain.windows(2) {
         links.push(link(&pair[0], &pair[1]).await);
     }
@@ -125,7 +129,8 @@ async fn responses_are_limited_in_size_and_their_memory_is_released() {
 
 #[tokio::test]
 async fn sixteen_requests_run_at_a_time_and_dropping_the_query_cancels_them() {
-    let (running, mut links) = (Arc::new(AtomicUsize::new(0)), Vec::new());
+    let running = Arc::new(AtomicUsize::new(0));
+    let mut links = Vec::new();
     let core = node(0, &running);
     for number in 1..=20 {
         links.push(link(&core, &node(number, &running)).await);

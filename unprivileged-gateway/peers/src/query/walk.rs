@@ -155,13 +155,17 @@ async fn within(limit: Duration, response: impl Future<Output = Result<Bytes, St
 
 impl Walk {
     async fn run(mut self, cluster: Option<Cluster>) {
-        let (queries, here) = (self.queries.clone(), Route { member: None, via: Vec::new() });
+        let queries = self.queries.clone();
+        let here = Route { member: None, via: Vec::new() };
         let mut links = queries.links().list();
         links.retain(|link| cluster.is_some() || link.forwards.is_some());
         self.note(&here, links);
         for member in cluster.iter().flat_map(Cluster::other_members) {
-            let (name, life) = (member.name.clone(), (member.name.clone(), member.incarnation));
-            let (forwards, member, route) = (Signals::default(), Some(member), here.clone());
+            let name = member.name.clone();
+            let life = (member.name.clone(), member.incarnation);
+            let forwards = Signals::default();
+            let member = Some(member);
+            let route = here.clone();
             self.enqueue(Node { name, life, forwards, member, route, has_listed: false });
         }
         if self.waiting.is_empty() && self.found.is_empty() {
@@ -176,11 +180,13 @@ impl Walk {
             while running.len() < REQUESTS_MAX
                 && let Some(mut node) = self.waiting.pop_front()
             {
-                let (queries, request) = (queries.clone(), self.request.clone());
+                let queries = queries.clone();
+                let request = self.request.clone();
                 running.spawn(async move {
-                    let response = match node.has_listed {
-                        true => within(RESPONSE_TIMEOUT, queries.send(&node.route, Some(request))).await,
-                        false => queries.list(&mut node).await,
+                    let response = if node.has_listed {
+                        within(RESPONSE_TIMEOUT, queries.send(&node.route, Some(request))).await
+                    } else {
+                        queries.list(&mut node).await
                     };
                     (node, response)
                 });
@@ -228,14 +234,16 @@ impl Walk {
     /// Notes the links of the node at the end of `route`.
     fn note(&mut self, route: &Route, links: Vec<Link>) {
         for mut link in links.into_iter().filter(|link| link.node.len() == ID_BYTES) {
-            (link.name, link.error) = (wire::shown(&link.name), link.error.as_deref().map(wire::shown));
+            link.name = wire::shown(&link.name);
+            link.error = link.error.as_deref().map(wire::shown);
             let is_full = self.found.len() + self.seen.len() + self.missing.len() > LINKS_MAX;
             match self.found.get_mut(&link.node) {
                 Some((best_route, best)) => {
                     let forwards = [best.forwards, link.forwards].into_iter().flatten();
                     let forwards = forwards.reduce(|one, other| Signals(one.0 | other.0));
                     if (link.error.is_some(), link.is_lost) < (best.error.is_some(), best.is_lost) {
-                        (*best_route, *best) = (route.clone(), link);
+                        *best_route = route.clone();
+                        *best = link;
                     }
                     best.forwards = forwards;
                 }
@@ -258,7 +266,8 @@ impl Walk {
                 self.missing.entry(id).or_insert(link);
             } else if self.seen.insert(id.clone()) {
                 route.via.push(id.clone());
-                let (name, life) = (link.name, (id, link.connection));
+                let name = link.name;
+                let life = (id, link.connection);
                 self.enqueue(Node { name, life, forwards, member: None, route, has_listed: false });
             }
         }

@@ -107,7 +107,9 @@ impl Message {
             Message::Begin(begin) => {
                 out.push(begin.signal);
                 epoch(&mut out, begin.epoch);
-                [begin.first, begin.next, begin.last].iter().for_each(|v| out.extend(v.to_le_bytes()));
+                for v in &[begin.first, begin.next, begin.last] {
+                    out.extend(v.to_le_bytes());
+                }
                 5
             }
             Message::Frame(frame) => {
@@ -120,7 +122,9 @@ impl Message {
                 FRAME
             }
             Message::Gap(gap) => {
-                [gap.from, gap.to, gap.records].iter().for_each(|v| out.extend(v.to_le_bytes()));
+                for v in &[gap.from, gap.to, gap.records] {
+                    out.extend(v.to_le_bytes());
+                }
                 out.push(gap.cause as u8);
                 7
             }
@@ -144,7 +148,9 @@ impl Message {
                 11
             }
             Message::Remains(remains) => {
-                [remains.records, remains.bytes, remains.life].iter().for_each(|v| out.extend(v.to_le_bytes()));
+                for v in &[remains.records, remains.bytes, remains.life] {
+                    out.extend(v.to_le_bytes());
+                }
                 12
             }
             Message::Bundle(bundle) => {
@@ -162,10 +168,12 @@ impl Message {
                     last_error,
                     error_age_ms,
                 } = report;
-                [lag_ms, waiting_bytes, lost_bytes, lost_records, error_age_ms]
-                    .iter()
-                    .for_each(|v| out.extend(v.to_le_bytes()));
-                [name, version, last_error].iter().for_each(|value| text(&mut out, value));
+                for v in &[lag_ms, waiting_bytes, lost_bytes, lost_records, error_age_ms] {
+                    out.extend(v.to_le_bytes());
+                }
+                for value in &[name, version, last_error] {
+                    text(&mut out, value);
+                }
                 REPORT
             }
         };
@@ -291,7 +299,10 @@ impl Fields<'_> {
                 done: self.u64()?,
             }),
             7 => {
-                let (from, to, records, cause) = (self.u64()?, self.u64()?, self.u64()?, self.u8()?);
+                let from = self.u64()?;
+                let to = self.u64()?;
+                let records = self.u64()?;
+                let cause = self.u8()?;
                 let cause = Cause::ALL.into_iter().find(|c| *c as u8 == cause)?;
                 Message::Gap(Some(Gap { from, to, records, cause }).filter(|gap| gap.from < gap.to)?)
             }
@@ -322,7 +333,8 @@ mod tests {
     use super::*;
 
     fn messages() -> Vec<Message> {
-        let (node, epoch) = (NodeId([7; 16]), Epoch { counter: 3, random: 0x0102_0304_0506_0708 });
+        let node = NodeId([7; 16]);
+        let epoch = Epoch { counter: 3, random: 0x0102_0304_0506_0708 };
         let queries = Some(QueryOffer { permission: Permission::Allowed, forwards: Signals(5) });
         vec![
             Message::Hello(Hello { version: VERSION, node, epoch, name: "édge-1".into(), queries }),

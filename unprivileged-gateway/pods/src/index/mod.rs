@@ -226,10 +226,14 @@ impl Index {
             .filter(|entry| !uids.contains(entry.pod.meta.uid.as_str()))
             .map(|entry| entry.pod.clone())
             .collect();
-        missing.iter().for_each(|pod| self.delete(&pod.meta.uid, now, Lifecycle::Ended));
+        for pod in &missing {
+            self.delete(&pod.meta.uid, now, Lifecycle::Ended);
+        }
         // Of two pods with the same address, the newer one owns it.
         pods.sort_by(|a, b| (!a.has_ended(), &a.started).cmp(&(!b.has_ended(), &b.started)));
-        pods.into_iter().for_each(|pod| self.insert(pod, now, Lifecycle::Ended));
+        for pod in pods {
+            self.insert(pod, now, Lifecycle::Ended);
+        }
     }
 
     fn slot_of(&self, uid: &str) -> Option<u32> {

@@ -64,7 +64,8 @@ fn a_static_pod_is_found_by_the_hash_in_its_logs_path() {
 
 #[test]
 fn deleted_pod_is_found_for_a_while_and_its_address_is_reassigned_immediately() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     index.put(Arc::new(pod("a", "10.0.0.1")), now);
     index.remove("a", now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("a"), "a pod's last spans may arrive after its deletion");
@@ -83,7 +84,8 @@ fn deleted_pod_is_found_for_a_while_and_its_address_is_reassigned_immediately() 
 
 #[test]
 fn address_belongs_to_the_pod_that_got_it_last() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     index.put(Arc::new(pod("old", "10.0.0.1")), now);
     index.put(Arc::new(pod("new", "10.0.0.1")), now);
     index.put(Arc::new(Pod { ready: Some(false), ..pod("old", "10.0.0.1") }), now);
@@ -100,7 +102,8 @@ fn address_belongs_to_the_pod_that_got_it_last() {
 
 #[test]
 fn a_new_list_removes_pods_that_are_not_on_it() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     let started = |uid, at: &str| Pod { started: Some(at.into()), ..pod(uid, "10.0.0.1") };
     let terminated = Pod { phase: "Succeeded".into(), ..started("over", "2026-01-01T00:00:09Z") };
     let pods = [started("young", "2026-01-01T00:00:02Z"), terminated, started("old", "2026-01-01T00:00:01Z")];
@@ -121,7 +124,8 @@ fn a_new_list_removes_pods_that_are_not_on_it() {
 
 #[test]
 fn pod_churn_does_not_grow_the_index() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     for n in 0..3 * DELETED_MAX {
         let uid = n.to_string();
         let host_ip = Some(IpAddr::from([192, 168, (n / 256) as u8, n as u8]));
@@ -137,7 +141,8 @@ fn pod_churn_does_not_grow_the_index() {
 
 #[test]
 fn an_ended_or_deleted_pod_keeps_its_address_for_a_few_seconds() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     index.replace_all(vec![ended("listed", "10.0.0.1"), Arc::new(pod("deleted", "10.0.0.2"))], now);
     index.remove("deleted", now);
     index.put(ended("job", "10.0.0.3"), now);
@@ -152,7 +157,8 @@ fn an_ended_or_deleted_pod_keeps_its_address_for_a_few_seconds() {
 
 #[test]
 fn the_address_of_an_ended_pod_is_contested_while_another_pod_starts() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     index.put(ended("first", "10.0.0.1"), now + LATER);
     index.put(Arc::new(Pod { node: "".into(), ..pod("unscheduled", "") }), now);
     assert_eq!(owner(&index, "10.0.0.1", now + LATER), "first");
@@ -165,7 +171,8 @@ fn the_address_of_an_ended_pod_is_contested_while_another_pod_starts() {
 
 #[test]
 fn a_public_address_outside_the_pod_networks_is_external() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     index.put(Arc::new(pod("a", "198.51.100.1")), now);
     let addresses = ["198.51.100.2", "172.16.0.1", "100.64.0.1", "fd00::1", "203.0.113.1", "2001:db8::1"];
     let expected = ["Unknown", "Unknown", "Unknown", "Unknown", "External", "External"];
@@ -174,7 +181,8 @@ fn a_public_address_outside_the_pod_networks_is_external() {
 
 #[test]
 fn a_short_name_finds_a_pod_only_if_no_other_has_it() {
-    let (mut index, now) = (Index::default(), Instant::now());
+    let mut index = Index::default();
+    let now = Instant::now();
     let named = |uid: &str, namespace: &str| {
         let mut pod = pod(uid, "");
         pod.meta.key = crate::object::ObjectKey { namespace: namespace.into(), name: "web-0".into() };

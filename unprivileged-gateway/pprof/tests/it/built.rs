@@ -79,7 +79,8 @@ fn checked(profile: &EncodedProfile) -> (official::Profile, BTreeMap<(i64, Vec<S
 
 #[test]
 fn one_window_is_one_pprof_in_the_form_that_pyroscope_expects() {
-    let (mappings, locations) = (mappings(), locations());
+    let mappings = mappings();
+    let locations = locations();
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     let stacks = [
         Stack { pid: 42, count: 3, end: 0, locations: &[2, 1, 0] },
@@ -111,7 +112,8 @@ fn one_window_is_one_pprof_in_the_form_that_pyroscope_expects() {
 
 #[test]
 fn exceeding_a_limit_begins_another_profile_without_loss_or_duplicates() {
-    let (mappings, locations) = (mappings(), locations());
+    let mappings = mappings();
+    let locations = locations();
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     let stacks = || (0..1000u32).map(|pid| Stack { pid, count: 1, end: 0, locations: &[2, 1, 0] });
     let by_count = build(&header(), tables, stacks(), Limits { samples: 300, ..Limits::default() }).unwrap();
@@ -126,7 +128,8 @@ fn exceeding_a_limit_begins_another_profile_without_loss_or_duplicates() {
 
 #[test]
 fn no_stacks_give_no_profile_and_invalid_index_is_rejected() {
-    let (mappings, locations) = (mappings(), locations());
+    let mappings = mappings();
+    let locations = locations();
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     assert_eq!(build(&header(), tables, [], Limits::default()).unwrap(), []);
     let stack = Stack { pid: 1, count: 1, end: 0, locations: &[6] };
@@ -224,7 +227,8 @@ fn go_tool_pprof_reads_it() {
         return testkit::skip("go_tool_pprof_reads_it", "no `go` in PATH; install Debian's golang-go");
     };
     assert!(go.status.success());
-    let (mappings, locations) = (mappings(), locations());
+    let mappings = mappings();
+    let locations = locations();
     let tables = Tables { strings: &STRINGS, mappings: &mappings, locations: &locations };
     let stacks = [
         Stack { pid: 42, count: 97, end: 0, locations: &[2, 1, 0] },
@@ -235,11 +239,13 @@ fn go_tool_pprof_reads_it() {
     std::fs::write(&file, &profiles[0].pprof).unwrap();
     let run = |args: &[&str]| {
         let out = Command::new("go").args(["tool", "pprof"]).args(args).arg(&file).output().unwrap();
-        let (text, reported) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+        let text = String::from_utf8_lossy(&out.stdout);
+        let reported = String::from_utf8_lossy(&out.stderr);
         assert!(out.status.success(), "{text}{reported}");
         text.into_owned()
     };
-    let (raw, top) = (run(&["-raw"]), run(&["-top"]));
+    let raw = run(&["-raw"]);
+    let top = run(&["-top"]);
     std::fs::remove_file(&file).unwrap();
     for part in ["PeriodType: cpu nanoseconds", "Period: 10309278", "[kernel]", "pid:[42]", "abcd1234", "work"] {
         assert!(raw.contains(part), "{part} is missing in:\n{raw}");

@@ -93,7 +93,9 @@ fn by_names(parts: &[Vec<u8>]) -> BTreeMap<(Vec<String>, i64), [i64; 4]> {
             let [label] = sample.label[..] else { panic!("expected exactly one label") };
             assert_eq!(text(label.key), "bytes");
             let values: &mut [i64; 4] = found.entry((names.collect(), label.num)).or_default();
-            values.iter_mut().zip(&sample.value).for_each(|(sum, value)| *sum += value);
+            for (sum, value) in values.iter_mut().zip(&sample.value) {
+                *sum += value;
+            }
         }
     }
     found
@@ -104,7 +106,9 @@ fn naive(samples: &[TestSample]) -> BTreeMap<(Vec<String>, i64), [i64; 4]> {
     for (stack, size, values) in samples {
         let names = stack.iter().map(|function| format!("f{function}")).collect();
         let sum: &mut [i64; 4] = found.entry((names, *size)).or_default();
-        sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+        for (sum, value) in sum.iter_mut().zip(values) {
+            *sum += value;
+        }
     }
     found.retain(|_, values| *values != [0; 4]);
     found
@@ -127,12 +131,17 @@ proptest! {
         let raw = heap(&first, 0);
         let begun = before.difference(&ExternalProfile::open(&raw).unwrap(), &SUMMED, NO_LIMITS).unwrap();
         let mut still: Vec<TestSample> = first.clone();
-        still.iter_mut().for_each(|(.., values)| (values[0], values[1]) = (0, 0));
+        for (.., values) in &mut still {
+values[0] = 0;
+values[1] = 0;
+}
         prop_assert_eq!(by_names(&begun), naive(&still), "the first profile has no cumulative values");
 
         // The allocation counters grow by `more`, which also gives the in-use values.
         let mut second = still.clone();
-        second.iter_mut().zip(&first).for_each(|(now, then)| now.2 = [then.2[0], then.2[1], 0, 0]);
+        for (now, then) in second.iter_mut().zip(&first) {
+now.2 = [then.2[0], then.2[1], 0, 0];
+}
         second.extend(more.iter().cloned());
         let raw = heap(&second, 5);
         let parts = before.difference(&ExternalProfile::open(&raw).unwrap(), &SUMMED, limits).unwrap();

@@ -42,7 +42,11 @@ impl StageKind for Delete {
     }
 
     fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        edit_labels(labels, |labels, _| self.0.iter().for_each(|name| labels.remove(&name.label)))
+        edit_labels(labels, |labels, _| {
+            for name in &self.0 {
+                labels.remove(&name.label);
+            }
+        })
     }
 }
 

@@ -49,7 +49,9 @@ impl Parse {
         tally: &mut Tally,
     ) -> Result<FieldEdit, EditError> {
         let text = view.get(&self.source)?;
-        let (mut sent_at, mut severity, mut has_severity_text) = (0, 0, false);
+        let mut sent_at = 0;
+        let mut severity = 0;
+        let mut has_severity_text = false;
         for field in Fields(view.content) {
             match field? {
                 (log_record::TIME_UNIX_NANO, Value::Fixed64(at)) => sent_at = at,
@@ -58,10 +60,13 @@ impl Parse {
                 _ => {}
             }
         }
-        let (is_of_writing, received_at) = (sent_at > 0, tally.now);
+        let is_of_writing = sent_at > 0;
+        let received_at = tally.now;
         let reference = Reference { at: if is_of_writing { sent_at } else { received_at }, is_of_writing, received_at };
         let mut parsed = self.parser.parse(&text, reference);
-        parsed.failure.into_iter().for_each(|failure| tally.fail(self.parser.name(), failure));
+        if let Some(failure) = parsed.failure {
+            tally.fail(self.parser.name(), failure);
+        }
         // The journal gives every line of a service's output the priority `info`.
         let is_journal = view.is_from_journal()?;
         if severity == 0 && !has_severity_text || is_journal && severity == level::severity_number("info") {
@@ -98,7 +103,9 @@ fn rewritten(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, EditError> {
         put_varint(&mut out, level::severity_number(level));
         put_bytes(&mut out, log_record::SEVERITY_TEXT, level.to_ascii_uppercase().as_bytes());
     }
-    parsed.line.iter().for_each(|line| put_bytes(&mut out, log_record::BODY, &any_text(line)));
+    if let Some(line) = &parsed.line {
+        put_bytes(&mut out, log_record::BODY, &any_text(line));
+    }
     copy_fields(&mut out, own, |number| match number {
         log_record::TIME_UNIX_NANO => parsed.at.is_none(),
         log_record::SEVERITY_NUMBER | log_record::SEVERITY_TEXT => parsed.level.is_none(),
@@ -108,18 +115,21 @@ fn rewritten(record: &[u8], parsed: &Parsed) -> Result<Vec<u8>, EditError> {
         _ => true,
     });
     let metadata = parsed.metadata.iter().filter(|(name, _)| parsed.labels.get(name.as_bytes()).is_none());
-    parsed
-        .labels
-        .iter()
-        .chain(metadata)
-        .for_each(|(name, value)| attributes::append(&mut out, log_record::ATTRIBUTES, name, value));
-    parsed.trace_id.iter().for_each(|id| put_bytes(&mut out, log_record::TRACE_ID, id));
-    parsed.span_id.iter().for_each(|id| put_bytes(&mut out, log_record::SPAN_ID, id));
-    parsed.labels.iter().for_each(|(name, _)| put_bytes(&mut out, log_record::LABEL_NAME, name.as_bytes()));
-    parsed
-        .matched
-        .iter()
-        .for_each(|(name, value)| attributes::append(&mut out, log_record::MATCHED_FIELD, name, value));
+    for (name, value) in parsed.labels.iter().chain(metadata) {
+        attributes::append(&mut out, log_record::ATTRIBUTES, name, value);
+    }
+    if let Some(id) = &parsed.trace_id {
+        put_bytes(&mut out, log_record::TRACE_ID, id);
+    }
+    if let Some(id) = &parsed.span_id {
+        put_bytes(&mut out, log_record::SPAN_ID, id);
+    }
+    for (name, _) in parsed.labels.iter() {
+        put_bytes(&mut out, log_record::LABEL_NAME, name.as_bytes());
+    }
+    for (name, value) in parsed.matched.iter() {
+        attributes::append(&mut out, log_record::MATCHED_FIELD, name, value);
+    }
     Ok(out)
 }
 

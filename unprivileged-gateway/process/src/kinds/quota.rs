@@ -93,7 +93,8 @@ impl Quota {
     fn keeps<'a, E>(
         &self,
         mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>,
-        (amount, hash): (Amount, impl FnOnce() -> u64),
+        amount: Amount,
+        hash: impl FnOnce() -> u64,
         tally: &mut Tally,
     ) -> Result<bool, E> {
         let sender = tally.sender_tenant.clone().filter(|_| self.settings.per.as_deref() == Some("tenant"));
@@ -117,7 +118,8 @@ impl Quota {
 
     /// Adds the bytes to the excess of a value, or returns the time after which it is within its quota again.
     fn charge(&self, value: u64, bytes: usize, hash: impl FnOnce() -> u64, now: u64) -> Result<(), Duration> {
-        let (rate, burst) = (self.settings.bytes_per_s as f64, self.settings.burst_bytes as f64);
+        let rate = self.settings.bytes_per_s as f64;
+        let burst = self.settings.burst_bytes as f64;
         let Values { by_hash, swept_at } = &mut *self.values.lock();
         if by_hash.len() >= VALUES_MAX && !by_hash.contains_key(&value) {
             if now.abs_diff(*swept_at) < SECOND_NS {
@@ -130,16 +132,20 @@ impl Quota {
         let excess = by_hash.entry(value).or_default();
         // Concurrent requests arrive slightly out of order. A larger step back means that the clock was set.
         let at = if now + SECOND_NS < excess.at { now } else { now.max(excess.at) };
-        (excess.bytes, excess.at) = (excess.after(now, rate), at);
-        let is_admitted = match self.settings.refuses {
-            _ if excess.bytes <= burst => true,
-            true => excess.admitted == now,
-            false => (hash() as f64 / u64::MAX as f64) < 2.0 - excess.bytes / burst,
+        excess.bytes = excess.after(now, rate);
+        excess.at = at;
+        let is_admitted = if excess.bytes <= burst {
+            true
+        } else if self.settings.refuses {
+            excess.admitted == now
+        } else {
+            (hash() as f64 / u64::MAX as f64) < 2.0 - excess.bytes / burst
         };
         if !is_admitted {
             return Err(Duration::from_secs_f64((excess.bytes - burst) / rate));
         }
-        (excess.bytes, excess.admitted) = (excess.bytes + bytes as f64, now);
+        excess.bytes += bytes as f64;
+        excess.admitted = now;
         Ok(())
     }
 }
@@ -152,7 +158,7 @@ impl StageKind for Quota {
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
         pass.records_with_tally(&mut |record, tally| {
             let amount = Amount { bytes: record.content.len(), records: record.is_effective.into() };
-            let is_kept = self.keeps(|field| record.get(field), (amount, || record.hash()), tally)?;
+            let is_kept = self.keeps(|field| record.get(field), amount, || record.hash(), tally)?;
             Ok(if is_kept { FieldEdit::Keep } else { FieldEdit::Drop })
         })
     }
@@ -166,10 +172,11 @@ impl StageKind for Quota {
     }
 
     fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
-        let (draft, labels) = (&*line.draft, line.labels);
+        let draft = &*line.draft;
+        let labels = line.labels;
         let get = |field: &Field| Ok::<_, Infallible>(draft.get(labels, field).into());
         let amount = Amount { bytes: draft.record.text.len(), records: 1 };
-        match self.keeps(get, (amount, || sample::line_hash(draft)), line.tally) {
+        match self.keeps(get, amount, || sample::line_hash(draft), line.tally) {
             Ok(true) => LineEdit::Keep,
             Ok(false) => LineEdit::Drop,
         }
@@ -178,7 +185,7 @@ impl StageKind for Quota {
     fn series(&self, labels: &mut LabelsBuilder, series: &mut SeriesInfo<'_>) -> SeriesEdit {
         let get = |field: &Field| Ok::<_, Infallible>(series::get(labels, field));
         let amount = Amount { bytes: series.encoded.len(), records: series::samples(series.encoded) };
-        match self.keeps(get, (amount, || sample::series_hash(labels)), series.tally) {
+        match self.keeps(get, amount, || sample::series_hash(labels), series.tally) {
             Ok(true) => SeriesEdit::Keep,
             Ok(false) => SeriesEdit::Drop,
         }

@@ -64,7 +64,8 @@ pub(super) struct Redaction {
 
 impl Redaction {
     pub(super) fn new(pairs: &Pairs, with: &Replacement, check: &mut StageValidator<'_>) -> Redaction {
-        let (mut lines, mut fields) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut fields = Vec::new();
         if pairs.is_empty() {
             check.error("redact", "has no field", "write FIELD: REGEX, such as `line: '\\d{16}'`");
         }
@@ -99,7 +100,8 @@ impl Redaction {
     fn text(&self, text: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
         let mut current = Cow::Borrowed(text);
         for search in &self.lines {
-            let (mut out, mut copied) = (None, 0);
+            let mut out = None;
+            let mut copied = 0;
             for found in search.matches(&current) {
                 let out = out.get_or_insert_with(|| Vec::with_capacity(current.len()));
                 out.extend_from_slice(current.get(copied..found.start).unwrap_or_default());
@@ -246,7 +248,8 @@ impl StageKind for Redaction {
         let (redacted, is_cut) = self.bounded(&draft.record.text);
         let old = redacted.map(|new| std::mem::replace(&mut draft.record.text, Cow::Owned(new)));
         draft.record.cut |= is_cut;
-        let (record, matched) = (&mut draft.record, &mut draft.matched);
+        let record = &mut draft.record;
+        let matched = &mut draft.matched;
         let change = old.as_deref().map(|old| (old, &*record.text));
         self.copies(&mut record.labels, change);
         self.copies(&mut record.metadata, change);

@@ -74,8 +74,12 @@ impl StageKind for Relabel {
 fn labels_of(pairs: &[(String, String)], stream: Option<Stream>) -> (Labels, BTreeMap<String, &str>) {
     let names = pairs.iter().map(|(name, _)| (label(name), name.as_str())).collect();
     let mut labels = Labels::default().edit();
-    pairs.iter().for_each(|(name, value)| labels.set(&label(name), value));
-    stream.iter().for_each(|stream| labels.set("stream", stream.name()));
+    for (name, value) in pairs {
+        labels.set(&label(name), value);
+    }
+    if let Some(stream) = &stream {
+        labels.set("stream", stream.name());
+    }
     (labels.finish(), names)
 }
 
@@ -117,10 +121,12 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
         let is_shared = !before.get(name).is_empty();
         edited = if found {
             attributes::change(content, item.attributes, &mut |found, _| {
-                Ok(match found == attribute {
-                    true if value.is_empty() => AttributeEdit::Drop,
-                    true => AttributeEdit::Value(value.as_bytes().to_vec()),
-                    false => AttributeEdit::Keep,
+                Ok(if found != attribute {
+                    AttributeEdit::Keep
+                } else if value.is_empty() {
+                    AttributeEdit::Drop
+                } else {
+                    AttributeEdit::Value(value.as_bytes().to_vec())
                 })
             })?
         } else if !value.is_empty() || is_shared {

@@ -47,7 +47,11 @@ impl StageKind for Set {
     }
 
     fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        edit_labels(labels, |labels, _| self.0.iter().for_each(|name| labels.set(&name.label, &name.value)))
+        edit_labels(labels, |labels, _| {
+            for name in &self.0 {
+                labels.set(&name.label, &name.value);
+            }
+        })
     }
 }
 

@@ -59,14 +59,16 @@ impl Setup {
         let compile = |settings| Parser::new("parse", settings, pipeline.matched_fields(), &mut Budget::default());
         let parser = self.parse.as_ref().map(|settings| compile(settings).unwrap());
         let (labels, metadata) = FileLabels::default().of(&LogFileInfo::new(&file(self.is_pods), &[]), None);
-        let (&Setup { is_pods, is_annotated, .. }, known) = (self, &[labels, metadata].concat());
+        let &Setup { is_pods, is_annotated, .. } = self;
+        let known = &[labels, metadata].concat();
         run(&pipeline.for_file(FileSource { is_pods, known, parser: parser.as_ref(), is_annotated }))
     }
 
     /// Returns the records of a whole file, and the names of the rules that dropped or could not parse some.
     fn lines(&self, text: &str) -> (Vec<Line<'static>>, Vec<String>) {
         self.with_rules(|rules| {
-            let (mut stream, mut taken) = (RecordStream::default(), Taken::default());
+            let mut stream = RecordStream::default();
+            let mut taken = Taken::default();
             taken.push(&mut stream, rules, text.as_bytes(), NOW);
             stream.flush(rules);
             taken.take(&mut stream);
@@ -125,7 +127,8 @@ impl Taken {
         let dropped = batch.tally.dropped.iter().map(|(stage, count)| format!("{stage} {count}"));
         let failed = batch.tally.failed.iter().map(|((rule, why), count)| format!("{rule} {} {count}", why.name()));
         self.counted.extend(dropped.chain(failed));
-        let (before, count) = (self.records.len(), batch.records as usize);
+        let before = self.records.len();
+        let count = batch.records as usize;
         self.end = batch.end;
         let (kind, body) = batch.into_frame();
         match kind {
@@ -200,7 +203,8 @@ fn an_endless_record_is_neither_held_nor_lost() {
     let line = format!(" {}\n", "x".repeat(999));
     let log = format!("ERROR a\n{}", line.repeat(9_000));
     Setup::parsing(auto()).with_rules(|rules| {
-        let (mut stream, mut taken) = (RecordStream::default(), Taken::default());
+        let mut stream = RecordStream::default();
+        let mut taken = Taken::default();
         taken.push(&mut stream, rules, log.as_bytes(), NOW);
         assert!(stream.position() - taken.end <= HELD_BYTES_MAX);
         taken.push(&mut stream, rules, line.as_bytes(), Times { clock: 30 * SECOND, ..NOW });
@@ -216,7 +220,8 @@ fn an_endless_record_is_neither_held_nor_lost() {
 #[test]
 fn a_record_is_complete_when_no_line_has_followed_for_its_wait() {
     Setup { is_pods: true, ..Setup::parsing(auto()) }.with_rules(|rules| {
-        let (mut stream, mut taken) = (RecordStream::default(), Taken::default());
+        let mut stream = RecordStream::default();
+        let mut taken = Taken::default();
         let mut step = |second: u64, lines: &[&str]| {
             let text: String = lines.iter().map(|line| format!("{TIME} {line}\n")).collect();
             taken.push(&mut stream, rules, text.as_bytes(), Times { clock: second * SECOND, ..NOW });
@@ -237,7 +242,8 @@ fn a_record_is_complete_when_no_line_has_followed_for_its_wait() {
 #[test]
 fn only_the_record_of_a_silent_stream_is_released_for_space() {
     Setup { is_pods: true, ..Setup::parsing(auto()) }.with_rules(|rules| {
-        let (mut stream, mut taken) = (RecordStream::default(), Taken::default());
+        let mut stream = RecordStream::default();
+        let mut taken = Taken::default();
         let busy = format!("{TIME} stdout F INFO b\n").repeat(1_000);
         let text = format!("{TIME} stderr F WARN a\n{busy}{TIME} stdout F ERROR c\n");
         taken.push(&mut stream, rules, text.as_bytes(), NOW);
@@ -333,7 +339,8 @@ fn labels_that_stages_set_on_a_file_apply_to_its_lines() {
 fn container_log(rng: &mut Prng, frames_max: usize) -> (String, Vec<String>) {
     let (mut queues, mut records): ([Vec<String>; 2], _) = Default::default();
     for number in 0..20 {
-        let (which, word) = (rng.below(2), rng.pick(&["noise", "card 1234", "ERROR"]));
+        let which = rng.below(2);
+        let word = rng.pick(&["noise", "card 1234", "ERROR"]);
         let frames = (0..rng.below(frames_max + 1)).map(|frame| format!("\n\tat frame{frame}"));
         let record: String = [format!("{word} {number}")].into_iter().chain(frames).collect();
         for line in record.split('\n') {

@@ -100,7 +100,9 @@ fn enrichment() -> ResourceAttributes {
     put(&mut pod, "k8s.namespace.name", "shop");
     put(&mut pod, "host.name", "n1");
     let set = table.add(pod);
-    [set, 0, set].into_iter().for_each(|set| table.next(set));
+    for set in [set, 0, set] {
+        table.next(set);
+    }
     table.finish()
 }
 

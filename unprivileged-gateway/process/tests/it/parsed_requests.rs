@@ -41,8 +41,8 @@ fn resource(pairs: &[(&str, &str)], log_records: Vec<LogRecord>) -> ResourceLogs
 /// Returns the resources after the stages, and the names of those attributes that have become labels.
 fn processed(settings: Settings, later: &[Stage], sent: ResourceLogs) -> (Vec<ResourceLogs>, Vec<String>) {
     let stages = [&[stage(StageSignal::Logs, &[], Action::Parse(Box::new(settings)))], later].concat();
-    let (request, meta) =
-        (Logs { resource_logs: vec![sent] }, IntakeMetadata { received_at: SENT_AT, ..Default::default() });
+    let request = Logs { resource_logs: vec![sent] };
+    let meta = IntakeMetadata { received_at: SENT_AT, ..Default::default() };
     let result =
         pipeline(&stages).with_label_values(2).otlp(StageSignal::Logs, &request.encode_to_vec(), &meta, MAX).unwrap();
     let body = result.body.unwrap();
@@ -85,7 +85,8 @@ fn a_body_gives_its_time_level_ids_and_fields_and_labels_split_the_resource() {
 #[test]
 fn the_text_of_a_journal_entry_corrects_only_the_default_priority() {
     let journal = |level, records| resource(&[(logs::loki::JOURNAL, "journal"), ("level", level)], records);
-    let (error, warning) = (record("2026-11-01T12:00:00Z ERROR a"), with_level(13, "warn", record("ERROR b")));
+    let error = record("2026-11-01T12:00:00Z ERROR a");
+    let warning = with_level(13, "warn", record("ERROR b"));
     let sent = journal("info", vec![with_level(9, "info", error.clone()), warning.clone()]);
     let expected = [journal("info", vec![warning]), journal("error", vec![with_level(17, "ERROR", error)])];
     assert_eq!(processed(Settings::default(), &[], sent).0, expected);

@@ -41,7 +41,8 @@ fn offer(stages: &StagePipeline, at_ms: u64, tenant: &str, services: &[(&str, u6
 #[test]
 fn a_sender_above_its_quota_is_sampled_to_the_rate_in_whole_traces() {
     let stages = quota("service", false);
-    let (mut kept, mut halves) = (0, 0);
+    let mut kept = 0;
+    let mut halves = 0;
     for at_ms in (1_000..100_000).step_by(100) {
         let (tally, result) = offer(&stages, at_ms, "", &[("quiet", 8), ("", 100), ("noisy", 100)]);
         let spans = |at: usize| result.resource_spans.get(at).map_or(&[][..], |it| &it.scope_spans[0].spans);

@@ -34,8 +34,10 @@ proptest! {
     /// whole.
     #[test]
     fn the_parts_of_a_request_hold_what_a_stage_would_select(seed in any::<u64>(), kind in 0..3_usize) {
-        let (mut rng, (signal, kind)) = (Prng(seed), KINDS[kind]);
-        let (request, intake_meta) = (encoded(signal, &mut rng), enriched());
+        let mut rng = Prng(seed);
+let (signal, kind) = KINDS[kind];
+        let request = encoded(signal, &mut rng);
+let intake_meta = enriched();
         let field = rng.pick(&["service.name", "http.method", "namespace"]);
         let selector = [rng.pick(&[("http.method", "GET|"), ("service.name", "shop|cart"), ("host.name", ".*")])];
         let of = [Signal::Logs, Signal::Traces, Signal::Metrics][signal as usize];
@@ -44,7 +46,8 @@ proptest! {
             let stages = pipeline(&[stage(signal, &selector, Action::Drop(owned(conditions)))]);
             stages.otlp(signal, request, intake_meta, MAX).unwrap().tally.dropped_total()
         };
-        let (items, wanted) = (check(kind, &request).unwrap().items, count(&selector, &request, &intake_meta));
+        let items = check(kind, &request).unwrap().items;
+let wanted = count(&selector, &request, &intake_meta);
         let parts = match route.otlp(signal, FRAME, &request, &intake_meta).unwrap() {
             Routed::Whole(target) => {
                 prop_assert_eq!(wanted, if target == Target::Unwanted { 0 } else { items });
@@ -88,7 +91,8 @@ fn rules_come_before_fields_and_only_a_listener_sets_the_senders_tenant() {
 #[test]
 fn a_condition_on_lines_selects_records_and_does_not_apply_to_other_signals() {
     let chosen = settings(&[("level", "error"), ("namespace", "shop")], &["team"]);
-    let (route, labels) = (Route::new(&chosen, Signal::Logs).unwrap(), owned(&[("namespace", "shop")]));
+    let route = Route::new(&chosen, Signal::Logs).unwrap();
+    let labels = owned(&[("namespace", "shop")]);
     let mut record = Record { text: b"level=error x".into(), ..Record::default() };
     record.metadata.set(b"team", b"blue");
     assert_eq!(route.of_record(FRAME, &labels, &record), Some(tenant("blue")));

@@ -78,7 +78,8 @@ impl Entry {
             ("MESSAGE_ID", "journal.message_id"),
         ];
         let kept = ATTRIBUTES.iter().map(|(from, to)| (*to, field(from))).filter(|(_, value)| !value.is_empty());
-        let (unit, host) = (unit.unwrap_or_else(|| first("_TRANSPORT")), first("_HOSTNAME"));
+        let unit = unit.unwrap_or_else(|| first("_TRANSPORT"));
+        let host = first("_HOSTNAME");
         let level = level(&first("PRIORITY"));
         let defaults = [("job", JOB), ("unit", &unit), ("hostname", &host), ("level", level.unwrap_or_default().1)];
         Ok(Entry {

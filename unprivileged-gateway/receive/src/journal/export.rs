@@ -33,7 +33,8 @@ pub(super) fn next_entry(input: &mut impl BufRead, wanted: &Wanted) -> io::Resul
         let mut start = Vec::new();
         input.take(NAME_BYTES_MAX).read_until(b'\n', &mut start)?;
         let end = start.iter().position(|byte| matches!(byte, b'=' | b'\n')).ok_or(io::ErrorKind::UnexpectedEof)?;
-        let (name, mut value) = (&start[..end], start[end + 1..].to_vec());
+        let name = &start[..end];
+        let mut value = start[end + 1..].to_vec();
         let max = if name == b"MESSAGE" { MESSAGE_BYTES_MAX } else { FIELD_BYTES_MAX };
         match start[end] {
             b'\n' if name.is_empty() => return Ok(fields),

@@ -30,7 +30,8 @@ impl<'a> EntryJoiner<'a> {
         match open.filter(|open| self.joiner.continues(rule, open.message.as_bytes(), line)) {
             Some(open) if self.lines < *max_lines && open.message.len() + line.len() < *max_bytes => {
                 open.message.extend(["\n", &entry.message]);
-                (open.cursor, self.lines) = (entry.cursor, self.lines + 1);
+                open.cursor = entry.cursor;
+                self.lines += 1;
             }
             continued => {
                 let is_part = continued.is_some();
@@ -39,7 +40,8 @@ impl<'a> EntryJoiner<'a> {
                     self.joiner.begin_part();
                 }
                 let is_whole = !is_part && self.joiner.begin(rule, line);
-                (self.open, self.lines) = (Some(entry), 1);
+                self.open = Some(entry);
+                self.lines = 1;
                 if is_whole {
                     self.close(false, batch);
                 }
@@ -73,7 +75,8 @@ mod tests {
     #[test]
     fn consecutive_lines_of_one_process_are_joined_and_the_open_entry_stays_out_of_the_batch() {
         let multiline = Multiline { rule: Rule::Auto, wait: Duration::from_secs(3), max_lines: 2, max_bytes: 1000 };
-        let (mut joiner, mut batch) = (EntryJoiner::new(Some(&multiline)), Vec::new());
+        let mut joiner = EntryJoiner::new(Some(&multiline));
+        let mut batch = Vec::new();
         let lines = [(1, "ERROR a"), (1, "\tat b"), (1, "\tat c"), (2, "\tat d"), (2, "INFO e")];
         for (cursor, (pid, line)) in lines.into_iter().enumerate() {
             let text = format!("__CURSOR={cursor}\n__REALTIME_TIMESTAMP=1\nMESSAGE={line}\n_PID={pid}\n\n");

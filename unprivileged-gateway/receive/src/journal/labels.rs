@@ -38,7 +38,9 @@ pub(super) struct EntryLabels {
 impl EntryLabels {
     pub(super) fn new(journal: &Journal) -> Result<EntryLabels, RuleError> {
         let mut labels = journal.label_keys().compile(PREFIX)?;
-        labels.copied.iter_mut().for_each(|(_, field)| field.make_ascii_lowercase());
+        for (_, field) in &mut labels.copied {
+            field.make_ascii_lowercase();
+        }
         let sources = journal.relabel.iter().flat_map(|rule| rule.source_labels.iter().chain([&rule.target_label]));
         let in_rules = sources.filter_map(|name| name.strip_prefix(PREFIX)).map(|field| match field {
             "priority_keyword" => "PRIORITY".to_owned(),
@@ -51,7 +53,8 @@ impl EntryLabels {
         let named: BTreeSet<String> = in_rules.filter(is_valid).chain(journal.field_labels.values().cloned()).collect();
         let has_labelmap = journal.relabel.iter().any(|rule| rule.action == RelabelAction::LabelMap);
         let used = Wanted { named, has_all: has_labelmap };
-        let (min_priority, configured) = (journal.min_priority, labels.fixed.clone());
+        let min_priority = journal.min_priority;
+        let configured = labels.fixed.clone();
         Ok(EntryLabels { min_priority, configured, labels, used, cache: HashMap::new() })
     }
 

@@ -60,7 +60,8 @@ pub fn start(
 ) -> std::io::Result<Vec<JoinHandle<()>>> {
     let Some(logs) = config.logs.as_ref().filter(|_| store.log(Signal::Logs).is_some()) else { return Ok(Vec::new()) };
     let start_one = |source: JournalSource<'_>| {
-        let (path, journal) = (source.path(), source.settings.clone());
+        let path = source.path();
+        let journal = source.settings.clone();
         let labels = EntryLabels::new(&journal);
         let labels = labels.map_err(|bad| std::io::Error::other(format!("`{path}.relabel`: {}", bad.why)))?;
         let settings = logs.journal_parser(&journal);
@@ -196,8 +197,11 @@ impl JournalReader {
     /// Appends entries to the WAL in batches until the child's output ends or the gateway stops. After an error,
     /// journalctl must be restarted.
     fn append_entries(&self, received: &Receiver<Fields>, labels: &mut EntryLabels) -> Result<(), String> {
-        let (mut batch, mut bytes, mut first): (Vec<Entry>, usize, Option<Instant>) = (Vec::new(), 0, None);
-        let (mut joiner, mut last_entry) = (EntryJoiner::new(self.multiline.as_ref()), Instant::now());
+        let mut batch: Vec<Entry> = Vec::new();
+        let mut bytes: usize = 0;
+        let mut first: Option<Instant> = None;
+        let mut joiner = EntryJoiner::new(self.multiline.as_ref());
+        let mut last_entry = Instant::now();
         loop {
             let known = batch.len();
             let wait = first.map_or(POLL_INTERVAL, |at| LINGER.saturating_sub(at.elapsed()));
@@ -225,7 +229,9 @@ impl JournalReader {
                 let storing = Instant::now();
                 self.store(&batch)?;
                 batch.clear();
-                (bytes, first, last_entry) = (0, None, last_entry + storing.elapsed());
+                bytes = 0;
+                first = None;
+                last_entry += storing.elapsed();
             }
             if ended || self.stop.is_cancelled() {
                 return Ok(());
@@ -253,7 +259,8 @@ impl JournalReader {
     fn store(&self, batch: &[Entry]) -> Result<(), String> {
         let (request, labels) = entry::request(batch);
         let body: bytes::Bytes = request.encode_to_vec().into();
-        let (items, len) = (batch.iter().filter(|entry| entry.labels.is_ok()).count() as u32, body.len() as u64);
+        let items = batch.iter().filter(|entry| entry.labels.is_ok()).count() as u32;
+        let len = body.len() as u64;
         let cursor = batch.last().map(|entry| entry.cursor.clone()).unwrap_or_default();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {

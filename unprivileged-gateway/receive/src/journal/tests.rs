@@ -117,7 +117,8 @@ impl Node {
     /// Returns all messages in the WAL, in order.
     fn messages(&self) -> Vec<String> {
         let log = &self.store.log(Signal::Logs).expect("logs have a WAL").log;
-        let (mut reader, mut out) = (log.reader(0), Vec::new());
+        let mut reader = log.reader(0);
+        let mut out = Vec::new();
         loop {
             let batch = reader.read(8 << 20).expect("the WAL is readable");
             if batch.frames.is_empty() {
@@ -215,7 +216,8 @@ fn the_reader_stops_while_it_retries_a_missing_directory() {
 #[test]
 fn entries_with_large_or_repeated_fields_arrive() {
     let Some(remote) = writer() else { return };
-    let (node, large) = (Node::new(), "x".repeat(2 * export::MESSAGE_BYTES_MAX));
+    let node = Node::new();
+    let large = "x".repeat(2 * export::MESSAGE_BYTES_MAX);
     let more = [
         format!("COREDUMP={large}\n"),
         format!("MESSAGE={large}\n"),

@@ -67,7 +67,8 @@ impl Authorizer {
             return tenants::named(headers, header);
         }
         if headers.contains_key(tenant::HEADER) && !self.has_ignored_tenant.swap(true, Ordering::Relaxed) {
-            let (listener, header) = (&self.section, tenant::HEADER);
+            let listener = &self.section;
+            let header = tenant::HEADER;
             tracing::warn!(
                 listener,
                 "ignoring the tenant that a sender names; set `tenant_header: {header}` to keep it"

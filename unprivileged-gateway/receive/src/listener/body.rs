@@ -200,7 +200,8 @@ where
     }
 
     fn stalled(&self) -> RequestError {
-        let (got, took) = (self.taken, self.started.elapsed().as_secs());
+        let got = self.taken;
+        let took = self.started.elapsed().as_secs();
         RequestError::BodyTimeout(format!(
             "timed out reading the request body after {got} bytes in {took} s; retry the request"
         ))

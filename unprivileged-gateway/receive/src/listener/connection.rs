@@ -107,7 +107,8 @@ pub(super) async fn serve(
     shared: ListenerContext,
     mut stop: watch::Receiver<Option<Duration>>,
 ) {
-    let (source, counters): (_, &dyn Counters) = (port.source, &*shared.counters);
+    let source = port.source;
+    let counters: &dyn Counters = &*shared.counters;
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {

@@ -126,7 +126,8 @@ pub(crate) async fn inflate(
     let (scratch, scratch_per_byte) = coding.scratch(&compressed);
     memory.grow(scratch).await?;
     let mut decoder = coding.decoder(compressed).map_err(broken)?;
-    let (mut out, mut step) = (Vec::new(), STEP_FIRST);
+    let mut out = Vec::new();
+    let mut step = STEP_FIRST;
     loop {
         // One byte more than allowed is read, to distinguish "exactly full" from "too large".
         let chunk_len = step.min(max + 1 - out.len());

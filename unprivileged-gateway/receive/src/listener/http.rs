@@ -133,9 +133,12 @@ fn numbered(mut request: Request<Incoming>, number: Option<ConnectionNumber>) ->
 }
 
 async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: Connection) {
-    let (source, peer, window) = (accepted.source, accepted.admitted.peer, accepted.admitted.window() as u32);
+    let source = accepted.source;
+    let peer = accepted.admitted.peer;
+    let window = accepted.admitted.window() as u32;
     let requested = Arc::new(Notify::new());
-    let (requests, number) = (requested.clone(), accepted.number());
+    let requests = requested.clone();
+    let number = accepted.number();
     let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
         requests.notify_one();
@@ -166,11 +169,16 @@ async fn serve_http2(stream: impl Stream, handler: Arc<impl Handler>, accepted: 
 
 async fn serve_http1(stream: http2_preface::Prefixed<impl Stream>, handler: Arc<impl Handler>, accepted: Connection) {
     let Connection { source, old_at, .. } = accepted;
-    let (peer, is_brief) = (accepted.admitted.peer, accepted.admitted.is_brief);
-    let (timer, number) = (HeaderTimer::new(), accepted.number());
-    let (heads, keep_alive) = (timer.clone(), accepted.shared.keep_alive.clone());
+    let peer = accepted.admitted.peer;
+    let is_brief = accepted.admitted.is_brief;
+    let timer = HeaderTimer::new();
+    let number = accepted.number();
+    let heads = timer.clone();
+    let keep_alive = accepted.shared.keep_alive.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        let (handler, heads, keep_alive) = (handler.clone(), heads.clone(), keep_alive.clone());
+        let handler = handler.clone();
+        let heads = heads.clone();
+        let keep_alive = keep_alive.clone();
         async move {
             let _busy = heads.head_is_read();
             let mut response = handler.respond(source, peer, numbered(request, number)).await;

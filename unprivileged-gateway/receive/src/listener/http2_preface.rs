@@ -22,7 +22,8 @@ pub(super) async fn read<S: AsyncRead + Unpin>(
     idle: Duration,
     max_wait: Duration,
 ) -> Option<Prefixed<S>> {
-    let (mut got, mut filled) = ([0; PREFACE.len()], 0);
+    let mut got = [0; PREFACE.len()];
+    let mut filled = 0;
     let mut deadline = Instant::now() + idle;
     while filled < got.len() && got[..filled] == PREFACE[..filled] {
         filled += timeout_at(deadline, stream.read(&mut got[filled..])).await.ok()?.ok().filter(|read| *read > 0)?;

@@ -142,11 +142,13 @@ pub(crate) fn bind_tcp<S: Service>(
     shared: &ListenerContext,
     service: S,
 ) -> Result<Bound, BindError> {
-    let (section, files) = (access.section.to_string(), access.tls);
+    let section = access.section.to_string();
+    let files = access.tls;
     if *access.auth == Auth::Mtls && files.is_none_or(|files| files.client_ca_file.is_none()) {
         return Err(BindError::NoClientCa { section });
     }
-    let (mut ports, mut addresses) = (Vec::new(), Vec::new());
+    let mut ports = Vec::new();
+    let mut addresses = Vec::new();
     for &(key, address) in configured {
         if *access.auth == Auth::Unset && !address.ip().to_canonical().is_loopback() {
             return Err(BindError::Unprotected { section, key: key.to_owned(), address });
@@ -162,10 +164,12 @@ pub(crate) fn bind_tcp<S: Service>(
     // The other half of the descriptors is for the WAL, scraping and destinations.
     let max_connections = u64::from(max_connections).min(raise_limit() / 2) as usize;
     let limits = Limits::new(section, max_connections, shared.budget.limit());
-    let (service, shared) = (Arc::new(service), shared.clone());
+    let service = Arc::new(service);
+    let shared = shared.clone();
     Ok(Bound::new(addresses, async move |stop: Stop| {
         let (stopping, stopped) = watch::channel(None);
-        let (mut watchers, mut listeners) = (JoinSet::new(), JoinSet::new());
+        let mut watchers = JoinSet::new();
+        let mut listeners = JoinSet::new();
         for port in ports {
             if let Some(tls) = port.tls.clone() {
                 watchers.spawn(tls.watch());

@@ -41,7 +41,8 @@ fn ends(sender: SocketAddr, port: u16) -> Ends {
 
 impl ConnectionNumbers {
     pub(super) fn add(&self, sender: SocketAddr, port: u16) -> Numbered {
-        let (ends, number) = (ends(sender, port), fastrand::u64(..));
+        let ends = ends(sender, port);
+        let number = fastrand::u64(..);
         self.0.lock().by_ends.insert(ends, number);
         Numbered { number: ConnectionNumber(number), ends, all: self.clone() }
     }
@@ -76,7 +77,9 @@ mod tests {
         drop([1, 2].map(|port| numbers.add(sender(port), 4317)));
         let reused = numbers.add("[::ffff:127.0.0.1]:1".parse().unwrap(), 4317);
         assert!(numbers.find(sender(2), 4317).is_some() && numbers.find(sender(2), 5432).is_none());
-        (0..CLOSED_MAX as u16).for_each(|n| drop(numbers.add(sender(100 + n), 4317)));
+        for n in 0..CLOSED_MAX as u16 {
+            drop(numbers.add(sender(100 + n), 4317));
+        }
         assert_eq!([1, 2].map(|port| numbers.find(sender(port), 4317)), [Some(reused.number.0), None]);
     }
 }

@@ -147,7 +147,9 @@ mod tests {
     fn a_header_must_name_exactly_one_valid_tenant() {
         let read = |values: &[&'static str]| {
             let mut headers = HeaderMap::new();
-            values.iter().for_each(|value| _ = headers.append("x-scope-orgid", value.parse().unwrap()));
+            for value in values {
+                headers.append("x-scope-orgid", value.parse().unwrap());
+            }
             named(&headers, tenant::HEADER).map(|name| name.map(str::to_owned)).ok()
         };
         assert_eq!([read(&[]), read(&[""]), read(&["a", "a"])], [Some(None), Some(None), Some(Some("a".into()))]);

@@ -32,7 +32,9 @@ pub(super) fn decode<'a>(format: Format, body: &'a [u8], writer: &mut Writer<'a>
         Format::Lines => {
             writer.begin_stream(b"", || Ok(LabelsBuilder::default()));
             let lines = body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
-            lines.filter(|line| !line.is_empty()).for_each(|line| writer.entry(SenderTime::Unusable(b""), line));
+            for line in lines.filter(|line| !line.is_empty()) {
+                writer.entry(SenderTime::Unusable(b""), line);
+            }
             Ok(())
         }
     }
@@ -72,13 +74,15 @@ fn protobuf_stream<'a>(stream: &'a [u8], writer: &mut Writer<'a>) {
 
 #[inline]
 fn protobuf_entry(entry: &[u8], writer: &mut Writer<'_>) -> Result<(), WireError> {
-    let (mut at, mut line) = (0, &[][..]);
+    let mut at = 0;
+    let mut line = &[][..];
     for field in Fields(entry) {
         match field? {
             (entry_adapter::TIMESTAMP, Value::Bytes(timestamp)) => at = protobuf_time(timestamp)?,
             (entry_adapter::LINE, Value::Bytes(text)) => line = text,
             (entry_adapter::STRUCTURED_METADATA, Value::Bytes(pair)) => {
-                let (mut name, mut value) = (&[][..], &[][..]);
+                let mut name = &[][..];
+                let mut value = &[][..];
                 for field in Fields(pair) {
                     match field? {
                         (label_pair_adapter::NAME, Value::Bytes(text)) => name = text,
@@ -102,7 +106,8 @@ fn protobuf_entry(entry: &[u8], writer: &mut Writer<'_>) -> Result<(), WireError
 /// Returns Unix nanoseconds, which are negative before 1970.
 #[inline]
 fn protobuf_time(timestamp: &[u8]) -> Result<i128, WireError> {
-    let (mut seconds, mut nanoseconds) = (0, 0);
+    let mut seconds = 0;
+    let mut nanoseconds = 0;
     for field in Fields(timestamp) {
         match field? {
             (timestamp::SECONDS, Value::Varint(value)) => seconds = value as i64,
@@ -127,7 +132,8 @@ fn json_push<'a>(body: &'a [u8], writer: &mut Writer<'a>) -> Result<(), String> 
 }
 
 fn json_stream<'a>(stream: json::Value<'a>, writer: &mut Writer<'a>) {
-    let (mut labels, mut entries) = (None, None);
+    let mut labels = None;
+    let mut entries = None;
     stream.children(|key, value| match key {
         b"stream" | b"labels" if !value.is_null() => labels = Some(value),
         b"values" | b"entries" if !value.is_null() || entries.is_none() => entries = Some(value),
@@ -152,7 +158,9 @@ fn json_labels(written: json::Value<'_>) -> Result<LabelsBuilder, String> {
 /// Reads `[TIME, LINE, METADATA]` or `{"ts": TIME, "line": LINE}`. A line or a value that is not a string is kept as
 /// its JSON text.
 fn json_entry(entry: json::Value<'_>, writer: &mut Writer<'_>) {
-    let (mut time, mut line, mut metadata) = (None, None, None);
+    let mut time = None;
+    let mut line = None;
+    let mut metadata = None;
     entry.children(|key, value| match key {
         b"0" | b"ts" | b"timestamp" => time = Some(value),
         b"1" | b"line" => line = Some(value),

@@ -73,7 +73,9 @@ impl LabelCache {
     }
 
     fn apply_settings(&self, mut labels: LabelsBuilder) -> Result<StreamLabels, LabelError> {
-        self.settings.fixed.iter().for_each(|(name, value)| labels.set(name, value));
+        for (name, value) in &self.settings.fixed {
+            labels.set(name, value);
+        }
         if !self.settings.rules.apply(&mut labels) {
             return Ok(StreamLabels { pairs: None, level: None, bytes: STREAM_OVERHEAD_BYTES });
         }

@@ -115,20 +115,25 @@ impl Receiver {
             return Err(RequestError::Unserved(text.into()));
         }
         let (format, body, mut memory) = self.read(endpoint, request, call).await?;
-        let (received_at, request_bytes) = (now_ns(), body.len() as u64);
+        let received_at = now_ns();
+        let request_bytes = body.len() as u64;
         let decoded = self.decode(format, &body, received_at, &mut memory).await?;
         drop(body);
         memory.shrink_to(decoded.bytes as u64);
 
-        let (peer, source) = (peer.to_canonical().to_string(), SOURCE.name().to_owned());
+        let peer = peer.to_canonical().to_string();
+        let source = SOURCE.name().to_owned();
         let intake_meta = IntakeMetadata { received_at, peer, source, tenant, ..IntakeMetadata::default() };
         let mut logs = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
         let Decoded { streams, dropped, skipped, is_repaired, .. } = decoded;
-        streams.into_iter().for_each(|stream| logs.add_stored(stream.labels, stream.parts, stream.entries));
+        for stream in streams {
+            logs.add_stored(stream.labels, stream.parts, stream.entries);
+        }
         logs.dropped(&self.drop_rule, dropped);
         let stored = logs.records();
 
-        let (store, counters) = (self.store.clone(), self.shared.counters.clone());
+        let store = self.store.clone();
+        let counters = self.shared.counters.clone();
         // A disconnect cancels this future but not the append, so a separate task records the result.
         let storing = tokio::spawn(async move {
             let _memory = memory;
@@ -152,7 +157,8 @@ impl Receiver {
         request: Request<Incoming>,
         call: &mut Call<'_>,
     ) -> Result<(Format, Bytes, RequestMemory), RequestError> {
-        let ((head, body), max) = (request.into_parts(), self.max_request);
+        let (head, body) = request.into_parts();
+        let max = self.max_request;
         let coding = protocol::content_coding(&head.headers)?;
         let (mut body, mut memory) = read_whole(body, None, max, &self.shared.budget, call).await?;
         if let Some(coding) = coding.filter(|_| !body.is_empty()) {

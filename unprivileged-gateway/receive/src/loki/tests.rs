@@ -50,7 +50,8 @@ fn streams(json: &str) -> Vec<u8> {
 }
 
 fn protobuf_entry(seconds: i64, line: &[u8], metadata: &[(&str, &str)]) -> Vec<u8> {
-    let (mut entry, mut time) = (Vec::new(), vec![8]);
+    let mut entry = Vec::new();
+    let mut time = vec![8];
     put_varint(&mut time, seconds as u64);
     time.extend([16, 7]);
     put_bytes(&mut entry, 1, &time);
@@ -69,7 +70,9 @@ fn protobuf_push(streams: &[(&str, &[Vec<u8>])]) -> Vec<u8> {
     for (labels, entries) in streams {
         let mut stream = Vec::new();
         put_bytes(&mut stream, 1, labels.as_bytes());
-        entries.iter().for_each(|entry| put_bytes(&mut stream, 2, entry));
+        for entry in *entries {
+            put_bytes(&mut stream, 2, entry);
+        }
         put_bytes(&mut push, 1, &stream);
     }
     push
@@ -140,7 +143,9 @@ fn a_bad_entry_or_stream_is_skipped_with_its_position_and_the_others_are_kept() 
         "3 malformed: stream 2: a stream must be an object",
     ];
     assert_eq!(found.len(), expected.len(), "{found:?}");
-    found.iter().zip(expected).for_each(|(found, expected)| assert!(found.starts_with(expected), "{found}"));
+    for (found, expected) in found.iter().zip(expected) {
+        assert!(found.starts_with(expected), "{found}");
+    }
 }
 
 #[test]
@@ -204,7 +209,8 @@ fn damaged_pushes_never_panic_and_yield_only_valid_records() {
     let mut random = fastrand::Rng::with_seed(31);
     for (format, mut body) in seeds.iter().cycle().take(20_000).cloned() {
         for _ in 0..random.usize(1..4) {
-            let (to, from) = (random.usize(..body.len()), random.usize(..body.len()));
+            let to = random.usize(..body.len());
+            let from = random.usize(..body.len());
             body[to] = if random.bool() { random.u8(..) } else { body[from] };
         }
         let capacity = random.usize(..4_000);

@@ -232,7 +232,8 @@ impl<'a> Writer<'a> {
                 receipt
             }
         };
-        let (group, start) = (&mut self.groups[group], self.out.len());
+        let group = &mut self.groups[group];
+        let start = self.out.len();
         if group.parts.last().is_none_or(|part| part.end != start) {
             self.overhead += PART_OVERHEAD_BYTES;
             group.parts.push(start..start);
@@ -259,7 +260,10 @@ impl<'a> Writer<'a> {
     fn reset_entry(&mut self) {
         let record = &mut self.record;
         record.metadata.clear();
-        (record.parsed_level, record.trace_id, record.span_id, self.metadata_pairs) = (None, None, None, 0);
+        record.parsed_level = None;
+        record.trace_id = None;
+        record.span_id = None;
+        self.metadata_pairs = 0;
     }
 
     /// Returns `None` if the capacity was too small.

@@ -30,7 +30,8 @@ impl RequestError {
 
     /// Returns the gRPC status, with RetryInfo in its details if the request can be retried.
     pub(super) fn status(&self) -> Status {
-        let (code, message) = (self.code(), self.message());
+        let code = self.code();
+        let message = self.message();
         match self.retry_after() {
             None => Status::new(code, message),
             Some(_) => Status::with_details(code, message, self.rpc_status_with(code).encode_to_vec().into()),

@@ -171,13 +171,12 @@ where
         let Some(chunk) = reader.chunk().await? else {
             return Err(RequestError::Malformed("the request ended before its gRPC message".into()));
         };
-        got = match got.is_empty() {
-            true => chunk,
-            false => {
-                let mut joined = BytesMut::from(&got[..]);
-                joined.extend_from_slice(&chunk);
-                joined.freeze()
-            }
+        got = if got.is_empty() {
+            chunk
+        } else {
+            let mut joined = BytesMut::from(&got[..]);
+            joined.extend_from_slice(&chunk);
+            joined.freeze()
         };
     }
 }

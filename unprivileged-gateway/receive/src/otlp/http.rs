@@ -189,7 +189,8 @@ where
         let text = body.bytes.len() as u64;
         memory.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
         let converted = json::convert(signal, &body.bytes, max)?;
-        (body, repair) = (Bytes::from(converted.0).into(), converted.1);
+        body = Bytes::from(converted.0).into();
+        repair = converted.1;
     }
     shared.offer(Source::OtlpHttp, signal, Caller { sender, connection, tenant }, body, repair, memory).await
 }

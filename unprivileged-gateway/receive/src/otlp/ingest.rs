@@ -92,7 +92,8 @@ where
         tenant,
         ..IntakeMetadata::default()
     };
-    let (signal, source) = (Signal::Profiles, Source::OtlpHttp);
+    let signal = Signal::Profiles;
+    let source = Source::OtlpHttp;
     let frame = IncomingFrame {
         signal,
         kind: FrameKind::PyroscopeIngest,

@@ -80,10 +80,11 @@ impl<I: Intake> Handler for ReceiverContext<I> {
     }
 
     async fn respond(&self, source: Source, peer: IpAddr, request: Request<Incoming>) -> Response<Self::Body> {
-        match source == Source::OtlpGrpc || request.version() == Version::HTTP_2 && grpc::is_grpc(&request) {
-            true => grpc::respond(self, peer, request).await.map(Either::Right),
+        if source == Source::OtlpGrpc || request.version() == Version::HTTP_2 && grpc::is_grpc(&request) {
+            grpc::respond(self, peer, request).await.map(Either::Right)
+        } else {
             // Boxing keeps this future from enlarging the task of every gRPC request.
-            false => Box::pin(http::respond(self, peer, request)).await.map(Either::Left),
+            Box::pin(http::respond(self, peer, request)).await.map(Either::Left)
         }
     }
 }

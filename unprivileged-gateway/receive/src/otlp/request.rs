@@ -161,11 +161,15 @@ impl<I: Intake> ReceiverContext<I> {
             let held = request.len() + converted.iter().map(size).sum::<usize>();
             memory.shrink_to((held + enrich::profiles::ADDED_BYTES_MAX) as u64);
             let missing = self.attribute(sender, held, |finder| enrich::profiles::of_request(finder, &converted)).await;
-            converted.iter_mut().zip(missing).for_each(|(profile, labels)| profile.labels.extend(labels));
+            for (profile, labels) in converted.iter_mut().zip(missing) {
+                profile.labels.extend(labels);
+            }
         }
-        let (signal, items) = (Signal::Profiles, converted.len() as u32);
+        let signal = Signal::Profiles;
+        let items = converted.len() as u32;
         let accept = |profile: LabelledProfile| {
-            let (received_at, peer) = (now_ns(), sender.address.to_string());
+            let received_at = now_ns();
+            let peer = sender.address.to_string();
             let intake_meta = IntakeMetadata {
                 received_at,
                 peer,
@@ -233,7 +237,8 @@ async fn validate(
         }
     }
     let counts = checked.map_err(|error| RequestError::Malformed(format!("invalid OTLP request: {error}")))?;
-    let (items, now) = (counts.items, now_ns());
+    let items = counts.items;
+    let now = now_ns();
     if has_impossible_times(counts, now) {
         // The message is copied once for each level of nesting, and every record may get an attribute.
         memory.shrink_to(bytes.len() as u64);

@@ -15,7 +15,8 @@ const COLLECTORS: [&str; 7] =
 const PLATFORMS: [&str; 2] = [" (linux/", " (windows/"];
 
 pub(super) fn of(headers: &HeaderMap) -> Via {
-    let (mut is_proxied, mut is_collector) = (false, false);
+    let mut is_proxied = false;
+    let mut is_collector = false;
     for (name, value) in headers {
         match name.as_str() {
             "forwarded"

@@ -71,7 +71,8 @@ impl AppendAttempt<'_> {
         if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
             return Err(BlockedReason::AwaitsMetadata);
         }
-        let (names, stages) = (self.names_of(file), self.store.stages());
+        let names = self.names_of(file);
+        let stages = self.store.stages();
         let chosen = stages.for_file(&file.info(context, &names));
         if chosen.has_invalid_annotation && !bytes.is_empty() {
             self.telemetry.parse_failed(ANNOTATION, "annotation", memchr::memchr_iter(b'\n', bytes).count() as u64);
@@ -222,7 +223,8 @@ impl AppendAttempt<'_> {
 
     /// Readers need an end marker only for a file whose bytes are stored as they are.
     fn close(&mut self, file: &LogFile, closed: &Closed, chunk_context: &ChunkContext) -> Result<(), BlockedReason> {
-        let (names, stages) = (self.names_of(file), self.store.stages());
+        let names = self.names_of(file);
+        let stages = self.store.stages();
         self.records.closed(&stages, file, &closed.reason);
         self.built_frames()?;
         if self.log.log.watermark(&file.stream()).is_none()

@@ -105,7 +105,8 @@ impl Setup {
             lines,
             warned: reported,
         };
-        let (mut absent, mut broken) = (Backoff::new(ABSENT_FIRST, ABSENT_MAX), Backoff::new(BROKEN_FIRST, BROKEN_MAX));
+        let mut absent = Backoff::new(ABSENT_FIRST, ABSENT_MAX);
+        let mut broken = Backoff::new(BROKEN_FIRST, BROKEN_MAX);
         while !stop.is_cancelled() {
             let begun = Instant::now();
             let (end, greeted) = match UnixStream::connect(&socket).await {

@@ -131,7 +131,8 @@ impl LogFile {
         if std::ptr::eq(&text[..], &bytes[..]) {
             return (take(bytes, bytes.len()).0, is_misread);
         }
-        let (mut at, mut wants_more) = (0, true);
+        let mut at = 0;
+        let mut wants_more = true;
         while at < bytes.len() && wants_more {
             let offset = offset + at as u64;
             let line = bytes.slice(at..at + decoder.first_line_len(offset, &bytes[at..]));

@@ -73,7 +73,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 Some(rest) => rest,
                 None => {
                     self.reserve_memory().await?;
-                    let (head, body) = (self.head, self.body());
+                    let head = self.head;
+                    let body = self.body();
                     if let Some(frame) = self.feed(&head)? {
                         return Ok(self.whole(frame));
                     }
@@ -127,7 +128,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     fn whole(&mut self, frame: Frame) -> ReceivedFrame {
-        (self.header_len, self.rest) = (0, None);
+        self.header_len = 0;
+        self.rest = None;
         let budget = &self.budget;
         let permit = self.permit.take().unwrap_or_else(|| budget.permit(BudgetShare::Ingest));
         ReceivedFrame { frame, permit }

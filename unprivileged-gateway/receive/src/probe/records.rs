@@ -124,7 +124,8 @@ impl OpenRecords {
     /// position.
     pub(super) fn skip_dropped(&mut self, stages: &Stages, chunk: &Chunk<'_>, bytes: &[u8], rule: &str) {
         self.end(stages, &chunk.file.join_key);
-        let (len, mut content) = (bytes.len() as u64, Content::default());
+        let len = bytes.len() as u64;
+        let mut content = Content::default();
         content.tally.count_drops(&rule.into(), memchr::memchr_iter(b'\n', bytes).count() as u32);
         let range = FileRange { file: chunk.file.clone(), offset: chunk.offset, len, kept_from: KEEP_NOTHING };
         self.pending.frames.push_back(range.frame(len, chunk.context, chunk.names, content));
@@ -151,14 +152,20 @@ impl OpenRecords {
         });
         self.chunks += 1;
         source.last_chunk = self.chunks;
-        (source.context, source.names, source.rotated_at) = (context.clone(), names.clone(), None);
-        let (held_before, times) = (source.held_bytes(), Times { received_at: context.received_at, clock: self.clock });
+        source.context = context.clone();
+        source.names = names.clone();
+        source.rotated_at = None;
+        let held_before = source.held_bytes();
+        let times = Times { received_at: context.received_at, clock: self.clock };
         let (consumed, is_misread) = file.decode_lines(offset, bytes, |text, source_len| {
             let consumed = source.stream.push(rules, text, source_len as u64, times) as usize;
             (consumed, !source.stream.is_full())
         });
         match source.ranges.back_mut().filter(|range| range.file.number == file.number) {
-            Some(range) => (range.file, range.len) = (file.clone(), range.len + consumed as u64),
+            Some(range) => {
+                range.file = file.clone();
+                range.len += consumed as u64;
+            }
             None => {
                 let range = FileRange { file: file.clone(), offset, len: consumed as u64, kept_from: KEEP_NOTHING };
                 source.ranges.retain(|range| range.len > 0);
@@ -179,7 +186,8 @@ impl OpenRecords {
 
     /// Handles the end of a file.
     pub(super) fn closed(&mut self, stages: &Stages, file: &LogFile, reason: &str) {
-        let (key, clock) = (&file.join_key, self.clock);
+        let key = &file.join_key;
+        let clock = self.clock;
         // A restarted probe may announce and close an earlier file of the container once more.
         let Some(current) = self.sources.get(key).and_then(|source| source.ranges.back()) else { return };
         match reason {
@@ -201,9 +209,10 @@ impl OpenRecords {
         let waiting = self.waiting.iter().filter_map(|key| self.sources.get_key_value(key));
         let due = waiting.filter(|(_, source)| source.stream.is_due(clock) || is_abandoned(source));
         for (key, is_abandoned) in due.map(|(key, source)| (key.clone(), is_abandoned(source))).collect::<Vec<_>>() {
-            match is_abandoned {
-                true => _ = self.end(stages, &key),
-                false => self.change(stages, &key, |source, rules| source.stream.expire(rules, clock)),
+            if is_abandoned {
+                let _ = self.end(stages, &key);
+            } else {
+                self.change(stages, &key, |source, rules| source.stream.expire(rules, clock));
             }
         }
     }
@@ -232,7 +241,8 @@ impl OpenRecords {
         let Some(source) = self.sources.get_mut(key) else { return };
         let Some(current) = source.ranges.back() else { return };
         let context = stages.for_file(&current.file.info(&source.context, &source.names));
-        let (rules, held_before) = (context.rules(), source.held_bytes());
+        let rules = context.rules();
+        let held_before = source.held_bytes();
         change(source, &rules);
         self.settle(key, &rules, held_before);
     }
@@ -241,7 +251,9 @@ impl OpenRecords {
         let Some(source) = self.sources.get_mut(key) else { return };
         let (end, content) = match source.stream.take() {
             Some(batch) => {
-                let (end, records, tally) = (batch.end, batch.records, batch.tally.clone());
+                let end = batch.end;
+                let records = batch.records;
+                let tally = batch.tally.clone();
                 let (kind, body) = batch.into_frame();
                 (end, Some(Content { kind, body: body.into(), records, tally }))
             }
@@ -249,9 +261,10 @@ impl OpenRecords {
         };
         source.cover(end, content, rules.labels_over(&source.names.labels), &mut self.pending);
         self.held_bytes = self.held_bytes - held_before + source.held_bytes();
-        match source.held_bytes() > 0 || source.rotated_at.is_some() {
-            true => self.waiting.insert(key.clone()),
-            false => self.waiting.remove(key),
+        if source.held_bytes() > 0 || source.rotated_at.is_some() {
+            self.waiting.insert(key.clone());
+        } else {
+            self.waiting.remove(key);
         };
     }
 }
@@ -294,7 +307,8 @@ impl Source {
                 let content = content.take_if(|_| self.position == end);
                 let place = if content.is_some() { first_frame } else { pending.frames.len() };
                 pending.frames.insert(place, range.frame(len, &self.context, &names, content.unwrap_or_default()));
-                (range.offset, range.len) = (range.offset + len, range.len - len);
+                range.offset += len;
+                range.len -= len;
             }
             let kept_from = if range.len > 0 { range.offset } else { KEEP_NOTHING };
             if std::mem::replace(&mut range.kept_from, kept_from) != kept_from {

@@ -303,7 +303,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         let file = self.files.get(head.file)?;
         head.offset.checked_add(bulk.len() as u64).ok_or("the file offset overflows")?;
         if self.is_served(Signal::Logs) {
-            let (bytes, chunk_context) = (Bytes::from(bulk), self.chunk_context());
+            let bytes = Bytes::from(bulk);
+            let chunk_context = self.chunk_context();
             self.logs.push(QueuedFrame::Bytes { seq, file, offset: head.offset, bytes, chunk_context }, permit);
         }
         Ok(())
@@ -353,7 +354,8 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     fn check_window_length(&mut self, head: &Stacks) {
         let Some(expected) = self.context.window else { return };
         if let Some(length) = self.lengths.unexpected_length(head.from_ns, head.to_ns, expected) {
-            let (length, expected) = (length.as_secs(), expected.as_secs());
+            let length = length.as_secs();
+            let expected = expected.as_secs();
             let text = format!(
                 "the probe's windows last {length} s, but profiles.cpu.window is {expected}s; start the probe with \
                  --window {expected}s, or change profiles.cpu.window"

@@ -41,7 +41,8 @@ struct ConnectionStatus {
 impl ProbeState {
     pub fn new(socket: &Path, telemetry: Telemetry) -> ProbeState {
         let state = ConnectionStatus { since_ms: unix_ms(), ..ConnectionStatus::default() };
-        let (socket, connections) = (socket.display().to_string(), ConnectionNumbers::default());
+        let socket = socket.display().to_string();
+        let connections = ConnectionNumbers::default();
         ProbeState(Arc::new(Inner { socket, telemetry, connections, state: Mutex::new(state) }))
     }
 
@@ -62,7 +63,8 @@ impl ProbeState {
         if state.hello.as_ref().is_none_or(|h| h.start != hello.start) {
             state.recent_status.clear();
         }
-        (state.connected, state.since_ms) = (true, unix_ms());
+        state.connected = true;
+        state.since_ms = unix_ms();
         state.hello = Some(hello);
         self.0.telemetry.probe().connected(true);
     }

@@ -118,15 +118,17 @@ impl StreamQueue {
     /// Checks that a sequence number is in order. Stacks may skip numbers, because the probe's ring buffer drops its
     /// oldest windows.
     pub(super) fn number(&mut self, seq: u64) -> Result<(), String> {
-        let (signal, newest) = (self.signal, self.newest);
+        let signal = self.signal;
+        let newest = self.newest;
         let next = match (newest, signal) {
             (None, _) => true,
             (Some(newest), Signal::Logs) => newest.checked_add(1) == Some(seq),
             (Some(newest), _) => seq > newest,
         };
-        match next {
-            true => self.newest = Some(seq),
-            false => return Err(format!("frame {seq} of {signal} arrived after frame {}", newest.unwrap_or(0))),
+        if next {
+            self.newest = Some(seq);
+        } else {
+            return Err(format!("frame {seq} of {signal} arrived after frame {}", newest.unwrap_or(0)));
         }
         Ok(())
     }
@@ -200,7 +202,9 @@ impl StreamQueue {
             let blocked = append_frames.item(&mut front.item);
             let left = front.item.bytes();
             self.bytes = self.bytes.saturating_sub(before.saturating_sub(left));
-            front.permit.iter_mut().for_each(|permit| permit.shrink_to(left));
+            if let Some(permit) = &mut front.permit {
+                permit.shrink_to(left);
+            }
             match blocked {
                 Ok(()) => {}
                 Err(BlockedReason::Lost(end)) => return Err(end),
@@ -213,7 +217,8 @@ impl StreamQueue {
                 }
             }
             let Some(done) = self.waiting.pop_front() else { break };
-            let (seq, keeps) = (done.item.seq(), std::mem::take(&mut self.records.pending.keeps));
+            let seq = done.item.seq();
+            let keeps = std::mem::take(&mut self.records.pending.keeps);
             self.bytes = self.bytes.saturating_sub(left);
             if seq.is_some() || !keeps.is_empty() {
                 self.sent.push_back(Sent { seq, sum: done.appended, keeps, since: Instant::now() });

@@ -119,7 +119,9 @@ impl<I: Intake> Handler for Receiver<I> {
         let outcome = match protocol::route(&request) {
             Route::Write(protocol) => self.write(protocol, peer, request, &mut call).await,
             Route::Respond(response, reason) => {
-                reason.into_iter().for_each(|reason| call.refused_because(reason));
+                if let Some(reason) = reason {
+                    call.refused_because(reason);
+                }
                 return response;
             }
         };
@@ -182,11 +184,10 @@ impl<I: Intake> Receiver<I> {
         }
         let is_member_leaving = (self.state.is_member_leaving)();
         let mut newcomers = self.state.newcomers.lock();
-        match newcomers.admit(peer, is_member_leaving, Instant::now()) {
-            true => Ok(()),
-            false => {
-                Err(try_later(RefusalReason::HandOver, "another member is handing over older samples; retry later", 1))
-            }
+        if newcomers.admit(peer, is_member_leaving, Instant::now()) {
+            Ok(())
+        } else {
+            Err(try_later(RefusalReason::HandOver, "another member is handing over older samples; retry later", 1))
         }
     }
 
@@ -198,7 +199,8 @@ impl<I: Intake> Receiver<I> {
         memory: &mut RequestMemory,
     ) -> Result<Decoded<'a>, RequestError> {
         let request = incoming::Request::open(protocol, body).map_err(|e| RequestError::Malformed(e.to_string()))?;
-        let (max, fixed) = (self.max_request.saturating_mul(GROWTH_MAX), body.len() + request.scratch_bytes());
+        let max = self.max_request.saturating_mul(GROWTH_MAX);
+        let fixed = body.len() + request.scratch_bytes();
         // An estimate alone must not exceed the budget, since that is reported as a request that is too large.
         let affordable = (self.shared.budget.limit() as usize).saturating_sub(fixed).max(body.len());
         let mut capacity = request.typical_capacity().min(max).min(affordable);
@@ -237,12 +239,15 @@ impl<I: Intake> Receiver<I> {
             }
         };
         memory.shrink_to(request_bytes + frame.body.iter().map(|part| part.len() as u64).sum::<u64>());
-        let (intake, counters) = (self.intake.clone(), self.shared.counters.clone());
+        let intake = self.intake.clone();
+        let counters = self.shared.counters.clone();
         // A disconnect cancels this future but not the append, so a separate task records the result.
         let storing = tokio::spawn(async move {
             let _memory = memory;
             intake.accept(frame).await?;
-            claim.into_iter().for_each(|claim| claim.stored(Instant::now()));
+            if let Some(claim) = claim {
+                claim.stored(Instant::now());
+            }
             counters.accepted(SOURCE, Signal::Metrics, items, request_bytes);
             Ok(true)
         });

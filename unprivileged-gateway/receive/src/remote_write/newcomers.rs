@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn only_a_new_sender_waits_and_only_for_a_limited_time() {
-        let (mut newcomers, start) = (Newcomers::default(), Instant::now());
+        let mut newcomers = Newcomers::default();
+        let start = Instant::now();
         let mut admit = |sender: u8, is_leaving, second| {
             newcomers.admit([192, 0, 2, sender].into(), is_leaving, start + Duration::from_secs(second))
         };

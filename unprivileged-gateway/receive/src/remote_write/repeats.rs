@@ -66,7 +66,9 @@ impl Repeats {
     pub(super) fn recover(&self, log: &Log) {
         let stats = log.stats();
         let oldest = stats.oldest_seq.max(stats.next_seq.saturating_sub(RECOVER_FRAMES));
-        let (mut end, mut bytes, now) = (stats.next_seq, 0, Instant::now());
+        let mut end = stats.next_seq;
+        let mut bytes = 0;
+        let now = Instant::now();
         while end > oldest && bytes < RECOVER_BYTES {
             let start = end.saturating_sub(RECOVER_STEP).max(oldest);
             let mut reader = log.reader(start);
@@ -76,7 +78,9 @@ impl Repeats {
             {
                 for frame in batch.frames.iter().filter(|frame| frame.seq < end) {
                     bytes += frame.payload.len();
-                    digest_of(frame).into_iter().for_each(|digest| self.0.lock().add(digest, now));
+                    if let Some(digest) = digest_of(frame) {
+                        self.0.lock().add(digest, now);
+                    }
                 }
             }
             end = start;
@@ -128,7 +132,8 @@ mod tests {
 
     #[test]
     fn digests_are_forgotten_by_age_and_by_number() {
-        let (repeats, now) = (Repeats::default(), Instant::now());
+        let repeats = Repeats::default();
+        let now = Instant::now();
         let is_new = |number: usize, at| match repeats.claim((number as u128).to_be_bytes(), at) {
             Claim::New(claim) => {
                 claim.stored(at);

@@ -26,7 +26,8 @@ struct TestReceiver {
 
 impl TestReceiver {
     fn with(config: RemoteWriteReceiver, intake: FakeIntake) -> TestReceiver {
-        let (tally, budget) = (Arc::new(Tally::default()), Budget::new(4 << 20));
+        let tally = Arc::new(Tally::default());
+        let budget = Budget::new(4 << 20);
         let config = RemoteWriteReceiver { listen: ([127, 0, 0, 1], 0).into(), max_request: 1 << 20, ..config };
         let shared = ListenerContext::new(budget.clone(), tally.clone());
         let bound = bind_to(&config, RemoteWriteState::new(|| false), intake.clone(), &shared).unwrap();
@@ -61,7 +62,9 @@ fn v1(at_ms: i64) -> Vec<u8> {
 /// Builds a 2.0 request. Each series is a list of symbol references and has one sample.
 fn v2(symbols: &[&str], all: &[&[u8]]) -> Vec<u8> {
     let mut request = Vec::new();
-    symbols.iter().for_each(|symbol| put_bytes(&mut request, 4, symbol.as_bytes()));
+    for symbol in symbols {
+        put_bytes(&mut request, 4, symbol.as_bytes());
+    }
     for references in all {
         let mut series = Vec::new();
         put_bytes(&mut series, 1, references);
@@ -165,7 +168,8 @@ async fn credentials_are_required_if_they_are_configured() {
 #[tokio::test]
 async fn the_valid_series_beside_an_invalid_one_are_stored_and_the_error_is_reported() {
     let receiver = TestReceiver::new();
-    let (mut request, mut nameless) = (v1(1), Vec::new());
+    let mut request = v1(1);
+    let mut nameless = Vec::new();
     put_label(&mut nameless, "job", "shop");
     put_sample(&mut nameless, 1, 1.0);
     put_bytes(&mut request, 1, &nameless);
@@ -183,7 +187,8 @@ async fn the_valid_series_beside_an_invalid_one_are_stored_and_the_error_is_repo
 async fn a_request_whose_sender_gave_up_before_the_sync_is_stored_once() -> Outcome {
     let receiver = TestReceiver::new();
     receiver.intake.open(false);
-    let (mut first, body) = (dial(receiver.at).await?, snappy(&v1(1)));
+    let mut first = dial(receiver.at).await?;
+    let body = snappy(&v1(1));
     let head = format!("POST {PATH} HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", body.len());
     first.write_all(&[head.as_bytes(), &body].concat()).await?;
     receiver.intake.offers().wait_for(|offers| *offers == 1).await?;

@@ -92,9 +92,12 @@ impl Appender {
     async fn append(&self, batch: Batch, give_up: &(impl Future<Output = ()> + Clone)) -> Vec<Appended> {
         self.telemetry.accepted(SOURCE, Signal::Logs, batch.tally.dropped_total().into(), 0);
         store::process::count(&batch.tally, Signal::Logs, &self.telemetry);
-        let (received_at, mut appended, mut lost) = (now_ns(), Vec::with_capacity(batch.groups.len()), None);
+        let received_at = now_ns();
+        let mut appended = Vec::with_capacity(batch.groups.len());
+        let mut lost = None;
         for StreamRecords { labels, sender, body, records, message_bytes } in batch.groups {
-            let (peer, source) = (sender.to_canonical().to_string(), self.source.clone());
+            let peer = sender.to_canonical().to_string();
+            let source = self.source.clone();
             let intake_meta = IntakeMetadata { received_at, peer, source, ..IntakeMetadata::default() };
             let mut logs = ReceivedLogs::new(&self.store, SOURCE, intake_meta);
             logs.add_stored(Pairs::clone(&labels), vec![body.into()], records);
@@ -137,9 +140,10 @@ async fn count_when_synced(appended: Vec<Appended>, store: Store, telemetry: Tel
             Some(receipt) => store.wait_synced(receipt).await.is_ok(),
             None => true,
         };
-        match is_synced {
-            true => telemetry.accepted(SOURCE, Signal::Logs, records.into(), message_bytes),
-            false => telemetry.dropped(Signal::Logs, NOT_STORED, records.into()),
+        if is_synced {
+            telemetry.accepted(SOURCE, Signal::Logs, records.into(), message_bytes);
+        } else {
+            telemetry.dropped(Signal::Logs, NOT_STORED, records.into());
         }
     }
 }

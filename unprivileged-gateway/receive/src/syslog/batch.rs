@@ -123,16 +123,18 @@ impl Encoder {
             ("original_timestamp", if is_time_wrong { message.time_text } else { "" }),
         ];
         let demoted_fields = demoted.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        fields.chain(others).chain(demoted_fields).filter(|(_, value)| !value.is_empty()).for_each(|(name, value)| {
+        for (name, value) in fields.chain(others).chain(demoted_fields).filter(|(_, value)| !value.is_empty()) {
             metadata.set_if_absent(name.as_bytes(), value.as_bytes());
-        });
+        }
         let failures = [
             (message.priority.is_none(), Failure::Format),
             (is_time_wrong, Failure::Time),
             (!demoted.is_empty(), Failure::LabelValues),
             (is_cut, Failure::Limit),
         ];
-        failures.into_iter().filter(|(has_failed, _)| *has_failed).for_each(|(_, why)| batch.tally.fail(rule, why));
+        for (_, why) in failures.into_iter().filter(|(has_failed, _)| *has_failed) {
+            batch.tally.fail(rule, why);
+        }
 
         let record = Record {
             at: stream.timeline.place(own_time.or(Some(now)), reference(now)),
@@ -145,7 +147,8 @@ impl Encoder {
         let is_open =
             |(number, at): &(u64, usize)| *number == self.batch_number && batch.groups[*at].sender == sender.address;
         let (_, at) = stream.group.filter(is_open).unwrap_or_else(|| {
-            let (labels, sender) = (stream.labels.clone(), sender.address);
+            let labels = stream.labels.clone();
+            let sender = sender.address;
             batch.groups.push(StreamRecords { labels, sender, body: Vec::new(), records: 0, message_bytes: 0 });
             batch.bytes += GROUP_OVERHEAD_BYTES;
             (self.batch_number, batch.groups.len() - 1)

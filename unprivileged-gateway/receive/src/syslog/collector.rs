@@ -36,8 +36,8 @@ struct PendingMessages {
 impl Collector {
     /// There is no room until [`Collector::set_wal_room`] is called.
     pub(super) fn new(encoder: Encoder) -> Collector {
-        let (state, room) =
-            (Mutex::new(PendingMessages { encoder, wal_room: Room::None }), watch::Sender::new(Room::None));
+        let state = Mutex::new(PendingMessages { encoder, wal_room: Room::None });
+        let room = watch::Sender::new(Room::None);
         Collector { state, room, begun: Notify::new(), full: Notify::new() }
     }
 

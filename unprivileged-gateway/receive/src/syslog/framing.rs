@@ -69,14 +69,16 @@ impl Framer {
     /// Returns the number of bytes that were consumed, or `None` if more are needed.
     #[inline]
     fn step(&mut self, bytes: &[u8], take: &mut impl FnMut(&[u8], bool)) -> Option<usize> {
-        let (first, max) = (*bytes.first()?, self.max_message);
+        let first = *bytes.first()?;
+        let max = self.max_message;
         match self.next {
             // Some senders add a line feed to a counted message.
             Next::Frame if matches!(first, b'\n' | b'\r' | 0) => Some(1),
             Next::Frame => match prefix(bytes, self.is_counted) {
                 Prefix::Incomplete => None,
                 Prefix::Length(length, used) => {
-                    (self.next, self.is_counted) = (Next::Counted(length), true);
+                    self.next = Next::Counted(length);
+                    self.is_counted = true;
                     Some(used)
                 }
                 Prefix::Absent => {
@@ -143,7 +145,8 @@ mod tests {
 
     /// Returns the messages of a connection that delivers `chunks` and is then closed. A truncated one ends with `~`.
     fn messages<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
-        let (mut framer, mut found) = (Framer::new(10), Vec::new());
+        let mut framer = Framer::new(10);
+        let mut found = Vec::new();
         let mut take = |message: &[u8], is_cut: bool| {
             if !message.is_empty() {
                 found.push(format!("{}{}", message.escape_ascii(), if is_cut { "~" } else { "" }));
@@ -179,7 +182,8 @@ mod tests {
 
     #[test]
     fn a_flush_within_a_counted_message_keeps_the_framing() {
-        let (mut framer, mut found) = (Framer::new(100), Vec::new());
+        let mut framer = Framer::new(100);
+        let mut found = Vec::new();
         let mut take = |message: &[u8], _| found.push(message.escape_ascii().to_string());
         framer.push(b"8 <1>a", &mut take);
         framer.flush(&mut take);

@@ -68,7 +68,8 @@ pub fn bind(
         .map_err(|error| OpenError::Settings { section: access.section.to_string(), error })?;
     let collector = Arc::new(Collector::new(encoder));
     let max_message = usize::try_from(config.max_message).unwrap_or(usize::MAX);
-    let (mut udp, mut tcp) = (None, None);
+    let mut udp = None;
+    let mut tcp = None;
     for Listener { key, address, is_udp, .. } in config.listeners(name) {
         if is_udp {
             let bound = udp::bind(&key, address, &access, max_message, collector.clone(), telemetry.clone(), shared);
@@ -83,7 +84,8 @@ pub fn bind(
     let addresses = udp.iter().chain(&tcp).flat_map(|bound| bound.addresses.clone()).collect();
     let appender = Appender::new(name, &access.section, collector, store, telemetry);
     Ok(Bound::new(addresses, async move |stop: Stop| {
-        let (stop, is_read) = (stop.shared(), CancellationToken::new());
+        let stop = stop.shared();
+        let is_read = CancellationToken::new();
         let serve = |bound: Option<Bound>| OptionFuture::from(bound.map(|bound| bound.serve(stop.clone().boxed())));
         let reading = join(serve(udp), serve(tcp)).map(|_| is_read.cancel());
         let grace_over = stop.clone().then(tokio::time::sleep).shared();

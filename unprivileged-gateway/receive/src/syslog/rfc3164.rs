@@ -22,10 +22,13 @@ pub(super) fn parse(header: &str) -> Message<'_> {
     if message.hostname.is_empty()
         && let Some((hostname, after)) = split_hostname(rest, after_time.is_some())
     {
-        (message.hostname, rest) = (hostname, after);
+        message.hostname = hostname;
+        rest = after;
     }
     if let Some((app_name, proc_id, text)) = split_tag(rest) {
-        (message.app_name, message.proc_id, rest) = (app_name, proc_id.into(), text);
+        message.app_name = app_name;
+        message.proc_id = proc_id.into();
+        rest = text;
     }
     message.msg_id = mnemonic(rest).unwrap_or_default();
     message.text = rest;
@@ -63,7 +66,9 @@ fn split_time(text: &str) -> Option<(Written, &str)> {
 /// Reads the sequence number, the host name and the time of Cisco's format, each of which is optional and ends with a
 /// colon. Returns what follows them.
 fn read_cisco_prefix<'a>(text: &'a str, message: &mut Message<'a>) -> Option<&'a str> {
-    let (mut rest, mut sequence, mut hostname) = (text, "", "");
+    let mut rest = text;
+    let mut sequence = "";
+    let mut hostname = "";
     for _ in 0..CISCO_FIELDS_MAX {
         let (word, after) = rest.split_once(' ')?;
         match word.strip_suffix(':')? {

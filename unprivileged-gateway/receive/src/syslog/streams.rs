@@ -119,9 +119,15 @@ impl Streams {
             // This byte does not occur in UTF-8.
             self.key.push(0xff);
         };
-        header.iter().zip(self.is_read).filter(|(_, is_read)| *is_read).for_each(|(value, _)| add(value.as_bytes()));
+        for (value, _) in header.iter().zip(self.is_read).filter(|(_, is_read)| *is_read) {
+            add(value.as_bytes());
+        }
         match &self.read_data {
-            Some(names) => names.iter().for_each(|name| add(data.get(name.as_bytes()).unwrap_or_default())),
+            Some(names) => {
+                for name in names {
+                    add(data.get(name.as_bytes()).unwrap_or_default());
+                }
+            }
             None => add(data.as_bytes()),
         }
         xxh3_128_with_seed(&self.key, self.seed)
@@ -164,7 +170,8 @@ impl Streams {
         if is_host_full || self.streams.len() > self.max_streams {
             return None;
         }
-        let (labels, index) = (Arc::new(labels), self.streams.len() as u32);
+        let labels = Arc::new(labels);
+        let index = self.streams.len() as u32;
         *self.per_host.entry(host).or_default() += 1;
         self.by_labels.insert(labels.clone(), index);
         self.streams.push(Stream { labels, timeline: Timeline::default(), group: None, host, used_at: now });
@@ -181,7 +188,9 @@ impl Streams {
             self.by_labels =
                 self.streams.iter().zip(0..).map(|(stream, index)| (stream.labels.clone(), index)).collect();
             self.per_host.clear();
-            self.streams[1..].iter().for_each(|stream| *self.per_host.entry(stream.host).or_default() += 1);
+            for stream in &self.streams[1..] {
+                *self.per_host.entry(stream.host).or_default() += 1;
+            }
         }
     }
 }

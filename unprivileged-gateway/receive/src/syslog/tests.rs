@@ -43,7 +43,9 @@ fn shown(batch: &Batch) -> Vec<String> {
 
 fn records_of(config: &SyslogReceiver, messages: &[&str]) -> Vec<String> {
     let mut encoder = encoder(config);
-    messages.iter().for_each(|message| add(&mut encoder, message, now()));
+    for message in messages {
+        add(&mut encoder, message, now());
+    }
     shown(encoder.batch())
 }
 
@@ -192,7 +194,9 @@ fn a_message_that_is_not_syslog_arrives_as_text_and_is_counted() {
     let mut encoder = encoder(&in_utc());
     let messages: [&[u8]; 6] =
         [b"Dec 31 23:59:59 h a: x", b"<192>a: x", b"<>", b"<1234>", b"caf\xe9\nau lait", b"\r\n\0"];
-    messages.iter().for_each(|message| add(&mut encoder, message, now()));
+    for message in &messages {
+        add(&mut encoder, message, now());
+    }
     let texts: Vec<String> =
         shown(encoder.batch()).iter().filter_map(|it| Some(it.split_once(' ')?.1.into())).collect();
     let expected = ["Dec 31 23:59:59 h a: x", "<192>a: x", "<>", "<1234>", "caf\u{fffd}\nau lait"];
@@ -220,9 +224,12 @@ fn structured_data_above_the_limits_stays_in_the_text() {
 
 #[test]
 fn identical_messages_get_distinct_times_also_in_the_next_batch() {
-    let (mut encoder, mut times) = (encoder(&in_utc()), Vec::new());
+    let mut encoder = encoder(&in_utc());
+    let mut times = Vec::new();
     for _ in 0..2 {
-        ["<13>Jan  1 00:00:29 h a: x"; 2].iter().for_each(|message| add(&mut encoder, message, now()));
+        for message in &["<13>Jan  1 00:00:29 h a: x"; 2] {
+            add(&mut encoder, message, now());
+        }
         times.extend(stored::records(&encoder.take_batch().groups[0].body).map(|record| now() - record.at));
     }
     assert_eq!(times, [1_000_000_000, 999_999_999, 999_999_998, 999_999_997]);
@@ -262,7 +269,9 @@ fn labels_follow_every_field_that_the_rules_read() {
 #[test]
 fn streams_are_limited_and_unused_ones_are_forgotten() {
     let mut encoder = encoder(&SyslogReceiver { max_streams: HOST_STREAMS_MAX + 1, ..in_utc() });
-    (0..HOST_STREAMS_MAX).for_each(|number| add(&mut encoder, format!("<13>1 - noisy a{number} - - - x"), now()));
+    for number in 0..HOST_STREAMS_MAX {
+        add(&mut encoder, format!("<13>1 - noisy a{number} - - - x"), now());
+    }
     let mut record_of = |host: &str, now| {
         encoder.take_batch();
         add(&mut encoder, format!("<13>1 - {host} new - - - x"), now);
@@ -285,11 +294,13 @@ fn damaged_messages_never_panic_and_each_is_one_record() {
         "<189>8: core1: 000045: .Jan  1 00:59:59.1 CST: %LINK-3-UPDOWN: é",
         "<189>: 2025 Dec 31 23:59:59 WEST-FW1 a/b[12]: é",
     ];
-    let (mut encoder, mut random) = (encoder(&in_utc()), fastrand::Rng::with_seed(31));
+    let mut encoder = encoder(&in_utc());
+    let mut random = fastrand::Rng::with_seed(31);
     for seed in seeds.iter().cycle().take(60_000) {
         let mut message = seed.as_bytes().to_vec();
         for _ in 0..random.usize(1..4) {
-            let (at, other) = (random.usize(1..=message.len()), seed.as_bytes()[random.usize(..seed.len())]);
+            let at = random.usize(1..=message.len());
+            let other = seed.as_bytes()[random.usize(..seed.len())];
             match random.u8(..8) {
                 0 => message.truncate(at),
                 1 => message.insert(at, random.u8(..)),

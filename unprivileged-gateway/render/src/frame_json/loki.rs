@@ -73,7 +73,8 @@ fn entry(bytes: &[u8]) -> Result<LokiEntry<'_>, WireError> {
 }
 
 fn nanoseconds(timestamp: &[u8]) -> Result<String, WireError> {
-    let (mut seconds, mut nanos) = (0, 0);
+    let mut seconds = 0;
+    let mut nanos = 0;
     for field in Fields(timestamp) {
         match field? {
             // Seconds are an int64, and are negative before 1970.

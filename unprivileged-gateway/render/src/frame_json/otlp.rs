@@ -149,7 +149,9 @@ impl<'a> Part<'a> {
 
     /// Returns the message without its children, and the children. Returns `None` if it has none.
     fn split(self) -> Option<(Vec<u8>, Children<'a>)> {
-        let (mut rest, mut last, mut merged) = (Vec::new(), None::<&Child>, Cow::Borrowed(&[][..]));
+        let mut rest = Vec::new();
+        let mut last = None::<&Child>;
+        let mut merged = Cow::Borrowed(&[][..]);
         let is_oneof = self.level.children.len() > 1;
         for (number, value) in Fields(self.bytes).flatten() {
             match (self.level.children.iter().find(|child| child.0 == number), value) {

@@ -40,11 +40,16 @@ fn no_mix_of_faults_breaks_a_rule() {
     let seeds = std::env::var("BULKHEAD_SEEDS").unwrap_or_else(|_| "0..1000".into());
     let (from, to) = seeds.split_once("..").expect("BULKHEAD_SEEDS must be FROM..TO");
     let seeds = from.parse::<u64>().expect("FROM must be a number")..to.parse().expect("TO must be a number");
-    let (mut stored, mut rejected, mut requests, mut broken) = (0, 0, 0, Vec::new());
+    let mut stored = 0;
+    let mut rejected = 0;
+    let mut requests = 0;
+    let mut broken = Vec::new();
     for seed in seeds.clone() {
         match World::new(Scenario::random(seed)).run() {
             Ok(run) => {
-                (stored, rejected, requests) = (stored + run.stored, rejected + run.rejected, requests + run.requests)
+                stored += run.stored;
+                rejected += run.rejected;
+                requests += run.requests;
             }
             Err(violation) => broken.push(format!("seed {seed}: {violation}")),
         }

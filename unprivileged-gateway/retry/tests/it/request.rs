@@ -73,7 +73,9 @@ impl retry::Request for Request {
     fn partition(&self, part_of: &[usize], parts: usize) -> Option<Vec<Request>> {
         assert_eq!(part_of.len(), self.items.len());
         let mut items = vec![Vec::new(); parts];
-        self.items.iter().zip(part_of).for_each(|(item, part)| items[*part].push(*item));
+        for (item, part) in self.items.iter().zip(part_of) {
+            items[*part].push(*item);
+        }
         assert!(items.iter().all(|part| !part.is_empty()), "a part is empty");
         Some(items.into_iter().map(|items| Request::new(self.frame, items)).collect())
     }

@@ -97,7 +97,8 @@ impl Scenario {
     pub(crate) fn random(seed: u64) -> Scenario {
         let rng = &mut Rng::with_seed(seed);
         let protocol = Protocol::ALL[rng.usize(..4)];
-        let (mut faults, mut end) = (Vec::new(), Duration::ZERO);
+        let mut faults = Vec::new();
+        let mut end = Duration::ZERO;
         for _ in 0..rng.usize(1..6) {
             let fault = match rng.u8(..11) {
                 0 => Fault::Everything(Status::NotSent),
@@ -186,7 +187,8 @@ impl Scenario {
                     // Two sources share a queue, as all OTLP senders do.
                     Protocol::RemoteWrite => (source << 32 | series, 1 + source / 3),
                 };
-                let (id, bytes) = (ids + items.len(), rng.usize(50..500));
+                let id = ids + items.len();
+                let bytes = rng.usize(50..500);
                 items.push(Item { id, source, stream, queue, bytes, arrival: at, is_poison });
             }
         }

@@ -126,7 +126,8 @@ impl World {
 
     fn tick(&mut self) {
         self.elapsed += TICK;
-        let (second, is_whole_second) = (self.elapsed.as_secs(), self.elapsed.subsec_nanos() == 0);
+        let second = self.elapsed.as_secs();
+        let is_whole_second = self.elapsed.subsec_nanos() == 0;
         if second < self.scenario.seconds {
             self.append();
         }
@@ -147,7 +148,8 @@ impl World {
         let item = |_| {
             let tenant = if self.rng.u8(..4) == 0 { 0 } else { self.rng.u64(..self.scenario.tenants) };
             self.states.push(if self.rng.u8(..5) == 0 { RecordFate::Unwanted } else { RecordFate::Waiting });
-            let (id, arrival) = (self.states.len() - 1, self.elapsed);
+            let id = self.states.len() - 1;
+            let arrival = self.elapsed;
             Item { id, source: tenant, stream: tenant, queue: 1, bytes: RECORD_BYTES, arrival, is_poison: false }
         };
         let items = (0..RECORDS_PER_FRAME).map(item).collect();
@@ -177,7 +179,8 @@ impl World {
     }
 
     fn read(&mut self) -> bool {
-        let (frame, now) = (self.tenants.read_upto(), self.start + self.elapsed);
+        let frame = self.tenants.read_upto();
+        let now = self.start + self.elapsed;
         if frame == self.wal.len() as u64 || !self.tenants.can_read(now) {
             return false;
         }
@@ -209,7 +212,8 @@ impl World {
     }
 
     fn exchange(&mut self) -> bool {
-        let (now, mut given_up) = (self.start + self.elapsed, Vec::new());
+        let now = self.start + self.elapsed;
+        let mut given_up = Vec::new();
         let mut has_changed = false;
         for (_, tenant) in self.tenants.iter_mut() {
             while let Some(request) = tenant.state.0.pop_front_if(|_| tenant.engine.has_capacity()) {
@@ -220,7 +224,9 @@ impl World {
             given_up.extend(tenant.engine.withdraw(|request| request.positions().start < upto));
         }
         has_changed |= !given_up.is_empty();
-        given_up.iter().flat_map(|settled| settled.request.items.iter()).for_each(|item| self.quarantine(item));
+        for item in given_up.iter().flat_map(|settled| settled.request.items.iter()) {
+            self.quarantine(item);
+        }
         while let Ok((name, ticket)) = self.tenants.next(now) {
             let hangs = self.fault(ticket.request().items[0].source).is_some_and(|fault| fault.hangs);
             self.in_flight.push((self.elapsed + if hangs { HANG } else { Duration::ZERO }, name, ticket));
@@ -232,7 +238,9 @@ impl World {
             let verdict = self.fault(tenant).map(failed).map_or(Verdict::Stored, Verdict::Failed);
             for settled in self.tenants.respond(&name, ticket, verdict, false, now) {
                 assert_eq!(settled.fate, Fate::Stored, "{:?}", self.scenario);
-                settled.request.items.iter().for_each(|item| self.store(item));
+                for item in settled.request.items.iter() {
+                    self.store(item);
+                }
             }
             has_changed = true;
         }
@@ -306,9 +314,11 @@ fn a_tenant_is_given_up_after_its_patience_and_only_until_it_recovers() {
 fn no_mix_of_tenants_faults_and_restarts_breaks_a_rule() {
     for seed in 0..150 {
         let mut rng = Rng::with_seed(seed);
-        let (tenants, seconds) = (rng.u64(2..30), 90);
+        let tenants = rng.u64(2..30);
+        let seconds = 90;
         let fault = |_| {
-            let (from, hangs) = (rng.u64(..60), rng.u8(..3) == 0);
+            let from = rng.u64(..60);
+            let hangs = rng.u8(..3) == 0;
             let failures = [Failure::Limited, Failure::Unavailable, Failure::Refused, Failure::ServerError];
             let failure = if hangs { Failure::Unavailable } else { failures[rng.usize(..failures.len())] };
             let tenant = Some(rng.u64(..3)).filter(|_| rng.u8(..8) > 0);

@@ -107,7 +107,9 @@ impl World {
         }
         // This draws no random number, so that runs which end sooner do not depend on it.
         self.events.insert((self.scenario.end() + OPERATOR_EVERY, 0), Event::Operator);
-        let (end, mut wake, mut behind) = (self.scenario.end(), None, None);
+        let end = self.scenario.end();
+        let mut wake = None;
+        let mut behind = None;
         while self.now < end || self.cursor < self.wal.len() {
             if self.now >= end {
                 behind.get_or_insert_with(|| self.good_records(|id| !self.backend.stored.contains(id)));
@@ -164,7 +166,9 @@ impl World {
                     let items: Vec<_> =
                         request.items.iter().map(|item| (item.id, item.source, item.is_poison)).collect();
                     let fates: Vec<_> = settled.iter().map(|settled| settled.fate).collect();
-                    let (count, first, down) = (items.len(), &items[..items.len().min(3)], self.engine.is_down());
+                    let count = items.len();
+                    let first = &items[..items.len().min(3)];
+                    let down = self.engine.is_down();
                     println!("{at:.3?} {count} {first:?} -> {:?} {fates:?}, down: {down}", response.status);
                 }
                 self.settle(settled, &Cause::Response(&response))?;
@@ -177,7 +181,9 @@ impl World {
                 self.generation += 1;
                 self.engine = engine(&self.scenario, self.generation);
                 self.oracle.restarted();
-                self.wal[self.cursor..].iter_mut().for_each(|(_, is_finished)| *is_finished = false);
+                for (_, is_finished) in &mut self.wal[self.cursor..] {
+                    *is_finished = false;
+                }
                 self.position = self.cursor;
             }
             Event::Drop => self.floor = usize::midpoint(self.cursor, self.wal.len()),
@@ -210,7 +216,8 @@ impl World {
 
     /// Does what the delivery loop does after each event, and returns the engine's timer.
     fn deliver(&mut self) -> Result<Option<Duration>, String> {
-        let (now, floor) = (self.start + self.now, self.floor);
+        let now = self.start + self.now;
+        let floor = self.floor;
         while let Some((request, _)) = self.wal.get(self.position).filter(|_| self.engine.has_capacity()) {
             self.oracle.pushed(request);
             self.engine.push(request.clone(), now);

@@ -73,7 +73,8 @@ impl Reservation {
         if self.is_large() {
             return;
         }
-        (connection.step, connection.is_large) = (RequestPhase::Budget, true);
+        connection.step = RequestPhase::Budget;
+        connection.is_large = true;
         for slots in connection.failed.then_some(&memory.large_of_failed).into_iter().chain([&memory.large]) {
             // Neither semaphore is ever closed.
             self.slots.extend(slots.clone().acquire_owned().await);
@@ -190,7 +191,8 @@ async fn gather(
     connection: &mut TargetConnection,
 ) -> Result<Bytes, FetchError> {
     let mut taken = 0;
-    let (mut first, mut all) = (Bytes::new(), Vec::new());
+    let mut first = Bytes::new();
+    let mut all = Vec::new();
     while taken <= max && !response.has_ended() {
         let mut data = pin!(response.data());
         let next = poll_fn(|context| {
@@ -209,13 +211,12 @@ async fn gather(
             reservation.permit.force_charge(data.len() as u64);
         }
         reservation.reserve(&mut all, taken, max, memory, connection).await;
-        match first.is_empty() && all.is_empty() {
+        if first.is_empty() && all.is_empty() {
             // Most bodies arrive in one chunk, which is never copied.
-            true => first = data,
-            false => {
-                all.extend_from_slice(&std::mem::take(&mut first));
-                all.extend_from_slice(&data);
-            }
+            first = data;
+        } else {
+            all.extend_from_slice(&std::mem::take(&mut first));
+            all.extend_from_slice(&data);
         }
     }
     Ok(if all.is_empty() { first } else { Bytes::from(all) })

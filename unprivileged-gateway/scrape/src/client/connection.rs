@@ -46,7 +46,9 @@ impl OpenConnection {
         slot: ConnectionSlot,
     ) -> OpenConnection {
         let connector = (endpoint.https || dialer.proxy().is_some()).then(|| connector.clone());
-        let (endpoint, opened, generation) = (endpoint.clone(), Instant::now(), dialer.generation());
+        let endpoint = endpoint.clone();
+        let opened = Instant::now();
+        let generation = dialer.generation();
         let may_move = !endpoint.is_ip() || dialer.proxy().is_some();
         OpenConnection { stream, link: Link { endpoint, peer, opened, connector, generation, may_move }, slot }
     }

@@ -35,7 +35,9 @@ impl Connectors {
         }
         let mut settings = access.connection.clone();
         if !same_host {
-            (settings.tls.cert, settings.tls.key, settings.tls.server_name) = (None, None, None);
+            settings.tls.cert = None;
+            settings.tls.key = None;
+            settings.tls.server_name = None;
         }
         let connector = Arc::new(Connector::new(settings, self.names.clone()));
         known.retain(|_, (owner, _)| owner.strong_count() > 0);
@@ -52,7 +54,8 @@ pub(super) async fn dial(dialer: &Dialer<'_>, connection: &mut TargetConnection)
     }
     let mut report = |progress| {
         if let Progress::Began(step, address) = progress {
-            (connection.step, connection.peer) = (RequestPhase::Connecting(step), Some(address));
+            connection.step = RequestPhase::Connecting(step);
+            connection.peer = Some(address);
         }
     };
     Ok(dialer.connect(&addresses, &mut report).await?)
@@ -102,14 +105,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_target_stays_with_one_address_until_that_fails_or_leaves_its_name() {
-        let (status, hosts) = (Arc::new(AtomicU16::new(200)), Arc::new(Mutex::new(Vec::new())));
+        let status = Arc::new(AtomicU16::new(200));
+        let hosts = Arc::new(Mutex::new(Vec::new()));
         let port = serve(1, 0, status.clone()).await;
         serve(2, port, Arc::new(AtomicU16::new(200))).await;
         let current = hosts.clone();
         let names = DnsResolver::with(move |_, _| Ok(current.lock().clone()));
-        let (client, settings) = (Client::new(store::budget::Budget::new(1 << 20), names), Settings::default());
-        let (labels, preset) =
-            (Labels::new([("__address__", &*format!("my_db:{port}"))]), TargetDefaults::new("t", &settings));
+        let client = Client::new(store::budget::Budget::new(1 << 20), names);
+        let settings = Settings::default();
+        let labels = Labels::new([("__address__", &*format!("my_db:{port}"))]);
+        let preset = TargetDefaults::new("t", &settings);
         let job = discovery::relabel::job("t", settings.clone(), preset, &Default::default(), [labels]);
         let mut connection = TargetConnection::default();
         for (step, (listed, first_status, seconds, expected)) in [

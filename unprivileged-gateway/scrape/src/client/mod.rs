@@ -19,7 +19,7 @@ pub use connection::TargetConnection;
 use bytes::Bytes;
 use config::SecretMask;
 use connection::RequestPhase;
-use discovery::http_sd::{ListBody, ListClient};
+use discovery::http_sd::{ListBody, ListClient, ListError};
 use discovery::{Access, Settings, Target};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, StatusCode, header};
@@ -280,15 +280,18 @@ impl AsRef<[u8]> for ScrapeResponse {
 }
 
 impl ListClient for Client {
-    fn get_list<'a>(&'a self, server: &'a Target, settings: &'a Settings) -> BoxFuture<'a, Result<ListBody, String>> {
+    fn get_list<'a>(
+        &'a self,
+        server: &'a Target,
+        settings: &'a Settings,
+    ) -> BoxFuture<'a, Result<ListBody, ListError>> {
         Box::pin(async move {
             match self.get(server, settings, TARGET_LIST, &mut TargetConnection::default()).await {
                 Ok(response) => Ok(Box::new(response) as ListBody),
-                Err(error) if error.reason == FailureReason::BodyLimit => Err(format!(
-                    "the response is larger than the limit of {} bytes or than `memory.budget`",
-                    settings.limits.body
-                )),
-                Err(error) => Err(error.text),
+                Err(error) if error.reason == FailureReason::BodyLimit => {
+                    Err(ListError::TooLarge { limit: settings.limits.body })
+                }
+                Err(error) => Err(ListError::Failed { why: error.text }),
             }
         })
     }

@@ -38,8 +38,9 @@ impl FakeTarget {
             requested: Arc::default(),
             connections: Arc::default(),
         };
-        let (requested, connections, script) =
-            (host.requested.clone(), host.connections.clone(), Arc::new(Mutex::new(script)));
+        let requested = host.requested.clone();
+        let connections = host.connections.clone();
+        let script = Arc::new(Mutex::new(script));
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 *connections.lock().unwrap() += 1;
@@ -137,7 +138,9 @@ async fn one_connection_serves_many_requests_with_the_headers_of_prometheus() {
         ScriptedResponse::Bytes(ok("", b"a 2\n")),
     ])
     .await;
-    let (client, target, mut connection) = (client(), host.target(), TargetConnection::default());
+    let client = client();
+    let target = host.target();
+    let mut connection = TargetConnection::default();
     let first = client.get(&target, &Settings::default(), "text/plain", &mut connection).await.unwrap();
     assert_eq!((first.content_type.as_str(), &first.body[..]), ("text/plain", &b"a 1\n"[..]));
     let second = client.get(&target, &Settings::default(), "text/plain", &mut connection).await.unwrap();
@@ -160,7 +163,9 @@ async fn one_connection_serves_many_requests_with_the_headers_of_prometheus() {
 async fn a_connection_that_was_closed_meanwhile_costs_no_scrape() {
     let host =
         FakeTarget::new(vec![ScriptedResponse::Last(ok("", b"a 1\n")), ScriptedResponse::Last(ok("", b"a 2\n"))]).await;
-    let (client, target, mut connection) = (client(), host.target(), TargetConnection::default());
+    let client = client();
+    let target = host.target();
+    let mut connection = TargetConnection::default();
     for wanted in ["a 1\n", "a 2\n"] {
         let response = client.get(&target, &Settings::default(), "*/*", &mut connection).await.unwrap();
         assert_eq!(response.body, wanted.as_bytes());
@@ -280,9 +285,11 @@ fn with_token(redirects: bool) -> Settings {
 #[tokio::test]
 async fn a_target_in_no_proxy_is_dialled_directly() {
     let page = || FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]);
-    let (proxy, host) = (page().await, page().await);
+    let proxy = page().await;
+    let host = page().await;
     for no_proxy in ["10.0.0.0/8", "127.0.0.0/8"] {
-        let (proxy, no_proxy) = (Some(format!("http://{}", proxy.address)), Some(no_proxy.to_owned()));
+        let proxy = Some(format!("http://{}", proxy.address));
+        let no_proxy = Some(no_proxy.to_owned());
         let route = config::Route { proxy, no_proxy, ..config::Route::default() };
         let connection = net::connect::ConnectSettings::new(None, &route, config::ProxyChoice::Off);
         let settings = Settings { access: Access { connection, ..Access::default() }.into(), ..Settings::default() };
@@ -355,7 +362,9 @@ async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
     };
     let access = Access { credential: Credential::OAuth2(Box::new(oauth2)), ..Access::default() };
     let settings = Settings { access: access.into(), ..Settings::default() };
-    let (client, target, mut connection) = (client(), home.target(), TargetConnection::default());
+    let client = client();
+    let target = home.target();
+    let mut connection = TargetConnection::default();
     for good in [true, false, true] {
         assert_eq!(client.get(&target, &settings, "*/*", &mut connection).await.is_ok(), good);
     }
@@ -386,7 +395,9 @@ async fn response_that_arrived_in_time_counts_even_if_read_late() {
         std::thread::sleep(2 * target.timeout);
         socket
     };
-    let (client, settings, mut connection) = (client(), Settings::default(), TargetConnection::default());
+    let client = client();
+    let settings = Settings::default();
+    let mut connection = TargetConnection::default();
     let (response, _socket) = tokio::join!(client.get(&target, &settings, "*/*", &mut connection), busy);
     assert_eq!(&response.expect("the response arrived in time").body[..], b"a 1\n");
 }
@@ -394,11 +405,13 @@ async fn response_that_arrived_in_time_counts_even_if_read_late() {
 #[tokio::test]
 async fn a_body_without_a_limit_is_cut_at_the_budget_and_a_large_body_holds_no_budget() {
     let large = vec![b'x'; 3 << 20];
-    let (plain, packed) = (ok("", &large), ok("Content-Encoding: gzip\r\n", &gzip(&large)));
+    let plain = ok("", &large);
+    let packed = ok("Content-Encoding: gzip\r\n", &gzip(&large));
     let broken = ScriptedResponse::Last(plain[..2 << 20].to_vec());
     let [plain, packed] = [plain, packed].map(ScriptedResponse::Bytes);
     let host = FakeTarget::new(vec![plain.clone(), packed, plain, broken]).await;
-    let (budget, mut connection) = (Budget::new(1 << 20), TargetConnection::default());
+    let budget = Budget::new(1 << 20);
+    let mut connection = TargetConnection::default();
     let client = Client::new(budget.clone(), DnsResolver::system());
     for (limit, length, is_cut) in [(0, (1 << 20) + 1, true), (0, (1 << 20) + 1, true), (4 << 20, 3 << 20, false)] {
         let settings = Settings { limits: Limits { body: limit, ..Limits::default() }, ..Settings::default() };
@@ -411,7 +424,8 @@ async fn a_body_without_a_limit_is_cut_at_the_budget_and_a_large_body_holds_no_b
 
 #[tokio::test]
 async fn an_odd_content_encoding_counts_only_if_the_body_agrees() {
-    let (plain, packed) = (b"a 1\n".to_vec(), gzip(b"a 1\n"));
+    let plain = b"a 1\n".to_vec();
+    let packed = gzip(b"a 1\n");
     for (encoding, body) in [("UTF-8", &plain), ("deflate", &plain), ("GZIP", &plain), ("x-gzip", &packed)] {
         let response = fetch(ScriptedResponse::Bytes(ok(&format!("Content-Encoding: {encoding}\r\n"), body))).await;
         assert_eq!(response.map(|(text, _)| text).as_deref(), Ok("a 1\n"), "{encoding}");
@@ -420,10 +434,12 @@ async fn an_odd_content_encoding_counts_only_if_the_body_agrees() {
 
 #[tokio::test]
 async fn a_408_on_a_kept_connection_and_a_long_redirect_cost_no_scrape() {
-    let (page, path) = (ScriptedResponse::Bytes(ok("", b"a 1\n")), format!("/{}", "a".repeat(3000)));
+    let page = ScriptedResponse::Bytes(ok("", b"a 1\n"));
+    let path = format!("/{}", "a".repeat(3000));
     let closing = ScriptedResponse::Last(b"HTTP/1.1 408 Timeout\r\n\r\n".to_vec());
     let host = FakeTarget::new(vec![page.clone(), closing, moved(&path), page]).await;
-    let (client, mut connection) = (client(), TargetConnection::default());
+    let client = client();
+    let mut connection = TargetConnection::default();
     for _ in 0..2 {
         client.get(&host.target(), &Settings::default(), "*/*", &mut connection).await.unwrap();
     }

@@ -71,7 +71,9 @@ pub(super) fn disks(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostR
         if !values.is_empty() {
             out.family(&name, kind, help);
         }
-        values.into_iter().for_each(|(device, value)| out.row(&name, &[("device", device)], value * factor));
+        for (device, value) in values {
+            out.row(&name, &[("device", device)], value * factor);
+        }
     }
     Ok(())
 }

@@ -35,7 +35,8 @@ pub(super) fn cpu(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostRea
     if cpus.is_empty() {
         return Err(malformed("stat", "a line for each CPU"));
     }
-    let (all, client) = ("node_cpu_seconds_total", "node_cpu_guest_seconds_total");
+    let all = "node_cpu_seconds_total";
+    let client = "node_cpu_guest_seconds_total";
     out.family(all, Counter, "Seconds the CPUs spent in each mode.");
     out.family(client, Counter, "Seconds the CPUs spent in guests (VMs) for each mode.");
     for (cpu, times) in &cpus {
@@ -69,7 +70,9 @@ pub(super) fn stat(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), HostRe
     for (key, name, kind, help) in rows {
         values.push((name, kind, help, value(key).ok_or_else(|| malformed("stat", key))?));
     }
-    values.into_iter().for_each(|(name, kind, help, value)| out.one(name, kind, help, value));
+    for (name, kind, help, value) in values {
+        out.one(name, kind, help, value);
+    }
     Ok(())
 }
 
@@ -104,7 +107,8 @@ pub(super) fn memory(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), Host
         return Err(malformed("meminfo", "at least one field"));
     }
     for (field, value) in fields.iter().filter(|(field, _)| is_name(field)) {
-        let (name, help) = (format!("node_memory_{field}"), format!("Memory information field {field}."));
+        let name = format!("node_memory_{field}");
+        let help = format!("Memory information field {field}.");
         out.one(&name, Gauge, &help, *value);
     }
     Ok(())
@@ -164,7 +168,9 @@ pub(super) fn pressure(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), Ho
         let micros = micros.ok_or_else(|| malformed(&file, "a `total` field"))?;
         values.push((format!("node_pressure_{part}_seconds_total"), help, micros / 1e6));
     }
-    values.into_iter().for_each(|(name, help, value)| out.one(&name, Counter, help, value));
+    for (name, help, value) in values {
+        out.one(&name, Counter, help, value);
+    }
     Ok(())
 }
 
@@ -182,7 +188,8 @@ pub(super) fn entropy(root: &Root, out: &mut SampleWriter<'_>) -> Result<(), Hos
         let path = format!("sys/kernel/random/{file}");
         root.read(&path).and_then(|text| number(text.trim()).ok_or_else(|| malformed(&path, "a number")))
     };
-    let (available, size) = (of("entropy_avail")?, of("poolsize")?);
+    let available = of("entropy_avail")?;
+    let size = of("poolsize")?;
     out.one("node_entropy_available_bits", Gauge, "Bits of available entropy.", available);
     out.one("node_entropy_pool_size_bits", Gauge, "Bits of entropy pool.", size);
     Ok(())

@@ -16,6 +16,7 @@ mod tests;
 pub use files::{Reason, Root};
 
 use crate::LocalTarget;
+use crate::local_scrape::LocalReadError;
 use files::HostReadError;
 use metrics::series::{SeriesWriter, Type};
 use mounts::Mounts;
@@ -111,22 +112,20 @@ impl LocalTarget for Host {
         Source::Host
     }
 
-    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
+    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), LocalReadError> {
         let mut out = SampleWriter { writer, at_ms };
         let mut outcomes = Vec::new();
         for name in COLLECTORS.iter().map(|(name, _)| *name).chain(["filesystem"]) {
             self.collect(name, &mut out, &mut outcomes);
         }
-        let (duration, success) = ("node_scrape_collector_duration_seconds", "node_scrape_collector_success");
+        let duration = "node_scrape_collector_duration_seconds";
+        let success = "node_scrape_collector_success";
         out.family(duration, Type::Gauge, "Duration of a collector.");
         out.family(success, Type::Gauge, "Whether a collector succeeded.");
         for (name, ok, seconds) in &outcomes {
             out.row(duration, &[("collector", name)], *seconds);
             out.row(success, &[("collector", name)], f64::from(u8::from(*ok)));
         }
-        match outcomes.iter().any(|(_, ok, _)| *ok) {
-            true => Ok(()),
-            false => Err("cannot read any file in /proc".to_owned()),
-        }
+        if outcomes.iter().any(|(_, ok, _)| *ok) { Ok(()) } else { Err(LocalReadError::NoProcFiles) }
     }
 }

@@ -75,7 +75,8 @@ impl Mounts {
         if self.is_querying.swap(true, Ordering::SeqCst) {
             return Err(stuck("the query of an earlier scrape has not returned yet"));
         }
-        let (is_querying, requested) = (self.is_querying.clone(), mounts.clone());
+        let is_querying = self.is_querying.clone();
+        let requested = mounts.clone();
         let (sender, receiver) = mpsc::sync_channel(1);
         let spawned = std::thread::Builder::new().name("host-mounts".into()).spawn(move || {
             let stats: Vec<Option<Statfs>> = requested.iter().map(|mount| statfs(mount.point.as_str()).ok()).collect();
@@ -149,7 +150,8 @@ fn write(out: &mut SampleWriter<'_>, mounts: &[Mount], stats: &[Option<Statfs>])
             }
         }
     }
-    let (error, read_only) = ("node_filesystem_device_error", "node_filesystem_readonly");
+    let error = "node_filesystem_device_error";
+    let read_only = "node_filesystem_readonly";
     out.family(error, Gauge, "Whether an error occurred while getting statistics for the given device.");
     out.family(read_only, Gauge, "Filesystem read-only status.");
     for (mount, stat) in &rows {

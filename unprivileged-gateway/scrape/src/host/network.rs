@@ -61,7 +61,8 @@ fn parse_line_pairs(file: &str, text: &str, found: &mut Vec<(String, String, f64
     for pair in lines.chunks(2) {
         let parsed = (|| {
             let [names, values] = pair else { return None };
-            let ((protocol, names), (again, values)) = (names.split_once(':')?, values.split_once(':')?);
+            let (protocol, names) = names.split_once(':')?;
+            let (again, values) = values.split_once(':')?;
             (protocol == again).then_some((protocol, names, values))
         })();
         let (protocol, names, values) =

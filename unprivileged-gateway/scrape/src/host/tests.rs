@@ -19,7 +19,8 @@ fn read(host: &Host) -> (Values, Types) {
     let mut writer = SeriesWriter::new(&[]);
     host.read(&mut writer, 0).unwrap();
     assert_eq!(writer.cut(), 0);
-    let (mut values, mut types) = (Values::new(), Types::new());
+    let mut values = Values::new();
+    let mut types = Types::new();
     for part in parts(&writer.finish()) {
         match part.unwrap() {
             Part::Family(family) => {
@@ -136,7 +137,8 @@ impl Exporter {
             );
             return None;
         };
-        let (port, mut command) = (free_port(), Command::new(binary));
+        let port = free_port();
+        let mut command = Command::new(binary);
         command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stderr(Stdio::null()).stdout(Stdio::null());
         let mut process = Process::spawn(&mut command).unwrap();
         process
@@ -149,7 +151,8 @@ impl Exporter {
         socket.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
         let mut text = String::new();
         socket.read_to_string(&mut text).unwrap();
-        let (mut values, mut types) = (Values::new(), Types::new());
+        let mut values = Values::new();
+        let mut types = Types::new();
         for line in text.lines() {
             if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
                 let kind = if kind == "untyped" { "" } else { metrics::series::Type::of_name(kind).name() };
@@ -198,7 +201,9 @@ fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
     assert!(failed.is_empty(), "{failed:?}");
     let mut wrong = Vec::new();
     for series in mine {
-        let (one, value, other) = (before[series], ours[series], after.get(series).copied().unwrap_or(before[series]));
+        let one = before[series];
+        let value = ours[series];
+        let other = after.get(series).copied().unwrap_or(before[series]);
         // Counters may be read a tick apart. Gauges fluctuate, but not much within milliseconds.
         let slack = if types[family(series)] == "counter" { 0.02 } else { (one.abs() * 0.1).max(8.0) };
         if value < one.min(other) - slack || value > one.max(other) + slack {

@@ -27,7 +27,9 @@ pub fn rounds(parts: &Parts<'_>, registry: &JobRegistry) -> impl Future<Output =
     let client = Client::new(parts.budget.clone(), DnsResolver::system());
     let task = pull::Puller { client, intake: parts.store.clone(), telemetry: parts.telemetry.clone() };
     let clock = Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX));
-    let (registry, owner, loop_status) = (registry.clone(), parts.owner.clone(), LoopStatus::default());
+    let registry = registry.clone();
+    let owner = parts.owner.clone();
+    let loop_status = LoopStatus::default();
     owner.watch(registry.clone(), loop_status.lag_check());
     ScrapeLoop { registry, owner, task: Arc::new(task), clock, loop_status }.run(parts.stopped.clone())
 }

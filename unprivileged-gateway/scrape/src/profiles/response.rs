@@ -37,13 +37,17 @@ pub(super) fn profiles(
     if raw.len() as u64 > INFLATED_BYTES_MAX {
         return Err(format!("the profile is larger than {} MiB after decompression", INFLATED_BYTES_MAX >> 20));
     }
-    let (cumulative_types, limits) = (cumulative_types(profile), Limits::default());
+    let cumulative_types = cumulative_types(profile);
+    let limits = Limits::default();
     let foreign = ExternalProfile::open(&raw).map_err(|e| e.to_string())?;
-    let parts = match cumulative_types.is_empty() {
-        true if foreign.samples() == 0 => return Ok(Vec::new()),
-        true if foreign.samples() <= limits.samples && raw.len() <= limits.bytes => return Ok(vec![body.clone()]),
-        true => foreign.write(limits, |_, _| Ok(())),
-        false => before.difference(&foreign, cumulative_types, limits),
+    let parts = if !cumulative_types.is_empty() {
+        before.difference(&foreign, cumulative_types, limits)
+    } else if foreign.samples() == 0 {
+        return Ok(Vec::new());
+    } else if foreign.samples() <= limits.samples && raw.len() <= limits.bytes {
+        return Ok(vec![body.clone()]);
+    } else {
+        foreign.write(limits, |_, _| Ok(()))
     };
     parts.map_err(|e| e.to_string())?.iter().map(|part| gzip(part).map_err(|e| format!("gzip failed: {e}"))).collect()
 }
@@ -63,13 +67,17 @@ mod tests {
     fn profile(types: &[&str], values: &[u8], samples: usize) -> Bytes {
         use model::wire::put_bytes;
         let mut raw = Vec::new();
-        (0..types.len()).for_each(|at| put_bytes(&mut raw, 1, &[0x08, at as u8 + 1]));
+        for at in 0..types.len() {
+            put_bytes(&mut raw, 1, &[0x08, at as u8 + 1]);
+        }
         for _ in 0..samples {
             let mut sample = Vec::new();
             put_bytes(&mut sample, 2, values);
             put_bytes(&mut raw, 2, &sample);
         }
-        [""].iter().chain(types).for_each(|text| put_bytes(&mut raw, 6, text.as_bytes()));
+        for text in [""].iter().chain(types) {
+            put_bytes(&mut raw, 6, text.as_bytes());
+        }
         gzip(&raw).expect("compression succeeds")
     }
 

@@ -229,7 +229,8 @@ impl<E: TargetTask> ScrapeLoop<E> {
     /// Reads both clocks at one moment. A thread that is stopped between the two would mistake that for a step.
     fn read_clocks(&self) -> (i64, Instant) {
         loop {
-            let (before, now_ms) = (Instant::now(), (self.clock)());
+            let before = Instant::now();
+            let now_ms = (self.clock)();
             if before.elapsed() < Duration::from_millis(100) {
                 return (now_ms, before);
             }
@@ -245,7 +246,9 @@ impl<E: TargetTask> ScrapeLoop<E> {
     }
 
     fn send(&self, scrapes: &mut JoinSet<()>, due: DueAction<E::Memory>) {
-        let (task, clock, loop_status) = (self.task.clone(), self.clock.clone(), self.loop_status.clone());
+        let task = self.task.clone();
+        let clock = self.clock.clone();
+        let loop_status = self.loop_status.clone();
         match due {
             DueAction::Request { watched, state, tick_ms, skipped } => {
                 if skipped > 0 {
@@ -295,7 +298,8 @@ async fn begin<M: Default>(
         loop_status.miss("running", 1);
         return None;
     };
-    let (begun_ms, last) = (clock(), watched.last());
+    let begun_ms = clock();
+    let last = watched.last();
     let mut scrape = ScheduledScrape::new(watched, sample_timestamp(tick_ms, begun_ms, interval));
     scrape.since = last.begun_ms.and_then(|before| u64::try_from(begun_ms - before).ok()).map(Duration::from_millis);
     // If a target keeps timing out and its timeout equals its interval, each scrape begins a little later. Before that

@@ -87,7 +87,9 @@ impl LoopTest {
         let step = step_ms.clone();
         let clock: Clock =
             Arc::new(move || START_MS + begun.elapsed().as_millis() as i64 + step.load(Ordering::Relaxed));
-        let (registry, loop_status, events) = (JobRegistry::default(), LoopStatus::default(), endpoints.events.clone());
+        let registry = JobRegistry::default();
+        let loop_status = LoopStatus::default();
+        let events = endpoints.events.clone();
         let scrape_loop = ScrapeLoop {
             registry: registry.clone(),
             owner,
@@ -138,7 +140,9 @@ async fn every_target_is_scraped_at_its_own_tick_and_carries_its_time() {
     }
     // The targets are spread over the interval, so no second has three times its share.
     let mut seconds = [0; 30];
-    events.iter().take(500).for_each(|(at, ..)| seconds[(at / 1000 % 30) as usize] += 1);
+    for (at, ..) in events.iter().take(500) {
+        seconds[(at / 1000 % 30) as usize] += 1;
+    }
     assert!(seconds.iter().all(|count| *count < 50), "{seconds:?}");
 }
 
@@ -261,7 +265,8 @@ async fn target_that_moves_to_another_node_gets_no_staleness_markers() {
 /// The path is part of a target's key and not of its series' labels.
 #[tokio::test(start_paused = true)]
 async fn target_whose_new_key_belongs_to_another_node_gets_no_staleness_markers() {
-    let (before, after) = (job("static/a", "/old", &["a:1"]), job("static/a", "/new", &["a:1"]));
+    let before = job("static/a", "/old", &["a:1"]);
+    let after = job("static/a", "/new", &["a:1"]);
     let ring = Arc::new(FixedOwner(watch::channel(0).0, Mutex::new(vec![before.targets[0].key])));
     let loop_test = LoopTest::new(FakeTargets::default(), ring);
     loop_test.publish(&[&before]);
@@ -384,7 +389,8 @@ async fn every_tick_of_a_stall_is_counted_and_the_last_one_is_scraped() {
 #[tokio::test(start_paused = true)]
 async fn a_daily_target_is_scraped_after_a_start_just_after_its_tick_and_ends_soon_after_its_next_one() {
     const DAY: Duration = Duration::from_secs(86_400);
-    let (loop_test, job) = (LoopTest::new(FakeTargets::default(), Arc::new(SingleNode)), job_every(DAY, &["a:1"]));
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+    let job = job_every(DAY, &["a:1"]);
     let tick_ms = crate::schedule::next_slot(job.targets[0].key, DAY, START_MS);
     loop_test.step_ms.store(tick_ms + 20_000 - START_MS, Ordering::Relaxed);
     loop_test.publish(&[&job]);

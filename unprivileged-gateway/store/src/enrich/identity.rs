@@ -34,7 +34,8 @@ impl<'a> Identity<'a> {
         };
         for pair in messages(content, resource_group::RESOURCE).flat_map(|bytes| messages(bytes, resource::ATTRIBUTES))
         {
-            let (mut name, mut any): (&[u8], &[u8]) = (&[], &[]);
+            let mut name: &[u8] = &[];
+            let mut any: &[u8] = &[];
             for field in Fields(pair).map_while(Result::ok) {
                 match field {
                     (key_value::KEY, Value::Bytes(bytes)) => name = bytes,

@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn only_the_first_bytes_of_a_file_wait_and_only_where_a_watch_works() {
-        let (pods, now) = (PodIndex::default(), Instant::now());
+        let pods = PodIndex::default();
+        let now = Instant::now();
         let mut lines = LogFileMetadata::new(pods.clone(), TIMEOUT);
         assert!(!lines.should_wait(&file("late"), true, now), "there is no API server");
         pods.replace_all(Vec::new());

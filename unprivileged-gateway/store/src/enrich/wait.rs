@@ -65,7 +65,8 @@ impl Attributor {
         mut finder: PodFinder<'a>,
         work: &impl Fn(&mut PodFinder<'_>) -> T,
     ) -> (T, RequestAttribution) {
-        let (pods, since) = (&self.pods, Instant::now());
+        let pods = &self.pods;
+        let since = Instant::now();
         let Some(until) = pods.begin_wait(sender.address) else { return (result, finder.counts) };
         let weight = u32::try_from(bytes.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX);
         let Ok(_permit) = self.waiting_bytes.try_acquire_many(weight) else {

@@ -37,7 +37,8 @@ impl Ledger {
         self.announce_rejections(&health, now);
         self.announce_drops(now);
         self.announce_quarantine(health.is_quarantine_full, now);
-        let (destination, signal) = (&self.id, self.signal);
+        let destination = &self.id;
+        let signal = self.signal;
         let suspects = health.suspects.as_ref().filter(|suspects| suspects.others_accepted);
         if let Some(Suspects { records, text, from, .. }) = suspects
             && self.announced.lock().suspects.is_due(from, now)
@@ -61,7 +62,9 @@ impl Ledger {
         if !self.announced.lock().outages.failed(is_refusal, Instant::now()) {
             return;
         }
-        let (destination, signal, shard) = (&self.id, self.signal, self.shard);
+        let destination = &self.id;
+        let signal = self.signal;
+        let shard = self.shard;
         if is_refusal {
             tracing::warn!(
                 %destination, %signal, shard, error = text,
@@ -80,9 +83,12 @@ impl Ledger {
     }
 
     fn log_outage(&self, line: OutageLine) {
-        let (destination, signal, shard) = (&self.id, self.signal, self.shard);
+        let destination = &self.id;
+        let signal = self.signal;
+        let shard = self.shard;
         let backlog = self.backlog();
-        let (backlog_records, backlog_bytes) = (backlog.records, backlog.bytes);
+        let backlog_records = backlog.records;
+        let backlog_bytes = backlog.bytes;
         match line {
             OutageLine::Recovered { duration } => tracing::warn!(
                 %destination, %signal, shard, duration_s = duration.as_secs(), backlog_records, backlog_bytes,
@@ -107,7 +113,8 @@ impl Ledger {
     }
 
     pub(super) fn announce_rejections(&self, health: &Health, now: Instant) {
-        let (destination, signal) = (&self.id, self.signal);
+        let destination = &self.id;
+        let signal = self.signal;
         let is_remote_write = self.account.info().wire == ExportProtocol::RemoteWrite;
         for (reason, Rejection { records: total, text, from, .. }) in &health.rejections {
             let Some(records) = self.announced.lock().rejected.due(reason, *total, now) else { continue };
@@ -125,7 +132,8 @@ impl Ledger {
         if self.shard != 0 {
             return;
         }
-        let (destination, signal) = (&self.id, self.signal);
+        let destination = &self.id;
+        let signal = self.signal;
         for (rule, message) in DROP_MESSAGES {
             let total = self.account.dropped(signal, rule);
             if let Some(records) = self.announced.lock().dropped.due(rule, total, now) {
@@ -143,7 +151,9 @@ impl Ledger {
         }
         announced.is_quarantine_full = is_full;
         drop(announced);
-        let (destination, signal, shard) = (&self.id, self.signal, self.shard);
+        let destination = &self.id;
+        let signal = self.signal;
+        let shard = self.shard;
         let backlog = self.backlog();
         let message = if is_full {
             "destination has stopped because the quarantine is full; fix the cause of the rejections, then run \

@@ -154,7 +154,9 @@ mod tests {
 
     /// Simulates one request per second, with the outcome given by `accepts`. Returns each log line with its second.
     fn lines(seconds: u64, accepts: impl Fn(u64) -> bool) -> Vec<String> {
-        let (mut outages, at, mut lines) = (Outages::default(), clock(), Vec::new());
+        let mut outages = Outages::default();
+        let at = clock();
+        let mut lines = Vec::new();
         for second in 0..seconds {
             let mut line = None;
             if accepts(second) {
@@ -205,14 +207,16 @@ mod tests {
 
     #[test]
     fn the_first_refusal_of_an_outage_is_logged() {
-        let (mut outages, at) = (Outages::default(), clock());
+        let mut outages = Outages::default();
+        let at = clock();
         let logged = [false, false, true, false, true].map(|is_refusal| outages.failed(is_refusal, at(0)));
         assert_eq!(logged, [true, false, true, false, false]);
     }
 
     #[test]
     fn an_outage_whose_backlog_was_dropped_ends_without_a_recovery() {
-        let (mut outages, at) = (Outages::default(), clock());
+        let mut outages = Outages::default();
+        let at = clock();
         outages.failed(false, at(0));
         assert!(outages.due(true, at(60)).is_some(), "a long Retry-After does not end the outage");
         assert_eq!(outages.due(false, at(120)), None);
@@ -221,7 +225,8 @@ mod tests {
 
     #[test]
     fn a_new_reason_is_logged_immediately_and_then_once_a_minute_with_the_records_since() {
-        let (mut totals, at) = (Totals::default(), clock());
+        let mut totals = Totals::default();
+        let at = clock();
         assert_eq!(totals.due("refused", 3, at(0)), Some(3));
         assert_eq!(totals.due("refused", 9, at(1)), None);
         assert_eq!(totals.due("too_large", 1, at(1)), Some(1), "a new reason should be logged immediately");
@@ -231,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_subject_is_logged_once_a_minute_and_another_one_immediately() {
-        let (mut reminder, at) = (Reminder::default(), clock());
+        let mut reminder = Reminder::default();
+        let at = clock();
         assert!(reminder.is_due("a", at(0)));
         assert!(!reminder.is_due("a", at(59)));
         assert!(reminder.is_due("b", at(1)));

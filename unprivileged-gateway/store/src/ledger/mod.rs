@@ -230,7 +230,9 @@ impl Ledger {
         {
             let mut health = self.health.lock();
             health.state = DestinationState::Ok;
-            (health.next_try_ms, health.failing_since_ms, health.refusal) = (None, None, None);
+            health.next_try_ms = None;
+            health.failing_since_ms = None;
+            health.refusal = None;
             health.accepted_at_ms = Some(unix_ms());
         }
         self.announce_success();
@@ -256,9 +258,13 @@ impl Ledger {
         if matches!(health.state, DestinationState::Retrying | DestinationState::Refused) {
             health.state = DestinationState::Idle;
         }
-        (health.next_try_ms, health.failing_since_ms) = (None, None);
-        (health.refusal, health.is_quarantine_full) = (None, false);
-        (health.suspects, health.limited, health.failing_tenants) = (None, Vec::new(), Vec::new());
+        health.next_try_ms = None;
+        health.failing_since_ms = None;
+        health.refusal = None;
+        health.is_quarantine_full = false;
+        health.suspects = None;
+        health.limited = Vec::new();
+        health.failing_tenants = Vec::new();
         self.set_aside.store(false, Ordering::Relaxed);
     }
 
@@ -272,7 +278,9 @@ impl Ledger {
             let known = health.rejections.entry(reason.to_owned()).or_default();
             known.records += records;
             let at_ms = unix_ms();
-            (known.at_ms, known.text, known.from) = (at_ms, truncated(text), truncated(from));
+            known.at_ms = at_ms;
+            known.text = truncated(text);
+            known.from = truncated(from);
             health.last_error = Some(LastError { at_ms, text: truncated(text) });
         }
         self.announce_rejections(&self.health(), Instant::now());
@@ -297,10 +305,13 @@ impl Ledger {
     pub fn failing_tenants(&self, mut tenants: Vec<FailingTenant>) {
         tenants.sort_by_key(|tenant| tenant.since_ms);
         tenants.truncate(LIMITED_MAX);
-        tenants.iter_mut().for_each(|tenant| tenant.text = truncated(&tenant.text));
+        for tenant in &mut tenants {
+            tenant.text = truncated(&tenant.text);
+        }
         let before = std::mem::replace(&mut self.health.lock().failing_tenants, tenants.clone());
         let is_in = |list: &[FailingTenant], tenant: &FailingTenant| list.iter().any(|other| other.name == tenant.name);
-        let (destination, signal) = (&self.id, self.signal);
+        let destination = &self.id;
+        let signal = self.signal;
         for FailingTenant { name: tenant, text: error, .. } in tenants.iter().filter(|tenant| !is_in(&before, tenant)) {
             tracing::warn!(%destination, %signal, tenant, error, "a tenant is failing; its records wait in the WAL");
         }

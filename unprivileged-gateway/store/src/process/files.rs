@@ -59,7 +59,8 @@ pub struct FileContext<'a> {
 
 impl FileParsers {
     pub(super) fn new(config: &Config, pipeline: &StagePipeline, pods: &PodIndex) -> Result<FileParsers, StagesError> {
-        let (mut configured, mut budget) = (BTreeMap::new(), Budget::default());
+        let mut configured = BTreeMap::new();
+        let mut budget = Budget::default();
         for (path, parse) in config.logs.iter().flat_map(|logs| logs.parsers()) {
             let parser = compile(&path, parse, pipeline, &mut budget)
                 .map_err(|error| StagesError::Parser { path: path.clone(), error })?;
@@ -73,7 +74,8 @@ impl FileParsers {
         let mut routes = edges.filter_map(|(_, to)| Route::new(&to.route()?, Signal::Logs).ok());
         let settings = routes.any(|route| route.reads_lines()).then_some(Settings { unwrap: false, ..settings });
         let splitting = settings.and_then(|settings| Parser::new("send.edge", &settings, &[], &mut budget).ok());
-        let (splitting, pods) = (splitting.map(Arc::new), pods.clone());
+        let splitting = splitting.map(Arc::new);
+        let pods = pods.clone();
         Ok(FileParsers { configured, annotated: Mutex::default(), unwrapping, splitting, labels, pods })
     }
 
@@ -93,7 +95,8 @@ impl FileParsers {
         let pod = self.pods.by_uid(&path.uid)?;
         let annotations = &pod.meta.annotations;
         let text = annotations.get(&*format!("{ANNOTATION}.{}", path.container)).or(annotations.get(ANNOTATION))?;
-        let (key, mut annotated) = (xxhash_rust::xxh3::xxh3_128(text.as_bytes()), self.annotated.lock());
+        let key = xxhash_rust::xxh3::xxh3_128(text.as_bytes());
+        let mut annotated = self.annotated.lock();
         if annotated.len() >= ANNOTATIONS_MAX && !annotated.contains_key(&key) {
             annotated.clear();
         }
@@ -103,7 +106,8 @@ impl FileParsers {
                 compile(ANNOTATION, &parse, pipeline, &mut budget).map_err(|error| error.to_string())
             });
             parser.map_err(|why| {
-                let (namespace, pod) = (&path.namespace, &path.pod);
+                let namespace = &path.namespace;
+                let pod = &path.pod;
                 tracing::warn!(namespace, pod, why, "ignoring the invalid annotation {ANNOTATION}; correct it");
             })
         });
@@ -137,11 +141,12 @@ fn compile(name: &str, parse: &Parse, pipeline: &StagePipeline, budget: &mut Bud
 impl Stages {
     pub fn for_file(&self, source: &LogFileInfo) -> FileContext<'_> {
         let annotated = self.files.of_annotation(source, &self.pipeline);
-        let (is_annotated, has_invalid_annotation) =
-            (matches!(annotated, Some(Ok(_))), matches!(annotated, Some(Err(()))));
+        let is_annotated = matches!(annotated, Some(Ok(_)));
+        let has_invalid_annotation = matches!(annotated, Some(Err(())));
         let parser = annotated.and_then(Result::ok).unwrap_or_else(|| self.files.of_source(&source.root));
         let parser = parser.or_else(|| self.files.splitting.clone());
-        let (pipeline, is_pods) = (&self.pipeline, source.is_pods());
+        let pipeline = &self.pipeline;
+        let is_pods = source.is_pods();
         let mut context =
             FileContext { pipeline, is_pods, known: Pairs::new(), parser, is_annotated, has_invalid_annotation };
         if context.has_rules() {

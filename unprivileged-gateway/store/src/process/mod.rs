@@ -126,7 +126,9 @@ impl Stages {
                 let passed = pipeline.otlp(stage_signal, &raw, &incoming.intake_meta, max).map_err(refused)?;
                 let mut processed = processed_frame(incoming, passed.body, passed.tally);
                 if let Some(IncomingFrame { intake_meta, .. }) = &mut processed.modified {
-                    passed.resources.into_iter().for_each(|resources| intake_meta.resources = resources);
+                    if let Some(resources) = passed.resources {
+                        intake_meta.resources = resources;
+                    }
                     intake_meta.promoted.splice(..0, passed.promoted);
                 }
                 Ok(processed)
@@ -166,7 +168,8 @@ fn count_exceeded(tally: &Tally, telemetry: &Telemetry) {
 pub(crate) fn quota_refusal(tally: &Tally, source: Source, records: u32, telemetry: &Telemetry) -> Option<Refusal> {
     let exceeded = tally.refusing(records).filter(|_| source.is_listener() && source.expects_ack())?;
     count_exceeded(tally, telemetry);
-    let (stage, value) = (&exceeded.stage, String::from_utf8_lossy(&exceeded.value));
+    let stage = &exceeded.stage;
+    let value = String::from_utf8_lossy(&exceeded.value);
     let owner = if value.is_empty() { String::new() } else { format!(" of {value:?}") };
     let message = format!("the quota `{stage}`{owner} is exceeded; send less, or ask the operator to raise it");
     let retry_after = exceeded.retry_after;

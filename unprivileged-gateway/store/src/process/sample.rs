@@ -41,7 +41,8 @@ impl Stages {
     /// Runs a whole file through its rules. Returns the file with the labels that stages have set, and its records.
     pub fn trace(&self, source: &LogFileInfo, mut text: &[u8], received_at: u64) -> (LogFileInfo, Vec<Traced>) {
         let context = self.for_file(source);
-        let (rules, mut stream) = (context.rules(), RecordStream::traced());
+        let rules = context.rules();
+        let mut stream = RecordStream::traced();
         while !text.is_empty() {
             let consumed = stream.push(&rules, text, text.len() as u64, Times { received_at, clock: 0 });
             text = &text[consumed as usize..];
@@ -56,16 +57,20 @@ impl Stages {
         let Some(file) = &frame.intake_meta.file else {
             return self.apply(frame).map_or(0, |processed| processed.tally.dropped_total());
         };
-        let (source, body) = (LogFileInfo::new(file, &frame.intake_meta.enrichment), frame.body.concat());
+        let source = LogFileInfo::new(file, &frame.intake_meta.enrichment);
+        let body = frame.body.concat();
         let context = self.for_file(&source);
-        let (rules, mut tally) = (context.rules(), Tally::default());
+        let rules = context.rules();
+        let mut tally = Tally::default();
         if frame.kind == FrameKind::LogRecords {
-            stored::records(&body).for_each(|record| {
-                _ = rules.apply(&mut Draft::new(record, 0, frame.intake_meta.received_at), &mut tally)
-            });
+            for record in stored::records(&body) {
+                _ = rules.apply(&mut Draft::new(record, 0, frame.intake_meta.received_at), &mut tally);
+            }
             return tally.dropped_total();
         }
-        let (mut stream, mut rest, mut dropped) = (RecordStream::default(), &body[..], 0);
+        let mut stream = RecordStream::default();
+        let mut rest = &body[..];
+        let mut dropped = 0;
         while !rest.is_empty() {
             rest = &rest[stream.push(&rules, rest, rest.len() as u64, Times::default()) as usize..];
             if rest.is_empty() {
@@ -122,13 +127,18 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
         *logs = std::mem::take(logs).without_parsers();
         logs.parse = Some(Parse::read(text).map_err(|why| SampleError::Settings { why })?);
     }
-    config.process.iter_mut().for_each(config::Stage::forget_key_file);
+    for proces in &mut config.process {
+        proces.forget_key_file();
+    }
     let stages = Stages::new(&config, &Default::default())?;
     let text = if file.root == PODS { as_container_log(sample.text, now) } else { sample.text.to_vec() };
     let (source, traced) = stages.trace(&LogFileInfo::new(&file, &[]), &text, now);
-    let (source, labels) = (Arc::new(source), file_lines::labels(&config));
-    let (mut records, mut newlines) = (Vec::new(), (0..text.len()).filter(|at| text[*at] == b'\n').peekable());
-    let (mut traced, mut line_number) = (traced, 1);
+    let source = Arc::new(source);
+    let labels = file_lines::labels(&config);
+    let mut records = Vec::new();
+    let mut newlines = (0..text.len()).filter(|at| text[*at] == b'\n').peekable();
+    let mut traced = traced;
+    let mut line_number = 1;
     traced.sort_by_key(|one| one.start);
     for Traced { start, records: parts, tally } in traced {
         while newlines.next_if(|at| (*at as u64) < start).is_some() {

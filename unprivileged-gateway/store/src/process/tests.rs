@@ -23,7 +23,8 @@ fn config(dir: &Path, stages: &str) -> Config {
 }
 
 fn store(dir: &Path, stages: &str, pods: &PodIndex) -> (Store, Telemetry) {
-    let (config, telemetry) = (config(dir, stages), Telemetry::new());
+    let config = config(dir, stages);
+    let telemetry = Telemetry::new();
     let store = Store::open(&config, telemetry.clone()).expect("failed to open the store");
     store.process(Stages::new(&config, pods).expect("failed to compile the stages"));
     (store, telemetry)
@@ -31,9 +32,12 @@ fn store(dir: &Path, stages: &str, pods: &PodIndex) -> (Store, Telemetry) {
 
 /// Returns an OTLP request with one record per line.
 fn request(lines: &[&str]) -> IncomingFrame {
-    let (mut scope, mut resource, mut all) = (Vec::new(), Vec::new(), Vec::new());
+    let mut scope = Vec::new();
+    let mut resource = Vec::new();
+    let mut all = Vec::new();
     for line in lines {
-        let (mut body, mut record) = (Vec::new(), Vec::new());
+        let mut body = Vec::new();
+        let mut record = Vec::new();
         put_bytes(&mut body, 1, line.as_bytes());
         put_bytes(&mut record, 5, &body);
         put_bytes(&mut scope, 2, &record);
@@ -44,7 +48,9 @@ fn request(lines: &[&str]) -> IncomingFrame {
     put_bytes(&mut resource, 2, &scope);
     put_bytes(&mut all, 1, &resource);
     let intake_meta = IntakeMetadata { received_at: 1, ..IntakeMetadata::default() };
-    let (signal, kind, source) = (Signal::Logs, FrameKind::OtlpLogs, telemetry::source::Source::OtlpHttp);
+    let signal = Signal::Logs;
+    let kind = FrameKind::OtlpLogs;
+    let source = telemetry::source::Source::OtlpHttp;
     IncomingFrame { signal, kind, items: lines.len() as u32, intake_meta, body: vec![all.into()], source, origin: None }
 }
 
@@ -112,7 +118,8 @@ async fn the_parser_of_the_journal_runs_before_the_stages_and_not_for_other_send
 #[test]
 fn the_hash_depends_on_the_key_and_a_missing_key_is_an_error() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    let (one, two) = (dir.path().join("one"), dir.path().join("two"));
+    let one = dir.path().join("one");
+    let two = dir.path().join("two");
     std::fs::write(&one, "first").expect("failed to write the key");
     std::fs::write(&two, "second").expect("failed to write the key");
     let hash = |key: Option<&Path>| (hasher(key).expect("failed to read the key").0)(b"1234");

@@ -46,7 +46,8 @@ pub fn memory_to_convert(request: &[u8]) -> usize {
 pub fn from_otlp(request: &[u8]) -> Result<Vec<LabelledProfile>, Malformed> {
     let data = otlp::ProfilesData::decode(request).map_err(|_| malformed("not in the format of OTLP 1.10 or later"))?;
     let dictionary = &data.dictionary.unwrap_or_default();
-    let (mut converted, mut bytes_left) = (Vec::new(), output_max(request));
+    let mut converted = Vec::new();
+    let mut bytes_left = output_max(request);
     for resource in data.resource_profiles {
         let attributes = resource.resource.unwrap_or_default().attributes;
         for profile in resource
@@ -93,18 +94,20 @@ fn label_name(attribute: &str) -> String {
 impl<'a> Converter<'a> {
     fn convert(mut self, resource: &'a [KeyValue], profile: &otlp::Profile) -> Result<LabelledProfile, Malformed> {
         self.intern("")?;
-        let (mut sample_type, mut period_type) =
-            (self.type_of(profile.sample_type)?, self.type_of(profile.period_type)?);
+        let mut sample_type = self.type_of(profile.sample_type)?;
+        let mut period_type = self.type_of(profile.period_type)?;
         let mut scale = 1;
         if period_type[0].is_empty() {
             period_type = sample_type;
         } else if (sample_type, period_type) == (SAMPLE_COUNT, CPU_TIME) {
-            (sample_type, scale) = (CPU_TIME, profile.period.max(1));
+            sample_type = CPU_TIME;
+            scale = profile.period.max(1);
         }
         self.out.sample_types = vec![self.value_type(sample_type)?];
         self.out.period_type = self.value_type(period_type)?;
-        (self.out.time_ns, self.out.duration_ns, self.out.period) =
-            (profile.time_unix_nano, profile.duration_nano, profile.period.max(1));
+        self.out.time_ns = profile.time_unix_nano;
+        self.out.duration_ns = profile.duration_nano;
+        self.out.period = profile.period.max(1);
         profile.samples.iter().try_for_each(|sample| self.add_sample(sample, scale))?;
         let labels = self.labels(resource, sample_type[0])?.into_iter().collect();
         Ok(LabelledProfile {
@@ -143,10 +146,8 @@ impl<'a> Converter<'a> {
             let attribute = entry(&self.dictionary.attribute_table, *index)?;
             let number =
                 if let Some(AnyValue { value: Some(Value::IntValue(number)) }) = attribute.value { number } else { 0 };
-            let (key, text) = (
-                self.intern(&label_name(self.text(attribute.key_strindex)?))?,
-                self.intern(self.text_of(&attribute.value)?)?,
-            );
+            let key = self.intern(&label_name(self.text(attribute.key_strindex)?))?;
+            let text = self.intern(self.text_of(&attribute.value)?)?;
             labels.extend((text != 0 || number != 0).then_some(pprof::Label { key, text, number }));
         }
         if sample.link_index != 0
@@ -205,14 +206,17 @@ impl<'a> Converter<'a> {
         let id = index as u64 + 1;
         if self.copied.insert(DictionaryIndex::Mapping(index)) {
             self.spend(ENTRY_BYTES + mapping.attribute_indices.len())?;
-            let (file, mut build_id) = (self.intern(self.text(mapping.filename_strindex)?)?, 0);
+            let file = self.intern(self.text(mapping.filename_strindex)?)?;
+            let mut build_id = 0;
             for index in &mapping.attribute_indices {
                 let attribute = entry(&self.dictionary.attribute_table, *index)?;
                 if self.text(attribute.key_strindex)? == BUILD_ID {
                     build_id = self.intern(self.text_of(&attribute.value)?)?;
                 }
             }
-            let (start, limit, offset) = (mapping.memory_start, mapping.memory_limit, mapping.file_offset);
+            let start = mapping.memory_start;
+            let limit = mapping.memory_limit;
+            let offset = mapping.file_offset;
             self.out.mappings.push(pprof::Mapping { id, start, limit, offset, file, build_id, has_functions });
         }
         Ok(id)

@@ -93,7 +93,9 @@ impl Dictionary {
             attribute_table: table([]),
         };
         let mut dictionary = Dictionary { tables, ..Dictionary::default() };
-        source.mappings.iter().for_each(|mapping| dictionary.add_mapping(mapping));
+        for mapping in &source.mappings {
+            dictionary.add_mapping(mapping);
+        }
         dictionary
     }
 

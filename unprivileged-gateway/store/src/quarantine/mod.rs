@@ -174,7 +174,9 @@ impl QuarantineLog {
         let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept()).collect();
         let mut rest = rest.into_iter().peekable();
         while rest.peek().is_some() {
-            let (mut appended, mut bytes, mut failed) = (Vec::new(), 0, None);
+            let mut appended = Vec::new();
+            let mut bytes = 0;
+            let mut failed = None;
             while bytes < GROUP_BYTES
                 && let Some(item) = rest.next()
             {

@@ -17,7 +17,9 @@ struct Totals(BTreeMap<(String, String), [u64; 3]>);
 impl Totals {
     fn add(&mut self, header: &Header, bytes: usize) {
         let [items, records, size] = self.0.entry((header.destination.clone(), header.signal.clone())).or_default();
-        (*items, *records, *size) = (*items + 1, *records + header.items, *size + bytes as u64);
+        *items += 1;
+        *records += header.items;
+        *size += bytes as u64;
     }
 
     fn response(self, purged: bool) -> PurgeResponse {
@@ -46,7 +48,9 @@ pub fn preview_purge(view: &LogView, selection: &Selection) -> PurgeResponse {
 impl QuarantineLog {
     /// Deletes the selected items of `view` and describes them. Items deleted before an error are still counted.
     pub fn purge(&self, view: &LogView, selection: &Selection) -> Result<PurgeResponse, Refusal> {
-        let (mut resolver, mut all, mut unsaved) = (Resolver::new(self), Totals::default(), Totals::default());
+        let mut resolver = Resolver::new(self);
+        let mut all = Totals::default();
+        let mut unsaved = Totals::default();
         for item in unresolved(view) {
             let selected = selection.of(&item);
             if let Some((header, bytes)) = selected {

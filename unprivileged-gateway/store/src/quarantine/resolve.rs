@@ -54,7 +54,8 @@ pub struct StoredItem {
 
 /// Returns the unresolved items, oldest first.
 pub fn unresolved(view: &LogView) -> impl Iterator<Item = StoredItem> {
-    let (start, mut markers) = (quarantine_start(view), Markers::default());
+    let start = quarantine_start(view);
+    let mut markers = Markers::default();
     for frame in frames(view, start) {
         markers.read(frame.seq, &frame.payload);
     }
@@ -87,7 +88,10 @@ impl<'a> Resolver<'a> {
     pub fn note(&mut self, StoredItem { frame, .. }: &StoredItem, is_resolved: bool) -> Result<bool, Refusal> {
         match (self.has_kept_any, is_resolved) {
             (false, true) => self.released = (frame.seq + 1, frame.items_before + u64::from(frame.items)),
-            (false, false) => (self.released, self.has_kept_any) = ((frame.seq, frame.items_before), true),
+            (false, false) => {
+                self.released = (frame.seq, frame.items_before);
+                self.has_kept_any = true;
+            }
             (true, true) => self.hashes.push(frame.hash),
             (true, false) => {}
         }

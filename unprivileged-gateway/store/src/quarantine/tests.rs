@@ -84,7 +84,8 @@ async fn listing_a_few_of_many_items_reads_little() {
         let more: Vec<QuarantineItem> = (quarantine.kept()..total).map(|n| piece(n, 300)).collect();
         quarantine.keep_all(&more).await.expect("failed to append to the quarantine");
         quarantine.count();
-        let (view, mut summary) = (fixture.view(), quarantine.summary());
+        let view = fixture.view();
+        let mut summary = quarantine.summary();
         let list = log_json::quarantine_list(&view, &mut summary, 100, None);
         assert_eq!((list.total, list.items[0].id, list.bytes), (total, total, 300 * total));
         assert!(log_json::quarantine_show(&view, &mut summary, total / 2).is_some());
@@ -159,7 +160,8 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
         let bytes = if is_crowded { 8 << 10 } else { 200 << 10 };
         let stored = fill(quarantine, bytes, 4).await;
         while quarantine.store(&piece_of("flood", 0, 0)).await.is_ok() && is_crowded {}
-        let (flood, before) = (DestinationId::new("loki", "flood"), quarantine.kept());
+        let flood = DestinationId::new("loki", "flood");
+        let before = quarantine.kept();
         let selection = Selection { destination: Some(flood), id: None };
         let response =
             quarantine.purge(&fixture.view(), &selection).expect("a purge should succeed in a full quarantine");
@@ -178,7 +180,8 @@ async fn a_purge_frees_a_full_quarantine_although_its_oldest_item_stays() {
 #[tokio::test]
 async fn an_item_that_is_larger_than_the_quarantine_fits_once_that_is_empty() {
     let fixture = Fixture::within("16MiB");
-    let (quarantine, large) = (fixture.store.quarantine(), piece(2, 9 << 20));
+    let quarantine = fixture.store.quarantine();
+    let large = piece(2, 9 << 20);
     quarantine.store(&piece(1, 10)).await.expect("failed to append to the quarantine");
     assert_eq!(quarantine.store(&large).await.map_err(|refusal| refusal.reason), Err(RefusalReason::Full));
     quarantine.purge(&fixture.view(), &Selection::default()).expect("failed to write to the WAL");

@@ -78,7 +78,8 @@ impl CursorTracker {
     /// Adds a pending part to batch `id`.
     pub fn hold(&mut self, id: u64) {
         if let Some(b) = self.find(id) {
-            (b.pending_parts, b.is_counted) = (b.pending_parts + 1, false);
+            b.pending_parts += 1;
+            b.is_counted = false;
         }
     }
 
@@ -134,7 +135,8 @@ impl CursorTracker {
         let limit = self.omitted_from.unwrap_or(u64::MAX);
         // A second read may find fewer lines in the same bytes, if the first one had to split a long line.
         for b in self.batches.iter_mut().take_while(|b| b.end <= limit).filter(|b| b.omitted > 0) {
-            (b.omitted, b.is_counted) = (0, false);
+            b.omitted = 0;
+            b.is_counted = false;
         }
         for b in self.batches.iter_mut().filter(|b| !b.is_counted) {
             b.is_counted = b.pending_parts == 0;
@@ -178,9 +180,13 @@ impl CursorTracker {
         for b in self.batches.drain(..) {
             match merged.back_mut().filter(|last| last.is_counted && b.is_counted && last.merged + b.merged <= max) {
                 Some(last) => {
-                    (last.id, last.end, last.resume_from) = (b.id, b.end, b.resume_from);
-                    (last.items, last.counted) = (last.items + b.items, last.counted + b.counted);
-                    (last.omitted, last.merged) = (last.omitted + b.omitted, last.merged + b.merged);
+                    last.id = b.id;
+                    last.end = b.end;
+                    last.resume_from = b.resume_from;
+                    last.items += b.items;
+                    last.counted += b.counted;
+                    last.omitted += b.omitted;
+                    last.merged += b.merged;
                 }
                 None => merged.push_back(b),
             }
@@ -291,7 +297,8 @@ mod tests {
 
     #[test]
     fn many_batches_behind_an_open_line_take_little_memory_and_lose_no_count() {
-        let (mut tracker, mut counts) = (CursorTracker::default(), Counts::default());
+        let mut tracker = CursorTracker::default();
+        let mut counts = Counts::default();
         for i in 1..=2_000 {
             let id = tracker.add_batch(i * 10, 3);
             tracker.hold_cursor_at(id, 5);
@@ -311,7 +318,8 @@ mod tests {
 
     #[test]
     fn omitted_records_wait_in_few_batches_and_the_cursor_follows_their_second_read() {
-        let (mut tracker, mut counts) = (CursorTracker::default(), Counts::default());
+        let mut tracker = CursorTracker::default();
+        let mut counts = Counts::default();
         tracker.set_omitted_from(Some(0));
         for i in 1..=10_000 {
             let id = tracker.add_batch(i * 10, 10);
@@ -322,7 +330,8 @@ mod tests {
             assert!(tracker.len() <= MERGE_FROM);
             counts += step.counts;
         }
-        let (mut at, mut steps) = (0, 0);
+        let mut at = 0;
+        let mut steps = 0;
         while let Some((id, end)) = tracker.batch_of(at) {
             tracker.include(id, (end - at) / 10 * 3);
             tracker.hold(id);
@@ -332,7 +341,8 @@ mod tests {
             let step = tracker.step().expect("the batch should be finished");
             assert_eq!((step.seq, step.items), (end, end - at));
             counts += step.counts;
-            (at, steps) = (end, steps + 1);
+            at = end;
+            steps += 1;
         }
         assert!(steps >= MERGE_FROM as u64 / 4);
         assert_eq!(

@@ -89,7 +89,8 @@ impl<'a> Chunk<'a> {
         take: &mut dyn FnMut(Line<'_>) -> bool,
     ) -> bool {
         let file = self.decoded.intake_meta.file.as_ref().filter(|_| self.decoded.kind == FrameKind::LogChunk);
-        let (seq, received_at) = (self.frame.seq, self.decoded.intake_meta.received_at);
+        let seq = self.frame.seq;
+        let received_at = self.decoded.intake_meta.received_at;
         let clock = clock_id(self.frame);
         let Some(file) = file else {
             return self.close_overdue(assembler, take)
@@ -116,7 +117,8 @@ impl<'a> Chunk<'a> {
 
     /// Passes only the lines of earlier frames that this frame's time closes. Returns `true` if some may remain.
     pub(crate) fn close_overdue(&self, assembler: &mut LineAssembler, take: &mut dyn FnMut(Line<'_>) -> bool) -> bool {
-        let (DecodedFrame { kind, intake_meta, .. }, clock) = (&self.decoded, clock_id(self.frame));
+        let DecodedFrame { kind, intake_meta, .. } = &self.decoded;
+        let clock = clock_id(self.frame);
         // The idle marker applies to all open lines.
         let is_idle_marker = *kind == FrameKind::LogChunk && intake_meta.file.is_none() && clock == 0;
         assembler.advance_time(self.frame.seq, intake_meta.received_at, (!is_idle_marker).then_some(clock));

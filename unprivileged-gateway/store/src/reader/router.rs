@@ -60,8 +60,10 @@ impl Router {
         let Some(settings) = to.route() else { return Ok(None) };
         let compile = |settings| Route::new(settings, signal).map_err(|errors| InvalidRoute { errors });
         let release_settings = to.release_route();
-        let (route, release_route) = (compile(&settings)?, release_settings.as_ref().map(compile).transpose()?);
-        let (default_tenant, files) = (settings.default_tenant, labels_for_conditions(config));
+        let route = compile(&settings)?;
+        let release_route = release_settings.as_ref().map(compile).transpose()?;
+        let default_tenant = settings.default_tenant;
+        let files = labels_for_conditions(config);
         Ok(Some(Router { id: id.clone(), signal, route, release_route, default_tenant, files }))
     }
 
@@ -140,9 +142,10 @@ impl Router {
             lines.add(&line);
             true
         };
-        match whole.is_some() || *kind == FrameKind::OtlpLogs {
-            true => chunk.close_overdue(assembler, &mut take),
-            false => chunk.walk(assembler, &mut None, &mut take),
+        if whole.is_some() || *kind == FrameKind::OtlpLogs {
+            chunk.close_overdue(assembler, &mut take);
+        } else {
+            chunk.walk(assembler, &mut None, &mut take);
         };
         lines.finish();
         match whole {
@@ -203,9 +206,10 @@ pub(crate) fn labels_of(files: &FileLabels, source: &LogFileInfo) -> Pairs {
 /// is being read, which may be that of another source.
 pub(crate) fn metadata_of_lines(closing: &IntakeMetadata, source: &LogFileInfo) -> IntakeMetadata {
     let (file, enrichment) = source.to_reference();
-    let (name, tenant) = match source.is_file() {
-        true => (file_roots::source_name(&source.root).into_owned(), String::new()),
-        false => (closing.source.clone(), closing.tenant.clone()),
+    let (name, tenant) = if source.is_file() {
+        (file_roots::source_name(&source.root).into_owned(), String::new())
+    } else {
+        (closing.source.clone(), closing.tenant.clone())
     };
     IntakeMetadata {
         received_at: closing.received_at,
@@ -274,7 +278,8 @@ impl Lines<'_> {
 
 impl FileLines {
     fn new(router: &Router, closing: &IntakeMetadata, source: &Arc<LogFileInfo>) -> FileLines {
-        let (intake_meta, labels) = (metadata_of_lines(closing, source), labels_of(&router.files, source));
+        let intake_meta = metadata_of_lines(closing, source);
+        let labels = labels_of(&router.files, source);
         let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
         let target = router.route_of(&intake_meta).of_labels(fields, &labels);
         FileLines { source: source.clone(), intake_meta, labels, target, parts: BTreeMap::new() }

@@ -70,7 +70,10 @@ struct Reporter(watch::Sender<ReleaseResponse>);
 
 impl Reporter {
     fn finish(&self, error: Option<String>) {
-        self.0.send_modify(|response| (response.is_running, response.nodes[0].error) = (false, error));
+        self.0.send_modify(|response| {
+            response.is_running = false;
+            response.nodes[0].error = error;
+        });
     }
 }
 
@@ -91,7 +94,8 @@ impl Store {
         }
         let nodes = vec![NodeAnswer { name: config.node.name.clone(), ..NodeAnswer::default() }];
         let (sender, progress) = watch::channel(ReleaseResponse { is_running: true, nodes, ..Default::default() });
-        let (reporter, is_running) = (Reporter(sender), |(_, job): &(u64, Progress)| job.borrow().is_running);
+        let reporter = Reporter(sender);
+        let is_running = |(_, job): &(u64, Progress)| job.borrow().is_running;
         if jobs.iter().filter(|job| is_running(job)).count() >= RUNNING_MAX {
             reporter.finish(Some(format!("{RUNNING_MAX} other releases are in progress; retry later")));
             return progress;
@@ -100,7 +104,8 @@ impl Store {
             jobs.remove(oldest);
         }
         jobs.push_back((job, progress.clone()));
-        let (store, runtime) = (self.clone(), tokio::runtime::Handle::current());
+        let store = self.clone();
+        let runtime = tokio::runtime::Handle::current();
         let spawned = std::thread::Builder::new().name("release".into()).spawn(move || {
             let _turn = store.0.releases.turn.lock();
             let error = search::run(&store, &runtime, &config, &request, &reporter.0).err();

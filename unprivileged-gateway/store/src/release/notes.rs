@@ -132,8 +132,10 @@ impl Notes {
     pub(crate) fn follow(&self, store: &Store, config: &Config) {
         let state = &mut *self.state.lock();
         for shard in [Signal::Logs, Signal::Traces].into_iter().flat_map(|signal| store.shards(signal)) {
-            let (stats, notes) = (shard.log.stats(), state.wals.entry(shard.log.name().to_owned()).or_default());
-            let (before, stored) = (notes.clone(), stats.oldest_seq..stats.next_seq);
+            let stats = shard.log.stats();
+            let notes = state.wals.entry(shard.log.name().to_owned()).or_default();
+            let before = notes.clone();
+            let stored = stats.oldest_seq..stats.next_seq;
             let mut known = std::mem::take(&mut notes.destinations);
             for destination in &stats.destinations {
                 let was = Recipient::new(config, &destination.id).was.map(|was| was.to_string());
@@ -167,7 +169,8 @@ impl Notes {
         let state = &mut *self.state.lock();
         let notes = state.wals.entry(log.name().to_owned()).or_default();
         if notes.unlisted_from.is_none() {
-            (notes.unlisted_from, state.is_unsaved) = (Some(log.stats().next_seq), true);
+            notes.unlisted_from = Some(log.stats().next_seq);
+            state.is_unsaved = true;
         }
         self.save(state).map_err(|error| SaveError { path: self.path.clone(), error })?;
         let appended = append();
@@ -181,7 +184,8 @@ impl Notes {
         let listed = self.state.lock().wals.get(log.name()).map(|notes| (notes.copies.clone(), notes.unlisted_from));
         let (mut copies, unlisted_from) = listed.unwrap_or_default();
         let Some(from) = unlisted_from else { return Ok(copies) };
-        let (mut reader, stats) = (log.reader(from), log.stats());
+        let mut reader = log.reader(from);
+        let stats = log.stats();
         while reader.position() < stats.synced_seq {
             let batch = reader.read(BATCH_BYTES)?;
             if batch.frames.is_empty() && batch.skipped.is_empty() {
@@ -199,10 +203,12 @@ impl Notes {
             copies[excess].start = copies[0].start;
             copies.drain(..excess);
         }
-        let (state, end) = (&mut *self.state.lock(), reader.position().max(stats.synced_seq));
+        let state = &mut *self.state.lock();
+        let end = reader.position().max(stats.synced_seq);
         let notes = state.wals.entry(log.name().to_owned()).or_default();
         // A hand-over may have appended a copy meanwhile.
-        (notes.copies, notes.unlisted_from) = (copies.clone(), (notes.last_copy >= end).then_some(end));
+        notes.copies = copies.clone();
+        notes.unlisted_from = (notes.last_copy >= end).then_some(end);
         state.is_unsaved = true;
         self.save_or_warn(state);
         Ok(copies)

@@ -95,8 +95,10 @@ pub(super) fn run(
         all.filter(|(id, to)| is_named(id) && !to.common().release_ignores.is_empty()).collect();
     let row = |(id, _): &(DestinationId, _)| DestinationRelease { destination: id.to_string(), ..Default::default() };
     progress.send_modify(|response| response.destinations = destinations.iter().map(row).collect());
-    let (matcher, files) = (Matcher::new(&request.selection), labels_for_conditions(config));
-    let (finder, deadline) = (RecordFinder { matcher: &matcher, files: &files }, Instant::now() + TIME_MAX);
+    let matcher = Matcher::new(&request.selection);
+    let files = labels_for_conditions(config);
+    let finder = RecordFinder { matcher: &matcher, files: &files };
+    let deadline = Instant::now() + TIME_MAX;
     for signal in [Signal::Traces, Signal::Logs] {
         let mut allowance = RECORDS_MAX;
         for shard in store.shards(signal) {
@@ -167,9 +169,10 @@ impl Target {
 
     fn has_held_back(&self, frame: &Frame, record: &Candidate<'_>, is_of_chunk: bool) -> bool {
         let Some((_, route)) = self.routes.iter().rfind(|(from, _)| *from <= frame.seq) else { return false };
-        let was_sent = match self.gets_whole_chunks && is_of_chunk {
-            true => record.is_file_wanted(route),
-            false => record.is_wanted(route) != Some(false),
+        let was_sent = if self.gets_whole_chunks && is_of_chunk {
+            record.is_file_wanted(route)
+        } else {
+            record.is_wanted(route) != Some(false)
         };
         // Of a frame that a leaving member had already passed, that member may have released records itself.
         !was_sent && !frame.is_done(&self.id) && record.is_wanted(&self.binding) == Some(true)
@@ -211,7 +214,9 @@ impl RecordFinder<'_> {
     ) -> Option<Vec<Extract>> {
         let payload = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload).ok()?;
         let chunk = Chunk::read_payload(frame, &payload).ok()?;
-        let (kind, intake_meta, raw) = (chunk.decoded.kind, &chunk.decoded.intake_meta, &chunk.decoded.raw[..]);
+        let kind = chunk.decoded.kind;
+        let intake_meta = &chunk.decoded.intake_meta;
+        let raw = &chunk.decoded.raw[..];
         // The configuration may give a plain file any label, and a trace ID may be split between two chunks.
         let has_pod = self.matcher.has_pod(&payload)
             || intake_meta.file.as_ref().is_some_and(|file| self.files.files.contains_key(&file.root));
@@ -230,7 +235,7 @@ impl RecordFinder<'_> {
         let Lines { targets, keep, mut extracts, .. } = lines;
         let fields = FrameFields { source: &intake_meta.source_name(kind), sender_tenant: &intake_meta.tenant };
         for target in targets {
-            let part = self.matcher.otlp(signal, fields, (raw, intake_meta), &mut |record| keep(target, record, false));
+            let part = self.matcher.otlp(signal, fields, raw, intake_meta, &mut |record| keep(target, record, false));
             let part = part.ok()?;
             if part.items > 0 {
                 let intake_meta = IntakeMetadata { resources: part.resources, ..intake_meta.clone() };
@@ -257,7 +262,8 @@ impl Lines<'_, '_> {
     fn add(&mut self, line: &Line<'_>, is_of_chunk: bool) -> bool {
         self.file.take_if(|(source, ..)| !Arc::ptr_eq(source, &line.source));
         let (_, intake_meta, labels, first) = self.file.get_or_insert_with(|| {
-            let (source, labels) = (&line.source, labels_of(self.finder.files, &line.source));
+            let source = &line.source;
+            let labels = labels_of(self.finder.files, &line.source);
             (source.clone(), metadata_of_lines(self.closing, source), labels, self.extracts.len())
         });
         if !self.finder.matcher.matches_line(line, labels) {
@@ -268,7 +274,8 @@ impl Lines<'_, '_> {
         for target in self.targets.clone().filter(|target| (self.keep)(*target, &record, is_of_chunk)) {
             let known = (*first..self.extracts.len()).find(|at| self.extracts[*at].target == target);
             let at = known.unwrap_or_else(|| {
-                let (kind, intake_meta) = (FrameKind::LogRecords, intake_meta.clone());
+                let kind = FrameKind::LogRecords;
+                let intake_meta = intake_meta.clone();
                 self.extracts.push(Extract { target, kind, intake_meta, body: Vec::new(), items: 0 });
                 self.extracts.len() - 1
             });
@@ -291,7 +298,8 @@ struct ShardSearch<'a> {
 
 impl ShardSearch<'_> {
     fn run(&mut self, mut assembler: LineAssembler) -> Result<(), String> {
-        let (log, notes) = (&self.writer.shard.log, &self.writer.store.0.releases.notes);
+        let log = &self.writer.shard.log;
+        let notes = &self.writer.store.0.releases.notes;
         for range in notes.copies(log).map_err(unreadable)? {
             read_frames(log, range, &mut |frame, _| self.note_copy(frame, &assembler))?;
         }
@@ -342,7 +350,8 @@ impl ShardSearch<'_> {
     /// Appends the copies of one frame's records. Breaks at the first record beyond the allowance.
     fn copy_from(&mut self, frame: &Frame, assembler: &mut LineAssembler) -> Result<ControlFlow<()>, String> {
         self.check_limits()?;
-        let (mut released_earlier, mut is_cut) = (0, false);
+        let mut released_earlier = 0;
+        let mut is_cut = false;
         let extracts = self.finder.extract(frame, assembler, 0..self.targets.len(), &mut |at, record, is_of_chunk| {
             let target = &mut self.targets[at];
             if !target.has_held_back(frame, record, is_of_chunk) {
@@ -387,11 +396,15 @@ impl CopyWriter<'_> {
             self.count(target.row, items.into());
             return Ok(());
         };
-        let (store, SignalLog { log, committer, .. }) = (self.store, self.shard);
+        let store = self.store;
+        let SignalLog { log, committer, .. } = self.shard;
         store.check_capacity_below(self.shard, PUSH_REFUSED_FROM).map_err(|refusal| refusal.message)?;
         let header = envelope::header(kind, &IntakeMetadata { released: Some(target.id.to_string()), ..intake_meta });
-        let (parts, bytes) = (&[&header[..], &body], header.len() + body.len());
-        let (raw_len, hops, appended_at) = (bytes as u32, original.hops, now_ns());
+        let parts = &[&header[..], &body];
+        let bytes = header.len() + body.len();
+        let raw_len = bytes as u32;
+        let hops = original.hops;
+        let appended_at = now_ns();
         let frame = NewFrame { parts, items, raw_len, hops, appended_at, ..NewFrame::default() };
         // The original may be within the limit for one frame only because it is compressed.
         let appended =
@@ -418,8 +431,10 @@ impl CopyWriter<'_> {
         let (logs, spans) = if self.shard.signal == Signal::Logs { (records, 0) } else { (0, records) };
         self.progress.send_modify(|response| {
             let own = &mut response.destinations[row];
-            (own.logs, own.spans) = (own.logs + logs, own.spans + spans);
-            (response.logs, response.spans) = (response.logs + logs, response.spans + spans);
+            own.logs += logs;
+            own.spans += spans;
+            response.logs += logs;
+            response.spans += spans;
             let ledger = self.shard.ledgers().values().find(|ledger| ledger.id.as_str() == own.destination).cloned();
             if let Some(ledger) = ledger.filter(|_| self.unsynced.is_some()) {
                 ledger.account().released(self.shard.signal, records);

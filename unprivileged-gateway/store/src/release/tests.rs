@@ -29,7 +29,8 @@ impl Node {
     }
 
     fn sending(dir: &Path, id: DestinationId, keys: &str) -> Node {
-        let (file, (kind, name)) = (dir.join("gateway.yaml"), id.as_str().split_once('/').unwrap());
+        let file = dir.join("gateway.yaml");
+        let (kind, name) = id.as_str().split_once('/').unwrap();
         let storage = format!("path: '{}', max: 256MiB, compress: true, retain: {{ logs: 1h }}", dir.display());
         let text = format!("storage: {{ {storage} }}\nsend: {{ {kind}: {{ {name}: {{ {keys} }} }} }}\n");
         std::fs::write(&file, text).unwrap();
@@ -51,8 +52,11 @@ impl Node {
         let file = Some(FileRef { root: "pods".into(), path, offset: self.offset, ..FileRef::default() });
         self.offset += bytes.len() as u64;
         let intake_meta = IntakeMetadata { received_at: now_ns(), file, ..IntakeMetadata::default() };
-        let (signal, kind, source) = (Signal::Logs, FrameKind::LogChunk, Source::Probe);
-        let (items, body) = (bytes.lines().count() as u32, vec![bytes.to_owned().into()]);
+        let signal = Signal::Logs;
+        let kind = FrameKind::LogChunk;
+        let source = Source::Probe;
+        let items = bytes.lines().count() as u32;
+        let body = vec![bytes.to_owned().into()];
         self.store
             .accept(IncomingFrame { signal, kind, items, intake_meta, body, source, origin: None })
             .await
@@ -61,14 +65,17 @@ impl Node {
 
     /// Moves the destination's cursor to the end, and closes the store.
     fn deliver_and_close(self) {
-        let (end, waiting) = (self.log().stats().synced_seq, self.log().waiting(&self.id).items);
+        let end = self.log().stats().synced_seq;
+        let waiting = self.log().waiting(&self.id).items;
         self.log().advance(&self.id, end, waiting, end);
         self.store.close();
     }
 
     /// Releases a trace, or else the whole pod.
     fn start(&self, job: u64, trace: &str) -> Progress {
-        let (pod, namespace, service) = ("web".to_owned(), "shop".to_owned(), String::new());
+        let pod = "web".to_owned();
+        let namespace = "shop".to_owned();
+        let service = String::new();
         let selection = Selection { trace_id: trace_id(trace), namespace, pod, service, time: 0..=u64::MAX };
         let request = ReleaseRequest { selection, destination: String::new(), is_dry_run: false };
         self.store.release(job, self.config.clone(), request)
@@ -82,9 +89,12 @@ impl Node {
 
     /// Returns the lines that the destination gets from copies.
     fn released(&self) -> Vec<String> {
-        let (to, recipient) = (self.config.send.find(self.id.as_str()), Recipient::new(&self.config, &self.id));
+        let to = self.config.send.find(self.id.as_str());
+        let recipient = Recipient::new(&self.config, &self.id);
         let router = Router::new(&self.config, &self.id, to.unwrap(), Signal::Logs).unwrap().unwrap();
-        let (mut frames, mut assembler, mut lines) = (self.frames(), LineAssembler::new(0, 0), Vec::new());
+        let mut frames = self.frames();
+        let mut assembler = LineAssembler::new(0, 0);
+        let mut lines = Vec::new();
         frames.retain(|frame| is_copy(frame) && !recipient.is_foreign(frame));
         for frame in router.split(&frames, &mut assembler).remove(&Target::Tenant(String::new())).unwrap_or_default() {
             Chunk::read(&frame).unwrap().walk(&mut assembler, &mut None, &mut |line| {
@@ -141,7 +151,8 @@ async fn releases_at_the_same_time_share_the_records_and_a_job_runs_once() {
         let _turn = node.store.0.releases.turn.lock();
         (0..=RUNNING_MAX as u64).map(|job| node.start(job, "")).collect()
     };
-    let (mut logs, mut errors) = (0, Vec::new());
+    let mut logs = 0;
+    let mut errors = Vec::new();
     for (job, progress) in all.into_iter().enumerate() {
         let response = finished(progress).await;
         logs += response.logs;
@@ -210,14 +221,18 @@ async fn a_successor_knows_the_copies_that_were_handed_over_even_after_a_restart
     leaving.write(&lines(&["DEBUG passed"])).await;
     leaving.write(&lines(&[&format!("DEBUG {TRACE}"), "DEBUG waiting"])).await;
     assert_eq!(leaving.release(TRACE).await.logs, 1);
-    let (node, epoch, delivered) = (NodeId([1; 16]), Epoch::default(), [leaving.id.delivered()]);
+    let node = NodeId([1; 16]);
+    let epoch = Epoch::default();
+    let delivered = [leaving.id.delivered()];
     successor.store.begin_relay(Signal::Logs, node, epoch, 1, 1).unwrap();
     for Frame { seq, items, codec, raw_len, payload, .. } in leaving.frames() {
         let done = if seq == 1 { &delivered[..] } else { &[] };
         let frame = Relayed { node, epoch, seq, items, codec, raw_len, hops: 0, done, payload: &payload };
         assert_eq!(successor.store.relay(Signal::Logs, Source::HandOver, &frame), Ok(true));
     }
-    [leaving, successor].into_iter().for_each(|node| node.store.close());
+    for node in [leaving, successor] {
+        node.store.close();
+    }
     let successor = Node::open(dirs[1].path(), "main", HOLDS_DEBUG);
     successor.release("").await;
     assert_eq!(successor.released(), [&format!("DEBUG {TRACE}"), "DEBUG waiting"]);

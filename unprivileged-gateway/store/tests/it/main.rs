@@ -42,7 +42,8 @@ impl Fixture {
         } else {
             (Signal::Metrics, FrameKind::OtlpMetrics)
         };
-        let (intake_meta, body) = (IntakeMetadata::default(), vec![vec![7_u8; 100].into()]);
+        let intake_meta = IntakeMetadata::default();
+        let body = vec![vec![7_u8; 100].into()];
         let source = Source::OtlpHttp;
         let frame = IncomingFrame { signal, kind: frame, items: 7, intake_meta, body, source, origin: None };
         store.accept(frame).await.expect("failed to append the frame");
@@ -84,14 +85,20 @@ fn in_seconds(seconds: u64) -> Instant {
 async fn an_outage_that_turns_into_a_refusal_is_reported_until_the_recovery() {
     let fixture = Fixture::new("loki", "outage").await;
     let ledger = &fixture.ledger;
-    (0..3).for_each(|_| ledger.failed("connection refused".to_owned(), PAUSE));
+    for _ in 0..3 {
+        ledger.failed("connection refused".to_owned(), PAUSE);
+    }
     assert_eq!((ledger.health().state, ledger.health().refusal), (DestinationState::Retrying, None));
     ledger.announce(in_seconds(61));
-    (0..3).for_each(|_| ledger.refused(REFUSAL.to_owned(), PAUSE));
+    for _ in 0..3 {
+        ledger.refused(REFUSAL.to_owned(), PAUSE);
+    }
     let refusal = ledger.health().refusal.expect("the ledger should report a refusal");
     assert_eq!((ledger.health().state, refusal.status), (DestinationState::Refused, Some(400)));
     ledger.announce(in_seconds(122));
-    (0..3).for_each(|_| ledger.succeeded());
+    for _ in 0..3 {
+        ledger.succeeded();
+    }
     assert_eq!((ledger.health().state, ledger.health().refusal), (DestinationState::Ok, None));
     fixture.assert_logged(&[
         "push failed, will retry",
@@ -127,10 +134,14 @@ async fn a_full_quarantine_stops_the_destination_until_there_is_space() {
     ledger.quarantine_full(true);
     ledger.succeeded();
     assert_eq!(ledger.health().state, DestinationState::Stopped, "a request that was in flight changes nothing");
-    [0, 1, 61].into_iter().for_each(|second| ledger.announce(in_seconds(second)));
+    for second in [0, 1, 61] {
+        ledger.announce(in_seconds(second));
+    }
     ledger.quarantine_full(false);
     assert_eq!(ledger.health().state, DestinationState::Ok);
-    [62, 200].into_iter().for_each(|second| ledger.announce(in_seconds(second)));
+    for second in [62, 200] {
+        ledger.announce(in_seconds(second));
+    }
     fixture.assert_logged(&["destination has stopped", "destination has stopped", "destination no longer waits"]);
 }
 
@@ -154,7 +165,8 @@ async fn each_drop_rule_has_its_own_floor_and_its_own_line() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_samples_are_logged_with_the_setting_of_the_out_of_order_window() {
-    let (samples, logs) = (Fixture::new("remote_write", "late").await, Fixture::new("loki", "late").await);
+    let samples = Fixture::new("remote_write", "late").await;
+    let logs = Fixture::new("loki", "late").await;
     samples.ledger.rejected("out_of_order", 1, "out of order sample", "");
     samples.ledger.rejected("out_of_bounds", 1, "out of bounds", "");
     samples.ledger.rejected("too_large", 1, "too large", "");

@@ -57,7 +57,8 @@ async fn an_attribute_name_that_loki_rejects_blocks_no_other_record() {
 async fn a_record_that_makes_loki_fail_is_isolated_and_quarantined() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
-    let (text, stream) = ("no reason that a sender could know", "service_name=\"cursed\"".to_owned());
+    let text = "no reason that a sender could know";
+    let stream = "service_name=\"cursed\"".to_owned();
     let fault = Fault { status: Some(500), stream: Some(stream), text: Some(text.into()), ..Fault::default() };
     sink.fault(fault);
     let requests = [request("fine", &lines(GOOD, 20, 0)), request("cursed", &lines(BAD, 1, 0))];
@@ -87,7 +88,8 @@ async fn busy_and_quiet(shard_streams: bool, more: &str) {
     let limits =
         Loki { per_stream_rate_limit: 400 << 10, per_stream_rate_limit_burst: 300 << 10, shard_streams, ..unlimited() };
     let (setup, gateway, sink) = scenario_with(limits, more).await;
-    let (busy, quiet) = (lines(BAD, 4_000, 200), lines(GOOD, 80, 0));
+    let busy = lines(BAD, 4_000, 200);
+    let quiet = lines(GOOD, 80, 0);
     for n in 0..20 {
         let busy = request("busy", &busy[n * 200..(n + 1) * 200]);
         let (before, after) = quiet[n * 4..n * 4 + 4].split_at(2);
@@ -100,8 +102,10 @@ async fn busy_and_quiet(shard_streams: bool, more: &str) {
         (gateway.destination("loki", "logs").waiting <= 1).then_some(())
     });
     idle(&gateway, "loki", "logs");
-    let ((unique, repeats), report) = (arrived(&sink, RecordKind::Loki, BAD), sink.report(false));
-    let (discarded, unreported) = (report.discarded, report.unreported);
+    let (unique, repeats) = arrived(&sink, RecordKind::Loki, BAD);
+    let report = sink.report(false);
+    let discarded = report.discarded;
+    let unreported = report.unreported;
     assert_eq!(unique, 4_000, "dropped by Loki: {discarded:?}, {unreported} of them unreported");
     // When Loki limits entry by entry, it stores part of a refused push and does not report which part.
     assert!(repeats == 0 || !shard_streams, "{repeats} duplicate lines");
@@ -110,7 +114,8 @@ async fn busy_and_quiet(shard_streams: bool, more: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_streams_that_share_a_push_lose_nothing_at_their_limit() {
     let _guard = shared().await;
-    let (per_stream_rate_limit, per_stream_rate_limit_burst) = (400 << 10, 100 << 10);
+    let per_stream_rate_limit = 400 << 10;
+    let per_stream_rate_limit_burst = 100 << 10;
     let limits = Loki { per_stream_rate_limit, per_stream_rate_limit_burst, shard_streams: false, ..unlimited() };
     let (setup, gateway, sink) = scenario(limits).await;
     let streams = (0..4).map(|n| request(&format!("busy-{n}"), &lines(BAD + n, 1_000, 200)));
@@ -138,7 +143,8 @@ async fn a_backlog_is_sent_in_full_pushes_whatever_the_number_of_streams() {
         idle(&setup.start(), "loki", "logs");
         assert_eq!(arrived(&sink, RecordKind::Loki, GOOD).0, 32_000);
         let counts = &sink.report(false).listeners["loki"];
-        let (pushes, mebibytes) = (counts.requests - counts.faulted.values().sum::<u64>(), counts.decoded_bytes / MIB);
+        let pushes = counts.requests - counts.faulted.values().sum::<u64>();
+        let mebibytes = counts.decoded_bytes / MIB;
         assert!(pushes * 5 <= mebibytes * 6, "{pushes} pushes for {mebibytes} MiB of {streams} streams");
     }
 }

@@ -115,7 +115,8 @@ fn meanwhile<T>(
     record: impl Fn(u64) -> Vec<u8>,
     mut found: impl FnMut() -> Option<T>,
 ) -> T {
-    let (begun, first) = (Instant::now(), arrived(sink, lane, STEADY).0);
+    let begun = Instant::now();
+    let first = arrived(sink, lane, STEADY).0;
     for seq in first.. {
         if let Some(value) = found() {
             return value;

@@ -36,7 +36,8 @@ async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_health
     const REQUESTS: u32 = 64;
     const LINES: u64 = 250;
     let _guard = shared().await;
-    let (main, archive) = (sink().await, sink().await);
+    let main = sink().await;
+    let archive = sink().await;
     archive.fault(Fault { status: Some(503), ..Fault::default() });
     let setup = Setup::default().loki("main", main.loki, "").loki("archive", archive.loki, "at_most: 4MiB");
     let gateway = setup.start();

@@ -9,7 +9,8 @@ use loadgen::sink::fault::Fault;
 
 /// Returns an uncompressed pprof CPU profile that is `age_s` seconds old.
 fn pprof(age_s: i64, padding: usize) -> Vec<u8> {
-    let (mut kind, mut sample) = (Vec::new(), Vec::new());
+    let mut kind = Vec::new();
+    let mut sample = Vec::new();
     put_int(&mut kind, 1, 1);
     put_int(&mut sample, 2, 10_000_000);
     let mut profile = message(&[(1, &kind), (2, &sample), (6, b""), (6, b"cpu"), (6, "x".repeat(padding).as_bytes())]);
@@ -83,7 +84,8 @@ async fn good_profiles_of_a_refused_push_count_once() {
     probe.greet().windows_of_age(1..=9, |seq| if seq == 5 { 7_200 } else { 15 * (9 - seq) });
     sink.fault(Fault::default());
     idle(&gateway, "pyroscope", "p");
-    let (held, stored) = (quarantine(&setup), sink.profiles());
+    let held = quarantine(&setup);
+    let stored = sink.profiles();
     assert_eq!(assert_alone(&held, &["outside of ingestion window"]), 1);
     assert_eq!((stored.by_id.len(), stored.repeats()), (8, 0));
 }

@@ -104,7 +104,8 @@ async fn a_backend_that_refuses_everything_is_reported_and_waited_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn check_finds_a_wrong_scheme_and_a_doubled_path() {
     let sink = sink().await;
-    let (loki, otlp) = (sink.loki.unwrap(), sink.otlp_http.unwrap());
+    let loki = sink.loki.unwrap();
+    let otlp = sink.otlp_http.unwrap();
     let send = format!(
         "loki: {{ l: {{ url: \"https://{loki}/loki/api/v1/push\" }} }}\n  \
          otlp: {{ o: {{ endpoint: \"http://{otlp}/v1/traces\", protocol: http, signals: [ traces ] }} }}"
@@ -171,7 +172,9 @@ async fn every_sample_of_a_backlog_that_is_too_old_can_be_replayed() {
     sink.fault(status(400, "out of order sample"));
     let setup = every_protocol(&sink);
     let gateway = setup.start();
-    (0..20).for_each(|round| accepted(&setup, "metrics", &gauge("shop", 200, unix_ns() + round * 1_000_000)));
+    for round in 0..20 {
+        accepted(&setup, "metrics", &gauge("shop", 200, unix_ns() + round * 1_000_000));
+    }
     idle(&gateway, "remote_write", "r");
     let row = gateway.destination("remote_write", "r");
     assert_eq!((row.sent, row.quarantined, row.dropped), (0, 4_000, 0));

@@ -62,7 +62,8 @@ fn one_among_good_ones(
     bad: &[Vec<u8>],
     texts: &[&str],
 ) {
-    let (mut taken, mut reported_rejected) = (0, 0);
+    let mut taken = 0;
+    let mut reported_rejected = 0;
     for bad in bad {
         let records = [good(GOOD, 3 * taken), good(GOOD, 3 * taken + 1), bad.clone(), good(GOOD, 3 * taken + 2)];
         let response = post(setup, signal, &request("shop", &records));

@@ -79,7 +79,9 @@ impl JobSeries {
 
     /// Removes the samples, so that only the set of series is compared.
     pub(super) fn names_and_labels(mut self) -> JobSeries {
-        self.0.values_mut().for_each(BTreeMap::clear);
+        for values in self.0.values_mut() {
+            values.clear();
+        }
         self
     }
 }
@@ -147,7 +149,8 @@ pub(super) const INTENDED: [KnownDifference; 6] = [
               remembers the series that it read before the error, so some markers are missing or come one scrape later",
         explains: |views, labels, theirs, ours| {
             let none = Samples::new();
-            let (theirs, ours) = (theirs.unwrap_or(&none), ours.unwrap_or(&none));
+            let theirs = theirs.unwrap_or(&none);
+            let ours = ours.unwrap_or(&none);
             let counted = name(labels).starts_with("scrape_samples_");
             let all: BTreeSet<&When> = theirs.keys().chain(ours.keys()).collect();
             all.into_iter().filter(|when| theirs.get(when) != ours.get(when)).all(|when| {
@@ -288,7 +291,9 @@ impl Verdict {
     pub(super) fn add(&mut self, other: Verdict) {
         self.series += other.series;
         self.samples += other.samples;
-        other.intended.into_iter().for_each(|(name, n)| *self.intended.entry(name).or_default() += n);
+        for (name, n) in other.intended {
+            *self.intended.entry(name).or_default() += n;
+        }
         self.unexplained.extend(other.unexplained);
     }
 
@@ -297,7 +302,8 @@ impl Verdict {
         let floats = |all: &[(Labels, String)]| -> BTreeSet<(Labels, String)> {
             all.iter().map(|(labels, reported)| (bounds_as_floats(labels), reported.clone())).collect()
         };
-        let (theirs, ours) = (floats(theirs), floats(ours));
+        let theirs = floats(theirs);
+        let ours = floats(ours);
         self.unexplained
             .extend(theirs.symmetric_difference(&ours).map(|e| format!("{job}: only one side has the exemplar {e:?}")));
     }
@@ -309,7 +315,8 @@ pub(super) fn compare(job: &str, version: (u32, u32), theirs: &JobSeries, ours: 
     let mut verdict = Verdict::default();
     let all: BTreeSet<&Labels> = theirs.0.keys().chain(ours.0.keys()).collect();
     for labels in all {
-        let (a, b) = (theirs.0.get(labels), ours.0.get(labels));
+        let a = theirs.0.get(labels);
+        let b = ours.0.get(labels);
         verdict.series += 1;
         verdict.samples += a.or(b).map_or(0, BTreeMap::len);
         if a == b {

@@ -72,7 +72,8 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
     ];
     for (name, items) in [("Spans", "spans"), ("Metrics", "metric_points"), ("Logs", "log_records")] {
         for (side, good, bad) in sides {
-            let (good, bad) = (format!("otelcol_{good}_{items}_total"), format!("otelcol_{bad}_{items}_total"));
+            let good = format!("otelcol_{good}_{items}_total");
+            let bad = format!("otelcol_{bad}_{items}_total");
             let rate = |metric: &str| format!("sum by (job) (rate({metric}[1m]))");
             let share = format!("{0} / ({0} + {1}) < 0.95", rate(&good), rate(&bad));
             // The test's only OTLP exporter receives spans, so only its span metrics are required.
@@ -90,7 +91,8 @@ async fn alloys_dashboards_have_values_for_their_variables_and_its_alerts_do_not
         return;
     };
     let sink = sink().await;
-    let (at, gateway) = (free_address(), free_address());
+    let at = free_address();
+    let gateway = free_address();
     let mut setup =
         Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces, metrics ]");
     setup.http = gateway;

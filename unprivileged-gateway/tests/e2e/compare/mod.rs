@@ -117,7 +117,8 @@ impl ComparisonSetup {
                 writeln!(theirs, "  - {{ job_name: leaving, file_sd_configs: [ {{ files: [ \"{list}\" ] }} ]{more} }}");
             let _ = writeln!(ours, "  files:\n    leaving: {{ paths: [ \"{list}\" ], interval: 1s, timeout: 1s }}");
         }
-        let (at, receiver) = (free_address(), free_address());
+        let at = free_address();
+        let receiver = free_address();
         let _ =
             writeln!(ours, "send: {{ remote_write: {{ prometheus: {{ url: \"http://{receiver}/api/v1/write\" }} }} }}");
         ours += "local_view: {}\n";
@@ -137,7 +138,8 @@ impl ComparisonSetup {
                 form(prometheus.stored("script", job))
             })
         };
-        let (theirs, ours) = (read_series(&self.reference, "Prometheus"), read_series(&self.receiver, "the gateway"));
+        let theirs = read_series(&self.reference, "Prometheus");
+        let ours = read_series(&self.receiver, "the gateway");
         compare(job, self.version, &theirs, &ours)
     }
 
@@ -250,7 +252,8 @@ async fn live_exporters_end_up_as_prometheus_stores_them() {
         return;
     }
     let started = [("go", go_target(), false), ("python", python_target(), false), ("node", node_exporter(), true)];
-    let (mut jobs, mut running) = (Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut running = Vec::new();
     for (name, served, moving) in started {
         match served {
             Ok(served) => {

@@ -79,11 +79,12 @@ fn serve(stream: TcpStream, state: &Mutex<BackendState>) -> io::Result<()> {
         }
         let tenant = header("x-scope-orgid").unwrap_or("-");
         let status = state.lock().statuses.get(tenant).copied().unwrap_or(200);
-        let (text, kept) =
-            (String::from_utf8_lossy(&body), Arc::<[u8]>::from(if body.len() < 1_000 { &body[..] } else { &[] }));
+        let text = String::from_utf8_lossy(&body);
+        let kept = Arc::<[u8]>::from(if body.len() < 1_000 { &body[..] } else { &[] });
         let texts =
             text.split("<<").skip(1).filter_map(|rest| Some(rest.split_once(">>")?.0)).filter(|_| status == 200);
-        let (path, at) = (path.to_owned(), Instant::now());
+        let path = path.to_owned();
+        let at = Instant::now();
         let marker = |text: &str| Marker {
             path: path.clone(),
             tenant: tenant.into(),

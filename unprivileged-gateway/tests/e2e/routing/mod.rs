@@ -46,7 +46,9 @@ fn logs(records: &[(&str, &str)]) -> Value {
 /// Returns a request with one delta of a counter, for the second that ended `age_s` seconds before `now_ms`.
 fn delta(marker: &str, value: u32, now_ms: u64, age_s: u64) -> Value {
     let time = |age_s: u64| ((now_ms - age_s * 1_000) * 1_000_000).to_string();
-    let (start, end, attributes) = (time(age_s + 1), time(age_s), attributes(&[("marker", marker)]));
+    let start = time(age_s + 1);
+    let end = time(age_s);
+    let attributes = attributes(&[("marker", marker)]);
     let point = json!({ "startTimeUnixNano": start, "timeUnixNano": end, "asInt": value, "attributes": attributes });
     let sum = json!({ "aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point] });
     json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [{ "name": "orders", "sum": sum }] }] }] })
@@ -78,7 +80,8 @@ fn finished(gateway: &Gateway, kind: &str, name: &str, accepted: u64) -> Destina
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tenant_of_a_sender_reaches_the_backend_of_each_signal_through_a_core() {
     let _guard = shared().await;
-    let (backend, core_address) = (Backend::start(), free_address());
+    let backend = Backend::start();
+    let core_address = free_address();
     let at = backend.address;
     let mut core = Setup::default().loki("logs", Some(at), TENANT);
     core = core.otlp("traces", Some(at), &format!("signals: [ traces ], protocol: http, compression: none, {TENANT}"));
@@ -92,7 +95,8 @@ async fn the_tenant_of_a_sender_reaches_the_backend_of_each_signal_through_a_cor
     let send = format!("edge: {{ core: {{ endpoint: '{core_address}', {selector}, {} }} }}", certificates.tls("edge"));
     let edge = Setup { send, otlp_more: "tenant_header: X-Scope-OrgID".into(), ..Setup::default() };
     block_in_place(|| {
-        let (_core, gateway) = (core.start(), edge.start());
+        let _core = core.start();
+        let gateway = edge.start();
         for tenant in ["a", "b", ""] {
             let span = json!({ "traceId": "1".repeat(32), "spanId": "2".repeat(16), "name": "<<span>>" });
             post(&edge, "/v1/traces", tenant, &json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": [span] }] }] }));
@@ -105,7 +109,9 @@ async fn the_tenant_of_a_sender_reaches_the_backend_of_each_signal_through_a_cor
         assert_eq!(finished(&gateway, "edge", "core", 18).unwanted, 6);
         let received = || {
             let mut all = [PUSH, "/v1/traces", "/write", "/ingest"].map(|path| backend.received(path));
-            all.iter_mut().for_each(Vec::dedup);
+            for list in &mut all {
+                list.dedup();
+            }
             all.map(|markers| markers.join(", "))
         };
         let expected = [
@@ -128,10 +134,13 @@ async fn the_lines_of_pods_go_to_the_destinations_that_want_them_under_their_nam
         return skip("routes of pod logs", &why);
     }
     let _guard = shared().await;
-    let (all, errors, mut probe) = (Backend::start(), Backend::start(), ProbeSetup::default());
+    let all = Backend::start();
+    let errors = Backend::start();
+    let mut probe = ProbeSetup::default();
     let selector = "where: { source: pods, level: error, namespace: shop }";
     let mut setup = setup(&all, TENANT).loki("errors", Some(errors.address), selector);
-    let (core_address, behind_core) = (free_address(), Backend::start());
+    let core_address = free_address();
+    let behind_core = Backend::start();
     let mut core = Setup::default().loki("logs", Some(behind_core.address), "");
     let certificates = Certificates::new(&core);
     core.receive = format!("edge: {{ listen: '{core_address}', {} }}", certificates.tls("core"));
@@ -147,7 +156,8 @@ async fn the_lines_of_pods_go_to_the_destinations_that_want_them_under_their_nam
     write("shop", &["F INFO <<1>>", "P ERROR <<2", "F >>"]);
     write("office", &["F ERROR <<3>>"]);
     block_in_place(|| {
-        let (_probe, gateway) = (probe.start(), setup.start());
+        let _probe = probe.start();
+        let gateway = setup.start();
         post(&setup, "/v1/logs", "", &logs(&[("shop", "ERROR <<4>>")]));
         assert_eq!(finished(&gateway, "loki", "logs", 5).unwanted, 0);
         assert_eq!(finished(&gateway, "loki", "errors", 5).unwanted, 3);
@@ -157,7 +167,8 @@ async fn the_lines_of_pods_go_to_the_destinations_that_want_them_under_their_nam
         gateway.terminate();
         setup.send =
             format!("edge: {{ core: {{ endpoint: '{core_address}', {selector}, {} }} }}", certificates.tls("edge"));
-        let (_core, gateway) = (core.start(), setup.start());
+        let _core = core.start();
+        let gateway = setup.start();
         write("shop", &["F INFO <<5>>", "F ERROR <<6>>", "F INFO <<7>>"]);
         assert_eq!(finished(&gateway, "edge", "core", 3).unwanted, 2);
         eventually("the core delivers", TIMEOUT, || behind_core.received(PUSH) == ["- 6"]);
@@ -171,12 +182,16 @@ async fn one_of_200_tenants_gets_429_and_delays_no_other_even_across_a_restart()
     let large_lines = |round: usize| if round < 4 { 12 } else { 1 };
     let _guard = shared().await;
     let backend = Backend::start();
-    let (setup, outage) = (setup(&backend, TENANT), Duration::from_secs(rounds("BULKHEAD_TENANT_OUTAGE_S", 0).into()));
+    let setup = setup(&backend, TENANT);
+    let outage = Duration::from_secs(rounds("BULKHEAD_TENANT_OUTAGE_S", 0).into());
     backend.respond("t0", 429);
     block_in_place(|| {
-        let (mut gateway, begun, mut sent_at) = (setup.start(), Instant::now(), Vec::new());
+        let mut gateway = setup.start();
+        let begun = Instant::now();
+        let mut sent_at = Vec::new();
         // The limited tenant gets more than it may hold in memory.
-        let (padding, mut has_restarted) = ("x".repeat(200_000), false);
+        let padding = "x".repeat(200_000);
+        let mut has_restarted = false;
         while sent_at.len() < 4 || begun.elapsed() < outage {
             let round = sent_at.len();
             let line = |tenant: usize, padding| (format!("t{tenant}"), format!("<<t{tenant} {round}>>{padding}"));
@@ -192,7 +207,8 @@ async fn one_of_200_tenants_gets_429_and_delays_no_other_even_across_a_restart()
                 gateway = setup.start();
             }
         }
-        let (others, peak_bytes) = (backend.markers(), gateway.data_memory().1);
+        let others = backend.markers();
+        let peak_bytes = gateway.data_memory().1;
         backend.respond("t0", 200);
         let own: usize = (0..sent_at.len()).map(large_lines).sum();
         eventually("the limited tenant's records", TIMEOUT, || backend.count() >= others.len() + own);
@@ -260,7 +276,8 @@ async fn each_tenant_has_its_own_sum_of_deltas_across_restarts() {
     let _guard = shared().await;
     let backend = Backend::start();
     let send = format!("remote_write: {{ a: {{ url: 'http://{}/write', {TENANT} }} }}", backend.address);
-    let (setup, now_ms) = (Setup { send, ..setup(&backend, "") }, now_ms());
+    let setup = Setup { send, ..setup(&backend, "") };
+    let now_ms = now_ms();
     block_in_place(|| {
         for age_s in (1..=4).rev() {
             let gateway = setup.start();

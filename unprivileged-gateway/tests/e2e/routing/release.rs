@@ -38,7 +38,8 @@ fn resource(pod: &str) -> Value {
 /// Sends lines, each with its level, its marker, the number of its trace and its age.
 fn log(to: &Setup, pod: &str, lines: &[(&str, &str, u32, u64)]) {
     let record = |&(level, marker, number, age_ms): &(&str, &str, u32, u64)| {
-        let (body, time) = (json!({ "stringValue": format!("<<{marker}>>") }), (now_ms() - age_ms) * 1_000_000);
+        let body = json!({ "stringValue": format!("<<{marker}>>") });
+        let time = (now_ms() - age_ms) * 1_000_000;
         json!({ "severityText": level, "body": body, "traceId": trace(number), "timeUnixNano": time.to_string() })
     };
     let scopes = json!([{ "logRecords": lines.iter().map(record).collect::<Vec<_>>() }]);
@@ -82,7 +83,8 @@ async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_o
         tenant: { from: [ pod ], default: rest }";
     let mut setup = retaining().loki("shop", Some(shop.address), team).loki("archive", Some(archive.address), "");
     setup = setup.loki("errors", Some(errors.address), "where: { level: error }");
-    (setup.shards, setup.extra) = (2, "local_view: {}\n".into());
+    setup.shards = 2;
+    setup.extra = "local_view: {}\n".into();
     block_in_place(|| {
         let gateway = setup.start();
         let lines = [("INFO", "a", 1, 0), ("DEBUG", "b", 1, 0), ("DEBUG", "c", 2, 0), ("DEBUG", "old", 2, HOUR_MS)];
@@ -91,7 +93,9 @@ async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_o
         log(&setup, "office/web", &[("DEBUG", "secret", 1, 0)]);
         finished(&gateway, "loki", "archive", 7);
         assert_eq!(finished(&gateway, "loki", "shop", 7).unwanted, 6);
-        ["web", "cart"].into_iter().for_each(|tenant| shop.respond(tenant, 503));
+        for tenant in ["web", "cart"] {
+            shop.respond(tenant, 503);
+        }
         let by_trace = format!("--trace {}", trace(1));
         assert_eq!(release(&setup, &format!("{by_trace} --dry-run")), (2, 0));
         let printed = setup.run_ok(&["release", "--trace", &trace(1)]);
@@ -102,7 +106,9 @@ async fn a_release_survives_an_outage_and_a_kill_and_reaches_only_its_own_team_o
         assert_eq!(finished(&gateway, "loki", "archive", 9).sent, 7);
         gateway.kill();
 
-        ["web", "cart"].into_iter().for_each(|tenant| shop.respond(tenant, 200));
+        for tenant in ["web", "cart"] {
+            shop.respond(tenant, 200);
+        }
         let gateway = setup.start();
         assert_eq!(release(&setup, &by_trace), (0, 0));
         assert_eq!(release(&setup, "--pod web --around now"), (1, 0));
@@ -148,7 +154,9 @@ async fn a_share_of_the_traces_is_sent_whole_and_a_release_adds_another_without_
     };
     block_in_place(|| {
         let gateway = setup.start();
-        ["shop/web", "shop/cart"].into_iter().for_each(|pod| spans(&setup, pod, 1..=200));
+        for pod in ["shop/web", "shop/cart"] {
+            spans(&setup, pod, 1..=200);
+        }
         let sent = finished(&gateway, "otlp", "tempo", 400).sent;
         let times = |number: u32| sampled.received(SPANS).iter().filter(|s| s.ends_with(&format!(" {number}"))).count();
         assert!((60..140).contains(&sent) && (1..=200).all(|number| times(number) != 1), "{sent} spans were sent");
@@ -167,17 +175,22 @@ async fn a_share_of_the_traces_is_sent_whole_and_a_release_adds_another_without_
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_edge_releases_passes_the_where_of_its_core_and_skips_its_other_core() {
     let _guard = shared().await;
-    let (backend, other_backend, addresses) = (Backend::start(), Backend::start(), [free_address(), free_address()]);
+    let backend = Backend::start();
+    let other_backend = Backend::start();
+    let addresses = [free_address(), free_address()];
     let mut core = retaining().loki("logs", Some(backend.address), HOLDS_DEBUG);
     let mut other = Setup::default().loki("logs", Some(other_backend.address), "");
     let certificates = Certificates::new(&core);
-    let (server, client) = (certificates.tls("core"), certificates.tls("edge"));
+    let server = certificates.tls("core");
+    let client = certificates.tls("edge");
     [core.receive, other.receive] = addresses.map(|at| format!("edge: {{ listen: '{at}', {server} }}"));
     let [first, second] = addresses.map(|at| format!("endpoint: '{at}', {client}"));
     let send = format!("edge: {{ core: {{ {first}, allow_queries: true, {HOLDS_DEBUG} }}, other: {{ {second} }} }}");
     let edge = Setup { name: "edge".into(), send, ..retaining() };
     block_in_place(|| {
-        let (_core, _other, gateway) = (core.start(), other.start(), edge.start());
+        let _core = core.start();
+        let _other = other.start();
+        let gateway = edge.start();
         log(&edge, "shop/web", &[("INFO", "a", 1, 0), ("DEBUG", "b", 1, 0), ("DEBUG", "c", 2, 0)]);
         receives(&backend, PUSH, &["- a"]);
         let by_trace = format!("--trace {}", trace(1));
@@ -200,7 +213,9 @@ async fn pushed_lines_and_the_lines_of_pods_are_released() {
         return skip("releases of pod logs", &why);
     }
     let _guard = shared().await;
-    let (backend, pushes, mut probe) = (Backend::start(), free_address(), ProbeSetup::default());
+    let backend = Backend::start();
+    let pushes = free_address();
+    let mut probe = ProbeSetup::default();
     probe.arguments = vec!["--no-cpu".into()];
     let mut setup = retaining().loki("logs", Some(backend.address), HOLDS_DEBUG);
     setup.receive = format!("loki: {{ listen: '{pushes}' }}");
@@ -210,7 +225,8 @@ async fn pushed_lines_and_the_lines_of_pods_are_released() {
     let text: String = lines.iter().map(|line| format!("2025-12-26T{line}\n")).collect();
     fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join("0.log"), text)).expect("write the file");
     block_in_place(|| {
-        let (_probe, gateway) = (probe.start(), setup.start());
+        let _probe = probe.start();
+        let gateway = setup.start();
         let line = json!([(now_ms() * 1_000_000).to_string(), format!("DEBUG <<pushed>> trace_id={}", trace(1))]);
         let body = json!({ "streams": [{ "stream": { "app": "a" }, "values": [line] }] }).to_string();
         let headers = [("content-type", "application/json")];
@@ -225,7 +241,8 @@ async fn pushed_lines_and_the_lines_of_pods_are_released() {
 
 /// Returns two members of a cluster that hold back debug lines and all spans.
 fn members(backend: &Backend) -> [Setup; 2] {
-    let (ports, keys) = ([free_port(), free_port()], format!("{OTLP}, {HOLDS_SPANS}"));
+    let ports = [free_port(), free_port()];
+    let keys = format!("{OTLP}, {HOLDS_SPANS}");
     [0, 1].map(|at| {
         let setup = retaining().loki("logs", Some(backend.address), HOLDS_DEBUG);
         let key = setup.scratch.path().join("key");
@@ -248,7 +265,8 @@ async fn the_successor_of_a_leaving_member_delivers_its_release_and_does_not_rep
     let [stays, goes] = members(&backend);
     backend.respond("-", 503);
     block_in_place(|| {
-        let (_stays, mut leaving) = (stays.start(), goes.start());
+        let _stays = stays.start();
+        let mut leaving = goes.start();
         eventually("both members see each other", TIMEOUT, || sees_both(&stays).and(sees_both(&goes)));
         log(&goes, "shop/web", &[("INFO", "a", 1, 0), ("DEBUG", "b", 1, 0), ("DEBUG", "c", 2, 0)]);
         assert_eq!(release(&goes, &format!("--trace {} --scope node", trace(1))), (1, 0));
@@ -282,13 +300,16 @@ async fn firing_alerts_release_the_records_of_all_members() {
         alert("resolved", json!({ "namespace": "shop", "pod": "cart" })),
     ];
     block_in_place(|| {
-        let (_one, second) = (one.start(), other.start());
+        let _one = one.start();
+        let second = other.start();
         eventually("both members see each other", TIMEOUT, || sees_both(&one).and(sees_both(&other)));
         log(&one, "shop/web", &[("DEBUG", "a", 1, 0), ("DEBUG", "old", 1, 120_000)]);
         log(&other, "shop/web", &[("DEBUG", "b", 1, 0)]);
         log(&other, "office/web", &[("DEBUG", "other namespace", 1, 0)]);
         log(&other, "office/mail", &[("DEBUG", "c", 1, 0)]);
-        [(&one, "shop/cart"), (&other, "shop/db")].into_iter().for_each(|(to, pod)| spans(to, pod, [7, 8]));
+        for (to, pod) in [(&one, "shop/cart"), (&other, "shop/db")] {
+            spans(to, pod, [7, 8]);
+        }
         for (logs, spans) in [(3, 2), (0, 0)] {
             let response = notify(&alerts).json();
             let numbers = ["/released/logs", "/released/spans", "/selections", "/ignored"];

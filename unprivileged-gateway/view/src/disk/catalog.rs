@@ -97,7 +97,8 @@ impl Catalog {
         deadline: Instant,
         turn: &mut Turn<'_>,
     ) -> Result<Option<Vec<Indexed>>, Stopped> {
-        let (mut all, mut maker) = (Vec::new(), Maker::new(storage));
+        let mut all = Vec::new();
+        let mut maker = Maker::new(storage);
         for (_, log) in storage.logs.iter().filter(|(of, _)| *of == signal) {
             let mut before = None;
             for segment in log.segments() {
@@ -153,9 +154,10 @@ impl Catalog {
         let mut maker = Maker::new(storage);
         for (log, segments) in &logs {
             let old = |segment: &&SegmentInfo| segment.sealed_at.is_some_and(|at| at.saturating_add(BACKLOG_NS) < now);
-            let staying = match log.retains() {
-                true => segments.iter().take_while(|segment| segment.sealed_at.is_some()).count(),
-                false => segments.iter().rev().skip(ALWAYS_KEPT).rev().take_while(old).count(),
+            let staying = if log.retains() {
+                segments.iter().take_while(|segment| segment.sealed_at.is_some()).count()
+            } else {
+                segments.iter().rev().skip(ALWAYS_KEPT).rev().take_while(old).count()
             };
             let mut before = None;
             for segment in &segments[..staying] {
@@ -247,7 +249,8 @@ impl Maker<'_> {
         if let Some(entry) = self.read(log, segment) {
             return Ok(Ok(entry));
         }
-        let (begun, (path, stamp)) = (Table::begin(segment, before.map(|entry| &entry.table)), self.file(log, segment));
+        let begun = Table::begin(segment, before.map(|entry| &entry.table));
+        let (path, stamp) = self.file(log, segment);
         let mut writer = FilterWriter::new(table::block_bytes(segment));
         Ok(table::extend(begun, log, segment, self.walker(log), Some(&mut writer), turn)?.map(|table| {
             // If the directory is still missing, writing the file fails and reports it.

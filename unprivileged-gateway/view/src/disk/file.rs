@@ -52,7 +52,8 @@ impl Filters {
     /// Returns the blocks that may have a match, or `None` if the file is missing or damaged.
     pub(super) fn blocks(&self, wanted: &Wanted) -> Option<Blocks> {
         let file = File::open(&self.path).ok()?;
-        let (mut page, mut held) = (vec![0; PAGE_ROWS * self.width + CHECKSUM_BYTES], None);
+        let mut page = vec![0; PAGE_ROWS * self.width + CHECKSUM_BYTES];
+        let mut held = None;
         wanted.blocks(self.layout, |row| {
             let number = row / PAGE_ROWS;
             if held.replace(number) != Some(number) {
@@ -92,7 +93,8 @@ pub(super) fn write(path: &Path, stamp: u64, table: &Table, writer: &FilterWrite
 
 /// Reads the header of an index. Returns `None` if it is missing or damaged, or was written with another `stamp`.
 pub(super) fn read(path: &Path, stamp: u64) -> Option<(Table, Filters)> {
-    let (file, mut prefix) = (File::open(path).ok()?, [[0; 8]; 2]);
+    let file = File::open(path).ok()?;
+    let mut prefix = [[0; 8]; 2];
     file.read_exact_at(prefix.as_flattened_mut(), 0).ok()?;
     let [length, checksum] = prefix.map(u64::from_le_bytes);
     let mut encoded = vec![0; usize::try_from(length).ok().filter(|length| *length <= HEADER_BYTES_MAX)?];

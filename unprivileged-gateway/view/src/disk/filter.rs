@@ -95,23 +95,32 @@ impl FilterWriter {
 
     #[inline]
     pub(super) fn add_key(&mut self, key: FilterKey<'_>) {
-        self.layout.key_rows(key.hash()).into_iter().for_each(|row| self.current[row] = 1);
+        for row in self.layout.key_rows(key.hash()) {
+            self.current[row] = 1;
+        }
     }
 
     pub(super) fn add_words(&mut self, text: &[u8]) {
         let bits = &mut self.current[self.layout.word_rows()];
-        let (count, mut hashes) = (bits.len(), [0; 64]);
+        let count = bits.len();
+        let mut hashes = [0; 64];
         for start in [0, 2] {
             for runs in text.get(start..).unwrap_or_default().as_chunks().0.chunks(hashes.len()) {
                 // The compiler can use vector instructions for the hashes only in a loop of their own.
-                hashes.iter_mut().zip(runs).for_each(|(hash, run)| *hash = run_hash(*run));
-                hashes[..runs.len()].iter().for_each(|hash| bits[scale(*hash, count)] = 1);
+                for (hash, run) in hashes.iter_mut().zip(runs) {
+                    *hash = run_hash(*run);
+                }
+                for hash in &hashes[..runs.len()] {
+                    bits[scale(*hash, count)] = 1;
+                }
             }
         }
     }
 
     pub(super) fn end_block(&mut self, block: usize) {
-        self.rows.iter_mut().zip(&self.current).for_each(|(row, bit)| *row |= Blocks::from(*bit) << block);
+        for (row, bit) in self.rows.iter_mut().zip(&self.current) {
+            *row |= Blocks::from(*bit) << block;
+        }
         self.current.fill(0);
     }
 }
@@ -152,7 +161,8 @@ impl Wanted {
             let mut rows = rows.into_iter();
             Iterator::try_fold(&mut rows, blocks, |blocks, at| Some(if blocks == 0 { 0 } else { blocks & row(at)? }))
         };
-        let (mut blocks, words) = (Blocks::MAX, layout.word_rows());
+        let mut blocks = Blocks::MAX;
+        let words = layout.word_rows();
         for keys in &self.keys {
             let with = |any, key: &u64| Some(any | all_of(blocks, &mut layout.key_rows(*key).into_iter())?);
             blocks = keys.iter().try_fold(0, with)?;

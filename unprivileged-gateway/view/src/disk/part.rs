@@ -168,7 +168,8 @@ impl Part {
         self.bytes -= self.records.insert(key, record).map_or(0, |copy| copy.get().len());
         while self.records.len() > size.records || self.bytes > size.bytes && self.records.len() > 1 {
             let Some((last, record)) = self.records.pop_last() else { break };
-            (self.next, self.bytes) = (Some(last), self.bytes - record.get().len());
+            self.next = Some(last);
+            self.bytes -= record.get().len();
         }
     }
 
@@ -190,7 +191,9 @@ impl Part {
     }
 
     pub fn merge(&mut self, mut other: Part, paging: &Paging) {
-        other.next.into_iter().for_each(|next| self.end_before(next));
+        if let Some(next) = other.next {
+            self.end_before(next);
+        }
         let mut copies = HashMap::<_, usize>::new();
         for key in self.records.keys().filter(|key| other.records.remove(key).is_none()) {
             *copies.entry(key.content()).or_default() += 1;

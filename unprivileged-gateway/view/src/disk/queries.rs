@@ -104,7 +104,8 @@ impl Candidate {
             }
             Content::Profile(_) => (&*frame.raw, Held::Profile(Box::new(frame.clone()))),
         };
-        let (received_at, hash) = (frame.intake_meta.received_at, xxh3_64_with_seed(bytes, sender.identity));
+        let received_at = frame.intake_meta.received_at;
+        let hash = xxh3_64_with_seed(bytes, sender.identity);
         // A program may write the same line twice at one time. Equal spans or profiles are always copies.
         let arrival = if matches!(sender.shared, SenderDetails::Lines(_)) { [received_at, index] } else { [0, 0] };
         (Candidate { sender: sender.clone(), received_at, content }, [head.at, arrival[0], arrival[1], hash])
@@ -181,8 +182,8 @@ impl<'a> Coarse<'a> {
         if let Some(ids) = &self.trace_ids {
             wanted.require_one_of(ids.iter().map(filter::FilterKey::Trace));
         }
-        let (services, levels) =
-            (or_any(self.services.iter().map(String::as_str)), or_any(self.levels.iter().copied()));
+        let services = or_any(self.services.iter().map(String::as_str));
+        let levels = or_any(self.levels.iter().copied());
         if (services[0].is_some() || levels[0].is_some()) && services.len() * levels.len() <= PAIRS_MAX {
             let with_levels = |service| levels.iter().map(move |level| filter::FilterKey::Records(service, *level));
             wanted.require_one_of(services.into_iter().flat_map(with_levels));
@@ -191,8 +192,12 @@ impl<'a> Coarse<'a> {
             (self.namespace, filter::FilterKey::Namespace(self.namespace)),
             (self.pod, filter::FilterKey::Pod(self.pod)),
         ];
-        places.into_iter().filter(|(name, _)| !name.is_empty()).for_each(|(_, key)| wanted.require_one_of([key]));
-        search.stored_terms().filter(|term| term.is_ascii()).for_each(|term| wanted.require_term(term));
+        for (_, key) in places.into_iter().filter(|(name, _)| !name.is_empty()) {
+            wanted.require_one_of([key]);
+        }
+        for term in search.stored_terms().filter(|term| term.is_ascii()) {
+            wanted.require_term(term);
+        }
         wanted
     }
 }
@@ -215,7 +220,8 @@ pub(super) struct Matcher<'a> {
 
 impl<'a> Matcher<'a> {
     pub(super) fn new(request: &'a Request) -> Matcher<'a> {
-        let (coarse, ns) = (Coarse::of(request), |ms: u64| ms.saturating_mul(1_000_000));
+        let coarse = Coarse::of(request);
+        let ns = |ms: u64| ms.saturating_mul(1_000_000);
         let search = Search::new(coarse.q);
         let view = request.view.as_ref().filter(|_| request.records.signal() == Signal::Profiles);
         Matcher {
@@ -237,7 +243,8 @@ impl<'a> Matcher<'a> {
 
     /// Returns the part of an interval of a block in which a match may begin.
     pub(super) fn clip(&self, block: &Block, from: u64, to: u64) -> Option<(u64, u64)> {
-        let (from, to) = (from.max(self.times.start().saturating_sub(block.longest_ns)), to.min(*self.times.end()));
+        let from = from.max(self.times.start().saturating_sub(block.longest_ns));
+        let to = to.min(*self.times.end());
         (from <= to && (block.is_damaged || block.longest_ns >= self.coarse.duration_ns_min)).then_some((from, to))
     }
 
@@ -279,7 +286,9 @@ impl<'a> Matcher<'a> {
             [only, [], []] => self.search.may_be_in(only),
             _ => {
                 self.text.clear();
-                parts.iter().for_each(|part| self.text.extend(part.iter().chain(b"\n")));
+                for part in &parts {
+                    self.text.extend(part.iter().chain(b"\n"));
+                }
                 self.search.may_be_in(&self.text)
             }
         };

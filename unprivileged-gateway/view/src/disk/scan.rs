@@ -55,7 +55,9 @@ pub(super) fn page(
     request: &Request,
     turn: &mut Turn<'_>,
 ) -> Result<Part, Stopped> {
-    let (begun, signal, cursor) = (Instant::now(), request.records.signal(), request.paging.cursor.from);
+    let begun = Instant::now();
+    let signal = request.records.signal();
+    let cursor = request.paging.cursor.from;
     let mut scan = Scan {
         request,
         matcher: Matcher::new(request),
@@ -67,8 +69,10 @@ pub(super) fn page(
         scan.part.end_before(cursor);
         return Ok(scan.part);
     };
-    let (mut walkers, mut filtered) = (HashMap::new(), vec![None; segments.len()]);
-    let (visits, mut announced) = (scan.visits(&segments), 0);
+    let mut walkers = HashMap::new();
+    let mut filtered = vec![None; segments.len()];
+    let visits = scan.visits(&segments);
+    let mut announced = 0;
     for (at, visit) in visits.iter().enumerate() {
         let time = if scan.part.is_empty() { EMPTY_PAGE_TIME } else { PAGE_TIME };
         if visit.from > cursor.time() && begun.elapsed() > time {
@@ -82,7 +86,8 @@ pub(super) fn page(
             *filtered[visit.place.0].get_or_insert_with(|| catalog.blocks(segment, &scan.matcher.wanted));
         if visit.is_among(blocks) {
             turn.pass()?;
-            let (from, to) = (announced.max(at), visits.len().min(at + READ_AHEAD_BLOCKS));
+            let from = announced.max(at);
+            let to = visits.len().min(at + READ_AHEAD_BLOCKS);
             let soon = visits[from..to].iter().filter(|next| next.place.0 == visit.place.0 && next.is_among(blocks));
             segment.log.read_ahead(&segment.segment, soon.map(|next| next.block.offsets.clone()));
             announced = from + visits[from..to].iter().take_while(|next| next.place.0 == visit.place.0).count();
@@ -123,12 +128,14 @@ struct Scan<'a> {
 impl Scan<'_> {
     /// Returns the blocks that have times in the query's range from the cursor on, in the order in which to read them.
     fn visits<'a>(&self, segments: &'a [Indexed]) -> Vec<Visit<'a>> {
-        let (paging, mut visits) = (&self.request.paging, Vec::new());
+        let paging = &self.request.paging;
+        let mut visits = Vec::new();
         for (at, entry) in segments.iter().enumerate().filter_map(|(at, segment)| Some((at, segment.entry.as_ref()?))) {
             for (number, block) in entry.table.blocks.iter().enumerate() {
                 let ranks = block.times.iter().filter_map(|&(from, to)| self.matcher.clip(block, from, to)).map(
                     |(from, to)| {
-                        let (from, to) = (paging.order.rank(from), paging.order.rank(to));
+                        let from = paging.order.rank(from);
+                        let to = paging.order.rank(to);
                         (from.min(to), from.max(to))
                     },
                 );
@@ -153,9 +160,10 @@ impl Scan<'_> {
         let mut has_damage = false;
         for (_, frame) in &mut reader {
             let waiting = self.candidates.len();
-            match walker.walk(&frame, self) {
-                true => unread = unread.saturating_sub(frame.items.into()),
-                false => has_damage = true,
+            if walker.walk(&frame, self) {
+                unread = unread.saturating_sub(frame.items.into());
+            } else {
+                has_damage = true;
             }
             // A candidate keeps its whole frame in memory.
             self.hold(if self.candidates.len() > waiting { frame.raw_len as usize } else { 0 });
@@ -202,7 +210,8 @@ impl Visitor for Scan<'_> {
 
     #[inline]
     fn record(&mut self, frame: &DecodedFrame, sender: &Arc<Sender>, index: u64, head: Head<'_>) {
-        let (order, cursor) = (self.request.paging.order, self.request.paging.cursor.from);
+        let order = self.request.paging.order;
+        let cursor = self.request.paging.cursor.from;
         let time = order.rank(head.at);
         if time < cursor.time() || !self.part.admits(SortKey::first_of(time)) || !self.matcher.may_match(sender, &head)
         {

@@ -55,7 +55,8 @@ impl Table {
     /// Returns the table of a segment of which nothing has been read. `before` is that of the previous segment.
     pub(super) fn begin(segment: &SegmentInfo, before: Option<&Table>) -> Table {
         let read_from = before.and_then(|table| table.read_from);
-        let (offsets, first_seq) = (segment.offsets.start..segment.offsets.start, segment.seqs.start);
+        let offsets = segment.offsets.start..segment.offsets.start;
+        let first_seq = segment.seqs.start;
         Table {
             blocks: vec![Block { offsets, first_seq, items: segment.items.clone(), read_from, ..Block::default() }],
             read_from,
@@ -69,7 +70,10 @@ impl Block {
         let is_near =
             |(from, to): &&mut (u64, u64)| from.saturating_sub(NEAR_NS) <= at && at <= to.saturating_add(NEAR_NS);
         match self.times.iter_mut().find(is_near) {
-            Some((from, to)) => (*from, *to) = (at.min(*from), at.max(*to)),
+            Some((from, to)) => {
+                *from = at.min(*from);
+                *to = at.max(*to);
+            }
             None => self.add_interval(at),
         }
     }
@@ -115,7 +119,8 @@ pub(super) fn extend(
     };
     walker.seek(log, block.read_from, block.first_seq);
     let size = if filters.is_some() { block_bytes(segment) } else { BLOCK_BYTES };
-    let (mut builder, mut last_at) = (Builder { block, filters, service: None, levels: Vec::new() }, segment.begun_at);
+    let mut builder = Builder { block, filters, service: None, levels: Vec::new() };
+    let mut last_at = segment.begun_at;
     while let Some((offset, frame)) = reader.next() {
         if reader.take_damage() {
             builder.block.add_damage(last_at);
@@ -123,7 +128,8 @@ pub(super) fn extend(
         // A block ends at a multiple of the size, so that large frames cannot make the blocks too many.
         let number = |offset: u64| (offset - segment.offsets.start) / size;
         if number(offset) > number(builder.block.offsets.start) {
-            let (offsets, items) = (offset..offset, frame.items_before..frame.items_before);
+            let offsets = offset..offset;
+            let items = frame.items_before..frame.items_before;
             let next =
                 Block { offsets, first_seq: frame.seq, items, read_from: walker.read_from(), ..Block::default() };
             builder.end_block(next, &mut table);
@@ -137,7 +143,8 @@ pub(super) fn extend(
     if reader.take_damage() {
         builder.block.add_damage(last_at);
     }
-    let (offset, items) = (segment.offsets.end, segment.items.end);
+    let offset = segment.offsets.end;
+    let items = segment.items.end;
     builder.end_block(Block { offsets: offset..offset, items: items..items, ..Block::default() }, &mut table);
     Ok(Ok(Table { read_from: walker.read_from(), ..table }))
 }
@@ -152,7 +159,8 @@ struct Builder<'a> {
 
 impl Builder<'_> {
     fn end_block(&mut self, next: Block, table: &mut Table) {
-        (self.block.offsets.end, self.block.items.end) = (next.offsets.start, next.items.start);
+        self.block.offsets.end = next.offsets.start;
+        self.block.items.end = next.items.start;
         if let Some(filters) = &mut self.filters {
             filters.end_block(table.blocks.len());
         }
@@ -164,7 +172,9 @@ impl Builder<'_> {
 
 impl Visitor for Builder<'_> {
     fn request(&mut self, _: RequestKind, raw: &[u8]) -> bool {
-        self.filters.iter_mut().for_each(|filters| filters.add_words(raw));
+        if let Some(filters) = &mut self.filters {
+            filters.add_words(raw);
+        }
         true
     }
 
@@ -200,9 +210,9 @@ impl Visitor for Builder<'_> {
             Content::Otlp(_, body) if memchr::memchr(0x1b, body).is_some() => walk::string_of(body),
             Content::Otlp(..) | Content::Profile(_) => return,
             Content::Line(line) => {
-                [&*line.text, line.labels.as_bytes(), line.metadata.as_bytes()]
-                    .iter()
-                    .for_each(|text| filters.add_words(text));
+                for text in &[&*line.text, line.labels.as_bytes(), line.metadata.as_bytes()] {
+                    filters.add_words(text);
+                }
                 &line.text
             }
         };

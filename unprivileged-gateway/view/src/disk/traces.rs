@@ -35,7 +35,8 @@ fn spans(records: &[Box<RawValue>]) -> impl Iterator<Item = (Span, u64, u64)> {
 impl TraceSummaries {
     /// Begins an empty summary for the trace of each matching span.
     pub fn new(matches: &[Box<RawValue>], service: &str) -> TraceSummaries {
-        let (mut traces, mut matches_ms) = (Vec::<Sum>::new(), (u64::MAX, 0));
+        let mut traces = Vec::<Sum>::new();
+        let mut matches_ms = (u64::MAX, 0);
         for (Span { trace_id, .. }, start, end) in spans(matches) {
             matches_ms = (matches_ms.0.min(start / 1_000_000), matches_ms.1.max(end / 1_000_000));
             if traces.iter().all(|sum| sum.summary.trace_id != trace_id) {
@@ -71,7 +72,9 @@ impl TraceSummaries {
             }
             let rank = (!span.parent_id.is_empty(), start);
             if rank <= *root {
-                (*root, summary.service, summary.name) = (rank, span.service, span.name.into());
+                *root = rank;
+                summary.service = span.service;
+                summary.name = span.name.into();
             }
         }
     }

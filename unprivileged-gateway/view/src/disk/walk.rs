@@ -138,7 +138,8 @@ impl Walker {
         if self.next_seq == seq && self.read_from() == read_from {
             return;
         }
-        (self.assembler, self.next_seq) = (self.assembler.new_empty(), seq);
+        self.assembler = self.assembler.new_empty();
+        self.next_seq = seq;
         let Some(read_from) = read_from else { return };
         let mut reader = log.search_reader(read_from);
         while reader.position() < seq {
@@ -148,7 +149,9 @@ impl Walker {
                 return;
             };
             let chunks = batch.frames.iter().filter(|frame| frame.seq < seq && !is_copy(frame)).filter_map(Chunk::open);
-            chunks.for_each(|chunk| chunk.read_open_lines(&mut self.assembler));
+            for chunk in chunks {
+                chunk.read_open_lines(&mut self.assembler);
+            }
         }
     }
 
@@ -171,10 +174,14 @@ impl Walker {
     fn walk_lines(&mut self, chunk: &Chunk<'_>, visitor: &mut impl Visitor) {
         let Walker { labels, assembler, senders, .. } = self;
         // The output and the errors of a container alternate, so the senders of both are kept.
-        let (mut source, mut known, mut current, mut index) = (None, Vec::new(), None, 0);
+        let mut source = None;
+        let mut known = Vec::new();
+        let mut current = None;
+        let mut index = 0;
         chunk.walk(assembler, &mut None, &mut |line| {
             if source.as_ref().is_none_or(|source| !Arc::ptr_eq(source, &line.source)) {
-                (source, current) = (Some(line.source.clone()), None);
+                source = Some(line.source.clone());
+                current = None;
                 known.clear();
             }
             let at = known.iter().position(|(stream, _)| *stream == line.stream).unwrap_or_else(|| {
@@ -187,7 +194,8 @@ impl Walker {
             }
             index += 1;
             if current.is_some_and(|(_, is_wanted)| is_wanted) {
-                let (trace_id, content) = (line.trace_id.unwrap_or_default(), Content::Line(&line));
+                let trace_id = line.trace_id.unwrap_or_default();
+                let content = Content::Line(&line);
                 let head = Head { at: line.at, end: line.at, trace_id, level: "", content };
                 visitor.record(&chunk.decoded, sender, index, head);
             }
@@ -251,7 +259,9 @@ fn hash_resource(
     resource: Encoded<'_>,
 ) -> Result<(u64, usize), WireError> {
     let mut hasher = Xxh3Default::new();
-    meta.enrichment_of(number).for_each(|pair| pair.hash(&mut hasher));
+    for pair in meta.enrichment_of(number) {
+        pair.hash(&mut hasher);
+    }
     match kind {
         RequestKind::Logs => (&meta.promoted, &meta.labels).hash(&mut hasher),
         _ => (&meta.peer, meta.connection).hash(&mut hasher),
@@ -274,13 +284,15 @@ fn otlp_sender(
     let attributes: serde_json::Value = serde_json::from_str(origin.resource.get()).unwrap_or_default();
     let [namespace, pod] =
         ["k8s.namespace.name", "k8s.pod.name"].map(|name| attributes[name].as_str().unwrap_or_default().to_owned());
-    let (service, shared) = (origin.service.clone(), SenderDetails::Spans(Arc::new(origin), span::scope_name(scope)?));
+    let service = origin.service.clone();
+    let shared = SenderDetails::Spans(Arc::new(origin), span::scope_name(scope)?);
     // A span has IDs of its own, so its sender adds nothing to its identity.
     Ok(Sender { service, namespace, pod, identity: 0, shared })
 }
 
 fn file_sender(senders: &mut Senders, line: &Line<'_>, labels: &FileLabels) -> Arc<Sender> {
-    let (source, stream) = (&line.source, line.stream.map(|stream| stream.name()));
+    let source = &line.source;
+    let stream = line.stream.map(|stream| stream.name());
     // The labels of a file depend on the configuration of the node that reads it, so its identity has none of them.
     let identity = hash_of((&source.root, &source.path, source.id, stream));
     let hash = hash_of((identity, &source.enrichment, &source.written, source.pod.as_ref().map(|pod| &pod.pod)));
@@ -304,7 +316,11 @@ fn line_sender(group: LineGroup, identity: u64) -> Sender {
 
 #[inline]
 fn log_head(record: Encoded<'_>, received_at: u64) -> Result<Head<'_>, WireError> {
-    let (mut times, mut number, mut text, mut body, mut trace_id) = ([0, 0], 0, &[][..], &[][..], [0; 16]);
+    let mut times = [0, 0];
+    let mut number = 0;
+    let mut text = &[][..];
+    let mut body = &[][..];
+    let mut trace_id = [0; 16];
     for field in Fields(record.bytes()) {
         match field? {
             (log_record::TIME_UNIX_NANO, Value::Fixed64(time)) => times[0] = time,
@@ -343,7 +359,8 @@ fn span_head(record: Encoded<'_>) -> Result<Head<'_>, WireError> {
 
 fn walk_profile(frame: &DecodedFrame, visitor: &mut impl Visitor) -> bool {
     let Ok(window) = Window::read(&frame.intake_meta, &frame.raw) else { return false };
-    let ((namespace, pod), (at, end)) = (window.pod(), window.times());
+    let (namespace, pod) = window.pod();
+    let (at, end) = window.times();
     let identity = hash_of(&frame.intake_meta.enrichment);
     let sender = Sender {
         service: "".into(),

@@ -57,7 +57,9 @@ impl Workers {
         work: impl FnOnce(&mut Turn<'_>) -> Result<T, Stopped> + Send + 'static,
     ) -> Result<T, Stopped> {
         let permit = self.threads.clone().acquire_owned().await;
-        let (turns, cancelled, (sender, result)) = (self.turns.clone(), CancellationToken::new(), oneshot::channel());
+        let turns = self.turns.clone();
+        let cancelled = CancellationToken::new();
+        let (sender, result) = oneshot::channel();
         let _cancel_on_drop = cancelled.clone().drop_guard();
         // A thread cannot raise its priority again, so it cannot be borrowed from a shared pool.
         let thread = std::thread::Builder::new().name("search".into()).spawn(move || {

@@ -111,9 +111,10 @@ impl Metrics {
                 Part::Series(series) => {
                     let name = series.name();
                     // A native histogram is shown as `_count` and `_sum`, unless it also has classic buckets.
-                    let [bucket, count, sum] = match series.histograms.is_empty() {
-                        true => Default::default(),
-                        false => ["bucket", "count", "sum"].map(|end| format!("{name}_{end}")),
+                    let [bucket, count, sum] = if series.histograms.is_empty() {
+                        Default::default()
+                    } else {
+                        ["bucket", "count", "sum"].map(|end| format!("{name}_{end}"))
                     };
                     let native = series.histograms.iter().filter(|_| !self.names.contains_key(bucket.as_str()));
                     let native = native.flat_map(|h| [(&*count, h.at_ms, h.count), (&*sum, h.at_ms, h.sum)]);
@@ -192,7 +193,9 @@ impl Metrics {
         }
         let timestamp = self.first;
         self.first = self.first.wrapping_add(1);
-        let (mut samples, mut series, mut bytes) = (0, 0, size_of::<SampleTime>());
+        let mut samples = 0;
+        let mut series = 0;
+        let mut bytes = size_of::<SampleTime>();
         self.names.retain(|name, by_labels| {
             by_labels.retain(|labels, stored| {
                 bytes += stored.bytes();
@@ -261,7 +264,9 @@ impl Metrics {
             response.total += u64::from(series > 0);
             response.series += series;
             if series > 0 && response.names.len() < limit.min(NAMES_MAX) {
-                let (name, help, labels) = (name.to_string(), help.to_owned(), label_values(own, series));
+                let name = name.to_string();
+                let help = help.to_owned();
+                let labels = label_values(own, series);
                 response.names.push(SeriesName { name, kind, help, series, labels });
             }
         }
@@ -312,7 +317,8 @@ impl Metrics {
         let matching = by_labels.into_iter().flatten().filter(|(labels, _)| {
             query.selector.matches(|label| if label == NAME { name } else { label_of(labels, label) })
         });
-        let (name, rate) = (name.to_owned(), query.rate);
+        let name = name.to_owned();
+        let rate = query.rate;
         if let Some(sum) = &query.sum {
             let sum::Sums { series, step_ms, cut } =
                 sum::sums(&matching.collect::<Vec<_>>(), |stored| self.samples_of(stored), query, sum);

@@ -81,7 +81,8 @@ impl Selector {
             }
             rest = rest.trim_start();
             if is_quoted && self.name.is_empty() && rest.starts_with([',', '}']) {
-                (self.name, rest) = (label, rest.strip_prefix(',').unwrap_or(rest));
+                self.name = label;
+                rest = rest.strip_prefix(',').unwrap_or(rest);
                 continue;
             }
             let operators = [("=~", true, false), ("!~", true, true), ("!=", false, true), ("=", false, false)];

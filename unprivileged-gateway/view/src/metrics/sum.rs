@@ -57,7 +57,9 @@ pub(super) fn sums<S: Copy>(
     }
     let total = |series: &[(&Labels, S)]| {
         let mut total = vec![None; grid.times.len()];
-        series.iter().for_each(|(_, series)| grid.add(&samples_of(*series), &mut total));
+        for (_, series) in series {
+            grid.add(&samples_of(*series), &mut total);
+        }
         total
     };
     let each = sum.quantiles.len().max(1);
@@ -90,20 +92,24 @@ fn quantiles<'a, S>(
     let (finite, infinite) = buckets.split_at(buckets.partition_point(|bucket| bound(bucket) < f64::INFINITY));
     let all = total(infinite);
     let mut results = vec![vec![None; all.len()]; quantiles.len()];
-    let (mut low, mut below) = (None, vec![None; all.len()]);
+    let mut low = None;
+    let mut below = vec![None; all.len()];
     for same in finite.chunk_by(|a, b| bound(a) == bound(b)) {
-        let (high, up_to) = (bound(&same[0]), total(same));
+        let high = bound(&same[0]);
+        let up_to = total(same);
         let from = low.unwrap_or(high.min(0.0));
         for (quantile, values) in quantiles.iter().zip(&mut results) {
             for (at, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_none()) {
                 let Some(rank) = all[at].filter(|all| *all > 0.0).map(|all| quantile * all) else { continue };
-                let (below, up_to) = (below[at].unwrap_or(0.0), up_to[at].unwrap_or(0.0));
+                let below = below[at].unwrap_or(0.0);
+                let up_to = up_to[at].unwrap_or(0.0);
                 if up_to >= rank && up_to > below {
                     *value = Some(from + (high - from) * (rank - below) / (up_to - below));
                 }
             }
         }
-        (low, below) = (Some(high), up_to);
+        low = Some(high);
+        below = up_to;
     }
     // A quantile above all finite bounds is reported as the highest of them.
     for (value, all) in results.iter_mut().flat_map(|values| values.iter_mut().zip(&all)) {
@@ -114,7 +120,9 @@ fn quantiles<'a, S>(
 
 impl Grid {
     fn new(series: impl Iterator<Item = Samples>, query: &RangeQuery) -> Grid {
-        let (mut firsts, mut intervals, mut newest) = (Vec::new(), Vec::new(), i64::MIN);
+        let mut firsts = Vec::new();
+        let mut intervals = Vec::new();
+        let mut newest = i64::MIN;
         for samples in series {
             firsts.extend(samples.first().map(|(at, _)| *at));
             newest = samples.last().map_or(newest, |(at, _)| newest.max(*at));
@@ -174,9 +182,12 @@ impl Grid {
         };
         let mut last = None;
         for pair in samples.windows(2) {
-            let (from, rate) = (pair[0].0, rates(pair).pop());
+            let from = pair[0].0;
+            let rate = rates(pair).pop();
             last = rate.filter(|(_, rate)| rate.is_finite()).map(|(to, rate)| (from, to, rate));
-            last.into_iter().for_each(|(from, to, rate)| spread(from, to, rate));
+            if let Some((from, to, rate)) = last {
+                spread(from, to, rate);
+            }
         }
         if let Some(((from, to, rate), interval)) = last.zip(interval) {
             // The first interval of an OTLP counter may be very short, and its rate then says little about the next.

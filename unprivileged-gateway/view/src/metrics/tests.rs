@@ -190,7 +190,9 @@ fn the_view_stays_within_its_size_and_counts_evictions() {
 fn the_timestamps_of_one_request_are_limited() {
     let mut metrics = Metrics::default();
     let mut writer = SeriesWriter::new(&[]);
-    (0..5000).for_each(|i| writer.sample("m", &[], 0.0, i));
+    for i in 0..5000 {
+        writer.sample("m", &[], 0.0, i);
+    }
     assert_eq!(metrics.push(&writer.finish(), 1, usize::MAX).unwrap(), TIMESTAMPS_MAX as u64);
     assert_eq!((metrics.timestamps.len(), metrics.evicted), (TIMESTAMPS_MAX, 4000));
 }
@@ -237,7 +239,8 @@ fn samples_are_evicted_in_whatever_order_a_request_first_names_their_times() {
 
 /// Adds one sample of the metric `m`.
 fn sample(view: &View, labels: &[(&str, &str)], second: i64, value: f64) {
-    let (mut writer, at_ms) = (SeriesWriter::new(&[]), T0_MS + second * 1000);
+    let mut writer = SeriesWriter::new(&[]);
+    let at_ms = T0_MS + second * 1000;
     writer.sample("m", labels, value, at_ms);
     let seq = view.buffers().metrics.last_seq.unwrap_or(0) + 1;
     view.series(seq, &intake_meta(at_ms), &writer.finish()).unwrap();
@@ -261,7 +264,8 @@ fn assert_all_near(response: &RangeResponse, expected: f64) {
 
 #[test]
 fn workers_that_export_at_different_moments_add_up_to_a_flat_line() {
-    let (counters, gauges) = (view(), view());
+    let counters = view();
+    let gauges = view();
     for second in (0..600).step_by(20) {
         let worker = [("worker", ["a", "b", "c"][second as usize / 20 % 3])];
         sample(&counters, &worker, second, 0.79 * second as f64);
@@ -274,7 +278,8 @@ fn workers_that_export_at_different_moments_add_up_to_a_flat_line() {
 
 #[test]
 fn a_worker_that_was_replaced_is_not_counted_with_its_successor() {
-    let (counters, gauges) = (view(), view());
+    let counters = view();
+    let gauges = view();
     for second in (0..=600).step_by(30) {
         if second <= 300 {
             sample(&counters, &[("worker", "old")], second, 2.0 * second as f64);
@@ -294,7 +299,8 @@ fn quantiles_come_from_all_series_however_many_there_are() {
     for second in [0, 60] {
         for route in 0..100 {
             // The routes that sort last are the slow ones.
-            let (name, is_slow) = (format!("/{route:03}"), route >= 50);
+            let name = format!("/{route:03}");
+            let is_slow = route >= 50;
             for (bound, share) in [(if is_slow { "1" } else { "1.0" }, !is_slow), ("2", true), ("+Inf", true)] {
                 sample(&view, &[("le", bound), ("route", &name)], second, f64::from(u8::from(share)) * second as f64);
             }

@@ -105,8 +105,10 @@ pub(super) fn trunk(ProfileResponse { nodes, names, files, .. }: &ProfileRespons
         }
     }
     let can_collapse = |at: &usize| {
-        let ([_, name, file, kind, ..], distance) = (nodes[*at], passes[*at].1);
-        let (name, file) = (&names[name as usize], &files[file as usize]);
+        let [_, name, file, kind, ..] = nodes[*at];
+        let distance = passes[*at].1;
+        let name = &names[name as usize];
+        let file = &files[file as usize];
         let is = |wanted| kind == u64::from(super::tree::number(wanted));
         let is_library = if is(LocationKind::User) || is(LocationKind::Java) {
             begins_with(name, &LIBRARY_NAMES) || file.contains(".so")
@@ -115,12 +117,15 @@ pub(super) fn trunk(ProfileResponse { nodes, names, files, .. }: &ProfileRespons
         };
         is_library && distance > LIBRARY_CALLERS_KEPT || is(LocationKind::User) && distance > NATIVE_CALLERS_KEPT
     };
-    let (mut trunk, mut is_visited) = (Vec::new(), vec![false; nodes.len()]);
+    let mut trunk = Vec::new();
+    let mut is_visited = vec![false; nodes.len()];
     for first in 1..nodes.len() {
         if !is_visited[first] {
             let run: Vec<_> =
                 std::iter::successors(Some(first), |at| Some(passes[*at].0)).take_while(can_collapse).collect();
-            run.iter().for_each(|at| is_visited[*at] = true);
+            for at in &run {
+                is_visited[*at] = true;
+            }
             trunk.extend(run.iter().filter(|_| run.len() >= TRUNK_FRAMES_MIN).map(|at| *at as u32));
         }
     }

@@ -39,7 +39,10 @@ impl MergedProfile {
 
     /// Returns the profile as gzipped pprof.
     pub fn pprof(&self) -> Result<Vec<u8>, ExportError> {
-        let (mut locations, mut numbers, mut stacks, mut bytes) = (Vec::new(), HashMap::new(), Vec::new(), 0);
+        let mut locations = Vec::new();
+        let mut numbers = HashMap::new();
+        let mut stacks = Vec::new();
+        let mut bytes = 0;
         for (steps, count) in self.tree.stacks() {
             bytes += steps.len() * size_of::<u32>();
             if bytes > BYTES_MAX {

@@ -207,7 +207,8 @@ fn summary(profile: &Profile<'_>) -> Vec<ProcessSamples> {
     let mut samples: BTreeMap<u32, (u64, Option<&str>)> = BTreeMap::new();
     for sample in &profile.samples {
         let (sum, file) = samples.entry(sample.pid).or_default();
-        (*sum, *file) = (sum.saturating_add(sample.count), file.or_else(|| script(profile, sample)));
+        *sum = sum.saturating_add(sample.count);
+        *file = file.or_else(|| script(profile, sample));
     }
     let names: BTreeMap<u32, &str> = profile.processes.iter().copied().collect();
     let row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessSamples {
@@ -251,9 +252,11 @@ impl Profiles {
 
     /// Returns the range of the windows' own times, not of their receipt.
     pub(super) fn covers(&self) -> CoveredRange {
-        let (mut from_ns, mut to_ns) = (u64::MAX, 0);
+        let mut from_ns = u64::MAX;
+        let mut to_ns = 0;
         for window in &self.windows {
-            (from_ns, to_ns) = (from_ns.min(window.from_ns), to_ns.max(window.to_ns));
+            from_ns = from_ns.min(window.from_ns);
+            to_ns = to_ns.max(window.to_ns);
         }
         let from_ms = if self.windows.is_empty() { 0 } else { from_ns / 1_000_000 };
         CoveredRange { from_ms, to_ms: to_ns / 1_000_000, evicted: self.evicted }
@@ -379,7 +382,9 @@ impl MergedProfile {
         let Ok(mut profile) = pprof::read(&inflated) else { return };
         let header = &mut self.header;
         if header.period_ns == 0 {
-            (header.time_ns, header.period_ns, header.off_cpu) = (window.from_ns, window.period_ns, window.off_cpu);
+            header.time_ns = window.from_ns;
+            header.period_ns = window.period_ns;
+            header.off_cpu = window.off_cpu;
         }
         let end_ns = window.to_ns.max(header.time_ns.saturating_add(header.duration_ns));
         header.time_ns = header.time_ns.min(window.from_ns);

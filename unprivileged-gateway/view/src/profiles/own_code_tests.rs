@@ -31,10 +31,12 @@ fn origin(name: &str) -> (LocationKind, &'static str) {
 
 /// Adds the window with the number `at`. Each stack is a PID, a count and the frames from the root on.
 fn add(view: &View, at: u64, name: &str, stacks: &[(u32, u64, &str)]) {
-    let (mut strings, mut locations) = (StringTable::default(), Vec::new());
+    let mut strings = StringTable::default();
+    let mut locations = Vec::new();
     let mut number = |name: &str| {
         let (kind, file) = origin(name);
-        let (function, file) = (strings.number(name), strings.number(file));
+        let function = strings.number(name);
+        let file = strings.number(file);
         locations.push(Location { address: 0, mapping: 0, function, file, line: 0, kind });
         locations.len() as u32 - 1
     };
@@ -92,8 +94,8 @@ fn link_of_span(resources: &[&[(&str, &str)]], pids: &[u32]) -> (Option<Instance
         ResourceSpans { resource, scope_spans: vec![ScopeSpans { spans, ..Default::default() }], ..Default::default() }
     });
     let raw = TracesData { resource_spans: resource_spans.collect() }.encode_to_vec();
-    let (view, intake_meta) =
-        (view(), IntakeMetadata { received_at: T0_NS, connection: Some(1), ..Default::default() });
+    let view = view();
+    let intake_meta = IntakeMetadata { received_at: T0_NS, connection: Some(1), ..Default::default() };
     view.note_sender(FrameKind::OtlpTraces, &intake_meta, &raw);
     view.traces(1, &intake_meta, &raw).unwrap();
     for &pid in pids {
@@ -129,7 +131,9 @@ fn the_curve_is_that_of_the_selection_and_ignores_the_time_range() {
 #[test]
 fn the_curve_does_not_drop_in_a_point_that_is_partly_covered() {
     let view = View::new(1 << 20, Duration::from_secs(9_000));
-    [0, 400].into_iter().for_each(|at| add(&view, at, pprof::CPU, &[(8, 100, "main")]));
+    for at in [0, 400] {
+        add(&view, at, pprof::CPU, &[(8, 100, "main")]);
+    }
     let CpuTimeline { step_ms, cores, .. } = view.processes(&ProfileQuery::default()).timeline;
     assert_eq!((step_ms, cores.first(), cores.last()), (30_000, Some(&0.5), Some(&1.0)));
 }

@@ -46,7 +46,8 @@ impl View {
         for row in rows {
             let own = running.iter().filter(|(_, name)| *name == row.name);
             row.instances.extend(own.map(|&(pid, _)| Instance::Process { pid }));
-            let (service, instances) = (row.name.clone(), row.instances.iter().cloned().collect());
+            let service = row.name.clone();
+            let instances = row.instances.iter().cloned().collect();
             row.cores = cores(&windows, &ProfileQuery { service, instances, ..ProfileQuery::default() });
         }
     }
@@ -78,7 +79,9 @@ impl View {
             timeline(&all, query)
         });
         let mut merged = MergedProfile { covers, timeline, ..MergedProfile::default() };
-        windows.iter().for_each(|window| merged.add(window, query));
+        for window in &windows {
+            merged.add(window, query);
+        }
         merged
     }
 

@@ -142,7 +142,8 @@ impl Senders {
         let processes = self.processes();
         let services: BTreeSet<&str> = processes.values().copied().collect();
         move |span| {
-            let (mut shown, service) = (crate::traces::shown(span), &*span.origin.service);
+            let mut shown = crate::traces::shown(span);
+            let service = &*span.origin.service;
             shown.has_profiles = services.contains(service);
             let link = span.origin.connection.and_then(|connection| self.links.get(&connection));
             if let Some(&pid) = link.filter(|link| link.pids.len() == 1).and_then(|link| link.pids.first())
@@ -186,7 +187,9 @@ mod tests {
     fn a_match_outlasts_many_short_connections_and_expires_with_the_profiles() {
         let mut senders = Senders::default();
         add(&mut senders, 1, "orders", 10, "gunicorn");
-        (2..50_000).for_each(|connection| senders.add_services(connection, &["shop".into()].into(), connection));
+        for connection in 2..50_000 {
+            senders.add_services(connection, &["shop".into()].into(), connection);
+        }
         assert!(senders.links.len() <= LINKS_MAX);
         assert_eq!(senders.processes(), [(10, "orders")].into());
         add(&mut senders, 60_000_000_000, "billing", 20, "java");

@@ -139,7 +139,9 @@ fn a_tree_that_is_too_large_loses_its_smallest_nodes_and_no_parent() {
     for max_nodes in 1..8 {
         let mut tree = Tree::default();
         let steps = tree.steps(&profile, false);
-        profile.samples.iter().for_each(|s| tree.add(&steps, s));
+        for s in &profile.samples {
+            tree.add(&steps, s);
+        }
         let drawn = tree.prune(max_nodes);
         assert_eq!(
             (drawn.samples, drawn.nodes.len(), drawn.cut),
@@ -167,7 +169,8 @@ fn old_windows_are_evicted_and_the_size_limit_holds() {
         let stacks: [(u32, u64, UnwindEnd, &[u32]); 1] = [(7, 5, UnwindEnd::Complete, &[1, 0])];
         small.profiles(n + 1, &intake_meta(T0_S + n, "s"), &record(T0_S + n, &stacks)).unwrap();
     }
-    let (stats, response) = (small.stats(), small.processes(&ProfileQuery::default()));
+    let stats = small.stats();
+    let response = small.processes(&ProfileQuery::default());
     assert!(stats.bytes <= 8 << 10 && response.covers.evicted > 0);
     assert_eq!(response.total_samples + response.covers.evicted, 500);
     assert_eq!(small.profiles(100, &intake_meta(T0_S, "s"), b"again").unwrap(), 0, "the frame was already added");
@@ -207,7 +210,9 @@ async fn a_search_sums_the_windows_of_all_nodes_once() {
         let raw = record(at_s, &[(7, 10, UnwindEnd::Complete, &[1, 0]), (8, 3, UnwindEnd::Complete, &[0])]);
         let frame =
             Frame { kind: model::envelope::FrameKind::Pprof, intake_meta: intake_meta(at_s, "shop"), raw, items: 1 };
-        holders.iter().for_each(|node| node.store(&frame));
+        for node in holders {
+            node.store(&frame);
+        }
     }
     let range = (Some((T0_S + 10) * 1000), Some((T0_S + 60) * 1000));
     let query = ProfileQuery { service: "app".into(), from_ms: range.0, to_ms: range.1, ..ProfileQuery::default() };
@@ -215,7 +220,9 @@ async fn a_search_sums_the_windows_of_all_nodes_once() {
     let (windows, _) = all_pages(&nodes, first_page(search, Order::Newest, 1)).await;
     let sum = || {
         let mut sum = ProfileSum::new(&query);
-        windows.iter().for_each(|window| sum.add(window, true));
+        for window in &windows {
+            sum.add(window, true);
+        }
         sum
     };
     assert_eq!(sum().profile().folded().unwrap(), b"main;work 20\n");

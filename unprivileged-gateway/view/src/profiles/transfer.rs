@@ -78,7 +78,8 @@ impl ProfileSum {
             bytes: size_of::<Window>() + 2 * (record.get().len() - shown.stacks.len()),
         };
         let covers = &mut self.merged.covers;
-        let (from_ms, to_ms) = (window.from_ns / 1_000_000, window.to_ns / 1_000_000);
+        let from_ms = window.from_ns / 1_000_000;
+        let to_ms = window.to_ns / 1_000_000;
         let from_ms = if covers.to_ms == 0 { from_ms } else { from_ms.min(covers.from_ms) };
         *covers = CoveredRange { from_ms, to_ms: to_ms.max(covers.to_ms), evicted: 0 };
         if !window.gzip.is_empty() {

@@ -94,8 +94,8 @@ impl Tree {
             // Addresses without a symbol are summed by library.
             let library =
                 frame.name.rsplit_once("+0x").filter(|_| !with_lines).map(|(library, _)| format!("[{library}]"));
-            let (name, file) =
-                (self.texts.number(library.as_deref().unwrap_or(frame.name)), self.texts.number(frame.file));
+            let name = self.texts.number(library.as_deref().unwrap_or(frame.name));
+            let file = self.texts.number(frame.file);
             Step { name, file, line: if with_lines { frame.line } else { 0 }, kind: frame.kind }
         };
         profile.frames.iter().map(step).collect()
@@ -154,7 +154,8 @@ impl Tree {
         largest.truncate(max_nodes);
         largest.sort_unstable();
         let mut new_index = vec![0u64; self.nodes.len()];
-        let (mut names, mut files) = (UsedTexts::new(&self.texts), UsedTexts::new(&self.texts));
+        let mut names = UsedTexts::new(&self.texts);
+        let mut files = UsedTexts::new(&self.texts);
         let mut nodes = Vec::with_capacity(largest.len());
         for i in largest {
             let Node { key, own, total } = self.nodes[i as usize];

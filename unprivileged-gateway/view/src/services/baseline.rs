@@ -51,7 +51,9 @@ impl LatencyBaseline {
             Some(true) => self.slower_since = self.slower_since.or(Some(first)),
             Some(false) => {
                 self.slower_since = None;
-                period.p95_ms().into_iter().for_each(|ms| push(&mut self.p95s_ms, ms));
+                if let Some(ms) = period.p95_ms() {
+                    push(&mut self.p95s_ms, ms);
+                }
                 if !is_incident || self.means_ms.is_empty() {
                     push(&mut self.means_ms, period.mean_ms());
                 }

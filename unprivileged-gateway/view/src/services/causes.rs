@@ -85,7 +85,9 @@ impl<'a> Search<'a> {
 
     /// Returns `first` and all their direct and indirect callers, nearest first.
     fn upstream(&self, first: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
-        let (mut pending, mut seen, mut found) = (VecDeque::from_iter(first), BTreeSet::new(), Vec::new());
+        let mut pending = VecDeque::from_iter(first);
+        let mut seen = BTreeSet::new();
+        let mut found = Vec::new();
         while let Some(name) = pending.pop_front() {
             if seen.insert(name) {
                 found.push(name);

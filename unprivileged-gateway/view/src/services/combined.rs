@@ -97,7 +97,9 @@ impl ServiceCounts {
         let mut by_name = services.by_name.clone();
         // Calls have no curves.
         for service in by_name.values_mut() {
-            service.calls.values_mut().chain(service.messages.values_mut()).for_each(Track::forget_curves);
+            for call in service.calls.values_mut().chain(service.messages.values_mut()) {
+                call.forget_curves();
+            }
         }
         let services = Services { by_name, addresses: services.addresses.clone(), ..*services };
         ServiceCounts { services, ..ServiceCounts::default() }
@@ -113,7 +115,8 @@ impl ServiceCounts {
 
     /// Adds another node's counts, except those of the signals that it has forwarded to a node of this sum.
     pub fn merge(&mut self, mut other: ServiceCounts, is_forwarded: impl Fn(Signal) -> bool) {
-        let (has_lines, has_spans) = (!is_forwarded(Signal::Logs), !is_forwarded(Signal::Traces));
+        let has_lines = !is_forwarded(Signal::Logs);
+        let has_spans = !is_forwarded(Signal::Traces);
         for (name, mut service) in std::mem::take(&mut other.services.by_name) {
             if !has_lines {
                 service.lines = Track::default();
@@ -125,7 +128,9 @@ impl ServiceCounts {
             self.services.merge(name, service);
         }
         for (address, service) in other.services.addresses {
-            service.iter().for_each(|service| self.services.learn_address(&address, service));
+            if let Some(service) = &service {
+                self.services.learn_address(&address, service);
+            }
         }
         self.services.is_cut |= other.services.is_cut;
         self.services.calls_cut_in = self.services.calls_cut_in.max(other.services.calls_cut_in);
@@ -162,7 +167,9 @@ impl ServiceCounts {
 
     pub fn list(mut self, now_ms: u64) -> ServicesResponse {
         let mut response = self.query(now_ms, |services, has_metrics| services.list(has_metrics));
-        response.services.iter_mut().for_each(|row| self.add_cores(row));
+        for row in &mut response.services {
+            self.add_cores(row);
+        }
         response
     }
 

@@ -50,7 +50,9 @@ impl Counts {
     }
 
     pub(super) fn merge(mut self, other: &Counts) -> Counts {
-        other.buckets.iter().for_each(|(bucket, count)| self.add_to_bucket(*bucket, *count));
+        for (bucket, count) in &other.buckets {
+            self.add_to_bucket(*bucket, *count);
+        }
         self.records = self.records.saturating_add(other.records);
         self.failures = self.failures.saturating_add(other.failures);
         self.total_ms += other.total_ms;
@@ -67,7 +69,8 @@ impl Counts {
     }
 
     pub(super) fn p95_ms(&self) -> Option<f64> {
-        let (timed, mut below) = (self.longer_than(0.0), 0);
+        let timed = self.longer_than(0.0);
+        let mut below = 0;
         let (bucket, _) = self.buckets.iter().find(|(_, count)| {
             below += u64::from(*count);
             100 * below >= 95 * timed

@@ -70,7 +70,9 @@ impl Snapshot<'_> {
     pub(crate) fn map(&self, has_metrics: impl Fn(&str) -> bool) -> ServiceMapResponse {
         let mut incoming: BTreeMap<&NodeName, Vec<&Reading>> = BTreeMap::new();
         for service in &self.services {
-            service.calls.iter().for_each(|(callee, reading)| incoming.entry(callee).or_default().push(reading));
+            for (callee, reading) in &service.calls {
+                incoming.entry(callee).or_default().push(reading);
+            }
             for queue in service.service.messages.keys() {
                 incoming.entry(queue).or_default();
             }
@@ -94,7 +96,8 @@ impl Snapshot<'_> {
             errors_per_s: calls.iter().fold(0.0, |sum, call| sum + call.figures.errors_per_s),
             p95_ms: calls.iter().fold(Counts::default(), |sum, call| sum.merge(&call.counts)).p95_ms(),
         }));
-        let (calls, is_cut) = (self.calls(|_, _| true), self.is_cut || self.are_calls_cut);
+        let calls = self.calls(|_, _| true);
+        let is_cut = self.is_cut || self.are_calls_cut;
         ServiceMapResponse { nodes, calls, causes: self.causes(), is_cut, asked_nodes: Vec::new() }
     }
 }

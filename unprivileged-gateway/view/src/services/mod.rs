@@ -90,7 +90,8 @@ impl Services {
             }
             self.by_name.insert(name.to_owned(), Service { first_ms: at_ms, ..Service::default() });
         }
-        let (service, minute) = (self.by_name.get_mut(name)?, at_ms / MINUTE_MS);
+        let service = self.by_name.get_mut(name)?;
+        let minute = at_ms / MINUTE_MS;
         // After a restart, logs and traces are reread independently, so records may arrive out of order.
         service.first_ms = service.first_ms.min(at_ms);
         if minute > service.latest_minute {
@@ -129,11 +130,14 @@ impl Services {
     /// Times are limited to `now`, so that an edge whose clock is ahead cannot make the current minutes expire.
     pub(super) fn add_facts(&mut self, facts: &Facts, now: u64) {
         for request in facts.requests() {
-            let (at_ms, duration_ns) = (request.received_at.min(now) / 1_000_000, request.duration_ns);
+            let at_ms = request.received_at.min(now) / 1_000_000;
+            let duration_ns = request.duration_ns;
             let observation = Observation { at_ms, late_ms: 0, duration_ns, has_failed: request.has_failed };
             self.add_request(request.service, request.name, observation);
         }
-        facts.calls().iter().for_each(|call| self.add_fact_of_call(call, call.received_at.min(now) / 1_000_000));
+        for call in facts.calls() {
+            self.add_fact_of_call(call, call.received_at.min(now) / 1_000_000);
+        }
     }
 
     fn add_request(&mut self, name: &str, route: &str, request: Observation) {

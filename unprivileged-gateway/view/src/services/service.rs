@@ -81,12 +81,16 @@ impl Service {
             let own = [self.requests.first_open(), self.lines.first_open()];
             let open = self.parts().map(|track| track.first_open()).chain(own).flatten().min();
             let Some(open) = open.filter(|open| open + 1 < minute) else { break };
-            self.routes.values_mut().for_each(|track| track.settle(open, false));
+            for track in self.routes.values_mut() {
+                track.settle(open, false);
+            }
             let has_slow_route = self.routes.values().any(Track::was_slower);
             self.requests.settle(open, has_slow_route);
             self.lines.settle(open, false);
             let is_incident = has_slow_route || self.requests.was_slower();
-            self.parts().for_each(|track| track.settle(open, is_incident));
+            for track in self.parts() {
+                track.settle(open, is_incident);
+            }
         }
         let first = (minute + 1).saturating_sub(MINUTES);
         self.requests.keep_from(first);
@@ -188,7 +192,8 @@ impl<'a> Readings<'a> {
     /// `oldest_ms` is the time of the first record of any service.
     pub(super) fn summary(&self, oldest_ms: u64, has_metrics: impl Fn(&str) -> bool) -> ServiceSummary {
         let Readings { name, service, clock, .. } = *self;
-        let (requests, lines) = (&self.requests.figures, service.lines.read(clock).figures);
+        let requests = &self.requests.figures;
+        let lines = service.lines.read(clock).figures;
         let recent_ms = clock.recent_minute() * MINUTE_MS;
         let is_quiet = service.latest_minute < clock.recent_minute();
         let silent_since_ms = service.last_sent_ms().filter(|_| is_quiet && !has_metrics(name));

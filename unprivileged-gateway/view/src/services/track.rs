@@ -116,7 +116,8 @@ impl Track {
             let open = track.minutes.iter().filter(|minute| minute.number >= track.open_from);
             open.fold(0, |sum: u64, minute| sum.saturating_add(minute.counts.records))
         };
-        let (records, other_records) = (open_records(self), open_records(&other));
+        let records = open_records(self);
+        let other_records = open_records(&other);
         for minute in other.minutes.iter().rev().take(MINUTES as usize + 1) {
             let at = self.position(minute.number);
             self.minutes[at].merge(minute);
@@ -228,7 +229,8 @@ impl Track {
     pub(super) fn curves(&self, clock: Clock, figures: &Figures) -> Curves {
         let rates = |count: fn(&Counts) -> u64, rate_now: f64| -> Vec<Option<f64>> {
             let rate = |number: u64| {
-                let (from_ms, to_ms) = (number * MINUTE_MS, (number + 1) * MINUTE_MS);
+                let from_ms = number * MINUTE_MS;
+                let to_ms = (number + 1) * MINUTE_MS;
                 let length_ms = to_ms.min(clock.now_ms).saturating_sub(from_ms.max(clock.first_ms));
                 if length_ms < POINT_MS_MIN {
                     return (from_ms..to_ms).contains(&clock.now_ms).then_some(rate_now);

@@ -160,7 +160,9 @@ pub(super) fn decode(
     bytes: &[u8],
     take: &mut dyn FnMut(Vec<HeldSpan>) -> bool,
 ) -> Result<u64, DecodeError> {
-    let (mut batch, mut batch_bytes, mut count) = (Vec::new(), 0, 0);
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    let mut count = 0;
     for (i, resource_spans) in Encoded::resources(RequestKind::Traces, bytes).enumerate() {
         let resource_spans = resource_spans?;
         let resource: Resource = resource_spans.header()?;
@@ -170,7 +172,8 @@ pub(super) fn decode(
             let scope = scope_name(scope_spans)?;
             for span in scope_spans.records::<Span>() {
                 let Some(span) = held_span(&span?, &scope, &origin) else { continue };
-                (batch_bytes, count) = (batch_bytes + shown_bytes(&span), count + 1);
+                batch_bytes += shown_bytes(&span);
+                count += 1;
                 batch.push(span);
                 if batch_bytes >= BATCH_BYTES_MAX {
                     if !take(std::mem::take(&mut batch)) {
@@ -191,7 +194,8 @@ pub(super) fn scope_name(scope: Encoded<'_>) -> Result<Arc<str>, DecodeError> {
 
 /// `number` is the position of the resource in its request.
 pub(super) fn origin(meta: &IntakeMetadata, number: usize, resource: &Resource) -> SpanResource {
-    let (sent, known) = (object(&resource.attributes, 0), meta.enrichment_of(number));
+    let sent = object(&resource.attributes, 0);
+    let known = meta.enrichment_of(number);
     // Enrichment never overwrites the sender's attributes.
     let mut all: serde_json::Map<String, Value> =
         known.map(|(name, value)| (name.to_owned(), Value::from(cut(value, VALUE_BYTES_MAX)))).collect();

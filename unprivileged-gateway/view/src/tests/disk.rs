@@ -9,11 +9,12 @@ pub(super) fn spans_request(resource: &[(&str, &str)], spans: Vec<Span>) -> Vec<
     let resource = Some(Resource { attributes: attributes(resource), ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
-    ExportTraceServiceRequest { resource_spans }.encode_to_vec()
+    TracesData { resource_spans }.encode_to_vec()
 }
 
 fn frame(received_at: u64, service: &str, records: Vec<LogRecord>) -> Frame {
-    let (items, raw) = (records.len(), request(&[("service.name", service), ("k8s.pod.name", service)], records));
+    let items = records.len();
+    let raw = request(&[("service.name", service), ("k8s.pod.name", service)], records);
     Frame { kind: FrameKind::OtlpLogs, intake_meta: intake_meta(received_at), raw, items }
 }
 
@@ -83,7 +84,8 @@ async fn the_index_is_small_and_follows_the_segments() {
     let node = Node::new(100 * SECOND);
     fill(&node);
     node.index().await;
-    let (log, files) = (&node.storage.logs[0].1, node.index_files());
+    let log = &node.storage.logs[0].1;
+    let files = node.index_files();
     assert_eq!(files.len(), log.segments().len() - 1);
     let bytes: u64 = files.iter().map(|file| file.metadata().unwrap().len()).sum();
     assert!(bytes * 100 < log.stats().bytes * 3, "{bytes} of {}", log.stats().bytes);
@@ -132,7 +134,8 @@ async fn a_request_that_was_retried_to_another_node_is_shown_once_and_in_its_ord
 
 #[tokio::test]
 async fn a_released_copy_is_not_shown() {
-    let (node, mut frame) = ([Node::retaining()], frame(T0, "shop", vec![record(T0, 5, "held back")]));
+    let node = [Node::retaining()];
+    let mut frame = frame(T0, "shop", vec![record(T0, 5, "held back")]);
     node[0].store(&frame);
     frame.intake_meta = IntakeMetadata { released: Some("loki/main".into()), ..intake_meta(T0 + 1) };
     node[0].store(&frame);
@@ -154,7 +157,8 @@ async fn a_summary_counts_the_spans_of_all_nodes() {
     let failed = Span { status: Some(Status { code: 2, ..Status::default() }), ..span(1, 2, 1, 3, 7) };
     let root = Span { name: "GET /".into(), ..span(1, 1, 0, 0, 10) };
     for (node, service, spans) in [(0, "front", vec![root, span(2, 1, 0, 0, 5)]), (1, "bank", vec![failed])] {
-        let (items, raw) = (spans.len(), spans_request(&[("service.name", service)], spans));
+        let items = spans.len();
+        let raw = spans_request(&[("service.name", service)], spans);
         nodes[node].store(&Frame { kind: FrameKind::OtlpTraces, intake_meta: intake_meta(T0), raw, items });
     }
     let search =
@@ -171,7 +175,8 @@ async fn a_summary_counts_the_spans_of_all_nodes() {
 
 #[tokio::test]
 async fn work_stops_when_nobody_waits_for_it_and_has_a_low_priority() {
-    let (searcher, (report, mut reports)) = (crate::disk::Searcher::default(), tokio::sync::mpsc::unbounded_channel());
+    let searcher = crate::disk::Searcher::default();
+    let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
     let work = searcher.run(move |turn| -> Result<(), Stopped> {
         report.send(rustix::process::getpriority_process(None).unwrap()).unwrap();
         loop {

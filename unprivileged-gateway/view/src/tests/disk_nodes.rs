@@ -30,11 +30,12 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn new(retain_ns: u64) -> Node {
-        let (directory, disks) =
-            (tempfile::tempdir().unwrap(), [0, 1, 2].map(|seed| Arc::new(SimulatedDisk::new(seed))));
+        let directory = tempfile::tempdir().unwrap();
+        let disks = [0, 1, 2].map(|seed| Arc::new(SimulatedDisk::new(seed)));
         let space = Space::new(1 << 30, &SIGNALS.map(Signal::name));
         let open = |(signal, disk): (Signal, &Arc<SimulatedDisk>)| {
-            let (epoch, nonce) = (Epoch { counter: 1, random: 1 }, Box::new(|| fastrand::u64(..)));
+            let epoch = Epoch { counter: 1, random: 1 };
+            let nonce = Box::new(|| fastrand::u64(..));
             let options = LogOptions::new(signal.name(), NodeId([1; 16]), epoch, space.clone(), nonce);
             let options = LogOptions { segment_bytes: SEGMENT_BYTES, retain_ns, tail_bytes: 0, ..options };
             let (log, _) = Log::open(disk.clone(), options, T0).unwrap();
@@ -56,9 +57,12 @@ impl Node {
             FrameKind::Pprof => 2,
             _ => 0,
         };
-        let (log, header) = (&self.storage.logs[signal].1, envelope::header(frame.kind, &frame.intake_meta));
-        let (raw_len, appended_at) = ((header.len() + frame.raw.len()) as u32, frame.intake_meta.received_at);
-        let (parts, items) = (&[&header[..], &frame.raw], frame.items as u32);
+        let log = &self.storage.logs[signal].1;
+        let header = envelope::header(frame.kind, &frame.intake_meta);
+        let raw_len = (header.len() + frame.raw.len()) as u32;
+        let appended_at = frame.intake_meta.received_at;
+        let parts = &[&header[..], &frame.raw];
+        let items = frame.items as u32;
         log.append(NewFrame { parts, items, codec: Codec::Raw, raw_len, appended_at, ..NewFrame::default() }).unwrap();
         assert!(log.commit(appended_at).unwrap().wrote());
     }
@@ -85,7 +89,8 @@ pub(crate) fn first_page(records: Records, order: Order, limit: usize) -> Reques
 
 /// Returns the records of all pages, and the number of unreadable ones.
 pub(crate) async fn all_pages(nodes: &[Node], mut request: Request) -> (Vec<Box<RawValue>>, u64) {
-    let (mut records, mut unreadable) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut unreadable = 0;
     loop {
         let mut merged = Part::default();
         for node in nodes {

@@ -51,7 +51,9 @@ impl World {
                 kind => world.send(service, kind == 1),
             }
         }
-        (0..SERVICES.len()).for_each(|service| world.write_file(service, true));
+        for service in 0..SERVICES.len() {
+            world.write_file(service, true);
+        }
         world
     }
 
@@ -63,23 +65,28 @@ impl World {
             _ => *now - rng.u64(..30) * MS,
         };
         let word = if rng.u8(..100) == 0 { WORDS[rng.usize(..WORDS.len())] } else { "served" };
-        let (before, after) = ("x".repeat(rng.usize(..4)), format!(" {:0100}", facts.len()));
+        let before = "x".repeat(rng.usize(..4));
+        let after = format!(" {:0100}", facts.len());
         let colour = if !is_span && rng.bool() { "\x1b[1m" } else { "" };
         let sent = format!("{before}{}{colour}{}{after}", &word[..2], &word[2..]);
         let end = if is_span { at + rng.u64(..2) * rng.u64(..900) * MS } else { at };
-        let (is_error, trace) = (rng.u8(..60) == 0, (facts.len() / 40) as u8 + 1);
+        let is_error = rng.u8(..60) == 0;
+        let trace = (facts.len() / 40) as u8 + 1;
         let text = format!("{before}{word}{after}");
         (Fact { is_span, at, end, service: SERVICES[service], pod, is_error, trace, text }, sent)
     }
 
     fn send(&mut self, service: usize, is_span: bool) {
-        let (pod, mut lines, mut spans) = (format!("pod-{}", self.facts.len() / 900), Vec::new(), Vec::new());
+        let pod = format!("pod-{}", self.facts.len() / 900);
+        let mut lines = Vec::new();
+        let mut spans = Vec::new();
         for _ in 0..self.rng.usize(1..30) {
             let (fact, text) = self.fact(service, is_span, pod.clone());
             let trace_id = vec![fact.trace; 16];
             if is_span {
                 let status = Some(Status { code: if fact.is_error { 2 } else { 0 }, ..Status::default() });
-                let (start_time_unix_nano, end_time_unix_nano) = (fact.at, fact.end);
+                let start_time_unix_nano = fact.at;
+                let end_time_unix_nano = fact.end;
                 spans.push(Span {
                     trace_id,
                     name: text,
@@ -100,11 +107,13 @@ impl World {
             self.facts.push(fact);
         }
         let resource = [("service.name", SERVICES[service]), ("k8s.namespace.name", "shop"), ("k8s.pod.name", &pod)];
-        let (kind, items, raw) = match is_span {
-            true => (FrameKind::OtlpTraces, spans.len(), super::disk::spans_request(&resource, spans)),
-            false => (FrameKind::OtlpLogs, lines.len(), request(&resource, lines)),
+        let (kind, items, raw) = if is_span {
+            (FrameKind::OtlpTraces, spans.len(), super::disk::spans_request(&resource, spans))
+        } else {
+            (FrameKind::OtlpLogs, lines.len(), request(&resource, lines))
         };
-        let (frame, node) = (Frame { kind, intake_meta: intake_meta(self.now), raw, items }, self.rng.usize(..3));
+        let frame = Frame { kind, intake_meta: intake_meta(self.now), raw, items };
+        let node = self.rng.usize(..3);
         let other = (node + 1) % 3;
         let nodes = if self.rng.u8(..5) == 0 { vec![node, other] } else { vec![node] };
         self.frames.push((frame, nodes));
@@ -118,7 +127,8 @@ impl World {
             let level = if fact.is_error { "ERROR" } else { "INFO" };
             let time = jiff::Timestamp::from_nanosecond(fact.at.into()).unwrap();
             self.files[service].0.extend(format!("{time} stdout F {level} {text}\n").bytes());
-            (fact.trace, fact.text) = (0, format!("{level} {}", fact.text));
+            fact.trace = 0;
+            fact.text = format!("{level} {}", fact.text);
             self.facts.push(fact);
         }
         let (unsent, offset) = &mut self.files[service];
@@ -128,8 +138,8 @@ impl World {
         let file =
             Some(FileRef { root: "pods".into(), path, id: [service as u8; 16], offset: *offset, ..FileRef::default() });
         *offset += raw.len() as u64;
-        let (items, intake_meta) =
-            (raw.iter().filter(|byte| **byte == b'\n').count(), IntakeMetadata { file, ..intake_meta(self.now) });
+        let items = raw.iter().filter(|byte| **byte == b'\n').count();
+        let intake_meta = IntakeMetadata { file, ..intake_meta(self.now) };
         // The node of the first file forwards it to another.
         let nodes = if service == 0 { vec![0, 1] } else { vec![service % 3] };
         self.frames.push((Frame { kind: FrameKind::LogChunk, intake_meta, raw, items }, nodes));
@@ -140,13 +150,16 @@ impl World {
         let rng = &mut self.rng;
         let like = self.facts[rng.usize(..self.facts.len())].clone();
         let mut pick = |one_in: u8| rng.u8(..one_in) == 0;
-        let (by_trace, by_pod, by_time) = (like.trace > 0 && pick(4), pick(4), pick(3));
+        let by_trace = like.trace > 0 && pick(4);
+        let by_pod = pick(4);
+        let by_time = pick(3);
         // The spans of a trace are returned whatever the other filters are.
         let may_filter = !(like.is_span && by_trace);
         let [by_service, by_error, by_word] = [2, 3, 2].map(|one_in| pick(one_in) && may_filter);
         let by_time = by_time || !(by_trace || by_error || by_word);
         let word = if by_word { WORDS[rng.usize(..WORDS.len())].to_lowercase() } else { String::new() };
-        let (from_ms, to_ms) = (by_time.then_some(like.at / MS), by_time.then(|| like.at / MS + rng.u64(..300)));
+        let from_ms = by_time.then_some(like.at / MS);
+        let to_ms = by_time.then(|| like.at / MS + rng.u64(..300));
         let is_match = |fact: &&Fact| {
             fact.is_span == like.is_span
                 && (!by_trace || fact.trace == like.trace)
@@ -160,13 +173,15 @@ impl World {
         let expected = self.facts.iter().filter(is_match).map(|fact| (fact.at, fact.text.clone())).collect();
         let when = |is_set: bool, text: &str| if is_set { text.to_owned() } else { String::new() };
         let list = |is_set: bool, text: &str| Vec::from_iter(is_set.then(|| text.to_owned()));
-        let (trace_id, q) = (format!("{:02x}", like.trace).repeat(16), word);
+        let trace_id = format!("{:02x}", like.trace).repeat(16);
+        let q = word;
         let records = if like.is_span {
             let service = when(by_service, like.service);
             let query = TraceQuery { service, q, failed: by_error, from_ms, to_ms, ..TraceQuery::default() };
             Records::Spans { query, trace_ids: list(by_trace, &trace_id), detail: SpanDetail::Whole }
         } else {
-            let (services, levels) = (list(by_service, like.service), list(by_error, "error"));
+            let services = list(by_service, like.service);
+            let levels = list(by_error, "error");
             let trace_id = when(by_trace, &trace_id);
             let filter = LogFilter { q, services, levels, trace_id, from_ms, to_ms, ..LogFilter::default() };
             Records::Lines { filter, with_context: false }
@@ -195,8 +210,12 @@ async fn a_query_returns_the_same_records_with_any_index_and_on_any_number_of_no
         let [plain, mut indexed, mut damaged] = [(); 3].map(|()| [Node::retaining()]);
         let three = [(); 3].map(|()| Node::retaining());
         for (number, (frame, holders)) in world.frames.iter().enumerate() {
-            [&plain, &indexed, &damaged].iter().for_each(|node| node[0].store(frame));
-            holders.iter().for_each(|holder| three[*holder].store(frame));
+            for node in &[&plain, &indexed, &damaged] {
+                node[0].store(frame);
+            }
+            for holder in holders {
+                three[*holder].store(frame);
+            }
             // A search between two frames leaves tables that must be extended later.
             if number % 70 == 0 {
                 let all = Records::Lines {
@@ -215,9 +234,10 @@ async fn a_query_returns_the_same_records_with_any_index_and_on_any_number_of_no
         for path in damaged[0].index_files() {
             let mut bytes = std::fs::read(&path).unwrap();
             let at = world.rng.usize(..bytes.len());
-            match world.rng.bool() {
-                true => bytes.truncate(at),
-                false => bytes[at..].fill(0),
+            if world.rng.bool() {
+                bytes.truncate(at);
+            } else {
+                bytes[at..].fill(0);
             }
             std::fs::write(path, bytes).unwrap();
         }
@@ -232,7 +252,9 @@ async fn a_query_returns_the_same_records_with_any_index_and_on_any_number_of_no
                 records.reverse();
             }
             assert!(records.is_sorted_by_key(|(at, _)| *at), "{context}");
-            [&mut records, &mut expected].into_iter().for_each(|list| list.sort());
+            for list in [&mut records, &mut expected] {
+                list.sort();
+            }
             assert_eq!(records, expected, "{context}");
         }
     }

@@ -22,7 +22,8 @@ fn selected(view: &View, row: &LogPattern) -> u64 {
 #[test]
 fn each_pattern_is_one_row_whose_filter_selects_the_lines_that_it_counts() {
     for seed in 0..20 {
-        let (view, mut random) = (view(), fastrand::Rng::with_seed(seed));
+        let view = view();
+        let mut random = fastrand::Rng::with_seed(seed);
         let words = ["at", "GET", "ok", "Unknown", "Foo.java:12", "7", "<*>", ""];
         let mut line =
             || (0..random.usize(..5)).map(|_| words[random.usize(..words.len())]).collect::<Vec<_>>().join(" ");
@@ -32,7 +33,9 @@ fn each_pattern_is_one_row_whose_filter_selects_the_lines_that_it_counts() {
         let rows = view.patterns(&LogFilter::default()).patterns;
         let distinct: HashSet<_> = rows.iter().map(|row| (&row.service, &row.pattern)).collect();
         assert_eq!((distinct.len(), rows.iter().map(|row| row.count).sum::<u64>()), (rows.len(), 300), "seed {seed}");
-        rows.iter().for_each(|row| assert_eq!(selected(&view, row), row.count, "seed {seed}: {row:?}"));
+        for row in &rows {
+            assert_eq!(selected(&view, row), row.count, "seed {seed}: {row:?}");
+        }
     }
 }
 
@@ -118,7 +121,7 @@ fn add_span(view: &View, service: &str, second: u64, span: Span) {
     let scope_spans = vec![ScopeSpans { spans: vec![span], ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
     let seq = view.buffers().traces.last_seq.unwrap_or(0) + 1;
-    let request = ExportTraceServiceRequest { resource_spans }.encode_to_vec();
+    let request = TracesData { resource_spans }.encode_to_vec();
     view.traces(seq, &intake_meta(T0 + second * SECOND), &request).unwrap();
 }
 

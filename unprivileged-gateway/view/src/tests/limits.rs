@@ -30,7 +30,9 @@ async fn a_tail_does_not_keep_evicted_lines() {
 fn one_request_of_series_adds_at_most_half_of_the_view() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     let mut writer = ::metrics::series::SeriesWriter::new(&[("job", "many")]);
-    (0..10_000).for_each(|at| writer.sample(&format!("series_{at}"), &[], 1.0, 7));
+    for at in 0..10_000 {
+        writer.sample(&format!("series_{at}"), &[], 1.0, 7);
+    }
     view.series(1, &intake_meta(T0), &writer.finish()).unwrap();
     let stats = view.stats();
     assert!((1 << 19..(1 << 19) + 1_000).contains(&stats.bytes), "{stats:?}");

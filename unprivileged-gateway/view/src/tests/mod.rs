@@ -91,7 +91,8 @@ fn lines_carry_the_labels_and_metadata_that_loki_would_get() {
 #[test]
 fn a_frame_names_the_labels_of_its_lines() {
     let labels = [("host.name", "host"), ("service.name", "")].map(|(name, label)| (name.into(), label.into())).into();
-    let (view, resource) = (view(), [("host.name", "n1"), ("service.name", "cron")]);
+    let view = view();
+    let resource = [("host.name", "n1"), ("service.name", "cron")];
     view.logs(1, &IntakeMetadata { labels, ..intake_meta(T0) }, &request(&resource, vec![record(T0, 9, "x")])).unwrap();
     let line = query(&view, LogFilter::default()).lines.remove(0);
     assert_eq!((line.labels, line.service.as_str()), ([("host".into(), "n1".into())].into(), "cron"));
@@ -459,13 +460,15 @@ fn varied() -> Vec<u8> {
     let resource = [("service.name", "pay"), ("service.namespace", "shop"), ("k8s.pod.name", "p"), ("host.name", "h")];
     let mut request = LogsData::decode(&*request(&resource, records)).unwrap();
     let scope = request.resource_logs[0].scope_logs[0].scope.as_mut().unwrap();
-    (scope.name, scope.version) = ("lib".to_owned(), "1.2".to_owned());
+    scope.name = "lib".to_owned();
+    scope.version = "1.2".to_owned();
     request.encode_to_vec()
 }
 
 #[test]
 fn the_view_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
-    let (raw, intake_meta) = (varied(), intake_meta(T0));
+    let raw = varied();
+    let intake_meta = intake_meta(T0);
     let mut encoder = ::logs::loki::Encoder::new(::logs::loki::Options::default());
     let added = encoder.add(1, &intake_meta, &raw);
     assert!(added.rejected_records.is_empty() && added.malformed.is_none());

@@ -13,7 +13,8 @@ use tokio_util::sync::CancellationToken;
 const CLIENT: i32 = 3;
 
 fn config(directory: &std::path::Path) -> Config {
-    let (file, storage) = (directory.join("gateway.yaml"), directory.join("wal"));
+    let file = directory.join("gateway.yaml");
+    let storage = directory.join("wal");
     let sections = "local_view: { window: 5m }\nservice_graph: { peer_attributes: [ partner ] }";
     let text = format!("storage: {{ path: '{}', max: 64MiB, shards: 2 }}\n{sections}", storage.display());
     std::fs::write(&file, text).unwrap();
@@ -33,8 +34,10 @@ async fn store_trace(store: &Store, age_s: u64, spans: Vec<Span>) {
     let resource = Some(Resource { attributes: attributes(&[("service.name", "orders")]), ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }];
-    let body = vec![ExportTraceServiceRequest { resource_spans }.encode_to_vec().into()];
-    let (signal, kind, source) = (Signal::Traces, FrameKind::OtlpTraces, Source::OtlpGrpc);
+    let body = vec![TracesData { resource_spans }.encode_to_vec().into()];
+    let signal = Signal::Traces;
+    let kind = FrameKind::OtlpTraces;
+    let source = Source::OtlpGrpc;
     store
         .append_and_sync(IncomingFrame { signal, kind, items, intake_meta, body, source, origin: None })
         .await
@@ -59,7 +62,9 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
     drop(before);
 
     // The listeners may store a request before the readers start.
-    let (store, view, stop) = (Store::open(&config, Telemetry::new()).unwrap(), view(), CancellationToken::new());
+    let store = Store::open(&config, Telemetry::new()).unwrap();
+    let view = view();
+    let stop = CancellationToken::new();
     store_trace(&store, 0, vec![request(4, "after")]).await;
     let readers = reader::start(&config, &store, &view, &stop).unwrap();
     store_trace(&store, 0, vec![request(5, "last")]).await;
@@ -71,6 +76,8 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
     assert_eq!((routes, page.summary.error_trend.iter().sum::<u64>()), (vec!["after", "before", "last"], 4));
     assert_eq!(page.calls.iter().map(|call| &*call.to.name).collect::<Vec<_>>(), ["bank"]);
     stop.cancel();
-    readers.into_iter().for_each(|reader| reader.join().unwrap());
+    for reader in readers {
+        reader.join().unwrap();
+    }
     store.close();
 }

@@ -37,7 +37,8 @@ impl System {
             ..ResourceSpans::default()
         };
         let raw = TracesData { resource_spans: spans.into_iter().map(of).collect() }.encode_to_vec();
-        let (now, intake_meta) = (self.now(), intake_meta(self.now()));
+        let now = self.now();
+        let intake_meta = intake_meta(self.now());
         self.view.traces(self.second, &intake_meta, &raw).unwrap();
         self.analyzer.read(&Input::new(&raw, &intake_meta), now);
         self.analyzer.expire(now);
@@ -69,7 +70,8 @@ fn failed(span: Span) -> Span {
 
 /// Of four requests, one reads the history. From second 300 on that is slow, and the orders of one tenant fail.
 fn orders(seconds: u64) -> System {
-    let (mut system, mut random) = (System::new(), fastrand::Rng::with_seed(1));
+    let mut system = System::new();
+    let mut random = fastrand::Rng::with_seed(1);
     for second in 0..seconds {
         let (route, sql, ms) = match second % 4 {
             0 => (
@@ -79,9 +81,11 @@ fn orders(seconds: u64) -> System {
             ),
             _ => ("POST /orders", format!("INSERT INTO o VALUES ('{second}')"), 5),
         };
-        let (tenant, port) = (["acme corp", "b", "c", "d", "e"][second as usize % 5], random.u16(..).to_string());
+        let tenant = ["acme corp", "b", "c", "d", "e"][second as usize % 5];
+        let port = random.u16(..).to_string();
         let has_failed = second >= 300 && second % 5 == 0 && second % 4 != 0;
-        let (status, zone) = (if has_failed { "500" } else { "200" }, ["x", "y"][random.usize(..2)]);
+        let status = if has_failed { "500" } else { "200" };
+        let zone = ["x", "y"][random.usize(..2)];
         let pairs =
             [("http.route", route), ("tenant", tenant), ("port", &port), ("zone", zone), ("http.status_code", status)];
         let mut request = named(route, 2, SpanIds { id: 1, parent: 0 }, ms + 10, &pairs);
@@ -110,7 +114,9 @@ fn the_page_names_the_statement_the_exception_and_what_differs() {
         let texts: Vec<_> = page.statements.iter().map(|row| (&*row.text, row.max_ms)).collect();
         assert_eq!(texts, [("SELECT \"e\".\"id\" FROM e WHERE n = ?", 920.0), ("INSERT INTO o VALUES (?)", 5.0)]);
         assert!(page.statements[0].p95_ms > 870.0);
-        page.statements.iter().for_each(|row| assert_eq!(system.found("orders", &row.search), row.calls));
+        for row in &page.statements {
+            assert_eq!(system.found("orders", &row.search), row.calls);
+        }
         let [exception] = &page.exceptions[..] else { panic!("{:?}", page.exceptions) };
         assert_eq!(
             (&*exception.name, &*exception.message, exception.traces),
@@ -171,10 +177,8 @@ fn the_map_has_databases_and_queues_and_names_a_callee_that_is_down() {
     let address = [("server.address", "10.0.0.7"), ("server.port", "8081")];
     let queue = [("messaging.system", "kafka"), ("messaging.destination.name", "mail")];
     for second in 0..420 {
-        let (root, call) = (
-            named("POST /", 2, SpanIds { id: 1, parent: 0 }, 30, &[]),
-            named("POST", CLIENT, SpanIds { id: 2, parent: 1 }, 9, &address),
-        );
+        let root = named("POST /", 2, SpanIds { id: 1, parent: 0 }, 30, &[]);
+        let call = named("POST", CLIENT, SpanIds { id: 2, parent: 1 }, 9, &address);
         let mut spans = vec![
             (
                 "orders",
@@ -202,7 +206,9 @@ fn the_map_has_databases_and_queues_and_names_a_callee_that_is_down() {
     let map = system.view.service_map(system.now() / 1_000_000);
     let mut calls: Vec<_> = map.calls.iter().map(|call| (&*call.from.name, &*call.to.name, call.to.kind)).collect();
     calls.sort();
-    let (service, database, queue) = (NodeKind::Service, NodeKind::Database, NodeKind::Queue);
+    let service = NodeKind::Service;
+    let database = NodeKind::Database;
+    let queue = NodeKind::Queue;
     let expected = [
         ("mail", "mailer", service),
         ("orders", "billing", service),

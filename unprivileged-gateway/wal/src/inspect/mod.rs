@@ -126,7 +126,8 @@ impl Inspection {
             let mut t = Take(&b);
             Some(Epoch { counter: t.u64()?, random: t.u64()? })
         });
-        (inspection.node, inspection.epoch) = (node, epoch);
+        inspection.node = node;
+        inspection.epoch = epoch;
         inspection.logs = logs_in(path).map_err(|source| InspectError::Unreadable { path: path.into(), source })?;
         Ok(inspection)
     }
@@ -329,7 +330,8 @@ impl LogView {
             let visible = inner.visible.lock();
             (visible.segments.clone(), visible.totals, visible.closed.clone())
         };
-        let (mut spans, mut ends) = (Vec::new(), BTreeMap::new());
+        let mut spans = Vec::new();
+        let mut ends = BTreeMap::new();
         for s in &segments {
             match recover::open_segment_file(&*inner.disk, s.n, &mut ends) {
                 Ok(segment_file) => spans.push(SegmentRange::new(&segment_file, s, s.end, s.end)),
@@ -375,7 +377,8 @@ impl LogView {
         if cursor.seq >= self.next_seq {
             return Waiting::default();
         }
-        let (items, bytes) = (self.items.saturating_sub(cursor.items), self.payload_bytes.saturating_sub(cursor.bytes));
+        let items = self.items.saturating_sub(cursor.items);
+        let bytes = self.payload_bytes.saturating_sub(cursor.bytes);
         let frame = |found| match found {
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(frame.appended_at),
             _ => None,

@@ -173,7 +173,8 @@ impl<'a> Walk<'a> {
     /// Advances in an open segment whose next frame has not been read yet.
     fn step(&mut self, i: usize) -> Option<Found> {
         let source = &mut self.open[i];
-        let (segment, span) = (source.segment, &self.view.spans[source.segment]);
+        let segment = source.segment;
+        let span = &self.view.spans[source.segment];
         let found = source.scanner.next();
         if let scan::ScanStep::Record(r) = &found {
             self.view.read.fetch_add(r.header.record_bytes() as u64, Relaxed);

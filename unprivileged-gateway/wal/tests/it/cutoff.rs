@@ -7,7 +7,8 @@ use wal::simulated_disk::SimulatedDisk;
 use wal::*;
 
 fn open(disk: &SimulatedDisk, segment_bytes: u64, now: u64) -> Log {
-    let (mut rng, epoch) = (Prng(now), Epoch { counter: now, random: now });
+    let mut rng = Prng(now);
+    let epoch = Epoch { counter: now, random: now };
     let space = Space::new(1 << 30, &["logs"]);
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || rng.next()));
     let options = LogOptions { segment_bytes, tail_bytes: 20_000, ..options };
@@ -31,7 +32,8 @@ fn several_wals_keep_the_newest_frames_of_all() {
         // The WAL, the sequence number and the size of each frame, oldest first. The first WAL is the busy one.
         let mut frames = Vec::new();
         for now in 10..300 {
-            let (at, bytes) = (rng.below(20).saturating_sub(17) as usize, 1 + rng.below(4000));
+            let at = rng.below(20).saturating_sub(17) as usize;
+            let bytes = 1 + rng.below(4000);
             frames.push((at, logs[at].stats().next_seq, bytes));
             append(&logs[at], bytes, now, now);
             if rng.below(100) == 0 {
@@ -41,7 +43,8 @@ fn several_wals_keep_the_newest_frames_of_all() {
         let from = [1 + rng.below(100), 1 + rng.below(3), 1];
         frames.retain(|(at, seq, _)| *seq >= from[*at]);
         for limit in [0, 1, 5_000, rng.below(400_000), rng.below(400_000), u64::MAX] {
-            let (mut expected, mut kept) = (logs.each_ref().map(|log| log.stats().next_seq), 0);
+            let mut expected = logs.each_ref().map(|log| log.stats().next_seq);
+            let mut kept = 0;
             for (at, seq, bytes) in frames.iter().rev() {
                 kept += bytes;
                 if kept <= limit {
@@ -56,8 +59,10 @@ fn several_wals_keep_the_newest_frames_of_all() {
 
 #[test]
 fn the_cut_by_age_never_passes_a_younger_frame() {
-    let (disk, mut rng) = (SimulatedDisk::new(1), Prng(1));
-    let (mut log, mut times) = (open(&disk, 10_000, 1), Vec::new());
+    let disk = SimulatedDisk::new(1);
+    let mut rng = Prng(1);
+    let mut log = open(&disk, 10_000, 1);
+    let mut times = Vec::new();
     for now in 100..300 {
         // A slow scrape is appended well after the time that it carries.
         times.push(now - rng.below(20));
@@ -76,7 +81,9 @@ fn the_cut_by_age_never_passes_a_younger_frame() {
 fn a_clock_that_was_set_back_does_not_expire_earlier_frames() {
     let disk = SimulatedDisk::new(1);
     let log = open(&disk, 10_000, 500);
-    (1000..1005).for_each(|now| append(&log, 1000, now, now));
+    for now in 1000..1005 {
+        append(&log, 1000, now, now);
+    }
     assert_eq!(open(&disk, 10_000, 7).first_since(1, 900).unwrap(), 1);
 }
 
@@ -84,7 +91,9 @@ fn a_clock_that_was_set_back_does_not_expire_earlier_frames() {
 fn a_search_skips_damage_without_counting_it() {
     let disk = SimulatedDisk::new(1);
     let log = open(&disk, 10_000, 1);
-    (1..=100).for_each(|now| append(&log, 1000, now, now));
+    for now in 1..=100 {
+        append(&log, 1000, now, now);
+    }
     disk.remove("0000000000000001.seg").unwrap();
     let oldest = log.first_since(1, 0).unwrap();
     assert_eq!((log.newest(u64::MAX).unwrap(), log.stats().damage.len()), (oldest, 0));

@@ -53,7 +53,9 @@ fn read_back(disk: &SimulatedDisk) -> ReadBack {
     log.register(&[a()], 4).unwrap();
     let mut reported: Vec<_> = recovery.torn.iter().chain(&recovery.damaged).map(|r| (r.from, r.to)).collect();
     let mut reader = log.reader(1);
-    let (mut fids, mut items_skipped, mut last) = (BTreeSet::new(), 0, 0);
+    let mut fids = BTreeSet::new();
+    let mut items_skipped = 0;
+    let mut last = 0;
     loop {
         let batch = reader.read(10_000).unwrap();
         reported.extend(batch.skipped.iter().map(|s| (s.from, s.to)));
@@ -97,7 +99,8 @@ fn one_flipped_bit_loses_only_nearby_frames() {
     let mut rng = Prng(9);
     for round in 0..500 {
         let (name, len) = &files[rng.below(files.len() as u64) as usize];
-        let (at, bit) = (rng.below(*len as u64) as usize, rng.below(8) as u8);
+        let at = rng.below(*len as u64) as usize;
+        let bit = rng.below(8) as u8;
         let damaged = disk.fork();
         assert!(damaged.flip(name, at, bit));
         // A lost length costs up to 64 KiB, which is more than one of these segments holds.

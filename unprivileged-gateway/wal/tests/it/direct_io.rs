@@ -37,7 +37,8 @@ fn padded_groups_survive_power_cuts_and_failed_writes() {
 fn open(kind: &str, tail_bytes: usize, retain_ns: u64) -> (Log, SimulatedDisk) {
     let disk = SimulatedDisk::new(1);
     disk.set_block_bytes(BLOCK_BYTES);
-    let (epoch, space) = (Epoch { counter: 1, random: 1 }, Space::new(1 << 30, &["logs"]));
+    let epoch = Epoch { counter: 1, random: 1 };
+    let space = Space::new(1 << 30, &["logs"]);
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(|| 7));
     let (log, _) = Log::open(Arc::new(disk.clone()), LogOptions { tail_bytes, retain_ns, ..options }, 1).unwrap();
     log.register(&[Destination { kind: kind.into(), name: "a".into(), ..Destination::default() }], 1).unwrap();
@@ -53,7 +54,9 @@ fn commit_1000_bytes(log: &Log) {
 fn direct_writes(tail_bytes: usize, retain_ns: u64) -> u64 {
     let (log, disk) = open("loki", tail_bytes, retain_ns);
     let before = disk.direct_writes();
-    (0..10).for_each(|_| commit_1000_bytes(&log));
+    for _ in 0..10 {
+        commit_1000_bytes(&log);
+    }
     disk.direct_writes() - before
 }
 
@@ -79,7 +82,9 @@ fn a_destination_is_outrun_only_while_it_could_catch_up_in_memory() {
     assert_eq!(outrunning_after("view"), [0; 0], "the local view must not delay commits");
 
     let (log, _) = open("loki", 3_300, 0);
-    (0..3).for_each(|_| commit_1000_bytes(&log));
+    for _ in 0..3 {
+        commit_1000_bytes(&log);
+    }
     assert_eq!(log.reader(0).read(usize::MAX).unwrap().frames.len(), 3);
     assert!(!log.is_outrunning(), "the frames are being sent, and the reader needs more");
 }

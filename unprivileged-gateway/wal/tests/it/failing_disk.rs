@@ -97,7 +97,8 @@ fn a_frame_does_not_overtake_the_refused_one_it_follows() {
     log.register(&[a()], 1).unwrap();
     let file = FileKey { id: [1; 16], generation: 0 };
     let piece = |fid: u64, after: u64| {
-        let (body, origin) = (payload(fid, 100), FrameOrigin::LogBytes { file, offset: fid * 10, len: 10 });
+        let body = payload(fid, 100);
+        let origin = FrameOrigin::LogBytes { file, offset: fid * 10, len: 10 };
         log.append(NewFrame {
             parts: &[&body],
             items: 1,

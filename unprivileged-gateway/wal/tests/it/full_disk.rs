@@ -10,7 +10,8 @@ use wal::*;
 const FRAMES: u64 = 60;
 
 fn open(disk: &SimulatedDisk, start: u64) -> (Log, Recovery) {
-    let (mut rng, epoch) = (Prng(start), Epoch { counter: start, random: start });
+    let mut rng = Prng(start);
+    let epoch = Epoch { counter: start, random: start };
     let space = Space::new(1 << 20, &["logs"]);
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || rng.next()));
     Log::open(Arc::new(disk.clone()), LogOptions { segment_bytes: 16 << 10, ..options }, 1).unwrap()
@@ -173,7 +174,9 @@ fn a_new_destination_counts_a_refused_frame_that_is_recovered() {
         let (log, _) = open(&disk, 1);
         append(&log).unwrap();
         // The frame is written, but its sync and the retry fail.
-        [1, 2].into_iter().for_each(|after| disk.arm(after, simulated_disk::Fault::Fail));
+        for after in [1, 2] {
+            disk.arm(after, simulated_disk::Fault::Fail);
+        }
         assert!(log.commit(2).is_err());
         assert!(log.register(&[Destination { from, ..destination("a") }], 3).unwrap().unsaved.is_some());
         log.reopen(4).unwrap();
@@ -183,8 +186,10 @@ fn a_new_destination_counts_a_refused_frame_that_is_recovered() {
 
 #[test]
 fn retained_segments_are_deleted_when_the_disk_is_full() {
-    let (disk, mut rng) = (with_backlog(1, &[destination("a")]), Prng(2));
-    let (epoch, space) = (Epoch { counter: 2, random: 2 }, Space::new(1 << 20, &["logs"]));
+    let disk = with_backlog(1, &[destination("a")]);
+    let mut rng = Prng(2);
+    let epoch = Epoch { counter: 2, random: 2 };
+    let space = Space::new(1 << 20, &["logs"]);
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || rng.next()));
     let _ = disk.remove("reserve");
     // There is space for cursors, but not for the reserve.

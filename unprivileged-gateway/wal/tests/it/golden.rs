@@ -46,7 +46,8 @@ fn body(i: u64) -> Vec<u8> {
 }
 
 fn append(log: &Log, i: u64, origin: Option<&FrameOrigin>) -> u64 {
-    let (bytes, done) = (body(i), [DestinationId::new("loki", "elsewhere")]);
+    let bytes = body(i);
+    let done = [DestinationId::new("loki", "elsewhere")];
     let lz4 = i % 2 == 1;
     let frame = NewFrame {
         parts: &[&bytes],
@@ -179,7 +180,9 @@ fn decode(b: &[u8]) -> (Vec<(char, u64)>, usize) {
     let header_len = u32_at(b, 12) as usize;
     assert_eq!(crc32c::crc32c(&b[..header_len - 4]), u32_at(b, header_len - 4));
     assert_eq!(u32_at(b, 28) as usize * 16 + 140, header_len, "each recorded end has 16 bytes");
-    let (nonce, mut at, mut found) = (u64_at(b, 48), header_len, Vec::new());
+    let nonce = u64_at(b, 48);
+    let mut at = header_len;
+    let mut found = Vec::new();
     while at < b.len() {
         if b[at..].starts_with(b"BHsync1\n") {
             assert_eq!(crc32c::crc32c(&b[at..at + 76]), u32_at(b, at + 76));
@@ -191,7 +194,8 @@ fn decode(b: &[u8]) -> (Vec<(char, u64)>, usize) {
         if !b[at..].starts_with(b"BHr1") {
             break;
         }
-        let (payload, ext) = (u32_at(b, at + 8) as usize, u32_at(b, at + 12) as usize & 0xffff);
+        let payload = u32_at(b, at + 8) as usize;
+        let ext = u32_at(b, at + 12) as usize & 0xffff;
         let seed = crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), &(at as u64).to_le_bytes());
         let header = crc32c::crc32c_append(seed, &b[at..at + 100]);
         let header = crc32c::crc32c_append(header, &b[at + 104..at + 104 + ext]);

@@ -38,12 +38,17 @@ fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
 
     let mut transfer = HandOverReader::of(&log, |_| true);
     let Some(EpochRange { mut next, .. }) = transfer.open().unwrap() else { panic!("expected a backlog") };
-    let (mut frames, mut waits, mut advances) = (0, 0, Vec::new());
+    let mut frames = 0;
+    let mut waits = 0;
+    let mut advances = Vec::new();
     loop {
         match transfer.next_item().unwrap() {
             HandOverItem::Gap { from, to, damaged: 0 } if from == next && to > from => next = to,
             // Bit 1 means that `b` already has the frame.
-            HandOverItem::Frame { frame, done: 2 } if frame.seq == next => (next, frames) = (next + 1, frames + 1),
+            HandOverItem::Frame { frame, done: 2 } if frame.seq == next => {
+                next += 1;
+                frames += 1;
+            }
             HandOverItem::Wait => {
                 assert_eq!(transfer.unacked_count(), UNACKED_MAX);
                 advances.extend(transfer.ack(next).unwrap());

@@ -82,7 +82,8 @@ fn an_index_overwritten_with_garbage_is_discarded() {
 #[test]
 fn an_index_of_another_wal_is_not_used() {
     let dir = tempfile::tempdir().unwrap();
-    let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let a = tempfile::tempdir().unwrap();
+    let b = tempfile::tempdir().unwrap();
     fill(&log(a.path(), 1), 400);
     let first = log(a.path(), 2);
     let index = Index::open(&dir.path().join("index"));

@@ -55,12 +55,11 @@ fn every_file(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, std::time::SystemTime)
     for entry in fs::read_dir(path).unwrap() {
         let path = entry.unwrap().path();
         let modified = fs::metadata(&path).unwrap().modified().unwrap();
-        match path.is_dir() {
-            true => {
-                all.extend(every_file(&path));
-                all.insert(path, (Vec::new(), modified));
-            }
-            false => drop(all.insert(path.clone(), (fs::read(path).unwrap(), modified))),
+        if path.is_dir() {
+            all.extend(every_file(&path));
+            all.insert(path, (Vec::new(), modified));
+        } else {
+            all.insert(path.clone(), (fs::read(path).unwrap(), modified));
         }
     }
     all
@@ -84,7 +83,8 @@ fn everything_is_read_and_nothing_is_modified() {
     let held = directory(dir.path());
     fill(&open(&held, "logs"));
     open(&held, "traces").register(&[], 1).unwrap();
-    let (node, epoch) = (held.node(), held.epoch());
+    let node = held.node();
+    let epoch = held.epoch();
     drop(held);
     fs::write(dir.path().join("logs/new.tmp"), b"left by a recovery").unwrap();
     let before = every_file(dir.path());
@@ -182,7 +182,8 @@ fn damage_is_reported_with_file_and_offset_and_the_rest_is_still_read() {
     assert_eq!(seqs(&view, 0), (1..200).filter(|seq| *seq != 50).collect::<Vec<_>>());
     let sum = view.verify();
     assert!(!sum.is_whole());
-    let (a, b) = (&sum.stretches[0], &sum.stretches[1]);
+    let a = &sum.stretches[0];
+    let b = &sum.stretches[1];
     assert_eq!((&a.file, a.from, a.to, a.was_synced), (&victim.file, victim.at, victim.at + victim.bytes, true));
     assert_eq!((&b.file, b.from, b.was_synced), (&torn.file, torn.at, false));
     assert_eq!((sum.damaged_bytes, sum.torn_bytes), (victim.bytes, 1000));

@@ -19,14 +19,17 @@ impl Storage {
     fn filled() -> (Storage, Log) {
         let storage = Storage(tempfile::tempdir().unwrap());
         let log = storage.open(1).0;
-        (0..FRAMES).for_each(|_| append(&log));
+        for _ in 0..FRAMES {
+            append(&log);
+        }
         log.advance(&destination("a").id(), 3, 2 * ITEMS, 0);
         let _ = log.commit(1).unwrap();
         (storage, log)
     }
 
     fn open(&self, start: u64) -> (Log, Recovery) {
-        let (epoch, mut nonce) = (Epoch { counter: start, random: start }, start << 32);
+        let epoch = Epoch { counter: start, random: start };
+        let mut nonce = start << 32;
         let nonce = Box::new(move || {
             nonce += 1;
             nonce
@@ -63,7 +66,8 @@ fn append(log: &Log) {
 /// Reads the backlog of `loki/a`. Returns the records that were read and those that were reported as damaged.
 fn deliver(log: &Log) -> (u64, u64) {
     let mut reader = log.reader(log.cursor(&destination("a").id()).unwrap().seq);
-    let (mut read, mut damaged) = (0, 0);
+    let mut read = 0;
+    let mut damaged = 0;
     loop {
         let batch = reader.read(4000).unwrap();
         if batch.frames.is_empty() && batch.skipped.is_empty() {
@@ -76,11 +80,15 @@ fn deliver(log: &Log) -> (u64, u64) {
 }
 
 fn remove(segments: &[PathBuf]) {
-    segments.iter().for_each(|path| fs::remove_file(path).unwrap());
+    for path in segments {
+        fs::remove_file(path).unwrap();
+    }
 }
 
 fn zero(segments: &[PathBuf]) {
-    segments.iter().for_each(|path| fs::write(path, vec![0; fs::read(path).unwrap().len()]).unwrap());
+    for path in segments {
+        fs::write(path, vec![0; fs::read(path).unwrap().len()]).unwrap();
+    }
 }
 
 type Loss = (&'static str, fn(&[PathBuf]));

@@ -29,7 +29,8 @@ fn number(name: &str, default: u64) -> u64 {
 
 #[test]
 fn every_simulated_run_keeps_the_invariants() {
-    let (first, runs) = (number("BULKHEAD_SEED", 1), number("BULKHEAD_RUNS", 400));
+    let first = number("BULKHEAD_SEED", 1);
+    let runs = number("BULKHEAD_RUNS", 400);
     for seed in first..first + runs {
         let mut rng = Prng(seed.wrapping_mul(77));
         let weights = match seed % 4 {
@@ -61,7 +62,8 @@ fn forwarded_frames_are_rewound_to_a_gap_and_file_bytes_are_deduplicated() {
     };
     let log = open(1);
     let epoch = Epoch { counter: 8, random: 8 };
-    let (node, stream) = (NodeId([5; 16]), Stream::Gateway(NodeId([5; 16]), epoch));
+    let node = NodeId([5; 16]);
+    let stream = Stream::Gateway(NodeId([5; 16]), epoch);
     let hop = |log: &Log, seq| {
         let origin = FrameOrigin::Gateway { node, epoch, seq };
         log.append(NewFrame { parts: &[b"x"], items: 1, origin: Some(&origin), ..NewFrame::default() }).unwrap()

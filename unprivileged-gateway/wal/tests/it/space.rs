@@ -37,7 +37,8 @@ fn append(log: &Log, fid: u64) -> Result<u64, Refused> {
 fn the_local_view_is_evicted_before_a_sender_is_refused() {
     let space = Space::new(1 << 20, &["logs"]);
     let log = open(&SimulatedDisk::new(1), "logs", &space, 0);
-    let (sink, view) = (destination("loki", "a"), destination("view", "local"));
+    let sink = destination("loki", "a");
+    let view = destination("view", "local");
     log.register(&[sink.clone(), view.clone()], 1).unwrap();
     let mut reader = log.reader(1);
     assert_eq!(append(&log, 1).unwrap(), 1);
@@ -114,8 +115,8 @@ fn retained_segments_give_way_to_the_backlog_of_another_wal_but_not_to_its_retai
 #[test]
 fn a_wal_that_is_never_drained_leaves_the_others_their_share() {
     let space = Space::new(4 << 20, &["logs", "traces", QUARANTINE]);
-    let (logs, traces) =
-        (open(&SimulatedDisk::new(1), "logs", &space, 0), open(&SimulatedDisk::new(2), "traces", &space, 0));
+    let logs = open(&SimulatedDisk::new(1), "logs", &space, 0);
+    let traces = open(&SimulatedDisk::new(2), "traces", &space, 0);
     for log in [&logs, &traces] {
         log.register(&[destination("otlp", "a")], 1).unwrap();
     }
@@ -137,7 +138,8 @@ fn a_wal_that_is_never_drained_leaves_the_others_their_share() {
 
 #[test]
 fn nothing_is_deleted_before_the_registrations_of_this_start_are_synced() {
-    let (disk, space) = (SimulatedDisk::new(1), Space::new(1 << 30, &["logs"]));
+    let disk = SimulatedDisk::new(1);
+    let space = Space::new(1 << 30, &["logs"]);
     let sink = destination("loki", "a");
     let wanted = std::slice::from_ref(&sink);
     let log = open(&disk, "logs", &space, 0);

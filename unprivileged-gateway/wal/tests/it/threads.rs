@@ -36,7 +36,8 @@ fn open(dir: &std::path::Path, start: u64) -> Log {
 fn take_all(log: &Log, name: &str, bytes: usize, done: &AtomicBool) -> Vec<u64> {
     let id = DestinationId::new("sink", name);
     let mut reader = log.reader(log.cursor(&id).unwrap().seq);
-    let (mut got, mut last) = (Vec::new(), 0);
+    let mut got = Vec::new();
+    let mut last = 0;
     while (got.len() as u64) < APPENDERS * FRAMES {
         assert!(!done.load(SeqCst), "another thread failed");
         let batch = reader.read(bytes).unwrap();
@@ -73,7 +74,8 @@ fn every_frame_reaches_every_reader_once_and_in_order_while_all_run_together() {
         let readers: Vec<_> = [("fast", 1 << 20), ("slow", 3000)]
             .map(|(name, bytes)| {
                 scope.spawn({
-                    let (log, done) = (log.clone(), &done);
+                    let log = log.clone();
+                    let done = &done;
                     move || take_all(&log, name, bytes, done)
                 })
             })

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::simulated::network::{Prng, SECOND, SimNetwork};
+use super::network::{Prng, SECOND, SimNetwork};
 use cluster::{Effect, MemberInfo, MemberState, Node, PACKET_BYTES_MAX, Refused, Secret, Settings};
 
 const NOW: Duration = Duration::from_secs(100);
@@ -49,11 +49,13 @@ fn outgoing(node: &mut Node) -> Vec<(SocketAddr, bool, Vec<u8>)> {
 
 /// Delivers messages between the two until none is pending, and returns them.
 fn introduce(a: &mut Node, b: &mut Node, now: Duration) -> Vec<(bool, Vec<u8>)> {
-    let (at_a, at_b) = (own(a), own(b));
+    let at_a = own(a);
+    let at_b = own(b);
     a.join(now, &[at_b]);
     let mut carried = Vec::new();
     loop {
-        let (from_a, from_b) = (outgoing(a), outgoing(b));
+        let from_a = outgoing(a);
+        let from_b = outgoing(b);
         if from_a.is_empty() && from_b.is_empty() {
             return carried;
         }
@@ -63,7 +65,7 @@ fn introduce(a: &mut Node, b: &mut Node, now: Duration) -> Vec<(bool, Vec<u8>)> 
                 assert_eq!(to, own(other));
                 if stream {
                     let response = other.exchange(now, from, &bytes).map_err(|why| why.to_string());
-                    me.exchanged(now, to, response.as_deref().map_err(String::clone));
+                    me.exchanged(now, to, response.as_deref().ok());
                 } else {
                     // The packet may be rejected if the node has changed its identity meanwhile.
                     let _ = other.packet(now, from, &bytes);
@@ -87,7 +89,8 @@ fn refused(node: &Node, why: Refused) -> u64 {
 #[test]
 fn two_nodes_with_the_same_key_and_cluster_name_join() {
     for key in [KEY, None] {
-        let (mut a, mut b) = (node(1, settings("c", key)), node(2, settings("c", key)));
+        let mut a = node(1, settings("c", key));
+        let mut b = node(2, settings("c", key));
         introduce(&mut a, &mut b, NOW);
         assert_eq!((a.members().len(), b.members().len()), (2, 2), "{key:?}");
     }
@@ -101,7 +104,8 @@ fn another_key_another_name_and_no_key_are_refused_with_their_reason() {
         (settings("c", None), Refused::Unsealed),
     ];
     for (theirs, why) in others {
-        let (mut a, mut b) = (node(1, theirs), node(2, settings("c", KEY)));
+        let mut a = node(1, theirs);
+        let mut b = node(2, settings("c", KEY));
         introduce(&mut a, &mut b, NOW);
         assert_eq!((a.members().len(), b.members().len()), (1, 1), "{why:?}");
         assert!(refused(&b, why) > 0, "{why:?}: {:?}", b.counters());
@@ -113,7 +117,9 @@ fn another_key_another_name_and_no_key_are_refused_with_their_reason() {
 fn replayed_packets_are_rejected() {
     let mut world = SimNetwork::new(11, 3);
     world.recording = Some(Vec::new());
-    (0..3).for_each(|at| world.start(at));
+    for at in 0..3 {
+        world.start(at);
+    }
     assert!(world.run_until(10 * SECOND, SimNetwork::agrees).is_some());
     world.run_for(20 * SECOND);
     let recording = world.recording.take().expect("recording was enabled");
@@ -127,7 +133,9 @@ fn replayed_packets_are_rejected() {
         }
         assert_eq!(before, world.with(at, |node, _| node.members()));
     };
-    (0..3).for_each(|at| again(&mut world, at));
+    for at in 0..3 {
+        again(&mut world, at);
+    }
     world.crash(1);
     world.start(1);
     again(&mut world, 1);
@@ -135,7 +143,8 @@ fn replayed_packets_are_rejected() {
 
 #[test]
 fn a_replayed_join_is_rejected() {
-    let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
+    let mut a = node(1, settings("c", KEY));
+    let mut b = node(2, settings("c", KEY));
     let reported = introduce(&mut a, &mut b, NOW);
     let requests: Vec<_> = reported.into_iter().filter(|(stream, _)| *stream).map(|(_, bytes)| bytes).collect();
     assert!(requests.len() >= 2, "expected a Hello and a Push");
@@ -155,11 +164,12 @@ fn a_replayed_join_is_rejected() {
 
 #[test]
 fn a_delayed_join_is_refused() {
-    let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
+    let mut a = node(1, settings("c", KEY));
+    let mut b = node(2, settings("c", KEY));
     a.join(NOW, &[addr(2)]);
     let hello = outgoing(&mut a).remove(0).2;
     let challenge = b.exchange(NOW, addr(1), &hello).expect("a Hello gets a challenge");
-    a.exchanged(NOW, addr(2), Ok(&challenge));
+    a.exchanged(NOW, addr(2), Some(&challenge));
     let push = outgoing(&mut a).remove(0).2;
     let late = b.exchange(NOW + 60 * SECOND, addr(1), &push).expect("a late Push gets another challenge");
     assert_eq!((late.len(), b.members().len()), (challenge.len(), 1));
@@ -168,9 +178,11 @@ fn a_delayed_join_is_refused() {
 /// T-GOS-4: without the key, ten thousand join attempts change only a counter.
 #[test]
 fn ten_thousand_fake_joins_change_nothing() {
-    let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
+    let mut a = node(1, settings("c", KEY));
+    let mut b = node(2, settings("c", KEY));
     introduce(&mut a, &mut b, NOW);
-    let (held, members) = (b.tracked_count(), b.members());
+    let held = b.tracked_count();
+    let members = b.members();
     for n in 0..10_000 {
         let mut fake = node(1000 + n, settings("c", Some(b"a key that was guessed")));
         fake.join(NOW, &[addr(2)]);
@@ -210,7 +222,7 @@ fn a_node_ignores_a_join_to_itself() {
     for _ in 0..10 {
         for (to, _, request) in outgoing(&mut a) {
             let response = a.exchange(NOW, addr(1), &request).map_err(|why| why.to_string());
-            a.exchanged(NOW, to, response.as_deref().map_err(String::clone));
+            a.exchanged(NOW, to, response.as_deref().ok());
         }
     }
     assert_eq!((a.members().len(), a.conflict(), a.counters().conflicts), (1, None, 0));
@@ -225,7 +237,8 @@ fn the_older_of_two_members_with_one_name_keeps_it() {
         let mut rng = Prng(u64::from(n));
         Node::new(settings("c", KEY), named(n), move || rng.roll(), NOW)
     };
-    let (mut older, mut newer) = (new(1), new(2));
+    let mut older = new(1);
+    let mut newer = new(2);
     introduce(&mut newer, &mut older, NOW);
     assert_eq!((older.conflict(), newer.conflict()), (None, Some(addr(1))));
     assert_eq!((older.counters().conflicts, newer.counters().conflicts), (1, 1));
@@ -242,7 +255,8 @@ fn the_older_of_two_members_with_one_name_keeps_it() {
 fn arbitrary_bytes_do_not_crash_a_node() {
     let mut rng = Prng(5);
     for key in [KEY, None] {
-        let (mut a, mut b) = (node(1, settings("c", key)), node(2, settings("c", key)));
+        let mut a = node(1, settings("c", key));
+        let mut b = node(2, settings("c", key));
         let mut real = introduce(&mut a, &mut b, NOW);
         let mut now = NOW;
         for _ in 0..40 {
@@ -262,7 +276,11 @@ fn arbitrary_bytes_do_not_crash_a_node() {
                 match rng.below(3) {
                     0 => bytes.truncate(at),
                     1 => bytes.extend_from_within(at.min(bytes.len())..),
-                    _ => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte = rng.roll() as u8),
+                    _ => {
+                        for byte in bytes.iter_mut().skip(at).take(1) {
+                            *byte = rng.roll() as u8;
+                        }
+                    }
                 }
             }
             let _ = b.packet(now, addr(1), &bytes);

@@ -217,7 +217,8 @@ impl SimNetwork {
 
     /// Runs until `done` is true, and returns the elapsed time, or `None` if that takes longer than `limit`.
     pub(crate) fn run_until(&mut self, limit: Duration, done: impl Fn(&SimNetwork) -> bool) -> Option<Duration> {
-        let (start, end) = (self.now, self.now + limit);
+        let start = self.now;
+        let end = self.now + limit;
         let mut looked = None;
         while looked == Some(self.changes) || !done(self) {
             looked = Some(self.changes);
@@ -333,7 +334,7 @@ impl SimNetwork {
             }
             Event::Request { from, start_count, request, .. } => self.respond(at, from, start_count, &request),
             Event::Response { start_count, with, response, .. } if is_running(&start_count) => {
-                self.with(at, |node, now| node.exchanged(now, with, response.as_deref().map_err(String::clone)));
+                self.with(at, |node, now| node.exchanged(now, with, response.as_deref().ok()));
             }
             Event::Thaw { .. } => {
                 // The order in which a woken process checks its sockets and its clock is undefined.
@@ -348,7 +349,8 @@ impl SimNetwork {
     }
 
     fn respond(&mut self, at: usize, from: usize, start_count: u32, request: &[u8]) {
-        let (with, client) = (self.hosts[at].addr, self.hosts[from].addr);
+        let with = self.hosts[at].addr;
+        let client = self.hosts[from].addr;
         let response = match self.hosts[at].node {
             None => Err("connection refused".to_owned()),
             Some(_) => self.with(at, |node, now| node.exchange(now, client, request)).map_err(|why| {
@@ -404,7 +406,8 @@ impl SimNetwork {
             }
         }
         let Some(node) = &self.hosts[at].node else { return };
-        let (wake, host) = (node.next_deadline(), &self.hosts[at]);
+        let wake = node.next_deadline();
+        let host = &self.hosts[at];
         let ahead = wake.saturating_sub(self.clock(at)) + Duration::from_micros(1);
         if self.now + ahead < host.tick_at {
             let start_count = host.start_count;

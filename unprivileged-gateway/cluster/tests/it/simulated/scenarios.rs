@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::MemberState;
 
-use crate::simulated::network::{MS, NetworkConditions, SECOND, SimNetwork};
+use super::network::{MS, NetworkConditions, SECOND, SimNetwork};
 
 /// The result of one seed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,7 +98,8 @@ fn must_agree(world: &mut SimNetwork, limit: Duration, after: &str) -> Result<Du
 fn check_invariants(world: &SimNetwork) -> Result<(), String> {
     for (at, host) in world.hosts.iter().enumerate() {
         let Some(node) = &host.node else { continue };
-        let (held, most) = (node.tracked_count(), 20 * world.hosts.len() + 20);
+        let held = node.tracked_count();
+        let most = 20 * world.hosts.len() + 20;
         if held > most {
             return Err(format!(
                 "node-{at} tracks {held} entries; the maximum is {most} for {} members",
@@ -195,7 +196,9 @@ fn streams_only(world: &mut SimNetwork) -> Result<(), String> {
 pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, InvariantViolation> {
     let mut world = SimNetwork::new(seed, size);
     world.net.loss = loss;
-    (0..size).for_each(|at| world.start(at));
+    for at in 0..size {
+        world.start(at);
+    }
     let known = must_agree(&mut world, SETTLED, "joining").and_then(|_| {
         let quiet = world.rng.between(5 * SECOND, 15 * SECOND);
         world.run_for(quiet);
@@ -218,7 +221,9 @@ pub(crate) enum MembershipChange {
 /// Returns how long some target had no owner, and how long some had several, after such a change.
 pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Duration), InvariantViolation> {
     let mut world = SimNetwork::new(seed, 7);
-    (0..6).for_each(|at| world.start(at));
+    for at in 0..6 {
+        world.start(at);
+    }
     must_agree(&mut world, SETTLED, "joining").map_err(|what| InvariantViolation { seed, at: world.now, what })?;
     world.run_for(5 * SECOND);
     match what {
@@ -230,9 +235,12 @@ pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Dura
         }
         MembershipChange::Crashes => world.crash(0),
     }
-    let (end, mut unowned, mut shared) = (world.now + 15 * SECOND, Duration::ZERO, Duration::ZERO);
+    let end = world.now + 15 * SECOND;
+    let mut unowned = Duration::ZERO;
+    let mut shared = Duration::ZERO;
     while world.now < end {
-        let (before, now) = (world.now, world.unowned_and_shared());
+        let before = world.now;
+        let now = world.unowned_and_shared();
         world.run_until_change(end - before);
         unowned += if now.0 { world.now - before } else { Duration::ZERO };
         shared += if now.1 { world.now - before } else { Duration::ZERO };
@@ -243,7 +251,9 @@ pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Dura
 /// Returns the bytes per second that an idle node sends, including headers, once the cluster has settled.
 pub(crate) fn idle(seed: u64, size: usize) -> Result<f64, InvariantViolation> {
     let mut world = SimNetwork::new(seed, size);
-    (0..size).for_each(|at| world.start(at));
+    for at in 0..size {
+        world.start(at);
+    }
     must_agree(&mut world, SETTLED, "joining").map_err(|what| InvariantViolation { seed, at: world.now, what })?;
     world.run_for(30 * SECOND);
     let before: u64 = world.hosts.iter().map(|host| host.sent).sum();

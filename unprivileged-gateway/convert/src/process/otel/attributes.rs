@@ -31,7 +31,8 @@ impl ProcessorContext<'_> {
     ) {
         let text =
             |conversion: &mut Conversion, name: &str| conversion.plain(action, name).filter(|text| !text.is_empty());
-        let (key, verb) = (text(conversion, "key").unwrap_or_default(), text(conversion, "action").unwrap_or_default());
+        let key = text(conversion, "key").unwrap_or_default();
+        let verb = text(conversion, "action").unwrap_or_default();
         let here = SourceSection { at: action.at, ..part };
         let lost = |conversion: &mut Conversion, why: &str| {
             let fix = match verb.as_str() {
@@ -43,10 +44,9 @@ impl ProcessorContext<'_> {
         let mut chosen = match chosen(conversion, part, self.signal) {
             Ok(chosen) => chosen,
             Err(why) => {
-                ["include", "exclude"]
-                    .iter()
-                    .filter_map(|key| part.below(key))
-                    .for_each(|one| one.body.mark_all_read());
+                for one in ["include", "exclude"].iter().filter_map(|key| part.below(key)) {
+                    one.body.mark_all_read();
+                }
                 return lost(conversion, &why);
             }
         };

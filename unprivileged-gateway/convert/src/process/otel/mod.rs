@@ -174,7 +174,9 @@ impl ProcessorContext<'_> {
                 conversion.changed(part, what, format!("if the old program had that variable, {fix}"));
                 continue;
             } else if detector != "system" {
-                part.below(detector).iter().for_each(|settings| settings.body.mark_all_read());
+                if let Some(settings) = &part.below(detector) {
+                    settings.body.mark_all_read();
+                }
                 conversion.lost(
                     part,
                     part.at,

@@ -13,13 +13,17 @@ impl ProcessorContext<'_> {
         for other in part.body.0.iter().filter(|entry| !FILTER.contains(&entry.name.as_str())) {
             let what = format!("conditions below `{}` are not supported", other.name);
             other.mark_used();
-            part.each(&other.name).for_each(|inner| inner.body.mark_all_read());
+            for inner in part.each(&other.name) {
+                inner.body.mark_all_read();
+            }
             conversion.lost(part, other.at, what, "add them as stages to `process`");
         }
         let Some(own) = part.below(self.signal) else { return };
         for entry in &own.body.0 {
             let texts = conversion.texts(own, &entry.name);
-            own.each(&entry.name).for_each(|inner| inner.body.mark_all_read());
+            for inner in own.each(&entry.name) {
+                inner.body.mark_all_read();
+            }
             let here = SourceSection { at: entry.at, ..part };
             let known = ["span", "log_record", "metric", "datapoint"].contains(&entry.name.as_str());
             let all = texts.iter().map(|text| text.plain().and_then(ottl::conditions).filter(|_| known));
@@ -42,7 +46,9 @@ impl ProcessorContext<'_> {
     /// Unsupported statements are counted but never quoted, because they may contain secrets.
     pub(super) fn transform(self, conversion: &mut Conversion, part: SourceSection<'_>) {
         let one = singular(self.signal);
-        let (mut failed, mut at, mut copies) = (0, part.at, false);
+        let mut failed = 0;
+        let mut at = part.at;
+        let mut copies = false;
         let name = format!("{one}_statements");
         // A newer syntax has one `statements` block with a list for each signal.
         let later = part.each("statements").flat_map(|block| block.body.all(one));
@@ -76,7 +82,8 @@ impl ProcessorContext<'_> {
                         );
                         continue;
                     }
-                    (failed, at) = (failed + 1, place);
+                    failed += 1;
+                    at = place;
                     continue;
                 };
                 let action = match done {
@@ -145,7 +152,8 @@ fn statements(at: Position, value: &Value, conditions: &Option<Tests>) -> Vec<(P
 /// Returns the conditions of a group of statements, unless they are alternatives or its context is a part of a record.
 fn group_conditions(group: &Body) -> Option<Tests> {
     let texts = |key| group.all(key).flat_map(|entry| statements(entry.at, &entry.value, &None)).map(|found| found.1);
-    let (contexts, conditions): (Vec<Text>, Vec<Text>) = (texts("context").collect(), texts("conditions").collect());
+    let contexts: Vec<Text> = texts("context").collect();
+    let conditions: Vec<Text> = texts("conditions").collect();
     group.take("error_mode");
     let is_record =
         |context: &Text| matches!(context.plain(), Some("resource" | "span" | "log" | "metric" | "datapoint"));

@@ -85,7 +85,8 @@ pub(super) struct Feed {
 impl Feed {
     /// Runs until it is dropped.
     pub(super) async fn run(mut self) {
-        let (mut backoff, mut needs_list) = (Backoff::default(), false);
+        let mut backoff = Backoff::default();
+        let mut needs_list = false;
         loop {
             let Err(failure) = self.follow(&mut needs_list, &mut backoff).await;
             needs_list |= failure == ListWatchError::Outdated;
@@ -116,7 +117,9 @@ impl Feed {
     async fn list(&mut self) -> Result<bool, ListWatchError> {
         let mut page = self.page(PAGE_SIZE, None).await?;
         let end = version_of(&page.metadata.resource_version)?;
-        let (mut oldest, mut bytes, mut omitted_from) = (BTreeMap::new(), 0, u64::MAX);
+        let mut oldest = BTreeMap::new();
+        let mut bytes = 0;
+        let mut omitted_from = u64::MAX;
         loop {
             for event in page.items.into_iter().flatten() {
                 let version = version_of(event.resource_version())?;
@@ -131,7 +134,8 @@ impl Feed {
                     && oldest.len() > 1
                     && let Some((version, entry)) = oldest.pop_last()
                 {
-                    (bytes, omitted_from) = (bytes - entry.size(), version);
+                    bytes -= entry.size();
+                    omitted_from = version;
                 }
             }
             let Some(next) = page.metadata.next.filter(|next| !next.is_empty()) else { break };

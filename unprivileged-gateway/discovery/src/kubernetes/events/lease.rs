@@ -68,7 +68,8 @@ impl Election {
         let namespace = namespace.unwrap_or_else(|| client.default_namespace().to_owned());
         let collection = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases");
         let status = status.watches("Lease", "leases", collection.clone());
-        let (name, identity) = (name.to_owned(), identity.to_owned());
+        let name = name.to_owned();
+        let identity = identity.to_owned();
         Election { client, collection, name, identity, status, timing, observed: None }
     }
 
@@ -108,7 +109,8 @@ impl Election {
         }
         if !was_own {
             let transitions = object["spec"]["leaseTransitions"].as_u64().map_or(0, |before| before + 1);
-            (object["spec"]["leaseTransitions"], object["spec"]["acquireTime"]) = (json!(transitions), json!(now()));
+            object["spec"]["leaseTransitions"] = json!(transitions);
+            object["spec"]["acquireTime"] = json!(now());
         }
         let saved = object["metadata"]["annotations"][POSITIONS].as_str().map(serde_json::from_str::<Positions>);
         let positions = saved.transpose().unwrap_or_else(|_| {
@@ -133,13 +135,15 @@ impl Election {
     }
 
     async fn update(&self, lease: &mut HeldLease, holder: &str) -> Result<(), Failure> {
-        let (mut object, sent_at) = (lease.object.clone(), Instant::now());
+        let mut object = lease.object.clone();
+        let sent_at = Instant::now();
         object["metadata"]["annotations"][POSITIONS] = json!(json!(lease.positions).to_string());
         object["spec"]["holderIdentity"] = json!(holder);
         object["spec"]["leaseDurationSeconds"] = json!(self.timing.lease.as_secs().max(1));
         object["spec"]["renewTime"] = json!(now());
         let method = if object["metadata"]["resourceVersion"].is_string() { Method::PUT } else { Method::POST };
-        (lease.object, lease.renewed_at) = (self.send(method, Some(&object)).await?, sent_at);
+        lease.object = self.send(method, Some(&object)).await?;
+        lease.renewed_at = sent_at;
         Ok(())
     }
 

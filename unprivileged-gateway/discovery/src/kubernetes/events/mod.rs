@@ -31,8 +31,15 @@ const BATCH_MAX: usize = 500;
 
 /// The WAL, as the reader sees it.
 pub trait EventSink: Sync {
+    /// Why entries are not stored. The message is for users.
+    type Error: std::fmt::Display;
+
     /// Resolves when the entries are synced, together with these pairs of a key and a position.
-    fn store(&self, entries: &[Entry], positions: &[(String, u64)]) -> impl Future<Output = Result<(), String>> + Send;
+    fn store(
+        &self,
+        entries: &[Entry],
+        positions: &[(String, u64)],
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
     /// Returns the last position that was synced under this key.
     fn stored_position(&self, key: &str) -> Option<u64>;
@@ -52,7 +59,9 @@ pub struct Timing {
 
 impl Default for Timing {
     fn default() -> Timing {
-        let (lease, poll, batch) = (Duration::from_secs(15), Duration::from_secs(2), Duration::from_secs(1));
+        let lease = Duration::from_secs(15);
+        let poll = Duration::from_secs(2);
+        let batch = Duration::from_secs(1);
         Timing { lease, poll, batch, retries: RetryDelays::default() }
     }
 }
@@ -174,7 +183,8 @@ impl<S: EventSink> EventReader<S> {
                 }
                 _ = progress.recv_many(&mut batch, BATCH_MAX) => {}
             }
-            let (is_full, begun) = (batch.len() == BATCH_MAX, Instant::now());
+            let is_full = batch.len() == BATCH_MAX;
+            let begun = Instant::now();
             let (entries, scopes, positions) = apply(batch, lease.positions.clone());
             if entries.is_empty() {
                 lease.positions = positions;
@@ -182,7 +192,7 @@ impl<S: EventSink> EventReader<S> {
             }
             let reached: Vec<_> = scopes.iter().map(|scope| (lease.key(scope), positions.of(scope))).collect();
             if let Err(why) = self.sink.store(&entries, &reached).await {
-                return End::Refused(why);
+                return End::Refused(why.to_string());
             }
             lease.positions = positions;
             if election.renew(lease).await.is_err() {
@@ -197,7 +207,8 @@ impl<S: EventSink> EventReader<S> {
 
 /// Returns the entries of a batch, the scopes that they come from, and the positions after them.
 fn apply(batch: Vec<Progress>, mut positions: Positions) -> (Vec<Entry>, BTreeSet<String>, Positions) {
-    let (mut entries, mut scopes) = (Vec::new(), BTreeSet::new());
+    let mut entries = Vec::new();
+    let mut scopes = BTreeSet::new();
     for progress in batch {
         match progress {
             Progress::Reached { scope, version, entry } => {

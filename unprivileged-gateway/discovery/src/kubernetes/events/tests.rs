@@ -25,6 +25,8 @@ struct Wal {
 }
 
 impl EventSink for Arc<Wal> {
+    type Error = String;
+
     async fn store(&self, entries: &[Entry], positions: &[(String, u64)]) -> Result<(), String> {
         if self.is_full.load(Ordering::SeqCst) {
             return Err("the WAL is full".into());
@@ -72,7 +74,9 @@ impl Cluster {
     }
 
     fn start(&self, member: usize, namespaces: &[&str]) -> Member {
-        let (stop, status, pause) = (CancellationToken::new(), Status::default(), Duration::from_millis(10));
+        let stop = CancellationToken::new();
+        let status = Status::default();
+        let pause = Duration::from_millis(10);
         let namespaces = namespaces.iter().map(|name| (*name).to_owned()).collect();
         let reader = EventReader {
             kubernetes: Kubernetes { api: self.api.url(), ..Kubernetes::default() },
@@ -94,7 +98,9 @@ impl Cluster {
 
     /// The names are not in the order of the versions, as in a real list.
     fn emit(&self, numbers: Range<u32>) {
-        numbers.for_each(|number| self.emit_as("shop", number.reverse_bits(), number));
+        for number in numbers {
+            self.emit_as("shop", number.reverse_bits(), number);
+        }
     }
 
     fn numbers(&self, member: usize) -> Vec<u32> {

@@ -25,7 +25,8 @@ pub(super) async fn label(
     changes: watch::Sender<()>,
 ) {
     let Some(selection) = pods.chosen().for_target(target) else { return };
-    let (mut jobs, mut objects) = (found.changes(), changes.subscribe());
+    let mut jobs = found.changes();
+    let mut objects = changes.subscribe();
     let _ =
         tokio::time::timeout(FIRST_LISTS_TIMEOUT, objects.wait_for(|()| !pods.chosen().is_awaited())).await.map(drop);
     let mut labeller = Labeller { selection, jobs: HashMap::new() };
@@ -143,9 +144,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn targets_of_pods_get_the_labels_that_they_lack_and_follow_their_namespace() {
-        let (found, labelled, pods) = (JobRegistry::default(), JobRegistry::default(), PodIndex::default());
+        let found = JobRegistry::default();
+        let labelled = JobRegistry::default();
+        let pods = PodIndex::default();
         pods.chosen().set_rules(&Arc::from([sample_rule("team", &["pod.label.a.b/team", "namespace.label.team"])]));
-        let (name, namespace) = (("__meta_kubernetes_pod_name", "p"), ("__meta_kubernetes_namespace", "shop"));
+        let name = ("__meta_kubernetes_pod_name", "p");
+        let namespace = ("__meta_kubernetes_namespace", "shop");
         let targets = vec![
             target(&[name, namespace, ("__meta_kubernetes_pod_label_a_b_team", "carts")]),
             target(&[name, namespace]),
@@ -153,7 +157,8 @@ mod tests {
             target(&[namespace]),
         ];
         found.replace_jobs("test", Jobs::from([("j".into(), Arc::new(Job::new("j", Settings::default(), targets)))]));
-        let (changes, mut published) = (watch::Sender::new(()), labelled.changes());
+        let changes = watch::Sender::new(());
+        let mut published = labelled.changes();
         tokio::spawn(label(found, labelled.clone(), pods.clone(), MetadataTarget::Scrapes, changes.clone()));
         let mut set_team = async |team: &str| {
             tokio::task::yield_now().await;
@@ -170,7 +175,9 @@ mod tests {
             labelled.jobs()["j"].clone()
         };
         let teams = |job: &Job| job.targets.iter().map(|t| t.labels.get("team")).collect::<Vec<_>>().join(",");
-        let (first, same, second) = (set_team("sales").await, set_team("sales").await, set_team("support").await);
+        let first = set_team("sales").await;
+        let same = set_team("sales").await;
+        let second = set_team("support").await;
         assert_eq!([teams(&first), teams(&second)], ["carts,sales,own,", "carts,support,own,"]);
         assert!(Arc::ptr_eq(&first, &same) && Arc::ptr_eq(&first.targets[0], &second.targets[0]));
         assert_ne!(

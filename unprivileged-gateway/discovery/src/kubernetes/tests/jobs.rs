@@ -29,7 +29,8 @@ impl Scenario {
     async fn run(&mut self, namespaces: &[&str], scrape: Value) {
         self.watches.shutdown().await;
         let config = json!({ "kubernetes": { "api": self.api.url(), "namespaces": namespaces }, "scrape": scrape });
-        let (config, outputs): (Config, _) = (serde_json::from_value(config).unwrap(), self.outputs.clone());
+        let config: Config = serde_json::from_value(config).unwrap();
+        let outputs = self.outputs.clone();
         self.watches.spawn(async move { run(&config, outputs, clients(), short_delays()).await });
     }
 
@@ -176,7 +177,8 @@ async fn a_failing_kind_holds_back_only_the_jobs_that_need_it() {
 
 #[tokio::test]
 async fn objects_start_and_stop_the_watches_and_lookups_that_they_need() {
-    let (mut scenario, directory) = (Scenario::new().await, tempfile::tempdir().unwrap());
+    let mut scenario = Scenario::new().await;
+    let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("targets.json");
     std::fs::write(&file, r#"[{ "targets": ["file:1"] }]"#).unwrap();
     let spec = json!({

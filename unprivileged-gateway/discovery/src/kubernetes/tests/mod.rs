@@ -37,7 +37,7 @@ impl crate::http_sd::ListClient for TokenEcho {
         &'a self,
         _: &'a crate::Target,
         settings: &'a crate::Settings,
-    ) -> futures_util::future::BoxFuture<'a, Result<crate::http_sd::ListBody, String>> {
+    ) -> futures_util::future::BoxFuture<'a, Result<crate::http_sd::ListBody, crate::http_sd::ListError>> {
         let crate::Credential::Token { token, .. } = &settings.access.credential else {
             panic!("the request has no token")
         };
@@ -68,7 +68,8 @@ impl WatchSetup {
         let kubernetes = Kubernetes { api: api.url(), node: node.to_owned(), ..Kubernetes::default() };
         let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
         let outputs = WatchOutputs::default();
-        let (task_outputs, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
+        let task_outputs = outputs.clone();
+        let mut watches = tokio::task::JoinSet::new();
         watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
         WatchSetup { api, outputs, _watches: watches }
     }
@@ -124,8 +125,8 @@ async fn pods_are_listed_in_pages_and_followed() {
         .until("the late pod is known", |scenario| scenario.outputs.pods.by_ip("10.9.9.9".parse().unwrap()).is_some())
         .await;
     let known = generate::pod(7);
-    let (namespace, name) =
-        (known["metadata"]["namespace"].as_str().unwrap(), known["metadata"]["name"].as_str().unwrap());
+    let namespace = known["metadata"]["namespace"].as_str().unwrap();
+    let name = known["metadata"]["name"].as_str().unwrap();
     assert!(scenario.outputs.pods.by_name(namespace, name).is_some());
     scenario.api.delete("pods", namespace, name).unwrap();
     scenario.until("the pod is deleted", |scenario| scenario.snapshot().kinds["pods"].objects == 600).await;
@@ -208,7 +209,8 @@ async fn unreachable_server_is_watched_once_it_appears() {
     let kubernetes = Kubernetes { api: format!("http://{listen}"), ..Kubernetes::default() };
     let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
     let outputs = WatchOutputs::default();
-    let (task_outputs, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
+    let task_outputs = outputs.clone();
+    let mut watches = tokio::task::JoinSet::new();
     watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
     eventually_async("the server is unreachable", TIMEOUT, || {
         matches!(outputs.status.snapshot().reach, ApiState::Unreachable(_))
@@ -265,7 +267,8 @@ async fn watches_that_end_immediately_are_reopened_after_a_pause() {
     let watches =
         |scenario: &WatchSetup| scenario.api.requests().iter().filter(|request| request.contains("watch=true")).count();
     scenario.until("a watch is opened", |scenario| watches(scenario) > 0).await;
-    let (started, before) = (std::time::Instant::now(), watches(&scenario));
+    let started = std::time::Instant::now();
+    let before = watches(&scenario);
     scenario.until("the watch is reopened ten times", |scenario| watches(scenario) >= before + 10).await;
     assert!(started.elapsed() >= short_delays().watches * 8, "ten watches in {:?}", started.elapsed());
     scenario.api.apply(pod("b", "10.0.0.2")).unwrap();
@@ -278,8 +281,10 @@ async fn a_stalled_watch_is_reported_and_replaced() {
     let api = Api::start(Options::default()).await.unwrap();
     let kubernetes = Kubernetes { api: api.url(), ..Kubernetes::default() };
     let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
-    let (outputs, mut watches) = (WatchOutputs::default(), tokio::task::JoinSet::new());
-    let (task_outputs, delays) = (outputs.clone(), RetryDelays { watch_seconds: 2, ..short_delays() });
+    let outputs = WatchOutputs::default();
+    let mut watches = tokio::task::JoinSet::new();
+    let task_outputs = outputs.clone();
+    let delays = RetryDelays { watch_seconds: 2, ..short_delays() };
     watches.spawn(async move { run(&config, task_outputs, clients(), delays).await });
     eventually_async("a bookmark is sent", TIMEOUT, || api.bookmarks() > 0).await;
     api.silence_watches();

@@ -2,6 +2,7 @@
 
 use super::super::fixtures::*;
 use crate::monitor::{Monitors, Secrets};
+use crate::secrets::SecretLookupError;
 use crate::{Credential, Protocol, Settings};
 use config::{Secret, SecretSource};
 use serde_json::{Value, json};
@@ -77,7 +78,7 @@ fn an_invalid_endpoint_is_rejected_alone_with_a_reason() {
         (1, "`interval: soon` is not a valid duration"),
         (2, "`relabelings`: rule 2: the regex `(` has an unclosed ("),
         (3, "cannot parse the endpoint"),
-        (4, "`basicAuth.username`: there is no key `u` in the Secret `s`"),
+        (4, "`basicAuth.username`: the Secret `s` has no key `u` with a UTF-8 value"),
         (5, "`metricRelabelings`: rule 1: `frob` is not a valid action"),
     ] {
         let (targets, problem) = problem(index);
@@ -162,7 +163,8 @@ fn fields_that_other_collectors_ignore_are_applied() {
         }],
     });
     let jobs = jobs(&with(spec));
-    let (job, settings) = (&jobs[ID], &jobs[ID].settings);
+    let job = &jobs[ID];
+    let settings = &jobs[ID].settings;
     assert_eq!((settings.limits.body, settings.limits.samples, settings.limits.buckets), (1_572_864, 7, 160));
     assert_eq!((settings.fallback, settings.classic_histograms), (Some(Protocol::Text1), false));
     assert_eq!((settings.keep_dropped, settings.access.connection.tls.min_version.as_deref()), (3, Some("TLS13")));
@@ -196,7 +198,9 @@ fn a_rotated_secret_changes_the_settings_and_no_target() {
     let mut monitors = Monitors::new(Settings::default());
     assert!(monitors.jobs(&cluster, &FakeSecrets::default())[ID].problem.is_some());
     let mut round = |token| monitors.jobs(&cluster, &FakeSecrets([("s/token", token)].into()))[ID].clone();
-    let (first, second, third) = (round("one\n"), round("two"), round("two"));
+    let first = round("one\n");
+    let second = round("two");
+    let third = round("two");
     let shown = |job: &crate::Job| match &job.settings.access.credential {
         Credential::Token { scheme, token: SecretSource::Inline(token) } => format!("{scheme} {}", token.expose()),
         other => panic!("{other:?}"),
@@ -208,14 +212,14 @@ fn a_rotated_secret_changes_the_settings_and_no_target() {
 struct NoFiles;
 
 impl Secrets for NoFiles {
-    fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, String> {
-        Err("none".to_owned())
+    fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, SecretLookupError> {
+        Err(SecretLookupError::NotReadYet { object: "the object".to_owned() })
     }
-    fn config_map(&self, _: &str, _: &str, _: &str) -> Result<String, String> {
-        Err("none".to_owned())
+    fn config_map(&self, _: &str, _: &str, _: &str) -> Result<String, SecretLookupError> {
+        Err(SecretLookupError::NotReadYet { object: "the object".to_owned() })
     }
-    fn file(&self, _: &str) -> Result<PathBuf, String> {
-        Err("closed".to_owned())
+    fn file(&self, _: &str) -> Result<PathBuf, SecretLookupError> {
+        Err(SecretLookupError::FilesClosed { section: "closed" })
     }
 }
 

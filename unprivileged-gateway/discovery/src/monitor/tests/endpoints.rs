@@ -22,7 +22,9 @@ fn cart(service: Value, slices: &[(&str, Value)]) -> Cluster {
                 "ports": [{ "name": "metrics", "port": 9100 }], "endpoints": [endpoint] })
     }));
     let mut cluster = Cluster::default();
-    objects.into_iter().for_each(|object| assert_eq!(add(&mut cluster, object), Ok(true)));
+    for object in objects {
+        assert_eq!(add(&mut cluster, object), Ok(true));
+    }
     cluster
 }
 
@@ -59,7 +61,8 @@ fn a_native_sidecar_is_found_by_either_port() {
 fn a_terminating_pod_is_a_target_only_where_prometheus_would_see_it() {
     let slices =
         [("IPv4", json!({ "addresses": ["10.0.0.1"], "conditions": { "ready": false, "terminating": true } }))];
-    let (regular, publishing) = (cart(json!({}), &slices), cart(json!({ "publishNotReadyAddresses": true }), &slices));
+    let regular = cart(json!({}), &slices);
+    let publishing = cart(json!({ "publishNotReadyAddresses": true }), &slices);
     assert!(scraped(&regular, "Endpoints").is_empty());
     assert_eq!(scraped(&regular, "EndpointSlice"), ["10.0.0.1:9100"]);
     assert_eq!(scraped(&publishing, "Endpoints"), ["10.0.0.1:9100"]);
@@ -133,7 +136,8 @@ fn an_endpoint_and_its_token_server_each_have_their_own_tls_and_proxy() {
 fn a_monitor_without_targets_explains_why() {
     let selecting =
         json!({ "selector": { "tier": "back" }, "ports": [{ "name": "metrics", "port": 80 }, { "port": 81 }] });
-    let (served, idle) = (cart(selecting.clone(), &[("IPv4", of_pod("10.0.0.1"))]), cart(selecting, &[]));
+    let served = cart(selecting.clone(), &[("IPv4", of_pod("10.0.0.1"))]);
+    let idle = cart(selecting, &[]);
     let terminating_pods =
         cart(json!({}), &[("IPv4", json!({ "addresses": ["10.0.0.1"], "conditions": { "terminating": true } }))]);
     let port = json!([{ "port": "metrics" }]);

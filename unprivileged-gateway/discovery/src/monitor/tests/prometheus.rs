@@ -131,14 +131,16 @@ fn a_real_prometheus_with_the_generated_rules_keeps_the_same_targets_with_the_sa
     let mut configs = Vec::new();
     let all = json!({"node": true});
     for (at, spec) in services.into_iter().enumerate() {
-        let (name, id) = (format!("m{at}"), format!("serviceMonitor/shop/m{at}/0"));
+        let name = format!("m{at}");
+        let id = format!("serviceMonitor/shop/m{at}/0");
         let of = monitor("shop", &name, spec);
         let unfiltered = json!({"selector": {}, "attachMetadata": all, "endpoints": [{"filterRunning": false}]});
         configs.push(job(&id, &cluster, &of, &monitor("shop", &name, unfiltered)));
         cluster.service_monitors.put(of);
     }
     for (at, spec) in pods.into_iter().enumerate() {
-        let (name, id) = (format!("m{at}"), format!("podMonitor/shop/m{at}/0"));
+        let name = format!("m{at}");
+        let id = format!("podMonitor/shop/m{at}/0");
         let of = monitor("shop", &name, spec);
         let unfiltered =
             json!({"selector": {}, "attachMetadata": all, "podMetricsEndpoints": [{"filterRunning": false}]});

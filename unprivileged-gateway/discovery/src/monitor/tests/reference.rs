@@ -17,7 +17,8 @@ fn by_all_rules<E: Kind + Clone + serde::de::DeserializeOwned>(
     unfiltered: &Arc<Monitor<E>>,
 ) -> Vec<String> {
     let endpoint = |monitor: &'_ Monitor<E>| monitor.spec.endpoints[0].clone().expect("the endpoint is valid");
-    let (wanted, all) = (endpoint(monitor), endpoint(unfiltered));
+    let wanted = endpoint(monitor);
+    let all = endpoint(unfiltered);
     let steps = wanted.steps(monitor).expect("the rules are valid");
     let rules: Vec<Rule> = steps.into_iter().map(|step| step.rule).collect();
     let rules = Rules::new(&rules).expect("the rules are valid");

@@ -71,7 +71,9 @@ pub(super) fn compare(scrape: &Scrape, saved: &SavedTargets) -> Result<Compariso
     let jobs = dry_run::jobs(scrape, &saved.discovered_labels(), &saved.cluster)?;
     let mut new_targets: BTreeMap<String, Vec<NewTarget<'_>>> = BTreeMap::new();
     for (id, job) in &jobs {
-        job.targets.iter().for_each(|target| new_targets.entry(target.url()).or_default().push((id, target)));
+        for target in &job.targets {
+            new_targets.entry(target.url()).or_default().push((id, target));
+        }
     }
     let mut out = Comparison::default();
     let has_probes = jobs.keys().any(|id| id.starts_with("probe/"));
@@ -253,7 +255,9 @@ mod tests {
         let meta = |name: &str| json!({"namespace": "shop", "name": name, "labels": object_labels});
         let object = |kind: &str, name: &str, more: Value| {
             let mut object = json!({"kind": kind, "metadata": meta(name)});
-            more.as_object().into_iter().flatten().for_each(|(key, value)| object[key] = value.clone());
+            for (key, value) in more.as_object().into_iter().flatten() {
+                object[key] = value.clone();
+            }
             object
         };
         let monitor =
@@ -356,7 +360,9 @@ mod tests {
             "- `zone` is missing (1): `http://10.0.0.1:80/metrics`",
             "- `annotated_pods` (1): `http://10.0.0.1:82/metrics`",
         ];
-        expected.iter().for_each(|line| assert!(report.contains(line), "{line}\n{report}"));
+        for line in expected.iter() {
+            assert!(report.contains(line), "{line}\n{report}");
+        }
         assert!(!format!("{report}{:?}", result.losses()).contains("hunter2"));
         assert_eq!(result.losses().len(), 2);
     }

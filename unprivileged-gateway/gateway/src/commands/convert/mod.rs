@@ -79,7 +79,8 @@ fn compare_targets(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comp
     if files.is_empty() {
         return Ok(None);
     }
-    let (mut saved, mut names) = (SavedTargets::default(), Vec::new());
+    let mut saved = SavedTargets::default();
+    let mut names = Vec::new();
     for path in files {
         let name = path.display().to_string();
         let text = text_file::read(path, TARGETS_BYTES_MAX).map_err(|e| format!("cannot read {name}: {e}"))?;

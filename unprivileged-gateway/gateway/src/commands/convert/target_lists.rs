@@ -67,7 +67,8 @@ impl SavedTargets {
 
     fn prometheus(&mut self, data: &Value) -> bool {
         for target in each(&data["activeTargets"]) {
-            let (pool, discovered) = (text(&target["scrapePool"]), labels(&target["discoveredLabels"]));
+            let pool = text(&target["scrapePool"]);
+            let discovered = labels(&target["discoveredLabels"]);
             self.scraped.insert(ScrapedTarget {
                 url: with_port(text(&target["scrapeUrl"])),
                 labels: labels(&target["labels"]),
@@ -125,9 +126,10 @@ impl SavedTargets {
     /// Returns the discovered labels. If the lists have none, it returns those of the scraped targets, which are
     /// already relabelled but still have their Kubernetes metadata.
     pub(super) fn discovered_labels(&self) -> Vec<Labels> {
-        match self.discovered.is_empty() {
-            true => self.scraped.iter().map(|target| target.discovered.clone()).collect(),
-            false => self.discovered.iter().cloned().collect(),
+        if self.discovered.is_empty() {
+            self.scraped.iter().map(|target| target.discovered.clone()).collect()
+        } else {
+            self.discovered.iter().cloned().collect()
         }
     }
 }
@@ -282,12 +284,16 @@ mod tests {
     #[test]
     fn the_default_port_is_added() {
         let same = ["http://a:1/m", "http://[::1]:1/m", "x"];
-        same.iter().for_each(|url| assert_eq!(with_port(url), *url));
+        for url in same.iter() {
+            assert_eq!(with_port(url), *url);
+        }
         let others = [
             ("http://a/m?x=:1", "http://a:80/m?x=:1"),
             ("https://[::1]/m", "https://[::1]:443/m"),
             ("http://a", "http://a:80"),
         ];
-        others.iter().for_each(|(url, expected)| assert_eq!(with_port(url), *expected));
+        for (url, expected) in others.iter() {
+            assert_eq!(with_port(url), *expected);
+        }
     }
 }

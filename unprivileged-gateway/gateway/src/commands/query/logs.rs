@@ -40,7 +40,8 @@ pub(super) fn show(
         Ok::<_, io::Error>(out)
     };
     let mut context = query.context.map(|lines| Context::new(lines.into()));
-    let (path, mut has_printed) = (format!("logs?{filter}&context={}", u8::from(context.is_some())), false);
+    let path = format!("logs?{filter}&context={}", u8::from(context.is_some()));
+    let mut has_printed = false;
     each_page(client, &path, listing, err, |lines| {
         for line in lines {
             let Some(context) = &mut context else {
@@ -82,7 +83,8 @@ fn patterns(response: &PatternsResponse<WithJson<LogPattern>>, out: &mut dyn Wri
     let headers = [("LINES", Right), ("FIRST", Left), ("LEVEL", Left), ("SERVICE", Left), ("PATTERN", Left)];
     table(&headers, &response.patterns.iter().map(row).collect::<Vec<_>>(), out)?;
     let note = if response.sampled { " (estimated from a sample)" } else { "" };
-    let (lines, since) = (counted(response.matched, "line"), time(response.covers.from_ms));
+    let lines = counted(response.matched, "line");
+    let since = time(response.covers.from_ms);
     writeln!(out, "\n{lines} since {since}{note}; {} with other patterns", response.other)
 }
 

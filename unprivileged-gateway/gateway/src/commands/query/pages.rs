@@ -64,13 +64,16 @@ pub(super) fn each_page<T: DeserializeOwned + Default>(
 ) -> Result<(), Failure> {
     let [grep, namespace, pod] = [&listing.grep, &listing.namespace, &listing.pod].map(parameter);
     let path = format!("{path}&q={grep}&namespace={namespace}&pod={pod}&order=oldest&limit={PAGE_RECORDS_MAX}");
-    let (mut cursor, mut has_any, mut warnings) = (String::new(), false, Warnings::default());
+    let mut cursor = String::new();
+    let mut has_any = false;
+    let mut warnings = Warnings::default();
     let mut is_search = !listing.follow;
     loop {
         let path = format!("{path}&cursor={cursor}");
-        let page = match is_search {
-            true => client.get::<SearchPage<WithJson<T>>>(&format!("search/{path}"), TIMEOUT),
-            false => client.get(&format!("stored/{path}"), TIMEOUT).map(from_stored),
+        let page = if is_search {
+            client.get::<SearchPage<WithJson<T>>>(&format!("search/{path}"), TIMEOUT)
+        } else {
+            client.get(&format!("stored/{path}"), TIMEOUT).map(from_stored)
         };
         // An older gateway would ignore the namespace and the pod.
         if is_search && namespace.is_empty() && pod.is_empty() && page.as_ref().is_err_and(has_no_search) {

@@ -38,7 +38,8 @@ pub(super) fn show(
         }
         ProfileFormat::Pprof => "pprof",
     };
-    let (kind, lines) = (if query.off_cpu { "off_cpu" } else { "cpu" }, u8::from(query.lines));
+    let kind = if query.off_cpu { "off_cpu" } else { "cpu" };
+    let lines = u8::from(query.lines);
     let selection = format!(
         "{}&pod={}&pid={}&kind={kind}",
         parameters(&query.selection, &None),
@@ -180,10 +181,8 @@ fn functions(tree: &ProfileResponse, query: &ProfileQuery) -> io::Result<Vec<u8>
     sums.sort_by_key(|(_, sum)| {
         std::cmp::Reverse(if query.sort == ProfileOrder::Total { (sum.total, sum.own) } else { (sum.own, sum.total) })
     });
-    let (share, time) = (
-        |count| format!("{:.1} %", 100.0 * count as f64 / tree.samples as f64),
-        |count| duration(count as f64 * tree.period_ns as f64),
-    );
+    let share = |count| format!("{:.1} %", 100.0 * count as f64 / tree.samples as f64);
+    let time = |count| duration(count as f64 * tree.period_ns as f64);
     let text =
         |texts: &[String], at: u64| printable(texts.get(at as usize).map_or("-", String::as_str), TEXT_CHARACTERS);
     let row = |&((name, file), Sum { own, total, .. }): &((u64, u64), Sum)| {

@@ -22,7 +22,8 @@ pub(super) fn milliseconds(value: impl Into<Option<f64>>) -> String {
 }
 
 pub(super) fn show(client: &Client, query: &ServicesQuery, out: &mut dyn Write) -> Result<(), Failure> {
-    let (format, scope) = (query.output.format, query.nodes.scope());
+    let format = query.output.format;
+    let scope = query.nodes.scope();
     if query.name.is_some() {
         let path = format!("service?name={}&route={}&scope={scope}", parameter(&query.name), parameter(&query.route));
         print(&client.get(&path, TIMEOUT)?, format, services_page::print, out)?;
@@ -158,7 +159,8 @@ pub(super) fn usage(client: &Client, by: &str, format: Format, out: &mut dyn Wri
     ];
     table(&headers, &response.rows.iter().map(row).collect::<Vec<_>>(), out)?;
     for group in response.rows.iter().filter(|row| !row.parts.is_empty()) {
-        let (name, programs) = (printable(&group.name, 64), counted(group.parts.len() as u64, "program"));
+        let name = printable(&group.name, 64);
+        let programs = counted(group.parts.len() as u64, "program");
         writeln!(out, "\n{name} stands for {programs} that the probe profiles; --format json lists them")?;
     }
     Ok(print_missing(&response.nodes, out)?)

@@ -90,7 +90,8 @@ fn print_exceptions(exceptions: &[ExceptionGroup], out: &mut dyn Write) -> io::R
     let headers = [("EXCEPTION", Left), ("TRACES", Right), ("LINES", Right), ("LATEST TRACE", Left), ("MESSAGE", Left)];
     let row = |group: &ExceptionGroup| {
         let trace = group.example.as_ref().map_or("-".into(), |span| printable(&span.trace_id, 32));
-        let (traces, lines) = (group.traces.to_string(), group.lines.to_string());
+        let traces = group.traces.to_string();
+        let lines = group.lines.to_string();
         vec![printable(&group.name, 100), traces, lines, trace, printable(&group.message, 200)]
     };
     section(&headers, exceptions, row, out)

@@ -44,7 +44,8 @@ impl Span {
         let name = format!("{}: {}", text(&span.service), text(&span.name));
         let label = [name].into_iter().chain(essentials).chain(failure).collect::<Vec<_>>().join("  ");
         let details = if with_details { details(&attributes, span) } else { String::new() };
-        let (start, end) = (nanoseconds(&span.start_ns), nanoseconds(&span.end_ns));
+        let start = nanoseconds(&span.start_ns);
+        let end = nanoseconds(&span.end_ns);
         Span { id: text(&span.span_id), parent: text(&span.parent_id), start, end, label, details }
     }
 
@@ -54,7 +55,8 @@ impl Span {
 
     /// Returns the time during which no child was running. `children` must be sorted by start time.
     fn self_time(&self, children: &[&Span]) -> u64 {
-        let (mut idle, mut covered) = (0, self.start);
+        let mut idle = 0;
+        let mut covered = self.start;
         for child in children {
             idle += child.start.min(self.end).saturating_sub(covered);
             covered = covered.max(child.end);
@@ -96,7 +98,8 @@ pub(super) fn show(
         };
         (std::cmp::Reverse(span.length()), if is_json { json.to_string() } else { text() })
     };
-    let (mut slowest, mut trace) = (Vec::new(), Vec::new());
+    let mut slowest = Vec::new();
+    let mut trace = Vec::new();
     each_page(client, &path, &query.listing, err, |spans| {
         if let Some(count) = query.slowest {
             slowest.extend(spans.iter().map(line));
@@ -123,10 +126,13 @@ fn tree(mut spans: Vec<Span>, out: &mut dyn Write) -> io::Result<()> {
     spans.sort_by_key(|span| span.start);
     let Some(start) = spans.first().map(|span| span.start) else { return Ok(()) };
     let mut children: HashMap<&str, Vec<&Span>> = HashMap::new();
-    spans.iter().for_each(|span| children.entry(&span.parent).or_default().push(span));
+    for span in &spans {
+        children.entry(&span.parent).or_default().push(span);
+    }
     let mut unprinted: HashSet<&str> = spans.iter().map(|span| &*span.id).collect();
     let roots = spans.iter().filter(|span| !unprinted.contains(&*span.parent));
-    let (mut stack, mut rows): (Vec<_>, _) = (roots.chain(&spans).rev().map(|span| (span, 0)).collect(), Vec::new());
+    let mut stack: Vec<_> = roots.chain(&spans).rev().map(|span| (span, 0)).collect();
+    let mut rows = Vec::new();
     while let Some((span, depth)) = stack.pop() {
         if unprinted.remove(&*span.id) {
             let children = children.remove(&*span.id).unwrap_or_default();

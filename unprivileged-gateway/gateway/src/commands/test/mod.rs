@@ -51,7 +51,8 @@ pub fn run(
         Err(findings) if format == Format::Text => return configuration::refuse(&findings, err),
         Err(findings) => return refuse(&[findings], format, out, err),
     };
-    let (mut documents, mut refused) = (Vec::new(), Vec::new());
+    let mut documents = Vec::new();
+    let mut refused = Vec::new();
     for path in files {
         match read(path, &loaded.config) {
             Ok(Ok(document)) => documents.push((path.display().to_string(), document)),
@@ -150,21 +151,27 @@ fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
             differences.push(Difference { what: what.to_owned(), wanted: wanted.shown(), found });
         }
     };
-    expected.line.iter().for_each(|wanted| one("line", wanted, &output.text));
-    expected.name.iter().for_each(|wanted| one("name", wanted, &output.text));
+    for wanted in &expected.line {
+        one("line", wanted, &output.text);
+    }
+    for wanted in &expected.name {
+        one("name", wanted, &output.text);
+    }
     for (key, wanted) in expected.of_log() {
-        wanted.iter().for_each(|wanted| one(key, wanted, output.of_log.get(key).map_or("", String::as_str)));
+        for wanted in wanted {
+            one(key, wanted, output.of_log.get(key).map_or("", String::as_str));
+        }
     }
     let found = |name: &str| output.fields.get(name).map_or("", String::as_str);
     let expected_fields = expected.labels.as_ref().or(expected.attributes.as_ref());
-    expected_fields.into_iter().flatten().for_each(|(name, wanted)| one(name, wanted, found(name)));
+    for (name, wanted) in expected_fields.into_iter().flatten() {
+        one(name, wanted, found(name));
+    }
     if let Some(expected_fields) = expected_fields.filter(|_| expected.exact.unwrap_or(expected.labels.is_some())) {
         let absent = ExpectedValue::Text(String::new());
-        output
-            .fields
-            .keys()
-            .filter(|name| !expected_fields.contains_key(*name))
-            .for_each(|name| one(name, &absent, found(name)));
+        for name in output.fields.keys().filter(|name| !expected_fields.contains_key(*name)) {
+            one(name, &absent, found(name));
+        }
     }
     differences
 }
@@ -220,7 +227,9 @@ fn as_text(all: &[CaseResult<'_>], out: &mut dyn Write) -> io::Result<()> {
         if steps.peek().is_none() {
             text += "  no rule changed it\n";
         }
-        steps.for_each(|(rule, effect)| text += &format!("  {rule} {effect}\n"));
+        for (rule, effect) in steps {
+            text += &format!("  {rule} {effect}\n");
+        }
         text += "\n";
     }
     let tests = |count: usize| format!("{count} test{}", if count == 1 { "" } else { "s" });

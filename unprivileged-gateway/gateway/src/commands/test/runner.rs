@@ -188,7 +188,8 @@ impl<'a> TestRunner<'a> {
         let line = Line { source: Arc::new(source), record };
         let (labels, metadata) = file_lines::labels(self.config).of_line(&line);
         let own = line.metadata.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let (trace_id, span_id) = (line.trace_id.map(Vec::from), line.span_id.map(Vec::from));
+        let trace_id = line.trace_id.map(Vec::from);
+        let span_id = line.span_id.map(Vec::from);
         Ok(RecordOutput {
             text: String::from_utf8_lossy(&line.text).into_owned(),
             fields: metadata.into_iter().chain(own).chain(labels).collect(),
@@ -255,7 +256,9 @@ impl<'a> TestRunner<'a> {
             }
             None => {
                 let mut config = self.config.clone();
-                job_settings(&mut config, case).into_iter().for_each(|job| job.relabel.clear());
+                if let Some(job) = job_settings(&mut config, case) {
+                    job.relabel.clear();
+                }
                 let bare = TestRunner { config: &config, stages: Arc::default() };
                 (bare.target(case, &placeholder)?, Labels::default())
             }
@@ -266,7 +269,8 @@ impl<'a> TestRunner<'a> {
         let others = series.iter().filter(|(name, _)| *name != model::labels::NAME);
         parts.extend(others.map(|(name, value)| format!("{}={}", quoted(name), quoted(value))));
         let text = format!("{{{}}} 1\n", parts.join(","));
-        let (mut record, stamp) = (Vec::new(), ScrapeTime { at_ms: AT_MS, ..ScrapeTime::default() });
+        let mut record = Vec::new();
+        let stamp = ScrapeTime { at_ms: AT_MS, ..ScrapeTime::default() };
         let read = TargetCache::default().scraped(
             &how(&job.settings, false),
             &target,
@@ -384,7 +388,8 @@ pub(super) struct RuleResult {
 /// only rules that changed the outcome are reported.
 pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult>, String> {
     let mut partial = config.clone();
-    let (mut relabel, mut metric_relabel) = (Vec::new(), Vec::new());
+    let mut relabel = Vec::new();
+    let mut metric_relabel = Vec::new();
     if let Some(job) = job_settings(&mut partial, case) {
         relabel = std::mem::take(&mut job.relabel);
         metric_relabel = std::mem::take(&mut job.metric_relabel);
@@ -406,12 +411,16 @@ pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult
     let section = case.scrape.as_deref().unwrap_or_default().replace('/', ".");
     if case.target.is_some() {
         for (at, rule) in relabel.into_iter().enumerate() {
-            job_settings(&mut partial, case).into_iter().for_each(|job| job.relabel.push(rule.clone()));
+            if let Some(job) = job_settings(&mut partial, case) {
+                job.relabel.push(rule.clone());
+            }
             record_step(format!("rule {} of scrape.{section}.relabel", at + 1), &partial)?;
         }
     }
     for (at, rule) in metric_relabel.into_iter().enumerate().filter(|_| case.series.is_some()) {
-        job_settings(&mut partial, case).into_iter().for_each(|job| job.metric_relabel.push(rule.clone()));
+        if let Some(job) = job_settings(&mut partial, case) {
+            job.metric_relabel.push(rule.clone());
+        }
         record_step(format!("rule {} of scrape.{section}.metric_relabel", at + 1), &partial)?;
     }
     for stage in process.into_iter().filter(|stage| case.passes(stage)) {
@@ -425,7 +434,9 @@ pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult
         record_step(format!("send.remote_write.{name}.external_labels"), &partial)?;
     }
     for (at, rule) in write_relabel.into_iter().enumerate() {
-        partial.send.remote_write.get_mut(name).into_iter().for_each(|to| to.write_relabel.push(rule.clone()));
+        if let Some(to) = partial.send.remote_write.get_mut(name) {
+            to.write_relabel.push(rule.clone());
+        }
         record_step(format!("rule {} of send.remote_write.{name}.write_relabel", at + 1), &partial)?;
     }
     Ok(steps)

@@ -7,7 +7,8 @@ const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/examples
 
 fn run_command(config: &Path, tests: &Path, format: Format) -> (Exit, String, String) {
     let request = Request { files: vec![config.to_owned()], ..Request::default() };
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let exit = run(&request, &[tests.to_owned()], format, &FakeEnvironment::default(), &mut out, &mut err);
     let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
     (exit.expect("writing to a Vec cannot fail"), text(out), text(err))

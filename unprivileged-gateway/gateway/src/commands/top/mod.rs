@@ -50,13 +50,19 @@ pub fn run(config: &Config, refresh: RefreshOptions, out: &mut dyn Write, err: &
     });
     let is_screen = io::stdout().is_terminal();
     let mut screen = runtime.block_on(async { Screen::open(is_screen) })?;
-    let (mut before, mut now): (Option<StatusResponse>, Option<StatusResponse>) = (None, None);
-    let (mut shown, mut document) = (0, String::new());
+    let mut before: Option<StatusResponse> = None;
+    let mut now: Option<StatusResponse> = None;
+    let mut shown = 0;
+    let mut document = String::new();
     loop {
         let _ = send_request.send(());
-        let (mut last_error, mut history) = (None, History::default());
+        let mut last_error = None;
+        let mut history = History::default();
         match runtime.block_on(screen.wait_for(responses.recv())) {
-            WaitResult::Done(Some(Ok((status, recent)))) => (before, history) = (now.replace(status), recent),
+            WaitResult::Done(Some(Ok((status, recent)))) => {
+                before = now.replace(status);
+                history = recent;
+            }
             // On a terminal, wait for the gateway to restart. A script gets an error instead.
             WaitResult::Done(Some(Err(e))) if is_screen && now.is_some() => last_error = Some(e),
             WaitResult::Done(Some(Err(e))) => {
@@ -195,7 +201,8 @@ impl StatusDelta<'_> {
             ]
         };
         let rows: Vec<_> = self.now.destinations.iter().map(row).collect();
-        let (left, right) = (Alignment::Left, Alignment::Right);
+        let left = Alignment::Left;
+        let right = Alignment::Right;
         let headers = [
             ("DESTINATION", left),
             ("STATE", left),
@@ -307,7 +314,8 @@ mod tests {
 
     #[test]
     fn a_rate_is_the_difference_between_two_samples() {
-        let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 10_000, 3000, 11));
+        let before = status(100_000, 10_000, 1000, 10);
+        let now = status(102_000, 10_000, 3000, 11);
         let document = delta(Some(&before), &now).document(usize::MAX).expect("writing to a Vec cannot fail");
         let expected = "\
 n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on disk; ready
@@ -330,7 +338,9 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
         to.summary = "retrying 1 record from shop/cart while others are accepted: HTTP 500".into();
         let from = "shop/cart".into();
         to.suspects = Some(api::Suspects { records: 1, from, others_accepted: true, ..Default::default() });
-        let (reason, from, text) = ("refused".into(), "{a=\"b\"}".into(), "too old".into());
+        let reason = "refused".into();
+        let from = "{a=\"b\"}".into();
+        let text = "too old".into();
         to.rejections = vec![api::Rejection { reason, records: 41, from, text, at_ms: 97_000 }];
         let document = delta(None, &now).document(usize::MAX).expect("writing to a Vec cannot fail");
         for line in [
@@ -357,7 +367,8 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
 
     #[test]
     fn after_a_restart_there_is_no_rate_until_the_next_sample() {
-        let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 101_000, 3000, 11));
+        let before = status(100_000, 10_000, 1000, 10);
+        let now = status(102_000, 101_000, 3000, 11);
         assert_eq!(delta(Some(&before), &now).rate(|status| status.now_ms), None);
         assert_eq!(delta(None, &now).rate(|status| status.now_ms), None);
         assert_eq!(delta(Some(&now), &now).rate(|_| 1), None, "no time has passed");

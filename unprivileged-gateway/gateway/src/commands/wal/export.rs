@@ -140,7 +140,8 @@ fn pages(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> CommandResult<u64> {
-    let (mut from, mut unreadable) = (0, 0);
+    let mut from = 0;
+    let mut unreadable = 0;
     loop {
         let page: ExportResponse = match client.get(&format!("wal/export/{log}?from={from}"), SHORT_TIMEOUT) {
             Ok(page) => page,

@@ -48,7 +48,9 @@ fn unconfigured(
     id: &DestinationId,
     config: &Config,
 ) -> Result<Vec<String>, ForgetError> {
-    let (mut logs, mut is_in_use, mut known) = (Vec::new(), false, BTreeSet::new());
+    let mut logs = Vec::new();
+    let mut is_in_use = false;
+    let mut known = BTreeSet::new();
     for view in views {
         let ids: Vec<DestinationId> = view.destinations().into_iter().map(|d| d.id).collect();
         match (ids.contains(id), is_configured(config, &view.name, id)) {
@@ -97,7 +99,8 @@ fn offline(
     logs: &[String],
     id: &DestinationId,
 ) -> Result<Vec<DroppedBacklog>, Failure> {
-    let (storage, mut results) = (StoppedStorage::lock(config, all)?, Vec::new());
+    let storage = StoppedStorage::lock(config, all)?;
+    let mut results = Vec::new();
     for name in logs {
         let log = storage.open(name)?;
         let dropped = log.forget(id, now_ns()).map_err(Failure::storage)?;

@@ -320,9 +320,10 @@ fn views(inspection: &Inspection) -> Result<Vec<LogView>, Failure> {
 }
 
 fn quarantine_of(inspection: &Inspection) -> Result<Option<LogView>, Failure> {
-    match inspection.logs.iter().any(|name| name == QUARANTINE) {
-        true => inspection.log(QUARANTINE).map(Some).map_err(Failure::storage),
-        false => Ok(None),
+    if inspection.logs.iter().any(|name| name == QUARANTINE) {
+        inspection.log(QUARANTINE).map(Some).map_err(Failure::storage)
+    } else {
+        Ok(None)
     }
 }
 
@@ -331,6 +332,7 @@ fn remote_stats(client: &Client) -> Result<WithJson<WalStatsResponse>, ClientErr
 }
 
 fn storage_info(inspection: &Inspection) -> StorageInfo {
-    let (path, node) = (inspection.path.display().to_string(), inspection.node.map(|node| node.to_string()));
+    let path = inspection.path.display().to_string();
+    let node = inspection.node.map(|node| node.to_string());
     StorageInfo { path, pid: None, node, problems: Some(inspection.problems.clone()) }
 }

@@ -119,7 +119,8 @@ pub(super) fn verified(response: &VerifyResponse, out: &mut dyn Write) -> io::Re
             let bytes = range.to.saturating_sub(range.from);
             let acknowledged =
                 if range.was_synced { "the data was acknowledged" } else { "the data may have been acknowledged" };
-            let (file, why) = (printable(&range.file, TEXT_CHARS_MAX), printable(&range.why, TEXT_CHARS_MAX));
+            let file = printable(&range.file, TEXT_CHARS_MAX);
+            let why = printable(&range.why, TEXT_CHARS_MAX);
             writeln!(out, "{file}: bytes {}..{} ({}): {why}; {acknowledged}", range.from, range.to, size(bytes))?;
         }
         let more = log.stretches_found.saturating_sub(log.stretches.len() as u64);
@@ -156,7 +157,8 @@ pub(super) fn set_aside(response: &SetAsideResponse, out: &mut dyn Write) -> io:
     for row in &response.set_aside {
         let from = printable(&row.from, TEXT_CHARS_MAX);
         let source = if from.is_empty() { String::new() } else { format!(" from {from}") };
-        let (records, why) = (counted(row.records, "record"), printable(&row.text, TEXT_CHARS_MAX));
+        let records = counted(row.records, "record");
+        let why = printable(&row.text, TEXT_CHARS_MAX);
         writeln!(out, "{name}: {records}{source} will be quarantined at the next retry ({why})")?;
     }
     writeln!(out, "To send them again later, run: gateway wal quarantine replay {name}")
@@ -233,7 +235,8 @@ pub(super) fn quarantine(response: &QuarantineResponse, out: &mut dyn Write) -> 
     table(&headers, &rows, out)?;
     let older = response.total.saturating_sub(rows.len() as u64);
     let rest = if older > 0 { format!("; {} not shown", counted(older, "older item")) } else { String::new() };
-    let (items, records) = (counted(response.total, "item"), counted(response.records, "record"));
+    let items = counted(response.total, "item");
+    let records = counted(response.records, "record");
     writeln!(out, "\n{items}, {records}, {}{rest}", size(response.bytes))
 }
 

@@ -34,7 +34,8 @@ pub(super) fn purge(
     };
     let verb = if is_confirmed { "deleted" } else { "would delete" };
     for row in &response.destinations {
-        let (destination, signal) = (printable(&row.destination, usize::MAX), printable(&row.signal, 16));
+        let destination = printable(&row.destination, usize::MAX);
+        let signal = printable(&row.signal, 16);
         writeln!(out, "{destination}: {verb} {} of {signal} ({})", counted(row.records, "record"), size(row.bytes))?;
     }
     if response.destinations.is_empty() {

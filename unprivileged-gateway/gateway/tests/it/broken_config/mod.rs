@@ -30,7 +30,7 @@ fn error_output(file: PathBuf) -> String {
 #[test]
 fn every_invalid_file_gives_the_expected_errors() -> Result<(), Box<dyn Error>> {
     // The path is relative, because the output contains it.
-    let dir = PathBuf::from("tests/broken_config");
+    let dir = PathBuf::from("tests/it/broken_config");
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(&dir)?.map(|entry| Ok(entry?.path())).collect::<Result<_, std::io::Error>>()?;
     files.retain(|path| path.extension().is_some_and(|end| end == "yaml"));

@@ -45,14 +45,16 @@ fn has_key(schema: &Json, node: &Json, path: &[&str]) -> bool {
 
 #[test]
 fn every_key_that_a_message_names_is_in_the_schema() -> Test {
-    let (schema, mut files) = (config::schema(), Vec::new());
+    let schema = config::schema();
+    let mut files = Vec::new();
     for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))? {
         let dir = entry?.path().join("src");
         if dir.is_dir() {
             sources(&dir, &mut files)?;
         }
     }
-    let (mut named, mut unknown) = (0, Vec::new());
+    let mut named = 0;
+    let mut unknown = Vec::new();
     for file in files {
         for message in messages(&std::fs::read_to_string(&file)?) {
             for word in message.split(|c: char| !c.is_alphanumeric() && !"_.{}/-".contains(c)) {

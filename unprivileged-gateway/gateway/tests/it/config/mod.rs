@@ -436,8 +436,8 @@ fn no_secret_appears_whatever_key_is_mistyped() -> Test {
 
 #[test]
 fn a_config_compares_equal_section_by_section() -> Test {
-    let (a, b) =
-        (load_texts(&[&with_secrets()], Vec::new())?.config, load_texts(&[&with_secrets()], Vec::new())?.config);
+    let a = load_texts(&[&with_secrets()], Vec::new())?.config;
+    let b = load_texts(&[&with_secrets()], Vec::new())?.config;
     assert_eq!(a, b);
     let changed = load_texts(&[&with_secrets().replace("-c", "-changed")], Vec::new())?.config;
     assert_eq!((&a.http, &a.receive, &a.storage), (&changed.http, &changed.receive, &changed.storage));
@@ -499,7 +499,8 @@ fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
         std::fs::write(&file, text)?;
         Ok(Request { files: vec![file], ..Request::default() })
     };
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let storage = format!("storage: {{ path: '{}' }}\n", dir.path().join("wal").display());
     let good = write("good.yaml", &format!("{storage}receive: {{ otlp: {{}} }}\nlocal_view: {{}}\n"))?;
     assert_eq!(configuration::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);

@@ -41,7 +41,9 @@ fn the_committed_schema_matches_the_types() -> Test {
 
 #[test]
 fn the_tables_of_the_reference_match_the_types() -> Test {
-    let (schema, mut pages, mut listed) = (config::schema(), read_pages()?, Vec::new());
+    let schema = config::schema();
+    let mut pages = read_pages()?;
+    let mut listed = Vec::new();
     // The shared tables are filled first, because the other tables omit their keys.
     for shared in [true, false] {
         for page in &mut pages {
@@ -61,7 +63,8 @@ fn read_pages() -> std::io::Result<Vec<String>> {
 
 /// Regenerates either the shared tables of a page or its other tables, and adds the paths of their keys to `listed`.
 fn fill_tables(schema: &Json, page: &str, shared: bool, listed: &mut Vec<String>) -> Result<String, Box<dyn Error>> {
-    let (mut text, mut rest) = (String::new(), page);
+    let mut text = String::new();
+    let mut rest = page;
     while let Some((before, after)) = rest.split_once("<!-- keys of ") {
         let (marker, after) = after.split_once(" -->\n").ok_or("a `keys of` marker is not closed")?;
         let (old, after) = after.split_once("<!-- end -->").ok_or("a table has no end marker")?;

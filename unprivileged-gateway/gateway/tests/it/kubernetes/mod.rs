@@ -247,7 +247,8 @@ async fn no_change_is_lost_when_watches_break_or_their_history_expires() {
     cluster.monitor("all", "{ selector: { }, endpoints: [ { port: web } ] }").await;
     let mut expected = Vec::new();
     for round in 0..12 {
-        let (name, ip) = (format!("app-{round}"), format!("10.1.0.{}", 10 + round));
+        let name = format!("app-{round}");
+        let ip = format!("10.1.0.{}", 10 + round);
         cluster.app(&name, json!({ "app": name }), &[&ip]).await;
         expected.push(format!("{ip}:8080"));
         match round % 3 {

@@ -91,8 +91,8 @@ impl TestCluster {
     }
 
     fn api(&self, object: &Value) -> Api<DynamicObject> {
-        let (api_version, kind) =
-            (object["apiVersion"].as_str().expect("a version"), object["kind"].as_str().expect("a kind"));
+        let api_version = object["apiVersion"].as_str().expect("a version");
+        let kind = object["kind"].as_str().expect("a kind");
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
         match kind {
@@ -106,7 +106,8 @@ impl TestCluster {
 
     /// Creates or replaces an object and its status. The namespace defaults to that of the test.
     pub(crate) async fn put(&self, object: Value) {
-        let (api, name) = (self.api(&object), object["metadata"]["name"].as_str().expect("a name").to_owned());
+        let api = self.api(&object);
+        let name = object["metadata"]["name"].as_str().expect("a name").to_owned();
         let params = PatchParams::apply(MANAGER).force();
         api.patch(&name, &params, &Patch::Apply(&object)).await.unwrap_or_else(|e| panic!("{object}: {e}"));
         if !object["status"].is_null() {

@@ -32,8 +32,8 @@ fn missing_in_round(sink: &Sink, round: u32) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_request_is_split_even_if_no_other_is_in_flight() {
     for protocol in [1, 2] {
-        let (sink, dir) =
-            (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+        let sink = receiver(OrderingRules::Prometheus).await;
+        let dir = tempfile::tempdir().expect("a temporary directory");
         sink.fault(Fault { status: Some(500), stream: Some(CULPRIT.into()), ..Fault::default() });
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         // One request holds the samples of all targets.
@@ -60,7 +60,8 @@ async fn a_failing_request_is_split_even_if_no_other_is_in_flight() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_series_that_gets_503_is_retried_while_its_target_continues() {
-    let (sink, dir) = (receiver(OrderingRules::Any).await, tempfile::tempdir().expect("a temporary directory"));
+    let sink = receiver(OrderingRules::Any).await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let plan = SeriesPlan { targets: 1, series: 2 };
     sink.fault(Fault { status: Some(503), stream: Some("m_1\"".into()), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
@@ -79,7 +80,8 @@ async fn a_series_that_gets_503_is_retried_while_its_target_continues() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejection_is_recognised_by_its_text_whatever_the_status() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+    let sink = receiver(OrderingRules::Prometheus).await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let text = Some("too old sample\n".to_owned());
     sink.fault(Fault { status: Some(500), text, stream: Some(CULPRIT.into()), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
@@ -92,7 +94,8 @@ async fn a_rejection_is_recognised_by_its_text_whatever_the_status() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_series_that_is_always_rejected_costs_one_extra_request_per_scrape() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+    let sink = receiver(OrderingRules::Prometheus).await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     let plan = SeriesPlan { targets: 1, series: 1_000 };
     feeder.feed(&plan, 5).await;
@@ -123,7 +126,8 @@ async fn a_series_that_is_always_rejected_costs_one_extra_request_per_scrape() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_fails_most_of_the_time_loses_no_record() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+    let sink = receiver(OrderingRules::Prometheus).await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let feeder = SeriesSource::start_with(dir.path(), &url(&sink), "limits: { samples: 20, patience: 1s }");
     let plan = SeriesPlan { targets: 10, series: 2 };
     for (status, first) in [(500, 0), (503, 10), (429, 20)] {
@@ -147,7 +151,8 @@ async fn a_receiver_that_fails_most_of_the_time_loses_no_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_is_down_is_reported_and_gets_everything_when_it_recovers() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+    let sink = receiver(OrderingRules::Prometheus).await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     for round in 0..20 {
@@ -168,7 +173,8 @@ async fn a_receiver_that_is_down_is_reported_and_gets_everything_when_it_recover
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failing_records_can_be_set_aside_and_at_most_drops_the_oldest() {
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+    let sink = receiver(OrderingRules::Prometheus).await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&PLAN, 0).await;
@@ -212,7 +218,8 @@ fn gauge(name: &str, points: &[(i64, f64)]) -> ExportMetricsServiceRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_receiver_decides_about_late_samples_of_otlp() {
     for (order, late) in [(OrderingRules::Any, Some(2.0)), (OrderingRules::Prometheus, None)] {
-        let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary directory"));
+        let sink = receiver(order).await;
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
         feeder.feed_otlp(&gauge("heat", &[(60, 1.0)]), BEGIN_MS + 60_000).await;
         feeder.drained().await;
@@ -241,8 +248,8 @@ async fn metadata_is_sent_separately_and_no_sample_waits_for_it() {
         (writer.samples(), writer.finish())
     };
     for refuses in [false, true] {
-        let (sink, dir) =
-            (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+        let sink = receiver(OrderingRules::Prometheus).await;
+        let dir = tempfile::tempdir().expect("a temporary directory");
         if refuses {
             sink.fault(Fault { status: Some(400), stream: Some("# TYPE".into()), ..Fault::default() });
         }

@@ -147,7 +147,8 @@ impl SeriesSource {
             peer: target.into(),
             ..IntakeMetadata::default()
         };
-        let (body, source) = (vec![record.into()], Source::SelfMetrics);
+        let body = vec![record.into()];
+        let source = Source::SelfMetrics;
         let frame = IncomingFrame {
             signal: Signal::Metrics,
             kind: FrameKind::Series,
@@ -204,7 +205,9 @@ impl SeriesSource {
         self.stop.token().cancel();
         let SeriesSource { threads, store, .. } = self;
         let end = move || {
-            threads.into_iter().for_each(|thread| thread.join().expect("no panic"));
+            for thread in threads {
+                thread.join().expect("no panic");
+            }
             store.close();
         };
         tokio::task::spawn_blocking(end).await.expect("no panic");

@@ -48,11 +48,13 @@ fn faulted(sink: &Sink) -> u64 {
 
 /// Waits until `remaining` returns 0 or the receiver has received nothing for 30 s. Returns the last value.
 async fn settle(sink: &Sink, remaining: impl Fn() -> u64) -> u64 {
-    let (mut last, mut since) = (0, Instant::now());
+    let mut last = 0;
+    let mut since = Instant::now();
     eventually_async("the receiver is complete or idle", Duration::MAX, || {
         let now = sink.series(|series| series.counts.samples);
         if now != last {
-            (last, since) = (now, Instant::now());
+            last = now;
+            since = Instant::now();
         }
         Some(remaining()).filter(|left| *left == 0 || since.elapsed() > Duration::from_secs(30))
     })
@@ -64,8 +66,8 @@ async fn settle(sink: &Sink, remaining: impl Fn() -> u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
     for protocol in [1, 2] {
-        let (sink, dir) =
-            (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+        let sink = receiver(OrderingRules::Prometheus).await;
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let plan = SeriesPlan { targets: 40, series: 25 };
         sink.fault(Fault { status: Some(503), ..Fault::default() });
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
@@ -107,7 +109,8 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_request_loses_only_the_rejected_series() {
     for (order, protocol) in [(OrderingRules::Prometheus, 1), (OrderingRules::Mimir, 1), (OrderingRules::Mimir, 2)] {
-        let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary directory"));
+        let sink = receiver(order).await;
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let plan = SeriesPlan { targets: 4, series: 200 };
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         feeder.feed(&plan, 5).await;
@@ -170,7 +173,8 @@ fn the_process_that_is_killed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
     let kills = u64::from(testkit::rounds("BULKHEAD_KILLS", 10));
-    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary directory"));
+    let sink = receiver(OrderingRules::Prometheus).await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
     for round in 0..kills {
         sink.fault(match round % 5 {
             0 => Fault { status: Some(503), ratio: Some(0.5), ..Fault::default() },

@@ -120,10 +120,11 @@ pub(super) fn normalize(name: &str) -> Result<Cow<'_, str>, String> {
     let reserved = name.strip_prefix("__").and_then(|rest| rest.strip_suffix("__"));
     let mut out = String::with_capacity(name.len() + 4);
     for c in reserved.unwrap_or(name).chars() {
-        match c.is_ascii_alphanumeric() {
-            true => out.push(c),
-            false if out.ends_with('_') => {}
-            false => out.push('_'),
+        if c.is_ascii_alphanumeric() {
+            out.push(c);
+        } else if out.ends_with('_') {
+        } else {
+            out.push('_');
         }
     }
     if reserved.is_some() {
@@ -132,9 +133,10 @@ pub(super) fn normalize(name: &str) -> Result<Cow<'_, str>, String> {
     if out.starts_with(|c: char| c.is_ascii_digit()) {
         out.insert_str(0, "key_");
     }
-    match out.bytes().all(|b| b == b'_') {
-        true => Err(format!("normalization for label name {} resulted in invalid name {}", quote(name), quote(&out))),
-        false => Ok(Cow::Owned(out)),
+    if out.bytes().all(|b| b == b'_') {
+        Err(format!("normalization for label name {} resulted in invalid name {}", quote(name), quote(&out)))
+    } else {
+        Ok(Cow::Owned(out))
     }
 }
 

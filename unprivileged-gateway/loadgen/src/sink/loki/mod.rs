@@ -88,12 +88,17 @@ impl Loki {
         let Moment { unix_ns: now_ns, instant: now } = moment;
         let mut verdict =
             Verdict { stored: streams.iter().map(|s| vec![false; s.entries.len()]).collect(), ..Verdict::default() };
-        let (mut errors, mut blocked) = (GroupedErrors::default(), None);
-        let (mut passed, mut total, mut lines, mut message) = (Vec::new(), 0, 0, 0);
+        let mut errors = GroupedErrors::default();
+        let mut blocked = None;
+        let mut passed = Vec::new();
+        let mut total = 0;
+        let mut lines = 0;
+        let mut message = 0;
         let labels: Vec<_> =
             streams.iter().map(|s| Labels::parse(&s.labels).ok_or(Malformed)).collect::<Result<_, _>>()?;
         for (index, (stream, labels)) in streams.iter().zip(labels).enumerate() {
-            let (count, labels) = (stream.entries.len() as u64, labels.with_service_name());
+            let count = stream.entries.len() as u64;
+            let labels = labels.with_service_name();
             let printed = labels.to_string();
             if count == 0 {
                 continue;
@@ -108,7 +113,8 @@ impl Loki {
                 blocked = Some(blocked.unwrap_or(0) + count);
                 continue;
             }
-            let (mut entries, mut bytes) = (Vec::with_capacity(stream.entries.len()), printed.len() + 16);
+            let mut entries = Vec::with_capacity(stream.entries.len());
+            let mut bytes = printed.len() + 16;
             for (position, entry) in stream.entries.iter().enumerate() {
                 if let Err((reason, text)) = check_entry(limits, entry, &printed, now_ns) {
                     verdict.discard(reason, 1);
@@ -120,7 +126,9 @@ impl Loki {
                     // This fails the whole push, including the earlier streams.
                     Err(text) => return Ok(Verdict { status: 500, text, ..verdict }),
                 };
-                (total, lines, bytes) = (total + size, lines + 1, bytes + encoded);
+                total += size;
+                lines += 1;
+                bytes += encoded;
                 entries.push((position, size, hash));
             }
             if !entries.is_empty() {
@@ -130,25 +138,25 @@ impl Loki {
         }
         let invalid = errors.count;
         if invalid > 0 {
-            (verdict.status, verdict.text) = (400, errors.print());
+            verdict.status = 400;
+            verdict.text = errors.print();
             verdict.unreported = blocked.unwrap_or(0);
         } else if let (Some(count), status) = (blocked, limits.block_ingestion_status_code) {
             let until = rfc3339(limits.block_ingestion_until_s as i64 * SECOND_NS);
             match status {
                 200 => verdict.unreported = count,
                 _ => {
-                    (verdict.status, verdict.text) = (
-                        status,
-                        format!("ingestion blocked for user 'fake' until '{until}' with status code '{status}'"),
-                    )
+                    verdict.status = status;
+                    verdict.text =
+                        format!("ingestion blocked for user 'fake' until '{until}' with status code '{status}'");
                 }
             }
         }
         if passed.is_empty() {
             return Ok(verdict);
         }
-        let (rate, burst) =
-            (limits.ingestion_rate_mb * 1_048_576.0, (limits.ingestion_burst_size_mb * 1_048_576.0).floor());
+        let rate = limits.ingestion_rate_mb * 1_048_576.0;
+        let burst = (limits.ingestion_burst_size_mb * 1_048_576.0).floor();
         let tenant = self.tenant.get_or_insert_with(|| Bucket::new(rate, burst, now));
         if !tenant.take(RateLimit { rate, burst }, total as f64, now) {
             verdict.discard("rate_limited", lines);
@@ -183,7 +191,8 @@ impl Loki {
         verdict: &mut Verdict,
     ) {
         for (n, stream) in passed.iter().enumerate() {
-            let (stored, entries) = (&mut verdict.stored[stream.index], &streams[stream.index].entries);
+            let stored = &mut verdict.stored[stream.index];
+            let entries = &streams[stream.index].entries;
             let before: u64 = verdict.discarded.iter().map(|(_, count)| count).sum();
             let error = match self.stream(limits, &stream.labels, now) {
                 Some(known) => {
@@ -211,7 +220,8 @@ impl Loki {
             let discarded = verdict.discarded.iter().map(|(_, count)| count).sum::<u64>() - before;
             match error {
                 Some((status, text)) if n + 1 == passed.len() => {
-                    (verdict.status, verdict.text) = (status, text);
+                    verdict.status = status;
+                    verdict.text = text;
                     verdict.unreported += invalid;
                 }
                 _ => verdict.unreported += discarded,
@@ -225,7 +235,8 @@ impl Loki {
             if self.streams.len() >= max {
                 return None;
             }
-            let (rate, burst) = (limits.per_stream_rate_limit as f64, limits.per_stream_rate_limit_burst as f64);
+            let rate = limits.per_stream_rate_limit as f64;
+            let burst = limits.per_stream_rate_limit_burst as f64;
             let known = StreamState { bucket: Bucket::new(rate, burst, now), newest_ns: 0, last: None };
             self.streams.insert(labels.to_owned(), known);
         }
@@ -266,8 +277,12 @@ impl StreamState {
             );
             (entries[position].at_ns, true, text)
         };
-        let (mut newest, mut last) = (self.newest_ns, self.last);
-        let (mut entry_errors, mut kept, mut late, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
+        let mut newest = self.newest_ns;
+        let mut last = self.last;
+        let mut entry_errors = Vec::new();
+        let mut kept = Vec::new();
+        let mut late = 0;
+        let mut bytes = 0;
         for &(position, size, hash) in &stream.entries {
             let at_ns = entries[position].at_ns;
             if last == Some((at_ns, hash)) {
@@ -288,14 +303,19 @@ impl StreamState {
                 late += 1;
                 continue;
             }
-            (newest, last, bytes) = (newest.max(at_ns), Some((at_ns, hash)), bytes + size);
+            newest = newest.max(at_ns);
+            last = Some((at_ns, hash));
+            bytes += size;
             kept.push((position, size));
         }
         if limits.shard_streams && !self.bucket.take(rates, bytes as f64, now) {
             return (kept.into_iter().map(|(position, size)| limited(position, size)).collect(), late);
         }
-        (self.newest_ns, self.last) = (newest, last);
-        kept.into_iter().for_each(|(position, _)| stored[position] = true);
+        self.newest_ns = newest;
+        self.last = last;
+        for (position, _) in kept {
+            stored[position] = true;
+        }
         (entry_errors, late)
     }
 }
@@ -315,7 +335,8 @@ type Discarded = (&'static str, String);
 
 fn check_labels(limits: &Limits, labels: &Labels, printed: &str) -> Result<(), Discarded> {
     // `service_name` does not count, even if the sender set it.
-    let (names, max) = (labels.0.len() - 1, limits.max_label_names_per_series);
+    let names = labels.0.len() - 1;
+    let max = limits.max_label_names_per_series;
     if names > max {
         let text = format!("entry for stream '{printed}' has {names} label names; limit {max}");
         return Err(("max_label_names_per_series", text));
@@ -339,7 +360,8 @@ fn check_labels(limits: &Limits, labels: &Labels, printed: &str) -> Result<(), D
 fn check_entry(limits: &Limits, entry: &Entry<'_>, labels: &str, now_ns: i64) -> Result<(), Discarded> {
     let oldest = now_ns - i64::from(limits.reject_old_samples_max_age_s) * SECOND_NS;
     if limits.reject_old_samples && entry.at_ns < oldest {
-        let (at, oldest) = (rfc3339(entry.at_ns), rfc3339(oldest));
+        let at = rfc3339(entry.at_ns);
+        let oldest = rfc3339(oldest);
         let text = format!(
             "entry for stream '{labels}' has timestamp too old: {at}, oldest acceptable timestamp is: {oldest}"
         );
@@ -350,7 +372,8 @@ fn check_entry(limits: &Limits, entry: &Entry<'_>, labels: &str, now_ns: i64) ->
         return Err(("too_far_in_future", text));
     }
     let is_over = |size: usize, max: usize| max != 0 && size > max;
-    let (length, max) = (entry.line.len(), limits.max_line_size);
+    let length = entry.line.len();
+    let max = limits.max_line_size;
     if is_over(length, max) {
         let text = format!(
             "max entry size '{max}' bytes exceeded for stream '{labels}' while adding an entry with length '{length}' \
@@ -369,7 +392,8 @@ fn check_entry(limits: &Limits, entry: &Entry<'_>, labels: &str, now_ns: i64) ->
         return Err(("disallowed_structured_metadata", text));
     }
     let sizes = entry.metadata.iter().filter(|(name, _)| name != LEVEL).map(|(name, value)| name.len() + value.len());
-    let (size, max) = (sizes.sum::<usize>(), limits.max_structured_metadata_size);
+    let size = sizes.sum::<usize>();
+    let max = limits.max_structured_metadata_size;
     if is_over(size, max) {
         let text = format!(
             "stream '{labels}' has structured metadata too large: '{size}' bytes, limit: '{max}' bytes. Please see \
@@ -377,7 +401,8 @@ fn check_entry(limits: &Limits, entry: &Entry<'_>, labels: &str, now_ns: i64) ->
         );
         return Err(("structured_metadata_too_large", text));
     }
-    let (count, max) = (entry.metadata.len(), limits.max_structured_metadata_entries_count);
+    let count = entry.metadata.len();
+    let max = limits.max_structured_metadata_entries_count;
     if is_over(count, max) {
         let text = format!(
             "stream '{labels}' has too many structured metadata labels: '{count}', limit: '{max}'. Please see \
@@ -397,7 +422,8 @@ fn measure(entry: &Entry<'_>) -> Result<(usize, usize, u64), String> {
     let field = |length: usize| length + prefix(length);
     let mut hasher = DefaultHasher::new();
     entry.line.hash(&mut hasher);
-    let (mut size, mut encoded) = (entry.line.len(), 13 + field(entry.line.len()));
+    let mut size = entry.line.len();
+    let mut encoded = 13 + field(entry.line.len());
     let mut has_level = false;
     for (name, value) in &entry.metadata {
         let name = normalize(name)?;

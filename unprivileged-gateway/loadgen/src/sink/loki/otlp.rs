@@ -38,13 +38,15 @@ type Pair = (Cow<'static, str>, Cow<'static, str>);
 pub(in crate::sink) fn streams(request: ExportLogsServiceRequest, now_ns: i64) -> Result<Vec<Stream<'static>>, String> {
     let mut streams: BTreeMap<String, Vec<Entry<'static>>> = BTreeMap::new();
     for logs in request.resource_logs {
-        let (mut labels, mut shared) = (BTreeMap::new(), Vec::new());
+        let mut labels = BTreeMap::new();
+        let mut shared = Vec::new();
         for attribute in logs.resource.map(|r| r.attributes).unwrap_or_default() {
             let is_indexed = INDEXED.contains(&attribute.key.as_str());
             let (name, value) = pair(attribute)?;
-            match is_indexed {
-                true => drop(labels.insert(name, value)),
-                false => shared.push((name, value)),
+            if is_indexed {
+                labels.insert(name, value);
+            } else {
+                shared.push((name, value));
             }
         }
         let labels: Vec<_> = labels.iter().map(|(n, v)| format!("{n}={}", crate::sink::go_format::quote(v))).collect();
@@ -69,7 +71,8 @@ pub(in crate::sink) fn streams(request: ExportLogsServiceRequest, now_ns: i64) -
 fn entry(record: LogRecord, shared: &[Pair], now_ns: i64) -> Result<Entry<'static>, String> {
     let hex = |id: &[u8]| id.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let mut metadata = record.attributes.into_iter().map(pair).collect::<Result<Vec<_>, _>>()?;
-    let (time, observed) = (record.time_unix_nano as i64, record.observed_time_unix_nano as i64);
+    let time = record.time_unix_nano as i64;
+    let observed = record.observed_time_unix_nano as i64;
     if time != 0 && observed != 0 {
         add(&mut metadata, "observed_timestamp", observed.to_string());
     }

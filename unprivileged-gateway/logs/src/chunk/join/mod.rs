@@ -8,7 +8,7 @@
 //! own lines. A reader that resumes must begin at [`LineAssembler::first_needed_frame`], not after the last frame.
 //! Limitation: a reader that starts in the middle of an endless line splits it at other positions.
 
-use super::split::{Origin, Slot, SplitLine, SplitOptions, Splitter, Wrapping};
+use super::split::{LineStart, Slot, SplitLine, SplitOptions, Splitter, Wrapping};
 use crate::file::LogFileInfo;
 use crate::record::{Line, Record};
 use model::envelope::FileRef;
@@ -65,7 +65,7 @@ struct OpenLines {
 }
 
 impl OpenLines {
-    fn origins(&self) -> impl Iterator<Item = Origin> {
+    fn origins(&self) -> impl Iterator<Item = LineStart> {
         self.splitter.unfinished().map(|(began, _)| began)
     }
 
@@ -110,8 +110,8 @@ impl LineAssembler {
     /// Advances the clock `clock_id`, or all clocks if it is `None`, and closes lines that have been open for too long.
     /// Fetch them with [`LineAssembler::closed`].
     pub fn advance_time(&mut self, seq: u64, received_at: u64, clock_id: Option<u64>) {
-        let timed_out = |began: Origin| received_at.saturating_sub(began.time) >= OPEN_NS;
-        let too_many_frames = |began: Origin| seq.saturating_sub(began.position) >= OPEN_FRAMES;
+        let timed_out = |began: LineStart| received_at.saturating_sub(began.time) >= OPEN_NS;
+        let too_many_frames = |began: LineStart| seq.saturating_sub(began.position) >= OPEN_FRAMES;
         let is_same_clock = |open: &OpenLines| clock_id.is_none_or(|clock_id| clock_id == open.clock_id);
         let has_expired = |open: &OpenLines| {
             open.origins().any(|began| too_many_frames(began) || is_same_clock(open) && timed_out(began))
@@ -168,8 +168,9 @@ impl LineAssembler {
                 self.end(chunk, walk);
                 continue;
             }
-            let began = Origin { position: chunk.seq, time: chunk.received_at };
-            let (at, options) = (chunk.received_at.saturating_add(walk.line), self.options(&walk.source));
+            let began = LineStart { position: chunk.seq, time: chunk.received_at };
+            let at = chunk.received_at.saturating_add(walk.line);
+            let options = self.options(&walk.source);
             let mut split = |splitter: &mut Splitter| splitter.next(&mut rest, began, at, options);
             let line = match self.change(&walk.key, &mut split) {
                 Some(line) => line,
@@ -182,7 +183,8 @@ impl LineAssembler {
                     line
                 }
             };
-            (walk.at, walk.line) = (chunk.raw.len() - rest.len(), walk.line + 1);
+            walk.at = chunk.raw.len() - rest.len();
+            walk.line += 1;
             match line {
                 Some(line) => return Some(line_of(walk.source.clone(), line)),
                 None if self.bytes > self.open_bytes_max => self.evict(),
@@ -236,7 +238,7 @@ impl LineAssembler {
     }
 
     /// Closes the open lines of one entry that `selected` matches.
-    fn close(&mut self, key: &str, selected: &dyn Fn(Origin) -> bool) {
+    fn close(&mut self, key: &str, selected: &dyn Fn(LineStart) -> bool) {
         for slot in Slot::ALL {
             if self.open.get(key).and_then(|open| open.splitter.began(slot)).is_some_and(selected) {
                 self.close_slot(key, slot);

@@ -39,7 +39,8 @@ impl Feed {
         let chunk = FileChunk { seq: self.seq, received_at, clock_id, file, enrichment: &[], raw };
         let mut walk = self.assembler.begin(&chunk);
         while let Some(line) = self.assembler.next(&chunk, &mut walk) {
-            let (out, at) = (show(&line), line.at);
+            let out = show(&line);
+            let at = line.at;
             self.out.push(out);
             self.times.push(at);
         }
@@ -65,7 +66,8 @@ fn show(line: &Line) -> String {
 #[test]
 fn receive_time_ages_only_the_lines_of_the_same_gateway() {
     let mut feed = Feed::new(100, 1 << 20);
-    let (late, live) = (pod_file(1, "0.log"), plain_file());
+    let late = pod_file(1, "0.log");
+    let live = plain_file();
     let hour = 3_600 * SECOND;
     feed.feed_of(7, SECOND, &late, format!("{TIME} stdout P first ").as_bytes());
     feed.feed_of(8, hour, &live, b"now\n");
@@ -225,7 +227,8 @@ fn clone_is_independent() {
 
 /// Returns the lines as the partial CRI records that a runtime writes, and the expected output.
 fn written(lines: &[(bool, Vec<String>)]) -> (Vec<u8>, Vec<String>) {
-    let (mut bytes, mut expected) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut expected = Vec::new();
     for (stderr, pieces) in lines {
         let stream = if *stderr { "stderr" } else { "stdout" };
         for (i, piece) in pieces.iter().enumerate() {
@@ -251,7 +254,8 @@ proptest! {
         let files = [pod_file(1, "0.log"), pod_file(2, "1.log")];
         let written = [written(&a), written(&b)];
         let mut feed = Feed::new(1000, 1_000_000);
-        let (mut at, mut out) = ([0, 0], [Vec::new(), Vec::new()]);
+        let mut at = [0, 0];
+let mut out = [Vec::new(), Vec::new()];
         let rest = [(false, usize::MAX), (true, usize::MAX)];
         for (which, len) in cuts.into_iter().chain(rest) {
             let which = usize::from(which);
@@ -272,7 +276,9 @@ proptest! {
         chunks in prop::collection::vec((0u8..3, "[PF\n ]{0,9}|(x stdout P |x stderr F )[a\n]{0,5}", 0u64..3), 0..30),
     ) {
         let run = || {
-            let (mut feed, mut now, mut offsets) = (Feed::new(1000, 4 * OPEN_OVERHEAD_BYTES), 0, [0; 3]);
+            let mut feed = Feed::new(1000, 4 * OPEN_OVERHEAD_BYTES);
+let mut now = 0;
+let mut offsets = [0; 3];
             for (which, text, seconds) in &chunks {
                 now += seconds * SECOND;
                 let which = usize::from(*which);
@@ -314,8 +320,8 @@ proptest! {
         let stop = stop.index(frames.len() + 1);
         let mut whole = Feed::new(1000, 1_000_000);
         run(&mut whole, 0, stop);
-        let (needs, sent) =
-            (whole.assembler.first_needed_frame().map_or(stop, |seq| seq as usize - 1), whole.out.len());
+        let needs = whole.assembler.first_needed_frame().map_or(stop, |seq| seq as usize - 1);
+let sent = whole.out.len();
         run(&mut whole, stop, frames.len());
         let mut resumed = Feed::new(1000, 1_000_000);
         run(&mut resumed, needs, stop);

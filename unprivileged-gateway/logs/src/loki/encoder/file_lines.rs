@@ -70,7 +70,7 @@ impl Encoder {
         let before = stream.entries.len();
         let (counted_bytes, cut) = entry(&mut stream.entries, line, &mut header.metadata, &options.limits);
         *bytes += stream.entries.len() - before;
-        stream.added((line.at, counted_bytes), self.block_bytes, snappy);
+        stream.added(line.at, counted_bytes, self.block_bytes, snappy);
         LineAdded::Entry { cut }
     }
 
@@ -141,7 +141,8 @@ const LEVEL_BYTES: usize = 24;
 
 /// Appends the entry, and returns its [`crate::loki::Amount::counted_bytes`] and whether the line was truncated.
 fn entry(out: &mut Vec<u8>, line: &Line<'_>, metadata: &mut SharedMetadata, limits: &Limits) -> (usize, bool) {
-    let (before, max) = (out.len(), limits.line_bytes);
+    let before = out.len();
+    let max = limits.line_bytes;
     let start = open(out, stream_adapter::ENTRIES);
     let time = reserve_timestamp(out);
     let mut was_cut = line.cut;

@@ -70,9 +70,11 @@ impl SharedMetadata {
 
     #[inline]
     fn append_plain(&mut self, out: &mut Vec<u8>, line: &Record<'_>) -> Option<(usize, usize)> {
-        let (mut entries, mut size) = (self.shared.entries(), self.shared.size);
+        let mut entries = self.shared.entries();
+        let mut size = self.shared.size;
         let mut append = |name: &[u8], value: &[u8]| {
-            (entries, size) = (entries + 1, size + name.len() + value.len());
+            entries += 1;
+            size = size + name.len() + value.len();
             // Each length then takes one byte.
             let len = u8::try_from(4 + name.len() + value.len()).ok().filter(|len| *len < 128)?;
             out.extend_from_slice(&[
@@ -116,9 +118,15 @@ impl SharedMetadata {
         for (name, value) in line.metadata.iter() {
             own.plain(&String::from_utf8_lossy(&metadata_name(name.as_bytes())), value.as_bytes());
         }
-        line.trace_id.iter().for_each(|id| own.plain(TRACE_ID, hex(id).as_flattened()));
-        line.span_id.iter().for_each(|id| own.plain(SPAN_ID, hex(id).as_flattened()));
-        line.level().iter().for_each(|level| own.plain(LEVEL, level.as_bytes()));
+        if let Some(id) = &line.trace_id {
+            own.plain(TRACE_ID, hex(id).as_flattened());
+        }
+        if let Some(id) = &line.span_id {
+            own.plain(SPAN_ID, hex(id).as_flattened());
+        }
+        if let Some(level) = &line.level() {
+            own.plain(LEVEL, level.as_bytes());
+        }
         own.deduplicate();
         let shared = if self.shared.overridden_by(&own) { &self.shared.without(&own) } else { &self.shared };
         out.extend_from_slice(&shared.rendered);
@@ -154,7 +162,9 @@ mod tests {
         let mut shared = SharedMetadata::new(file, true);
         for (own, expected) in table {
             let mut line = Record { span_id: Some([0x1f; 8]), parsed_level: Some("warn"), ..Record::default() };
-            own.iter().for_each(|(name, value)| line.metadata.set(name.as_bytes(), value.as_bytes()));
+            for (name, value) in own {
+                line.metadata.set(name.as_bytes(), value.as_bytes());
+            }
             let mut out = Vec::new();
             let counted = shared.append(&mut out, &line);
             let found: Vec<String> = pairs(&out)

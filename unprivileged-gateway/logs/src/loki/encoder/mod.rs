@@ -144,7 +144,8 @@ impl Encoder {
         from: ResumePoint,
     ) -> Result<Option<ResumePoint>, EncodeError> {
         let mut fields = Fields(request.get(from.resource..).ok_or(WireError::Short)?);
-        let (mut inner, mut nth) = ((from.scope, from.record), from.nth);
+        let mut inner = (from.scope, from.record);
+        let mut nth = from.nth;
         loop {
             let resource = request.len() - fields.0.len();
             match fields.next() {
@@ -293,11 +294,7 @@ impl Encoder {
                 *bytes += out.len() - before;
                 added.entries += 1;
                 added.cut += u32::from(totals.cut);
-                stream.added(
-                    (totals.at, totals.line_bytes + totals.size - totals.level_bytes),
-                    self.block_bytes,
-                    snappy,
-                );
+                stream.added(totals.at, totals.line_bytes + totals.size - totals.level_bytes, self.block_bytes, snappy);
                 Ok(())
             }
             totals => {
@@ -329,7 +326,7 @@ impl Encoder {
         let before = stream.entries.len();
         entry::line_entry(&mut stream.entries, &converted.line, converted.timestamp);
         self.bytes += stream.entries.len() - before;
-        stream.added((converted.timestamp, converted.line.len()), self.block_bytes, &mut self.snappy);
+        stream.added(converted.timestamp, converted.line.len(), self.block_bytes, &mut self.snappy);
         context.added.entries += 1;
         context.added.cut += u32::from(converted.cut);
         Ok(())
@@ -468,7 +465,8 @@ fn render_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Res
 }
 
 fn read_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Result<(), EncodeError> {
-    let (mut name, mut version): (&[u8], &[u8]) = (&[], &[]);
+    let mut name: &[u8] = &[];
+    let mut version: &[u8] = &[];
     for field in Fields(scope) {
         match field? {
             (instrumentation_scope::NAME, Value::Bytes(b)) => name = b,

@@ -3,7 +3,9 @@ use model::wire::put_bytes;
 
 /// Builds a request with one resource attribute and one empty record.
 fn request(attribute: &str, value: &str) -> Vec<u8> {
-    let (mut resource, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
+    let mut resource = Vec::new();
+    let mut resource_logs = Vec::new();
+    let mut request = Vec::new();
     put_bytes(&mut resource, 1, &resource::encode(attribute, value));
     put_bytes(&mut resource_logs, 1, &resource);
     put_bytes(&mut resource_logs, 2, &[0x12, 0]);
@@ -62,16 +64,22 @@ fn request_that_expands_greatly_is_sent_in_bounded_pushes() {
     for _ in 0..10_000 {
         put_bytes(&mut scope_logs, 2, &[]);
     }
-    let (mut resource, mut resource_logs, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut resource = Vec::new();
+    let mut resource_logs = Vec::new();
+    let mut bytes = Vec::new();
     put_bytes(&mut resource, 1, &resource::encode("host.name", &"x".repeat(4_096)));
     put_bytes(&mut resource_logs, 1, &resource);
     put_bytes(&mut resource_logs, 2, &scope_logs);
     put_bytes(&mut bytes, 1, &resource_logs);
     let mut encoder = Encoder::new(Options::default());
-    let (mut resume_point, mut entries, mut pushes) = (Some(ResumePoint::default()), 0, 0);
+    let mut resume_point = Some(ResumePoint::default());
+    let mut entries = 0;
+    let mut pushes = 0;
     while let Some(from) = resume_point {
         let added = encoder.add_from(1, &IntakeMetadata::default(), &bytes, from, 1 << 20);
-        (resume_point, entries, pushes) = (added.next, entries + added.entries, pushes + 1);
+        resume_point = added.next;
+        entries += added.entries;
+        pushes += 1;
         assert!(encoder.bytes() < (1 << 20) + 8_192);
         assert!(encoder.finish(&Packing::default()).iter().all(|p| p.raw_bytes < (1 << 20) + 9_000));
     }
@@ -80,7 +88,9 @@ fn request_that_expands_greatly_is_sent_in_bounded_pushes() {
 
 #[test]
 fn unreadable_record_is_rejected_and_the_others_are_sent() {
-    let (mut scope_logs, mut resource_logs, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut scope_logs = Vec::new();
+    let mut resource_logs = Vec::new();
+    let mut bytes = Vec::new();
     for record in [&[][..], b"\x2a\x05x", b"\x08\x01", &[]] {
         put_bytes(&mut scope_logs, 2, record);
     }
@@ -104,7 +114,9 @@ fn pushes_of(services: &[(&str, usize)], packing: &Packing<'_>) -> Vec<Push> {
     let mut encoder = Encoder::new(Options::default());
     encoder.set_push_bytes(100_000);
     for (service, records) in services {
-        let (mut resource, mut resource_logs, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut resource = Vec::new();
+        let mut resource_logs = Vec::new();
+        let mut bytes = Vec::new();
         put_bytes(&mut resource, 1, &resource::encode("service.name", service));
         put_bytes(&mut resource_logs, 1, &resource);
         put_bytes(&mut resource_logs, 2, &[0x12, 0].repeat(*records));

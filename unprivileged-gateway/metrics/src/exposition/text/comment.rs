@@ -23,7 +23,8 @@ impl<'a> Lines<'a> {
         }
         self.skip_whitespace();
         let rest = &self.body[self.at..];
-        let (word, blank) = (rest.get(..4), matches!(rest.get(4), Some(b' ' | b'\t')));
+        let word = rest.get(..4);
+        let blank = matches!(rest.get(4), Some(b' ' | b'\t'));
         let Some(word @ (b"HELP" | b"TYPE")) = word.filter(|_| blank) else {
             self.rest();
             return Ok(None);

@@ -93,7 +93,8 @@ type ParseResult<T> = Result<T, ParseError>;
 
 impl<'a> Lines<'a> {
     pub fn new(body: &'a [u8], strict: bool) -> Lines<'a> {
-        let (kind, name) = (Type::Unknown, Span::default());
+        let kind = Type::Unknown;
+        let name = Span::default();
         Lines { body, at: 0, strict, kind, name, labels: Vec::new(), exemplar: Vec::new() }
     }
 
@@ -270,7 +271,10 @@ impl<'a> Lines<'a> {
             self.skip_whitespace();
             if name.quoted && matches!(self.peek(), Some(b',' | b'}')) {
                 match named.as_deref_mut() {
-                    Some(named) if !*named => (*named, self.name) = (true, name),
+                    Some(named) if !*named => {
+                        *named = true;
+                        self.name = name;
+                    }
                     _ => return self.error("a series has two metric names, or an exemplar has one"),
                 }
             } else {

@@ -108,7 +108,9 @@ impl<'a> FrameWriter<'a> {
         let Decoded { body, families, written, .. } = &mut self.decoded;
         let mut sorted: Vec<&Family<'_>> = families.values().collect();
         sorted.sort_unstable_by_key(|family| family.name);
-        sorted.iter().for_each(|family| put_family(body, family.name, family.kind, family.help, family.unit));
+        for family in &sorted {
+            put_family(body, family.name, family.kind, family.help, family.unit);
+        }
         written.families = sorted.len() as u32;
         body.shrink_to_fit();
         self.decoded
@@ -220,7 +222,8 @@ impl<'a> FrameWriter<'a> {
     }
 
     fn put_points(&mut self, series: &'a [u8], header: &Header<'a>) -> Result<(), Overflow> {
-        let (mut written, mut points) = (ItemCounts::default(), 0);
+        let mut written = ItemCounts::default();
+        let mut points = 0;
         let mut entry = self.open_entry(header)?;
         for (number, value) in Fields(series).flatten() {
             let field = Field::of(self.protocol, number);
@@ -230,7 +233,8 @@ impl<'a> FrameWriter<'a> {
             if points == ENTRY_POINTS_MAX {
                 wire::close(&mut self.decoded.body, entry.content_at);
                 self.spend(header.label_bytes)?;
-                (entry, points) = (self.open_entry(header)?, 0);
+                entry = self.open_entry(header)?;
+                points = 0;
             }
             let (outcome, count, flaw) = match field {
                 Field::Sample => (self.put_sample(value, header), &mut written.samples, Flaw::Malformed),
@@ -238,7 +242,10 @@ impl<'a> FrameWriter<'a> {
                 _ => (self.put_exemplar(value), &mut written.exemplars, Flaw::Exemplar),
             };
             match outcome {
-                Ok(()) => (*count, points) = (*count + 1, points + 1),
+                Ok(()) => {
+                    *count += 1;
+                    points += 1;
+                }
                 Err(Failure::Invalid(_, why)) => self.skip(flaw, 1, why, header),
                 Err(Failure::Overflow) => return Err(Overflow),
             }
@@ -259,12 +266,15 @@ impl<'a> FrameWriter<'a> {
         self.spend(6)?;
         let body = &mut self.decoded.body;
         let entry = OpenEntry { at: body.len(), content_at: wire::open(body, write_request::TIMESERIES) };
-        header.labels.iter().for_each(|(name, value)| put_label(body, name, value));
+        for (name, value) in &header.labels {
+            put_label(body, name, value);
+        }
         Ok(entry)
     }
 
     fn put_sample(&mut self, sample: Value<'_>, header: &Header<'_>) -> Result<(), Failure> {
-        let (sample, mut has_start) = (content(sample)?, false);
+        let sample = content(sample)?;
+        let mut has_start = false;
         for field in Fields(sample) {
             match field? {
                 (sample::VALUE, value) => drop(double(value)?),
@@ -273,11 +283,8 @@ impl<'a> FrameWriter<'a> {
                 _ => {}
             }
         }
-        Ok(self.put_point(
-            time_series::SAMPLES,
-            sample,
-            (sample::START_TIMESTAMP, if has_start { 0 } else { header.start_ms }),
-        )?)
+        let start_ms = if has_start { 0 } else { header.start_ms };
+        Ok(self.put_point(time_series::SAMPLES, sample, sample::START_TIMESTAMP, start_ms)?)
     }
 
     fn put_histogram(&mut self, histogram: Value<'_>, header: &Header<'_>) -> Result<(), Failure> {
@@ -288,15 +295,12 @@ impl<'a> FrameWriter<'a> {
         }
         let histogram = Histogram::read(raw).map_err(|malformed| invalid(malformed.what))?;
         histogram.check().map_err(invalid)?;
-        Ok(self.put_point(
-            time_series::HISTOGRAMS,
-            raw,
-            (histogram::START_TIMESTAMP, if histogram.began_ms.is_some() { 0 } else { header.start_ms }),
-        )?)
+        let start_ms = if histogram.began_ms.is_some() { 0 } else { header.start_ms };
+        Ok(self.put_point(time_series::HISTOGRAMS, raw, histogram::START_TIMESTAMP, start_ms)?)
     }
 
     /// Copies a sample or a histogram, and adds a start time as `start_field` unless it is 0.
-    fn put_point(&mut self, field: u32, raw: &[u8], (start_field, start_ms): (u32, u64)) -> Result<(), Overflow> {
+    fn put_point(&mut self, field: u32, raw: &[u8], start_field: u32, start_ms: u64) -> Result<(), Overflow> {
         let key = u64::from(start_field) << 3 | u64::from(wire::VARINT);
         let added = if start_ms == 0 { 0 } else { wire::varint_len(key) + wire::varint_len(start_ms) };
         let length = raw.len() + added;
@@ -313,7 +317,10 @@ impl<'a> FrameWriter<'a> {
     }
 
     fn put_exemplar(&mut self, exemplar: Value<'a>) -> Result<(), Failure> {
-        let (mut labels, mut name_of_label, mut at_ms, mut value) = (Vec::new(), None, 0, 0.0);
+        let mut labels = Vec::new();
+        let mut name_of_label = None;
+        let mut at_ms = 0;
+        let mut value = 0.0;
         for field in Fields(content(exemplar)?) {
             match field? {
                 (exemplar::LABELS, field) => self.read_labels(field, &mut name_of_label, &mut labels)?,
@@ -324,7 +331,9 @@ impl<'a> FrameWriter<'a> {
         }
         let mut encoded = Vec::with_capacity(self.finish_labels(&mut labels, name_of_label)?);
         self.spend(FRAMING_BYTES)?;
-        labels.iter().for_each(|(name, value)| put_label(&mut encoded, name, value));
+        for (name, value) in &labels {
+            put_label(&mut encoded, name, value);
+        }
         put_exemplar(&mut self.decoded.body, &encoded, at_ms, value);
         Ok(())
     }

@@ -91,7 +91,9 @@ impl<'a> Request<'a> {
     /// Checks the top-level fields without allocating. Fails if `body` is not a request of this protocol.
     pub fn open(protocol: Protocol, body: &'a [u8]) -> Result<Request<'a>, Malformed> {
         let mut request = Request { protocol, body, symbols: 0, largest_series: 0 };
-        let (mut fields, mut has_own, mut has_other) = (Fields(body), false, false);
+        let mut fields = Fields(body);
+        let mut has_own = false;
+        let mut has_other = false;
         let malformed = |what, at| Malformed { part: "remote-write request", what, at };
         loop {
             let at = body.len() - fields.0.len();
@@ -114,9 +116,10 @@ impl<'a> Request<'a> {
             }
         }
         // The two messages share no field, so one version would otherwise parse as an empty request of the other.
-        match has_other && !has_own {
-            true => Err(malformed("the protocol version does not match the Content-Type", 0)),
-            false => Ok(request),
+        if has_other && !has_own {
+            Err(malformed("the protocol version does not match the Content-Type", 0))
+        } else {
+            Ok(request)
         }
     }
 

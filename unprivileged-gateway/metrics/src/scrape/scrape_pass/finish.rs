@@ -20,13 +20,17 @@ impl ScrapePass<'_> {
         match self.lookup.take() {
             None => {
                 let slots = self.state.cache.len();
-                (self.next..slots).for_each(|slot| self.end_slot(slot, None));
+                for slot in self.next..slots {
+                    self.end_slot(slot, None);
+                }
                 self.state.vanished = slots - self.next;
             }
             Some(mut lookup) => {
                 let vanished: Vec<u32> =
                     (0..).zip(&lookup.seen).filter(|(_, seen)| !**seen).map(|(slot, _)| slot).collect();
-                vanished.iter().for_each(|slot| self.end_slot(*slot as usize, Some(&lookup.written)));
+                for slot in &vanished {
+                    self.end_slot(*slot as usize, Some(&lookup.written));
+                }
                 self.state.vanished = vanished.len();
                 lookup.order.extend(vanished);
                 self.arrange(&lookup.order);
@@ -43,10 +47,13 @@ impl ScrapePass<'_> {
             state.cache.shrink();
             return;
         }
-        let (mut new, mut last, mut cursor) = (SeriesCache::default(), Vec::new(), CacheCursor::default());
+        let mut new = SeriesCache::default();
+        let mut last = Vec::new();
+        let mut cursor = CacheCursor::default();
         for slot in order.iter().map(|slot| *slot as usize) {
             state.cache.read(&mut cursor, slot);
-            let (key, length) = (state.cache.keys[slot], state.cache.lengths[slot]);
+            let key = state.cache.keys[slot];
+            let length = state.cache.lengths[slot];
             new.push(key, length, state.cache.flags[slot], &cursor.labels, &mut last);
         }
         new.shrink();
@@ -58,7 +65,9 @@ impl ScrapePass<'_> {
 
     /// Writes staleness markers for all series.
     pub(in crate::scrape) fn end_series(&mut self) {
-        (0..self.state.cache.len()).for_each(|slot| self.end_slot(slot, None));
+        for slot in 0..self.state.cache.len() {
+            self.end_slot(slot, None);
+        }
     }
 
     /// Writes a staleness marker if the series is live, unless another entry has written the same labels (`written`).
@@ -130,7 +139,9 @@ impl ScrapePass<'_> {
             cache.flags = lookup.flags;
         }
         cache.truncate(self.end);
-        cache.flags.iter_mut().for_each(|flags| *flags = rolled_back(*flags));
+        for flags in &mut cache.flags {
+            *flags = rolled_back(*flags);
+        }
         self.state.timestamps = std::mem::take(&mut self.timestamps);
         self.counts
     }

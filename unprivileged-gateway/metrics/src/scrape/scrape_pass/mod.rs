@@ -212,7 +212,8 @@ impl<'a> ScrapePass<'a> {
     /// Returns the lookup table, and builds it on first use.
     fn build_lookup(&mut self) -> &mut SeriesLookup {
         self.lookup.get_or_insert_with(|| {
-            let (cache, next) = (&self.state.cache, self.next);
+            let cache = &self.state.cache;
+            let next = self.next;
             let mut cursor = CacheCursor::default();
             let mut written: HashSet<u64, ByHash> =
                 REPORT.iter().map(|name| xxh3_64(&self.target_labels.named(name, self.target))).collect();
@@ -281,7 +282,8 @@ impl<'a> ScrapePass<'a> {
 
     /// Writes the metadata of a family.
     fn describe(&mut self, family: &str, kind: Type, help: &str, unit: &str) {
-        let (start, help) = (self.out.len(), &help[..help.floor_char_boundary(HELP_BYTES_MAX)]);
+        let start = self.out.len();
+        let help = &help[..help.floor_char_boundary(HELP_BYTES_MAX)];
         if self.described_bytes + family.len() + help.len() + unit.len() <= DESCRIBED_BYTES_MAX {
             put_family(self.out, &self.options.names.metric(family), kind, help, unit);
             self.described_bytes += self.out.len() - start;

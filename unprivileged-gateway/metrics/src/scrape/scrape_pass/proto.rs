@@ -157,9 +157,10 @@ impl ScrapePass<'_> {
         metric.native.began_ms = self.created_ms(metric);
         metric.native.put(self.out, time_series::HISTOGRAMS);
         // Exemplars without a timestamp cannot be distinguished from those of the last scrape.
-        let mut exemplars: Vec<Exemplar<'b>> = match metric.exemplars.is_empty() {
-            true => metric.steps.iter().filter_map(|step| step.exemplar).collect(),
-            false => metric.exemplars.clone(),
+        let mut exemplars: Vec<Exemplar<'b>> = if metric.exemplars.is_empty() {
+            metric.steps.iter().filter_map(|step| step.exemplar).collect()
+        } else {
+            metric.exemplars.clone()
         };
         exemplars.retain(|exemplar| exemplar.at_ms.is_some());
         exemplars.sort_by_key(|exemplar| exemplar.at_ms);

@@ -30,7 +30,9 @@ fn whole(value: f64) -> Option<u64> {
 impl Distribution {
     /// Returns the totals and the sorted steps, or `None` if the count is missing or a part occurs twice.
     fn totals(parts: impl Iterator<Item = (Role, f64)>) -> Option<(Distribution, Vec<(f64, f64)>)> {
-        let (mut count, mut sum, mut steps) = (None, None, Vec::new());
+        let mut count = None;
+        let mut sum = None;
+        let mut steps = Vec::new();
         for (role, value) in parts {
             match role {
                 Role::Count if count.replace(value).is_some() => return None,

@@ -30,7 +30,9 @@ pub(super) fn request(
     max_bytes: usize,
 ) -> (Vec<u8>, Option<usize>) {
     // `open` holds the unfinished messages: resource, scope, metric, and the metric's data.
-    let (mut out, mut open, mut last) = (Vec::new(), Vec::new(), None::<[usize; 3]>);
+    let mut out = Vec::new();
+    let mut open = Vec::new();
+    let mut last = None::<[usize; 3]>;
     let mut next = None;
     for (number, point) in all.points.iter().enumerate().skip(from) {
         if number > from && out.len() >= max_bytes {
@@ -41,7 +43,9 @@ pub(super) fn request(
         let shared = last.map_or(0, |last| last.iter().zip(point.place).take_while(|(a, b)| *a == b).count());
         last = Some(point.place);
         if shared < point.place.len() {
-            open.drain(shared..).rev().for_each(|start| wire::close(&mut out, start));
+            for start in open.drain(shared..).rev() {
+                wire::close(&mut out, start);
+            }
             if shared == 0 {
                 open.push(wire::open(&mut out, metrics_data::RESOURCE_METRICS));
                 put_resource(&mut out, point.series, all.infos.get(&point.place[0]).copied());
@@ -55,7 +59,9 @@ pub(super) fn request(
         }
         put_point(&mut out, metric.form, point, starts);
     }
-    open.into_iter().rev().for_each(|start| wire::close(&mut out, start));
+    for start in open.into_iter().rev() {
+        wire::close(&mut out, start);
+    }
     (out, next)
 }
 
@@ -79,7 +85,9 @@ fn put_resource(out: &mut Vec<u8>, series: &Series<'_>, info: Option<&Series<'_>
     let own: Vec<_> = IDENTITY.iter().filter_map(|(label, name)| Some((*name, value_of(series, label)?))).collect();
     let is_taken = |label: &str| !is_attribute(label) || own.iter().any(|(name, _)| *name == label);
     let described = info.into_iter().flat_map(|info| &info.labels).filter(|(label, _)| !is_taken(label));
-    own.iter().chain(described).for_each(|(name, value)| put_attribute(out, resource::ATTRIBUTES, name, value));
+    for (name, value) in own.iter().chain(described) {
+        put_attribute(out, resource::ATTRIBUTES, name, value);
+    }
     wire::close(out, resource);
 }
 
@@ -178,7 +186,9 @@ fn put_point(out: &mut Vec<u8>, form: Form, point: &Point<'_>, starts: &mut Star
         put_number(out, flags, NO_RECORDED_VALUE);
     }
     if let Some(field) = exemplars {
-        point.exemplars.iter().for_each(|exemplar| put_exemplar(out, field, exemplar));
+        for exemplar in &point.exemplars {
+            put_exemplar(out, field, exemplar);
+        }
     }
     wire::close(out, message);
 }
@@ -242,11 +252,13 @@ fn put_buckets(out: &mut Vec<u8>, field: u32, buckets: &Buckets) -> u64 {
     let Some(&(mut next, _)) = filled.peek() else { return 0 };
     let message = wire::open(out, field);
     put_number(out, buckets::OFFSET, zigzag(next - 1));
-    let (counts, mut sum) = (wire::open(out, buckets::BUCKET_COUNTS), 0_u64);
+    let counts = wire::open(out, buckets::BUCKET_COUNTS);
+    let mut sum = 0_u64;
     for (index, count) in filled {
         out.extend((next..index).map(|_| 0));
         put_varint(out, count);
-        (next, sum) = (index + 1, sum.saturating_add(count));
+        next = index + 1;
+        sum = sum.saturating_add(count);
     }
     wire::close(out, counts);
     wire::close(out, message);

@@ -25,12 +25,12 @@ use model::proto::otlp::{
 use model::wire::{Fields, Value};
 use points::Points;
 use record::Record;
-use state::State;
+use state::SeriesMemory;
 
 const CHECKPOINT: &checkpoint::Header = b"bhstart\x01";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum SeriesSource {
     /// The record holds complete families with their metadata.
     Scrape,
     /// The record holds an arbitrary selection of series. The rest of a histogram and the `target_info` of a target may
@@ -50,7 +50,7 @@ pub struct Round {
 
 /// Translates the records of one WAL for one of its readers.
 #[derive(Debug, Default)]
-pub struct SeriesTranslator(State);
+pub struct SeriesTranslator(SeriesMemory);
 
 impl SeriesTranslator {
     /// Translates the points of a record from number `from` on, until the request has reached `max_bytes`.
@@ -59,12 +59,13 @@ impl SeriesTranslator {
     pub fn round(
         &mut self,
         raw: &[u8],
-        (origin, received_ms): (Origin, i64),
+        origin: SeriesSource,
+        received_ms: i64,
         from: usize,
         max_bytes: usize,
     ) -> Result<Round, Malformed> {
         let record = Record::read(raw, origin)?;
-        let State { starts, families } = &mut self.0;
+        let SeriesMemory { starts, families } = &mut self.0;
         if from == 0 {
             starts.at(received_ms);
             families.learn(&record, received_ms);

@@ -3,7 +3,7 @@
 //! Invariant: every sample is in one point, is the `target_info` of a resource that has points, or is counted as unfit.
 //! The points of one series keep their order.
 
-use super::Origin;
+use super::SeriesSource;
 use super::distribution::{Distribution, Role, filled_buckets};
 use super::record::{Form, Metadata, Metric, Record, has_ended, is_stale, value_of};
 use super::state::KnownFamilies;
@@ -75,11 +75,12 @@ impl<'a> Points<'a> {
         let (points, metrics, infos, resources, scopes, metric_numbers) = Default::default();
         let metadata = Metadata { record, known };
         let mut all = Points { points, metrics, infos, unfit: 0, metadata, resources, scopes, metric_numbers };
-        let (mut groups, mut group_of) = (Vec::<(Metric<'_>, Vec<Member<'_>>)>::new(), HashMap::new());
+        let mut groups = Vec::<(Metric<'_>, Vec<Member<'_>>)>::new();
+        let mut group_of = HashMap::new();
         let mut infos = Vec::new();
         for series in &record.series {
             all.add_native(series);
-            if record.origin == Origin::Scrape && series.name() == "target_info" && series.samples.len() == 1 {
+            if record.origin == SeriesSource::Scrape && series.name() == "target_info" && series.samples.len() == 1 {
                 infos.push(series);
                 continue;
             }
@@ -96,7 +97,9 @@ impl<'a> Points<'a> {
                 groups[group].1.push(Member { series, sample, role });
             }
         }
-        groups.iter().for_each(|(metric, members)| all.add_group(*metric, members));
+        for (metric, members) in &groups {
+            all.add_group(*metric, members);
+        }
         all.add_infos(infos);
         all.add_created_times();
         all.add_lone_exemplars();
@@ -139,7 +142,8 @@ impl<'a> Points<'a> {
     fn add_number(&mut self, metric: Metric<'a>, series: &'a Series<'a>, sample: usize) -> Option<&mut Point<'a>> {
         let (at_ms, value) = series.samples[sample];
         let point = self.add(metric, series, at_ms, PointValue::Number(value))?;
-        (point.has_ended, point.start_ms) = (is_stale(value), stated_start(series, sample));
+        point.has_ended = is_stale(value);
+        point.start_ms = stated_start(series, sample);
         point.exemplars.extend(exemplars_of(series, sample));
         Some(point)
     }
@@ -180,7 +184,8 @@ impl<'a> Points<'a> {
             };
             let metric = Metric { name: series.name(), form, family: self.metadata.family(series.name(), series) };
             if let Some(point) = self.add(metric, series, native.at_ms, value) {
-                (point.has_ended, point.start_ms) = (is_stale(native.sum), start_ms);
+                point.has_ended = is_stale(native.sum);
+                point.start_ms = start_ms;
                 point.exemplars.extend(series.exemplars.iter().filter(|_| nth + 1 == series.histograms.len()));
             }
         }
@@ -202,8 +207,10 @@ impl<'a> Points<'a> {
 
     /// Takes start times from the `_created` series of a scrape, which are also sent as gauges.
     fn add_created_times(&mut self) {
-        let (record, mut created) = (self.metadata.record, HashMap::new());
-        for series in record.series.iter().filter(|series| record.origin == Origin::Scrape && !has_ended(series)) {
+        let record = self.metadata.record;
+        let mut created = HashMap::new();
+        for series in record.series.iter().filter(|series| record.origin == SeriesSource::Scrape && !has_ended(series))
+        {
             if let (Some(stem), Some((_, seconds))) = (series.name().strip_suffix("_created"), series.samples.last()) {
                 for name in [stem, &format!("{stem}_total")] {
                     created.insert(hash(name, series, |_| true), (seconds * 1e3).round() as i64);

@@ -1,6 +1,6 @@
 //! Decodes a record of series, and finds the OTLP metric that each series belongs to.
 
-use super::Origin;
+use super::SeriesSource;
 use super::distribution::Role;
 use super::state::KnownFamilies;
 use crate::series::{Family, Part, STALE, Series, Type, parts};
@@ -38,7 +38,7 @@ pub(super) struct Metric<'a> {
 }
 
 pub(super) struct Record<'a> {
-    pub(super) origin: Origin,
+    pub(super) origin: SeriesSource,
     /// The job of the last series. In a scrape, that is a report series, which has the target's labels.
     pub(super) job: &'a str,
     pub(super) families: BTreeMap<&'a str, Family<'a>>,
@@ -46,8 +46,9 @@ pub(super) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    pub(super) fn read(raw: &'a [u8], origin: Origin) -> Result<Record<'a>, Malformed> {
-        let (mut families, mut series) = (BTreeMap::new(), Vec::new());
+    pub(super) fn read(raw: &'a [u8], origin: SeriesSource) -> Result<Record<'a>, Malformed> {
+        let mut families = BTreeMap::new();
+        let mut series = Vec::new();
         for part in parts(raw) {
             match part? {
                 Part::Family(family) => drop(families.insert(family.name, family)),
@@ -82,14 +83,14 @@ pub(super) struct Metadata<'a> {
 impl<'a> Metadata<'a> {
     /// Finds the family with this name. For a stale series it also searches the families of earlier records.
     pub(super) fn family(self, name: &'a str, series: &Series<'_>) -> Option<Family<'a>> {
-        let may_be_missing = self.record.origin == Origin::Scrape && has_ended(series);
+        let may_be_missing = self.record.origin == SeriesSource::Scrape && has_ended(series);
         let known = || may_be_missing.then(|| self.known.get(self.record, name)).flatten();
         self.record.families.get(name).copied().or_else(known)
     }
 
     /// Returns the histogram or summary that a scraped series is a part of.
     pub(super) fn part_of(self, series: &Series<'a>) -> Option<(Metric<'a>, Role)> {
-        let name = Some(series.name()).filter(|_| self.record.origin == Origin::Scrape)?;
+        let name = Some(series.name()).filter(|_| self.record.origin == SeriesSource::Scrape)?;
         let step = |label| value_of(series, label)?.parse().ok().map(Role::Step);
         let (name, role, only) = match name.rsplit_once('_') {
             _ if value_of(series, "quantile").is_some() && self.family(name, series).is_some() => {
@@ -120,7 +121,9 @@ impl<'a> Metadata<'a> {
             Type::Counter => Form::Counter,
             Type::Info | Type::StateSet => Form::UpDown,
             // Remote write 1 sends metadata about once a minute, and a counter must not change its type then.
-            Type::Unknown if self.record.origin == Origin::RemoteWrite && name.ends_with("_total") => Form::Counter,
+            Type::Unknown if self.record.origin == SeriesSource::RemoteWrite && name.ends_with("_total") => {
+                Form::Counter
+            }
             // Receivers add `_total` to a monotonic sum, and ignore the exemplars of a gauge.
             Type::Unknown if name.ends_with("_bucket") && value_of(series, "le").is_some() => Form::UpDown,
             _ => Form::Gauge,

@@ -1,9 +1,9 @@
 //! The state that the translation to OTLP keeps between records.
 
-use super::Origin;
+use super::SeriesSource;
 use super::record::Record;
 use crate::series::{Family, Type};
-use crate::translate::generations::{Key, TwoGenerationMap, Weight};
+use crate::translate::generations::{LabelsHash, TwoGenerationMap, Weight};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
@@ -12,12 +12,12 @@ const STARTS_BYTES: usize = 48 << 20;
 const FAMILIES_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct SeriesMemory {
     pub(super) starts: StartTimes,
     pub(super) families: KnownFamilies,
 }
 
-impl State {
+impl SeriesMemory {
     pub(super) fn is_empty(&self) -> bool {
         self.starts.0.is_empty() && self.families.0.is_empty()
     }
@@ -50,7 +50,7 @@ impl StartTimes {
     /// The first point starts at its own time, which in OTLP means that the start is unknown. After a reset, the series
     /// starts just after its last sample. A stale series is remembered, because a failed scrape marks all series as
     /// stale and the next scrape continues them.
-    pub(super) fn start_ms(&mut self, key: Key, at_ms: i64, value: Option<f64>) -> i64 {
+    pub(super) fn start_ms(&mut self, key: LabelsHash, at_ms: i64, value: Option<f64>) -> i64 {
         // A start after the point's time is from before the clock was set back.
         let known = self.0.take(key).filter(|known| known.start_ms <= at_ms);
         let now = match (known, value) {
@@ -86,13 +86,13 @@ impl Weight for KnownFamily {
 pub(super) struct KnownFamilies(TwoGenerationMap<KnownFamily>);
 
 impl KnownFamilies {
-    fn key(record: &Record<'_>, name: &str) -> Key {
+    fn key(record: &Record<'_>, name: &str) -> LabelsHash {
         xxh3_128_with_seed(name.as_bytes(), xxh3_64(record.job.as_bytes())).into()
     }
 
     pub(super) fn learn(&mut self, record: &Record<'_>, received_ms: i64) {
         self.0.at(received_ms);
-        for family in record.families.values().filter(|_| record.origin == Origin::Scrape) {
+        for family in record.families.values().filter(|_| record.origin == SeriesSource::Scrape) {
             let key = KnownFamilies::key(record, family.name);
             self.0.take(key);
             self.0.put(key, KnownFamily { kind: family.kind as u8, unit: family.unit.to_owned() }, FAMILIES_BYTES);

@@ -50,7 +50,8 @@ fn results_match_prometheus_except_for_listed_differences() {
             Value::Null => Ok(Some(labels(&recorded["result"])).filter(|_| !recorded["result"].is_null())),
             _ => Err(()),
         };
-        let (ours, theirs) = (run_case(case), (theirs(case), case.get("ours").map(theirs)));
+        let ours = run_case(case);
+        let theirs = (theirs(case), case.get("ours").map(theirs));
         let expected = theirs.1.clone().unwrap_or(theirs.0.clone());
         if ours.clone().map_err(|_| ()) != expected {
             mismatches.push(format!("{}: got {ours:?}, expected {expected:?}", case["name"]));

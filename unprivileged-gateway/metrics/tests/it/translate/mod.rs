@@ -32,8 +32,11 @@ fn translated(
     let received_at = received_ms as u64 * 1_000_000;
     // Half of the enrichment is for the whole request, half for its resources.
     let (whole, each) = extra.split_at(extra.len() / 2);
-    let (mut set, mut resources) = (Vec::new(), ResourceAttributesBuilder::default());
-    each.iter().for_each(|(name, value)| attributes::put(&mut set, name, value));
+    let mut set = Vec::new();
+    let mut resources = ResourceAttributesBuilder::default();
+    for (name, value) in each {
+        attributes::put(&mut set, name, value);
+    }
     let set = resources.add(set);
     resources.next(set);
     let intake_meta = IntakeMetadata {
@@ -42,7 +45,9 @@ fn translated(
         resources: resources.finish(),
         ..IntakeMetadata::default()
     };
-    let (mut out, mut rounds, mut from) = (Vec::new(), Vec::new(), ResumePoint::default());
+    let mut out = Vec::new();
+    let mut rounds = Vec::new();
+    let mut from = ResumePoint::default();
     loop {
         let mut round = Vec::new();
         let counts = translator.request(raw, &intake_meta, from, &mut round)?;
@@ -212,12 +217,14 @@ fn a_request(rng: &mut Prng) -> ExportMetricsServiceRequest {
 
 #[test]
 fn output_matches_the_naive_translation() {
-    let (mut rows, mut restarts) = (0, 0);
+    let mut rows = 0;
+    let mut restarts = 0;
     for seed in 0..600 {
         let rng = &mut Prng(seed);
         let extra: Vec<(String, String)> = rng
             .many(2, |rng| (rng.pick(&["k8s.pod.name", "service.name", "host.name"]).to_owned(), "known".to_owned()));
-        let (mut ours, mut theirs) = (without_zeros(), naive::Translator::default());
+        let mut ours = without_zeros();
+        let mut theirs = naive::Translator::default();
         for nth in 0..6 {
             let request = a_request(rng);
             let received_ms = 1_000 + 2_000 * nth;
@@ -241,10 +248,12 @@ fn output_matches_the_naive_translation() {
 
 #[test]
 fn damaged_request_is_rejected_or_gives_valid_output() {
-    let (mut read, mut rejected) = (0, 0);
+    let mut read = 0;
+    let mut rejected = 0;
     for seed in 0..20_000 {
         let rng = &mut Prng(seed);
-        let (one, other) = (metrics(rng).encode_to_vec(), a_request(rng).encode_to_vec());
+        let one = metrics(rng).encode_to_vec();
+        let other = a_request(rng).encode_to_vec();
         let whole = if rng.one_in(2) { &one } else { &other };
         let raw = damage(rng, whole, &one);
         let is_valid = ExportMetricsServiceRequest::decode(&raw[..]).is_ok();
@@ -403,7 +412,9 @@ fn enrichment_counts_as_attributes_of_its_own_resource() {
         set
     });
     let set = table.add(set.concat());
-    [0, set].into_iter().for_each(|set| table.next(set));
+    for set in [0, set] {
+        table.next(set);
+    }
     let intake_meta = IntakeMetadata { resources: table.finish(), ..IntakeMetadata::default() };
     let one = request_of(vec![a("up", "", Data::Gauge(m::Gauge { data_points: vec![at(1, 1.0)] }))]);
     let mut out = Vec::new();

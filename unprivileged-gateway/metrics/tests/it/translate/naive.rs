@@ -162,7 +162,9 @@ impl Translator {
             let mut base = base.clone();
             let (name, version) = scope.scope.clone().map(|scope| (scope.name, scope.version)).unwrap_or_default();
             base.extend([("otel_scope_name".to_owned(), name), ("otel_scope_version".to_owned(), version)]);
-            scope.metrics.iter().for_each(|metric| self.metric(metric, &base));
+            for metric in &scope.metrics {
+                self.metric(metric, &base);
+            }
         }
     }
 
@@ -300,7 +302,9 @@ impl Translator {
                 } else {
                     None
                 };
-                all.bucket_counts.iter_mut().zip(&before.bucket_counts).for_each(|(a, b)| *a += b);
+                for (a, b) in all.bucket_counts.iter_mut().zip(&before.bucket_counts) {
+                    *a += b;
+                }
             }
             *sum = if ended { Sum::Ended } else { Sum::Classic(all.clone()) };
         }

@@ -96,7 +96,9 @@ pub(crate) struct Span {
 
 /// Returns the populated buckets by Prometheus' index.
 pub(crate) fn buckets(spans: &[Span], deltas: &[i64]) -> BTreeMap<i64, u64> {
-    let (mut at, mut count, mut deltas) = (0_i64, 0_i64, deltas.iter());
+    let mut at = 0_i64;
+    let mut count = 0_i64;
+    let mut deltas = deltas.iter();
     let mut found = BTreeMap::new();
     for (nth, span) in spans.iter().enumerate() {
         assert!(nth == 0 || span.offset > 2, "a gap of {} does not need a new span", span.offset);

@@ -6,7 +6,7 @@ use metrics::translate::Collision;
 type Attributes<'a> = &'a [(&'a str, &'a str)];
 
 /// Builds a resource with one point of the counter `hits`.
-fn writer(attributes: Attributes<'_>, (start_s, at_s): (u64, u64), value: f64) -> ResourceMetrics {
+fn writer(attributes: Attributes<'_>, start_s: u64, at_s: u64, value: f64) -> ResourceMetrics {
     let point = m::NumberDataPoint { start_time_unix_nano: start_s * SECOND, ..at(at_s, value) };
     let metrics = vec![a("hits", "", sum(CUMULATIVE, true, vec![point]))];
     let attributes = attributes.iter().map(|(key, value)| pair(key, value)).collect();
@@ -18,8 +18,8 @@ fn writer(attributes: Attributes<'_>, (start_s, at_s): (u64, u64), value: f64) -
     }
 }
 
-fn process(pid: &str, times: (u64, u64)) -> ResourceMetrics {
-    writer(&[("service.name", "shop"), ("host.name", "web-1"), ("process.pid", pid)], times, 1.0)
+fn process(pid: &str, start_s: u64, at_s: u64) -> ResourceMetrics {
+    writer(&[("service.name", "shop"), ("host.name", "web-1"), ("process.pid", pid)], start_s, at_s, 1.0)
 }
 
 fn rows(translator: &mut Translator, received_s: i64, resource_metrics: Vec<ResourceMetrics>) -> Vec<Row> {
@@ -44,7 +44,7 @@ fn one_by_one(options: &TranslateOptions, processes: &[(&str, (u64, u64))]) -> V
     let send = |(pid, times): &(&str, (u64, u64))| {
         let mut translator = with(TranslateOptions { start_zeros: StartZeros::Off, ..options.clone() });
         translator.restore(&checkpoint).expect("the checkpoint is valid");
-        let rows = rows(&mut translator, times.1 as i64, vec![process(pid, *times)]);
+        let rows = rows(&mut translator, times.1 as i64, vec![process(pid, times.0, times.1)]);
         checkpoint = translator.checkpoint();
         assert_eq!(translator.collisions(), []);
         instances(&rows, "hits_total")
@@ -64,7 +64,7 @@ fn resources_of_one_request_stay_apart_whichever_attribute_names_them() {
         (&[("service.name", "s"), ("process.pid", "1")], "host.name", ""),
     ];
     for (shared, differing, instance) in table {
-        let one = |value| writer(&[shared, &[(differing, value)]].concat(), (0, 5), 1.0);
+        let one = |value| writer(&[shared, &[(differing, value)]].concat(), 0, 5, 1.0);
         let named =
             |value| if instance.contains('?') { instance.replace('?', value) } else { format!("{instance}{value}") };
         for values in [["a", "b"], ["b", "a"]] {
@@ -85,8 +85,8 @@ fn a_program_that_is_alone_keeps_its_instance_through_restarts() {
 #[test]
 fn a_restart_ends_the_target_info_of_the_last_run() {
     let translator = &mut Translator::default();
-    rows(translator, 60, vec![process("11", (10, 60))]);
-    let infos: Vec<String> = rows(translator, 70, vec![process("12", (65, 70))]).iter().map(shown).collect();
+    rows(translator, 60, vec![process("11", 10, 60)]);
+    let infos: Vec<String> = rows(translator, 70, vec![process("12", 65, 70)]).iter().map(shown).collect();
     let infos: Vec<&String> = infos.iter().filter(|line| line.starts_with("target_info")).collect();
     assert_eq!(
         infos,
@@ -121,7 +121,7 @@ fn replicas_agree_whichever_worker_they_see_first() {
 
 #[test]
 fn colliding_resources_are_reported_with_the_attribute_that_differs() {
-    let tenant = |id, at_s| writer(&[("service.name", "shop"), ("host.name", "h"), ("tenant.id", id)], (0, at_s), 1.0);
+    let tenant = |id, at_s| writer(&[("service.name", "shop"), ("host.name", "h"), ("tenant.id", id)], 0, at_s, 1.0);
     let collision = [Collision { job: "shop".into(), instance: "h".into(), attribute: "tenant.id".into() }];
     let translator = &mut Translator::default();
     rows(translator, 5, vec![tenant("a", 5), tenant("b", 5)]);
@@ -145,7 +145,7 @@ fn colliding_resources_are_reported_with_the_attribute_that_differs() {
 fn a_resource_that_spans_rounds_keeps_its_instance() {
     let wide = |pid| {
         let point = |n: u32| m::NumberDataPoint { attributes: vec![pair("n", &format!("{n:>9000}"))], ..at(5, 1.0) };
-        let mut resource = process(pid, (0, 5));
+        let mut resource = process(pid, 0, 5);
         resource.scope_metrics[0].metrics = vec![a("hits", "", sum(CUMULATIVE, true, (0..700).map(point).collect()))];
         resource
     };
@@ -157,9 +157,10 @@ fn a_resource_that_spans_rounds_keeps_its_instance() {
 
 #[test]
 fn target_info_arrives_with_a_long_value_cut_and_with_too_many_attributes() {
-    let (long, names) = ("ä".repeat(9_000), (0..200).map(|n| format!("a{n:03}")).collect::<Vec<_>>());
+    let long = "ä".repeat(9_000);
+    let names = (0..200).map(|n| format!("a{n:03}")).collect::<Vec<_>>();
     let info = |more: Attributes<'_>| {
-        let resource = writer(&[&[("service.name", "shop")], more].concat(), (0, 5), 1.0);
+        let resource = writer(&[&[("service.name", "shop")], more].concat(), 0, 5, 1.0);
         rows(&mut Translator::default(), 5, vec![resource]).remove(0).labels
     };
     let value = &info(&[("process.command", &long)])["process_command"];
@@ -174,7 +175,7 @@ fn chosen_resource_attributes_become_labels_unless_the_point_has_them() {
         let names = |names: &[&str]| names.iter().map(|name| name.to_string()).collect();
         let translator =
             &mut with(TranslateOptions { promoted: names(promoted), ignored: names(ignored), ..Default::default() });
-        let mut resource = writer(&[("service.name", "shop"), ("cloud.region", "eu"), ("zone", "a")], (0, 5), 1.0);
+        let mut resource = writer(&[("service.name", "shop"), ("cloud.region", "eu"), ("zone", "a")], 0, 5, 1.0);
         let point = m::NumberDataPoint { attributes: vec![pair("zone", "own")], ..at(5, 1.0) };
         resource.scope_metrics[0].metrics = vec![a("hits", "", sum(CUMULATIVE, true, vec![point]))];
         shown(&rows(translator, 5, vec![resource])[1])

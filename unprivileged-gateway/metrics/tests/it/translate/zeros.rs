@@ -86,8 +86,11 @@ fn a_start_time_after_the_last_sample_reveals_a_restart() {
 
 #[test]
 fn histograms_and_summaries_begin_with_zeros() {
-    let (start_time_unix_nano, time_unix_nano) = (9_900 * SECOND, 9_990 * SECOND);
-    let (bucket_counts, explicit_bounds, sum) = (vec![1, 2], vec![1.0], Some(4.0));
+    let start_time_unix_nano = 9_900 * SECOND;
+    let time_unix_nano = 9_990 * SECOND;
+    let bucket_counts = vec![1, 2];
+    let explicit_bounds = vec![1.0];
+    let sum = Some(4.0);
     let point = m::HistogramDataPoint { count: 3, sum, bucket_counts, explicit_bounds, ..Default::default() };
     let data_points = vec![m::HistogramDataPoint { start_time_unix_nano, time_unix_nano, ..point }];
     let classic = Data::Histogram(m::Histogram { data_points, aggregation_temporality: DELTA });

@@ -234,7 +234,8 @@ impl Listener {
         if let Some(Ok(config)) = self.tls.as_ref().map(|tls| transport::server(tls.current())) {
             self.endpoint.set_server_config(Some(config));
         }
-        let (mut sessions, sessions_end) = (JoinSet::new(), CancellationToken::new());
+        let mut sessions = JoinSet::new();
+        let sessions_end = CancellationToken::new();
         let mut reload_check = tokio::time::interval(tls::CHECK_EVERY);
         loop {
             let incoming = tokio::select! {
@@ -254,7 +255,9 @@ impl Listener {
         }
         let last_user = Arc::into_inner(self.endpoint);
         self.context.is_replaced.store(last_user.is_none(), Ordering::Relaxed);
-        last_user.iter().for_each(|endpoint| endpoint.set_server_config(None));
+        if let Some(endpoint) = &last_user {
+            endpoint.set_server_config(None);
+        }
         sessions_end.cancel();
         let all = async { while sessions.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN, all).await.is_err() {

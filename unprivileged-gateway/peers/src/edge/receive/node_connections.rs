@@ -83,7 +83,8 @@ impl NodeConnections {
                 Err(before) => before,
             };
             if before.epoch != epoch && self.is_alive(&before.connection).await {
-                let (first, second) = (before.connection.remote_address(), connection.remote_address());
+                let first = before.connection.remote_address();
+                let second = connection.remote_address();
                 return Err(InUse { node, first, second });
             }
             before.connection.close(REPLACED, b"the node has reconnected");
@@ -130,7 +131,9 @@ impl Inner {
         let window = each.clamp(WINDOW_MIN, CONNECTION_WINDOW.into()) as u32;
         if window != self.window {
             self.window = window;
-            self.admitted.values().for_each(|one| one.connection.set_receive_window(VarInt::from_u32(window)));
+            for one in self.admitted.values() {
+                one.connection.set_receive_window(VarInt::from_u32(window));
+            }
         }
     }
 }

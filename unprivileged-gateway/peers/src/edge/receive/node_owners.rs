@@ -54,14 +54,10 @@ impl NodeOwners {
         let id = node.to_string();
         let lines = || contents.lines().filter_map(|line| line.split_once(' '));
         if let Some((_, owner)) = lines().find(|(of, _)| *of == id) {
-            return match names.iter().any(|name| name == owner.trim()) {
-                true => Ok(()),
-                false => Err(OwnershipError::Owned {
-                    node,
-                    owner: owner.trim().into(),
-                    name: names.join(", "),
-                    file: file(),
-                }),
+            return if names.iter().any(|name| name == owner.trim()) {
+                Ok(())
+            } else {
+                Err(OwnershipError::Owned { node, owner: owner.trim().into(), name: names.join(", "), file: file() })
             };
         }
         if lines().count() >= NODES_MAX {
@@ -113,7 +109,8 @@ mod tests {
     #[test]
     fn a_node_never_appears_under_a_second_name_until_its_line_is_removed() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
-        let (one, two) = (NodeId([1; 16]), NodeId([2; 16]));
+        let one = NodeId([1; 16]);
+        let two = NodeId([2; 16]);
         let owners = NodeOwners::new(directory.path());
         assert!(owners.admit(one, &names(&["a.example", "b.example"])).is_ok());
         assert!(owners.admit(one, &names(&["z.example", "a.example"])).is_ok(), "the order of names does not matter");

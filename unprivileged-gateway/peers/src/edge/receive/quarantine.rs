@@ -38,11 +38,14 @@ async fn receive_frames(
     inbox: &mut MessageReader<RecvStream>,
     out: &mut SendStream,
 ) -> Result<(), Refused> {
-    let (quarantine, stream) = (context.store.quarantine(), Stream::Gateway(origin.node, begin.epoch));
+    let quarantine = context.store.quarantine();
+    let stream = Stream::Gateway(origin.node, begin.epoch);
     let unavailable = |why: String| refused(Reason::Unavailable, RETRY_AFTER, why);
     let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, begin.first, begin.next, now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
-    let (mut next, mut acked, mut unsynced) = (begin.next, begin.next, 0);
+    let mut next = begin.next;
+    let mut acked = begin.next;
+    let mut unsynced = 0;
     loop {
         let ready = if unsynced < UNSYNCED_BYTES_MAX { inbox.next().now_or_never() } else { None };
         let arrived = match ready {
@@ -53,7 +56,8 @@ async fn receive_frames(
                     if out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await.is_err() {
                         return Ok(());
                     }
-                    (acked, unsynced) = (next, 0);
+                    acked = next;
+                    unsynced = 0;
                 }
                 inbox.next().await
             }
@@ -64,7 +68,8 @@ async fn receive_frames(
             Message::Waiting(_) => {}
             Message::Frame(Frame { seq, items, raw_len, codec, .. }) if seq == next => {
                 let stamp = wal::FrameOrigin::Gateway { node: origin.node, epoch: begin.epoch, seq };
-                let (parts, origin) = ([&payload[..]], Some(&stamp));
+                let parts = [&payload[..]];
+                let origin = Some(&stamp);
                 let frame = NewFrame {
                     parts: &parts,
                     items,
@@ -75,7 +80,8 @@ async fn receive_frames(
                     ..NewFrame::default()
                 };
                 quarantine.append_frames(frame).map_err(|refusal| unavailable(refusal.message))?;
-                (next, unsynced) = (seq + 1, unsynced + payload.len());
+                next = seq + 1;
+                unsynced += payload.len();
             }
             Message::Gap(gap) if gap.from == next => {
                 let declared = quarantine.log().gap(&stream, gap.from, gap.to, gap.cause.name(), now_ns());

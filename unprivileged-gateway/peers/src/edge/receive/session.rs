@@ -147,7 +147,9 @@ async fn admit(
             return Err(refused(Reason::Name, 60_000, why));
         }
         PeerAuth::Edges(owners) => {
-            let (contents, node, names) = (owners.clone(), hello.node, names.to_vec());
+            let contents = owners.clone();
+            let node = hello.node;
+            let names = names.to_vec();
             let admitted = tokio::task::spawn_blocking(move || contents.admit(node, &names).map_err(|e| e.to_string()));
             admitted.await.unwrap_or_else(|e| Err(e.to_string())).map_err(|why| refused(Reason::Name, 30_000, why))?;
         }

@@ -173,7 +173,8 @@ async fn waiting(
             _ => return Err(refused(Reason::Malformed, RETRY_AFTER, "expected the list of destinations".into())),
         }
     }
-    let (store, all) = (context.store.clone(), ids.clone());
+    let store = context.store.clone();
+    let all = ids.clone();
     let adopted = tokio::task::spawn_blocking(move || store.adopt(signal, &all).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
     adopted.map(|()| ids).map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
@@ -319,7 +320,9 @@ impl SignalReceiver {
         let declared = self.context.store.declare_gap(self.signal, &self.stream, gap.from, gap.to, gap.cause.name());
         declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         if gap.records > 0 {
-            let (node, signal, cause) = (self.node, self.signal, gap.cause.name());
+            let node = self.node;
+            let signal = self.signal;
+            let cause = gap.cause.name();
             tracing::warn!(
                 %node, %signal, records = gap.records, cause, "records of an edge are missing; recording the gap"
             );
@@ -389,7 +392,8 @@ impl SignalReceiver {
         };
         let _ = timeout(SETTLE_MAX, settle).await;
         if let End::Refused(refused) = end {
-            let (node, signal) = (self.node, self.signal);
+            let node = self.node;
+            let signal = self.signal;
             tracing::warn!(
                 %node,
                 %signal,

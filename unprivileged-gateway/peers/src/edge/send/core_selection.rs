@@ -50,12 +50,16 @@ impl CoreSelector {
     }
 
     pub(super) fn welcomed(&mut self, at: SocketAddr) {
-        (self.at, self.gone_since, self.failures, self.drains) = (Some(at), None, 0, false);
+        self.at = Some(at);
+        self.gone_since = None;
+        self.failures = 0;
+        self.drains = false;
     }
 
     /// Records a disconnect. `drains` is true if the core has announced its shutdown.
     pub(super) fn disconnected(&mut self, drains: bool, now: Instant) {
-        (self.gone_since, self.drains) = (Some(now), drains);
+        self.gone_since = Some(now);
+        self.drains = drains;
     }
 
     pub(super) fn failed(&mut self, now: Instant) {
@@ -78,7 +82,8 @@ mod tests {
 
     #[test]
     fn it_stays_for_a_minute_then_moves_and_stays_there() {
-        let (all, t) = (cores(3), Instant::now());
+        let all = cores(3);
+        let t = Instant::now();
         let mut selector = CoreSelector::new(NodeId([1; 16]));
         let first = selector.select(&all, t).expect("a core is selected");
         selector.welcomed(first);
@@ -103,7 +108,8 @@ mod tests {
 
     #[test]
     fn it_leaves_a_draining_core_immediately_unless_there_is_no_other() {
-        let (all, t) = (cores(2), Instant::now());
+        let all = cores(2);
+        let t = Instant::now();
         let mut selector = CoreSelector::new(NodeId([1; 16]));
         selector.welcomed(all[0]);
         selector.disconnected(true, t);
@@ -117,7 +123,8 @@ mod tests {
 
     #[test]
     fn edges_spread_over_cores_and_find_theirs_again() {
-        let (all, t) = (cores(4), Instant::now());
+        let all = cores(4);
+        let t = Instant::now();
         let mut loads: BTreeMap<SocketAddr, u32> = BTreeMap::new();
         for i in 0..=255 {
             let node = NodeId([i; 16]);

@@ -163,7 +163,10 @@ impl InFlight {
         let Some((bundle, compressed)) =
             bundle_builder.compress(frames.iter().map(|(frame, _)| frame.payload.len()).sum())
         else {
-            return frames.into_iter().for_each(|(frame, unwanted)| self.send_single(frame, unwanted));
+            for (frame, unwanted) in frames {
+                self.send_single(frame, unwanted);
+            }
+            return;
         };
         let mut bytes = compressed.len() as u64;
         self.put(Message::Bundle(bundle).bytes(compressed.len()).into());
@@ -180,7 +183,9 @@ impl InFlight {
     fn send_single(&mut self, frame: Frame, unwanted: u64) {
         let bytes = frame.payload.len();
         self.put(Message::Frame(frame_header(&frame)).bytes(bytes).into());
-        let (end, items, appended_at) = (frame.seq + 1, u64::from(frame.items) + unwanted, frame.appended_at);
+        let end = frame.seq + 1;
+        let items = u64::from(frame.items) + unwanted;
+        let appended_at = frame.appended_at;
         if bytes > 0 {
             self.put(frame.payload);
         }
@@ -201,7 +206,8 @@ impl InFlight {
 
     fn sent(&mut self, end: u64, items: u64, appended_at: u64, counts: Counts) {
         let batch = self.tracker.add_batch(end, items);
-        let (at, since) = (self.queued, Instant::now());
+        let at = self.queued;
+        let since = Instant::now();
         self.sent.push_back(Sent { batch, end, at, counts, items, appended_at, since });
     }
 
@@ -256,7 +262,8 @@ mod tests {
 
     fn path(cwnd: u64, rtt_ms: u64) -> PathStats {
         let mut path = PathStats::default();
-        (path.cwnd, path.rtt) = (cwnd, Duration::from_millis(rtt_ms));
+        path.cwnd = cwnd;
+        path.rtt = Duration::from_millis(rtt_ms);
         path
     }
 

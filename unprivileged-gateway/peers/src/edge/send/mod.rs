@@ -181,7 +181,9 @@ impl EdgeSender {
                         pause_ms = pause.as_millis() as u64,
                         "cannot connect to a core; records remain in the WAL"
                     );
-                    senders.iter().for_each(|sender| sender.failed(&why, pause));
+                    for sender in senders.iter() {
+                        sender.failed(&why, pause);
+                    }
                     pause
                 }
             };
@@ -208,7 +210,8 @@ impl EdgeSender {
     }
 
     async fn join(&self) -> Result<CoreConnection, ConnectFailure> {
-        let (host, port) = (&self.host, self.port);
+        let host = &self.host;
+        let port = self.port;
         let found = match timeout(LOOK_UP_MAX, tokio::net::lookup_host((host.as_str(), port))).await {
             Ok(Ok(found)) => found.collect::<Vec<_>>(),
             Ok(Err(e)) => return Err(format!("cannot look up {host}: {e}").into()),

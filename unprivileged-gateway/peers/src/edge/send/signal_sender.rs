@@ -196,7 +196,8 @@ impl SignalSender {
     }
 
     fn damaged(&self, hole: &Skipped) -> Counts {
-        let (id, signal) = (&self.id, self.signal);
+        let id = &self.id;
+        let signal = self.signal;
         tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "skipping unreadable records");
         Counts::damaged(hole.items)
     }
@@ -233,9 +234,10 @@ impl SignalSender {
             last: self.log.stats().next_seq.max(next),
         };
         let mut in_flight = InFlight::new(&begin);
-        let over = match self.enqueue(&mut in_flight, batch, connection).await {
-            true => self.drive(&mut in_flight, &mut reader, connection, out, MessageReader::new(from, None)).await,
-            false => StreamEnd::End(End::Stopped),
+        let over = if self.enqueue(&mut in_flight, batch, connection).await {
+            self.drive(&mut in_flight, &mut reader, connection, out, MessageReader::new(from, None)).await
+        } else {
+            StreamEnd::End(End::Stopped)
         };
         self.under_way = in_flight.under_way();
         over
@@ -348,7 +350,8 @@ impl SignalSender {
             let times = self.malformed.filter(|(at, _)| *at == next).map_or(1, |(_, times)| times + 1);
             self.malformed = Some((next, times));
             if times >= MALFORMED_MAX {
-                (self.unfit, self.malformed) = (Some((next, why)), None);
+                self.unfit = Some((next, why));
+                self.malformed = None;
                 return StreamEnd::Next;
             }
         }
@@ -392,13 +395,15 @@ impl SignalSender {
                 if !keep_all(&self.quarantine, &self.ledger, &self.stop, std::slice::from_ref(&item), may_drop).await {
                     return false;
                 }
-                let (cause, counts) = match item.is_kept() {
-                    true => (Cause::Quarantined, Counts::quarantined(reason, items, item.bytes())),
-                    false => (Cause::Excluded, Counts::dropped(rule().unwrap_or(store::QUARANTINE_FULL), items)),
+                let (cause, counts) = if item.is_kept() {
+                    (Cause::Quarantined, Counts::quarantined(reason, items, item.bytes()))
+                } else {
+                    (Cause::Excluded, Counts::dropped(rule().unwrap_or(store::QUARANTINE_FULL), items))
                 };
                 in_flight.gap(frame.seq + 1, items, cause, counts);
             } else {
-                let (end, frame) = (frame.seq + 1, release::forwarded(frame));
+                let end = frame.seq + 1;
+                let frame = release::forwarded(frame);
                 match if let Some(router) = &self.router { router.wanted(&frame) } else { Some(frame) } {
                     Some(wanted) => {
                         let unwanted = items.saturating_sub(wanted.items.into());

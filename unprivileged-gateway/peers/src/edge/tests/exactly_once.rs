@@ -28,7 +28,8 @@ async fn all_signals_arrive_once_in_order_and_unchanged() {
             edge.ledger(signal).waiting.records == 0
         })
         .await;
-        let (there, here) = (core.frames(signal), edge.frames(signal));
+        let there = core.frames(signal);
+        let here = edge.frames(signal);
         assert_eq!(comparable(&there), comparable(&here), "{signal}");
         assert!(there.iter().all(|f| f.hops == 1), "{signal}");
         let ledger = edge.ledger(signal);
@@ -100,7 +101,9 @@ async fn every_shard_of_an_edge_arrives_once_across_its_restarts() {
         }
         edge.end(threads).await;
     }
-    Signal::ALL.into_iter().for_each(|signal| core.assert_holds_in_order(signal, 60));
+    for signal in Signal::ALL {
+        core.assert_holds_in_order(signal, 60);
+    }
     core.end(Vec::new()).await;
     listening.await.expect("the listener stops cleanly");
 }

@@ -15,7 +15,8 @@ use wire::{
 
 #[test]
 fn arbitrary_stream() {
-    let (node, epoch) = (NodeId([7; 16]), Epoch { counter: 3, random: 0x0102_0304_0506_0708 });
+    let node = NodeId([7; 16]);
+    let epoch = Epoch { counter: 3, random: 0x0102_0304_0506_0708 };
     let reported = [
         Message::Hello(Hello { version: 1, node, epoch, name: "édge-1".into(), queries: None }),
         Message::Welcome(Welcome { version: 1, node, name: String::new(), bundles: 9, takes_reports: true }),

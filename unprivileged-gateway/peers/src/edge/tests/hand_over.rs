@@ -33,8 +33,8 @@ impl TestSetup {
 impl Gateway {
     /// Starts the hand-over listener.
     fn listen(&self, cluster_auth: &ClusterAuth) -> (SocketAddr, OrphanedLogs, tokio::task::JoinHandle<()>) {
-        let (budget, orphans) =
-            (Budget::new(32 << 20), OrphanedLogs::open(&self.config.storage.path, std::time::Duration::MAX));
+        let budget = Budget::new(32 << 20);
+        let orphans = OrphanedLogs::open(&self.config.storage.path, std::time::Duration::MAX);
         let parts = Parts {
             store: &self.store,
             telemetry: &self.telemetry,
@@ -150,7 +150,8 @@ async fn every_shard_is_handed_over_once_also_after_an_interruption() {
     let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, _, _listening) = successor.listen(&theirs);
     scenario.shards = 4;
-    let (directory, before) = (scenario.dir.path().join("leaver"), scenario.dir.path().join("before"));
+    let directory = scenario.dir.path().join("leaver");
+    let before = scenario.dir.path().join("before");
     for (frames, known) in [(1..=20, 0), (21..=40, (1..=20).sum())] {
         let (leaver, ours) = scenario.member("leaver", "a key of all members", SENDS);
         for n in frames {
@@ -206,9 +207,10 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
     for entry in std::fs::read_dir(from).expect("the directory is readable") {
         let entry = entry.expect("the directory is readable");
         let into = to.join(entry.file_name());
-        match entry.file_type().expect("the file type is known").is_dir() {
-            true => copy(&entry.path(), &into),
-            false => drop(std::fs::copy(entry.path(), into).expect("the file is copied")),
+        if entry.file_type().expect("the file type is known").is_dir() {
+            copy(&entry.path(), &into);
+        } else {
+            std::fs::copy(entry.path(), into).expect("the file is copied");
         }
     }
 }

@@ -26,7 +26,8 @@ pub(super) fn start(random: u64) -> Epoch {
 
 impl TestSetup {
     fn client(&self, pair: &Pair) -> rustls::ClientConfig {
-        let (cert_file, key_file) = (Some(pair.cert.clone()), Some(pair.key.clone()));
+        let cert_file = Some(pair.cert.clone());
+        let key_file = Some(pair.key.clone());
         let tls = ClientTls { ca_file: Some(self.authority.ca()), cert_file, key_file, ..ClientTls::default() };
         quic_config(&(&tls).into(), ALPN).expect("the TLS configuration is valid")
     }
@@ -141,7 +142,8 @@ async fn an_edge_without_a_valid_certificate_is_refused_with_the_reason() {
 async fn a_node_has_one_certificate_name_and_one_connection() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
-    let (mine, thief) = (scenario.pair("mine"), scenario.pair("thief"));
+    let mine = scenario.pair("mine");
+    let thief = scenario.pair("thief");
     let first = scenario.connect_raw(&mine, address, start(1)).await;
     assert!(matches!(first.response, Message::Welcome(_)));
     let stolen = scenario.connect_raw(&thief, address, start(2)).await;

@@ -6,7 +6,8 @@ use wal::{DestinationId, NewFrame};
 
 /// Stores a frame of `items` records that was received now. Those of [`Gateway::offer`] were received in 1970.
 fn store_young(edge: &Gateway, items: u32, done: &[DestinationId]) {
-    let (log, now) = (&edge.store.log(Signal::Logs).expect("logs have a WAL").log, telemetry::now_ns());
+    let log = &edge.store.log(Signal::Logs).expect("logs have a WAL").log;
+    let now = telemetry::now_ns();
     let header = model::envelope::header(FrameKind::OtlpLogs, &IntakeMetadata::default());
     let raw_len = header.len() as u32;
     let frame = NewFrame { parts: &[&header], items, raw_len, done, appended_at: now, ..NewFrame::default() };
@@ -43,9 +44,13 @@ async fn records_expire_while_no_core_responds() {
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("the socket is bound");
     let edge = scenario.edge_with("edge", silent.local_addr().expect("the socket has an address"), "max_age: 20m");
     let threads = edge.send();
-    (1..=3).for_each(|items| store_young(&edge, items, &[]));
+    for items in 1..=3 {
+        store_young(&edge, items, &[]);
+    }
     let ledgers = edge.store.log(Signal::Logs).expect("logs have a WAL").ledgers();
-    ledgers.values().for_each(|ledger| ledger.drop_below(3, DropRule::MaxAge));
+    for ledger in ledgers.values() {
+        ledger.drop_below(3, DropRule::MaxAge);
+    }
     eventually_async("two frames are dropped", TIMEOUT, || edge.ledger(Signal::Logs).dropped.get(MAX_AGE) == Some(&3))
         .await;
     assert_eq!(edge.ledger(Signal::Logs).waiting.records, 3);

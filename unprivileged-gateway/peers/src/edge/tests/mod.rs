@@ -98,7 +98,9 @@ impl TestSetup {
     ) -> (Gateway, SocketAddr, tokio::task::JoinHandle<()>) {
         let Pair { cert, key } = self.pair("core");
         let ca = self.authority.ca();
-        let (cert, key, ca) = (cert.display(), key.display(), ca.display());
+        let cert = cert.display();
+        let key = key.display();
+        let ca = ca.display();
         let tls = format!("tls: {{ cert_file: '{cert}', key_file: '{key}', client_ca_file: '{ca}' }}");
         // The unreachable destination accepts every signal, so nothing is ever deleted.
         let sends = "send:\n  edge: { next: { endpoint: 'nowhere.invalid:1', tls: { cert_file: x, key_file: x } } }";
@@ -126,7 +128,9 @@ impl TestSetup {
     /// `settings` are further keys of the destination, in flow form.
     fn edge_with(&self, name: &str, core: SocketAddr, settings: &str) -> Gateway {
         let Pair { cert, key } = self.pair(name);
-        let (cert, key, ca) = (cert.display().to_string(), key.display().to_string(), self.authority.ca());
+        let cert = cert.display().to_string();
+        let key = key.display().to_string();
+        let ca = self.authority.ca();
         let tls = format!("tls: {{ ca_file: '{}', cert_file: '{cert}', key_file: '{key}' }}", ca.display());
         self.open(name, &format!("send:\n  edge:\n    core: {{ endpoint: '{core}', {tls}, {settings} }}\n"))
     }
@@ -173,7 +177,9 @@ impl Gateway {
     fn assert_holds_in_order(&self, signal: Signal, last: u32) {
         let mut held: Vec<u32> = self.frames(signal).iter().map(|frame| frame.items).collect();
         let mut sent: Vec<u32> = (1..=last).collect();
-        [&mut held, &mut sent].into_iter().for_each(|frames| frames.sort_by_key(|n| n % SENDERS));
+        for frames in [&mut held, &mut sent] {
+            frames.sort_by_key(|n| n % SENDERS);
+        }
         assert_eq!(held, sent, "{signal}");
     }
 
@@ -200,7 +206,9 @@ impl Gateway {
         self.stop.token().cancel();
         let store = self.store;
         let closed = tokio::task::spawn_blocking(move || {
-            threads.into_iter().for_each(|t| t.join().expect("the sender stops cleanly"));
+            for t in threads {
+                t.join().expect("the sender stops cleanly");
+            }
             store.close();
         });
         closed.await.expect("the store closes");

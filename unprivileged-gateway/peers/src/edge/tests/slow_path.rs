@@ -20,7 +20,8 @@ async fn lossy_path(to: SocketAddr) -> SocketAddr {
     let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("the socket is bound"));
     let far = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("the socket is bound"));
     let address = near.local_addr().expect("the socket has an address");
-    let (forth, back) = (watch::Sender::new(to), watch::Sender::new(to));
+    let forth = watch::Sender::new(to);
+    let back = watch::Sender::new(to);
     // Responses go to the most recent client.
     forward(near.clone(), far.clone(), forth.subscribe(), Some(back.clone()));
     forward(far, near, back.subscribe(), None);
@@ -37,7 +38,8 @@ fn forward(
 ) {
     let (delayed, mut due) = mpsc::unbounded_channel();
     tokio::spawn(async move {
-        let (mut buffer, mut large) = ([0; 2_048], 0);
+        let mut buffer = [0; 2_048];
+        let mut large = 0;
         while let Ok((length, sender)) = from.recv_from(&mut buffer).await {
             if let Some(last_sender) = &last_sender {
                 last_sender.send_replace(sender);
@@ -78,10 +80,12 @@ async fn frames_are_bundled_on_a_narrow_path_and_arrive_unchanged() {
         edge.ledger(Signal::Logs).waiting.records == 0
     })
     .await;
-    let (there, here) = (core.frames(Signal::Logs), edge.frames(Signal::Logs));
+    let there = core.frames(Signal::Logs);
+    let here = edge.frames(Signal::Logs);
     assert_eq!(comparable(&there), comparable(&here));
     assert!([Codec::Raw, Codec::Lz4].iter().all(|codec| there.iter().any(|f| f.codec == *codec)));
-    let (ledger, bundled) = (edge.ledger(Signal::Logs), edge.telemetry.edges().bundled_by("edge/core", Signal::Logs));
+    let ledger = edge.ledger(Signal::Logs);
+    let bundled = edge.telemetry.edges().bundled_by("edge/core", Signal::Logs);
     assert!(ledger.sent == 20_100 && bundled > 0, "{bundled} of {} records were bundled", ledger.sent);
     edge.end(threads).await;
     core.end(Vec::new()).await;
@@ -104,7 +108,9 @@ async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
         let compressed = zstd::bulk::compress(content, 1).expect("compression succeeds");
         [Message::Bundle(Bundle { content: reports as u32 }).bytes(compressed.len()), compressed].concat()
     };
-    let (good, jump, cut) = ([frame(7), frame(8)].concat(), [frame(9), frame(11)].concat(), frame(10));
+    let good = [frame(7), frame(8)].concat();
+    let jump = [frame(9), frame(11)].concat();
+    let cut = frame(10);
     let cases = [
         (7, bundle(&good, good.len()), 9, None),
         (9, bundle(&jump, jump.len()), 10, Some(Reason::Order)),
@@ -142,7 +148,8 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
     }
     let core = tokio::spawn(async move {
         let connection = fake.accept().await.expect("the endpoint is open").await.expect("the edge connects");
-        let (_control, mut bundles) = (welcome(&connection, 1 << 20).await, 0);
+        let _control = welcome(&connection, 1 << 20).await;
+        let mut bundles = 0;
         while let Ok((mut out, from)) = connection.accept_bi().await {
             let mut inbox = MessageReader::new(from, Some(Budget::new(4 << 20)));
             while let Ok(Some(arrived)) = inbox.next().await {

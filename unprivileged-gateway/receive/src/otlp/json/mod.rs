@@ -100,7 +100,8 @@ impl Out {
     fn close(&mut self, start: usize) {
         let length = self.bytes.len() - start;
         let mut prefix = [0u8; 10];
-        let (mut size, mut rest) = (0, length as u64);
+        let mut size = 0;
+        let mut rest = length as u64;
         loop {
             prefix[size] = if rest >= 0x80 { rest as u8 | 0x80 } else { rest as u8 };
             size += 1;

@@ -106,7 +106,8 @@ type Published = (BTreeMap<String, Vec<descriptor::Type>>, BTreeMap<String, Vec<
 
 fn published() -> Published {
     let set = descriptor::Set::decode(opentelemetry_proto::DESCRIPTORS).unwrap();
-    let (mut messages, mut enums) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    let mut messages = BTreeMap::<_, Vec<_>>::new();
+    let mut enums = BTreeMap::new();
     let mut waiting: Vec<_> = set.file.iter().flat_map(|file| file.messages.clone()).collect();
     let mut add = |one: &descriptor::Enum| {
         assert!(
@@ -114,9 +115,13 @@ fn published() -> Published {
         );
         enums.insert(one.name.clone(), one.values.iter().map(|value| value.name.clone()).collect());
     };
-    set.file.iter().flat_map(|file| &file.enums).for_each(&mut add);
+    for enumeration in set.file.iter().flat_map(|file| &file.enums) {
+        add(enumeration);
+    }
     while let Some(message) = waiting.pop() {
-        message.enums.iter().for_each(&mut add);
+        for nested in &message.enums {
+            add(nested);
+        }
         waiting.extend(message.messages.clone());
         messages.entry(flat(&message.name)).or_default().push(message);
     }
@@ -279,7 +284,8 @@ fn a_value_that_would_be_lost_is_refused() {
 #[test]
 fn nesting_and_growth_are_bounded() {
     let nested = |depth: usize| {
-        let (open, close) = (r#"{"arrayValue":{"values":["#.repeat(depth), "]}}".repeat(depth));
+        let open = r#"{"arrayValue":{"values":["#.repeat(depth);
+        let close = "]}}".repeat(depth);
         record(&format!(r#"{{"body":{open}{close}}}"#))
     };
     assert!(nested(14).is_ok());

@@ -77,7 +77,8 @@ fn items_of(bytes: &[u8]) -> Option<u32> {
 async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Outcome {
     let listeners = open_listeners();
     let mut random = fastrand::Rng::with_seed(20);
-    let (mut fine, mut kept) = (0, 0);
+    let mut fine = 0;
+    let mut kept = 0;
     let socket = dial(listeners.http).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
     tokio::spawn(connection);

@@ -89,7 +89,8 @@ async fn an_old_http_connection_announces_its_close() -> Outcome {
 async fn a_stop_lets_requests_in_flight_finish_and_accepts_no_new_ones() -> Outcome {
     let mut listeners = open_listeners();
     listeners.intake.open(false);
-    let (grpc_to, http_to) = (listeners.grpc, listeners.http);
+    let grpc_to = listeners.grpc;
+    let http_to = listeners.http;
     let grpc = tokio::spawn(async move {
         let mut grpc = Grpc::new(channel(grpc_to).await.unwrap());
         export_logs(&mut grpc, logs(1, 1)).await

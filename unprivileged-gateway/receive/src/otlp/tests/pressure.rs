@@ -136,7 +136,8 @@ async fn a_blocked_intake_slows_senders_and_memory_stays_bounded() -> Outcome {
     listeners.intake.open(false);
     let mut calls = tokio::task::JoinSet::new();
     for n in 0..30 {
-        let (grpc, http) = (listeners.grpc, listeners.http);
+        let grpc = listeners.grpc;
+        let http = listeners.http;
         calls.spawn(async move {
             let body = logs(500, 1000);
             if n % 2 == 0 {
@@ -153,7 +154,9 @@ async fn a_blocked_intake_slows_senders_and_memory_stays_bounded() -> Outcome {
         });
     }
     // Requests without memory are refused while the intake is still blocked.
-    let (mut refused, mut accepted, mut peak) = (0, 0, 0);
+    let mut refused = 0;
+    let mut accepted = 0;
+    let mut peak = 0;
     let mut offers = listeners.intake.offers();
     while *offers.borrow_and_update() + refused < 30 {
         tokio::select! {
@@ -246,7 +249,8 @@ async fn decompressed_and_translated_bytes_are_charged_too() -> Outcome {
     let body = dense(3_000_000);
     let request: ExportLogsServiceRequest = Message::decode(&body[..])?;
     let json = serde_json::to_vec(&request)?;
-    let (protobuf, text) = ("application/x-protobuf", "application/json");
+    let protobuf = "application/x-protobuf";
+    let text = "application/json";
     for (kind, name, compressed) in [
         (protobuf, "gzip", gzip(&body)),
         (protobuf, "zstd", zstd(&body)),

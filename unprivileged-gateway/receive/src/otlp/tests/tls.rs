@@ -77,7 +77,8 @@ async fn both_listeners_serve_tls() -> Outcome {
 #[tokio::test]
 async fn without_the_right_client_certificate_a_client_is_refused() -> Outcome {
     let directory = tempfile::tempdir()?;
-    let (ca, foreign) = (new_ca(), new_ca());
+    let ca = new_ca();
+    let foreign = new_ca();
     let mut files = write_pair(directory.path(), &leaf(&ca, &["localhost"]));
     let ca_file = directory.path().join("clients.pem");
     std::fs::write(&ca_file, ca.pem())?;
@@ -95,7 +96,8 @@ async fn without_the_right_client_certificate_a_client_is_refused() -> Outcome {
 #[tokio::test]
 async fn a_renewed_pair_is_served_and_a_broken_one_is_not() -> Outcome {
     let directory = tempfile::tempdir()?;
-    let (old, new) = (new_ca(), new_ca());
+    let old = new_ca();
+    let new = new_ca();
     let files = write_pair(directory.path(), &leaf(&old, &["localhost"]));
     let server = Server::load(&files, &[net::tls::ALPN_HTTP2])?;
     let first = server.current();
@@ -122,7 +124,8 @@ async fn a_renewed_pair_is_served_and_a_broken_one_is_not() -> Outcome {
 #[tokio::test]
 async fn a_renewed_pair_reaches_new_connections_of_a_running_listener() -> Outcome {
     let directory = tempfile::tempdir()?;
-    let (old, new) = (new_ca(), new_ca());
+    let old = new_ca();
+    let new = new_ca();
     let tls = Some(write_pair(directory.path(), &leaf(&old, &["localhost"])));
     let listeners = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, FakeIntake::new());
     export(listeners.grpc, client(&old, None)).await?;

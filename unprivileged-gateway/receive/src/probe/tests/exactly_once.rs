@@ -19,7 +19,8 @@ fn snapshot(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("the directory is created");
     for entry in std::fs::read_dir(from).expect("the directory is readable") {
         let entry = entry.expect("the entry is readable");
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         match entry.file_type() {
             // The index is skipped, because the WAL rebuilds it.
             Ok(kind) if kind.is_dir() && entry.file_name() == "index" => {}
@@ -82,8 +83,8 @@ fn a_crash_between_append_and_acknowledgement_loses_nothing_and_stores_nothing_t
     let line_of = |n: u64| format!("line {n:06}\n");
     let bytes = line_of(0).len() as u64;
     for round in 0..6u64 {
-        let (before, after) =
-            (fixture.dir.path().join(format!("a{round}")), fixture.dir.path().join(format!("b{round}")));
+        let before = fixture.dir.path().join(format!("a{round}"));
+        let after = fixture.dir.path().join(format!("b{round}"));
         let mut probe = FakeProbe::listen(&fixture);
         let gateway = fixture.gateway(&before);
         let mut connection = probe.greet(1);

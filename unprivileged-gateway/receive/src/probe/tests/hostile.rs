@@ -73,22 +73,21 @@ fn invalid_bytes_only_close_the_connection() {
         any::<prop::sample::Index>(),
     );
     proptest!(config, |((altered, noise, hits, cut) in strategy)| {
-        let bytes = match altered {
-            true => {
-                let mut bytes = honest.clone();
-                for (at, value) in &hits {
-                    let at = at.index(bytes.len());
-                    bytes[at] = *value;
-                }
-                bytes.truncate(cut.index(bytes.len()) + 1);
-                bytes
-            }
-            false => noise,
-        };
-        let (end, _) = run_session(&store, &telemetry, &budget, &bytes);
-        prop_assert!(matches!(end, Disconnect::Gone(_) | Disconnect::Broken(_)), "{end:?}");
-        prop_assert_eq!(budget.used(), 0);
-    });
+            let bytes = if altered {
+                    let mut bytes = honest.clone();
+                    for (at, value) in &hits {
+                        let at = at.index(bytes.len());
+                        bytes[at] = *value;
+                    }
+                    bytes.truncate(cut.index(bytes.len()) + 1);
+                    bytes
+                } else {
+    noise
+    };
+            let (end, _) = run_session(&store, &telemetry, &budget, &bytes);
+            prop_assert!(matches!(end, Disconnect::Gone(_) | Disconnect::Broken(_)), "{end:?}");
+            prop_assert_eq!(budget.used(), 0);
+        });
     store.close();
 }
 

@@ -29,7 +29,8 @@ impl Gateway {
     /// Returns the text of each record as a destination reads it.
     fn records(&self) -> Vec<String> {
         let log = &self.store.log(Signal::Logs).expect("logs have a WAL").log;
-        let (mut assembler, mut texts) = (logs::chunk::join::LineAssembler::new(1 << 20, 1 << 20), Vec::new());
+        let mut assembler = logs::chunk::join::LineAssembler::new(1 << 20, 1 << 20);
+        let mut texts = Vec::new();
         for frame in log.reader(0).read(usize::MAX).expect("the WAL is readable").frames {
             Chunk::read(&frame).expect("the frame is valid").walk(&mut assembler, &mut None, &mut |line| {
                 texts.push(String::from_utf8_lossy(&line.text).into_owned());
@@ -82,7 +83,8 @@ impl FakeConnection<'_> {
 #[test]
 fn an_open_record_stays_off_the_disk_and_survives_a_disconnect_and_a_reload() {
     let (fixture, mut probe, gateway) = setup_with(RULES);
-    let (stored, open) = (["INFO a", "noise b", "\tat 0"], ["ERROR key"]);
+    let stored = ["INFO a", "noise b", "\tat 0"];
+    let open = ["ERROR key"];
     let mut connection = probe.greet(1);
     connection.open_log(1, 7, 0);
     assert_eq!(connection.exchange(1, 1, 0, &(cri(&stored) + &cri(&open))), [(1, len(&stored))]);
@@ -93,7 +95,8 @@ fn an_open_record_stays_off_the_disk_and_survives_a_disconnect_and_a_reload() {
     connection.open_log(1, 7, 0);
     assert_eq!(connection.exchange(1, 1, 0, &(cri(&stored) + &cri(&open))), [(1, len(&stored))]);
     gateway.apply(&fixture, &RULES.replace("1m", "59s"));
-    let (offset, rest) = (len(&stored) + len(&open), cri(&["\tat 1234", "\tat c", r#"{"d":1}"#]));
+    let offset = len(&stored) + len(&open);
+    let rest = cri(&["\tat 1234", "\tat c", r#"{"d":1}"#]);
     assert_eq!(connection.exchange(2, 1, offset, &rest), [(1, KEEP_NOTHING)]);
     assert_eq!(gateway.records(), ["INFO a", "ERROR ***\n\tat c", r#"{"d":1}"#]);
     assert!(gateway.held(Signal::Logs).iter().all(|(_, raw)| memchr::memmem::find(raw, b"key").is_none()));
@@ -130,8 +133,11 @@ fn a_record_is_not_repeated_if_a_crash_has_lost_the_empty_frame_of_the_rotated_f
         offset: 0,
         len: len(&["\tat b"]),
     });
-    let (signal, kind, source) = (Signal::Logs, envelope::FrameKind::LogRecords, telemetry::source::Source::Probe);
-    let (intake_meta, body) = (IntakeMetadata::default(), vec![body.into()]);
+    let signal = Signal::Logs;
+    let kind = envelope::FrameKind::LogRecords;
+    let source = telemetry::source::Source::Probe;
+    let intake_meta = IntakeMetadata::default();
+    let body = vec![body.into()];
     let frame = store::intake::IncomingFrame { signal, kind, items: 1, intake_meta, body, source, origin };
     gateway.store.append(&frame, None).expect("the frame is appended");
     let mut connection = probe.greet(1);
@@ -174,7 +180,8 @@ fn offsets_are_those_of_the_file_when_decoding_changes_the_length() {
         &Message::Opened(Opened { root: Root::Files { name: "app".into() }, text, ..opened(1, 7, 0) }),
         b"",
     );
-    let (stored, open) = (utf16("\u{feff}ERROR ä\r\n\tat 上\r\n"), utf16("INFO b\r\n"));
+    let stored = utf16("\u{feff}ERROR ä\r\n\tat 上\r\n");
+    let open = utf16("INFO b\r\n");
     connection.emit(1, &Message::LogBytes(LogBytes { file: 1, offset: 0 }), &[&stored[..], &open].concat());
     assert_eq!(connection.next_ack(), Ack::keep(1, stored.len() as u64));
     assert_eq!(gateway.records(), ["ERROR ä\n\tat 上"]);
@@ -184,7 +191,8 @@ fn offsets_are_those_of_the_file_when_decoding_changes_the_length() {
 #[test]
 fn the_open_records_of_all_files_stay_within_what_the_probe_keeps() {
     let (_fixture, mut probe, gateway) = setup_with(RULES);
-    let (mut connection, record) = (probe.greet(1), format!("ERROR a\n {}\n", "x".repeat(1_000_000)));
+    let mut connection = probe.greet(1);
+    let record = format!("ERROR a\n {}\n", "x".repeat(1_000_000));
     let mut kept = BTreeMap::new();
     for file in 1..=20 {
         connection.open(file, file as u8, 0);
@@ -197,7 +205,8 @@ fn the_open_records_of_all_files_stay_within_what_the_probe_keeps() {
 #[test]
 fn the_records_of_quiet_files_make_space_for_one_that_is_being_written() {
     let (_fixture, mut probe, gateway) = setup_with(RULES);
-    let (mut connection, mut kept) = (probe.greet(1), BTreeMap::new());
+    let mut connection = probe.greet(1);
+    let mut kept = BTreeMap::new();
     for file in 1..=9 {
         connection.open(file, file as u8, 0);
         let record = format!("ERROR a\n {}\n", "x".repeat(1_000_000 + file as usize));

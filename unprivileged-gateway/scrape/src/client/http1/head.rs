@@ -85,7 +85,9 @@ struct Headers {
 impl Headers {
     async fn read<S: AsyncRead + Unpin>(reader: &mut Reader<S>) -> io::Result<Headers> {
         // A header is complete only when the next line does not continue it.
-        let (mut headers, mut name, mut value) = (Headers::default(), None, Vec::new());
+        let mut headers = Headers::default();
+        let mut name = None;
+        let mut value = Vec::new();
         loop {
             let line = reader.line().await?;
             if let [b' ' | b'\t', ..] = line {

@@ -57,11 +57,14 @@ fn encode(request: &Request<()>) -> Vec<u8> {
     out.extend_from_slice(format!("GET {} HTTP/1.1\r\n", request.uri()).as_bytes());
     for (name, value) in request.headers() {
         let mut is_first = true;
-        out.extend(name.as_str().bytes().map(|byte| match std::mem::replace(&mut is_first, byte == b'-') {
-            true => byte.to_ascii_uppercase(),
-            false => byte,
-        }));
-        [b": ", value.as_bytes(), b"\r\n"].iter().for_each(|part| out.extend_from_slice(part));
+        out.extend(
+            name.as_str().bytes().map(|byte| {
+                if std::mem::replace(&mut is_first, byte == b'-') { byte.to_ascii_uppercase() } else { byte }
+            }),
+        );
+        for part in &[b": ", value.as_bytes(), b"\r\n"] {
+            out.extend_from_slice(part);
+        }
     }
     out.extend_from_slice(b"\r\n");
     out
@@ -86,7 +89,8 @@ impl<S: AsyncRead + Unpin> Response<S> {
         if let Remaining::FirstChunk | Remaining::Chunk(0) = self.head.body {
             self.head.body = self.next_chunk().await?;
         }
-        let (body, reader) = (&mut self.head.body, &mut self.reader);
+        let body = &mut self.head.body;
+        let reader = &mut self.reader;
         match body {
             Remaining::Bytes(0) => Ok(None),
             Remaining::Bytes(left) | Remaining::Chunk(left) => {
@@ -150,10 +154,12 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     }
 
     async fn fill_or_fail(&mut self, expected: u64) -> io::Result<()> {
-        match self.fill(expected).await? {
-            true => Ok(()),
-            false if self.received == 0 => Err(io::Error::other("the connection was closed without a response")),
-            false => Err(io::Error::other("the connection was closed before the end of the response")),
+        if self.fill(expected).await? {
+            Ok(())
+        } else if self.received == 0 {
+            Err(io::Error::other("the connection was closed without a response"))
+        } else {
+            Err(io::Error::other("the connection was closed before the end of the response"))
         }
     }
 

@@ -142,7 +142,8 @@ fn a_host_name_of_several_namespaces_needs_a_namespace_or_address() {
     let mut twin = sample("twin", "10.0.0.3");
     twin.meta.key = pods::object::ObjectKey { namespace: "bank".into(), name: "cart-a".into() };
     pods.put(Arc::new(twin));
-    let (host, mesh) = (("host.name", "cart-a"), direct("127.0.0.6"));
+    let host = ("host.name", "cart-a");
+    let mesh = direct("127.0.0.6");
     assert_eq!(attributed(&pods, mesh, &[&[host]]), "- ambiguous_name");
     assert_eq!(attributed(&pods, mesh, &[&[host, ("k8s.namespace.name", "bank")]]), "twin by_host_name");
     assert_eq!(attributed(&pods, direct("10.0.0.3"), &[&[host]]), "twin by_address");
@@ -174,7 +175,8 @@ fn a_container_is_named_only_if_it_can_be_identified() {
 
 #[test]
 fn an_init_container_does_not_get_the_name_of_the_regular_one() {
-    let (pods, mut pod) = (PodIndex::default(), sample("a", PEER));
+    let pods = PodIndex::default();
+    let mut pod = sample("a", PEER);
     let id = std::mem::take(&mut pod.containers[0].id);
     pod.containers.insert(0, Container { name: "migrate".into(), init: true, ..Container::default() });
     pods.put(Arc::new(pod.clone()));

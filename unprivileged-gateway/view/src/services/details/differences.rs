@@ -104,7 +104,9 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
         // A value must make a difference among the requests that have an earlier value, or among those that lack it.
         let adds_to = |earlier: &Vec<u32>| {
             let (both, only): (Vec<u32>, Vec<u32>) = indexes.iter().partition(|at| earlier.binary_search(at).is_ok());
-            let (both, only, earlier) = (split(&both), split(&only), split(earlier));
+            let both = split(&both);
+            let only = split(&only);
+            let earlier = split(earlier);
             gap(Frequency { with: both.0, all: earlier.0 }, Frequency { with: both.1, all: earlier.1 }).is_some()
                 || gap(
                     Frequency { with: only.0, all: chosen - earlier.0 },

@@ -85,7 +85,9 @@ pub(super) fn group<'a>(
         let Some(group) = entry(&mut groups, name, message, at_ms) else { continue };
         group.row.lines += 1;
         group.is_named_in_text |= !is_attribute;
-        scope.column(at_ms).into_iter().for_each(|column| group.trend[column].1 += 1);
+        if let Some(column) = scope.column(at_ms) {
+            group.trend[column].1 += 1;
+        }
     }
     let row = |(name, group): (String, ExceptionTally)| ExceptionGroup {
         traces: group.traces.len() as u64,
@@ -122,7 +124,8 @@ pub(super) fn merge(rows: &mut Vec<ExceptionGroup>, others: Vec<ExceptionGroup>)
         for (count, more) in row.trend.iter_mut().zip(other.trend) {
             *count = if are_the_same { more.max(*count) } else { count.saturating_add(more) };
         }
-        (row.traces, row.lines) = (row.traces.saturating_add(other.traces), row.lines.saturating_add(other.lines));
+        row.traces = row.traces.saturating_add(other.traces);
+        row.lines = row.lines.saturating_add(other.lines);
         row.example = row.example.take().or(other.example);
     }
     sort(rows);

@@ -39,10 +39,12 @@ impl Sampled {
 
 /// Copies the newest spans of a service. If `page` has chosen a route, they must be its requests or lie below them.
 pub(crate) fn sample(traces: &Traces, page: &ServiceResponse) -> Vec<Sampled> {
-    let (service, route) = (&*page.summary.name, &*page.requests.name);
+    let service = &*page.summary.name;
+    let route = &*page.requests.name;
     let listed: HashSet<&str> = page.routes.iter().map(|route| &*route.name).collect();
     let is_chosen = |name: &str| if route == OTHER_ROUTE { !listed.contains(name) } else { name == route };
-    let (mut sampled, mut bytes) = (Vec::new(), 0);
+    let mut sampled = Vec::new();
+    let mut bytes = 0;
     for (received_at, spans) in traces.newest_first() {
         let own = spans.iter().filter(|span| *span.origin.service == *service);
         let by_id: HashMap<&str, &HeldSpan> =
@@ -108,14 +110,18 @@ impl Details {
             self.failed = other.failed;
         }
         if size(&other.slow) > size(&self.slow) {
-            (self.slow, self.slow_above_ms) = (other.slow, other.slow_above_ms);
+            self.slow = other.slow;
+            self.slow_above_ms = other.slow_above_ms;
         }
     }
 
     pub(crate) fn add_to(mut self, page: &mut ServiceResponse) {
         self.exceptions.truncate(exceptions::SHOWN_MAX);
-        (page.exceptions, page.statements) = (self.exceptions, statements::slowest(self.statements));
-        (page.failed, page.slow, page.slow_above_ms) = (self.failed, self.slow, self.slow_above_ms);
+        page.exceptions = self.exceptions;
+        page.statements = statements::slowest(self.statements);
+        page.failed = self.failed;
+        page.slow = self.slow;
+        page.slow_above_ms = self.slow_above_ms;
         page.spans_since_ms = self.spans_since_ms;
     }
 }

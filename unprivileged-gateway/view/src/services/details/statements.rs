@@ -26,7 +26,9 @@ impl Measured {
     fn update(&mut self) {
         let Measured { row, all, minutes } = self;
         let recent = minutes.iter().rev().filter(|counts| counts.records > 0).take(2);
-        (row.calls, row.errors, row.total_ms) = (all.records, all.failures, all.total_ms);
+        row.calls = all.records;
+        row.errors = all.failures;
+        row.total_ms = all.total_ms;
         // The centre of a bucket may lie above the longest duration in it.
         let p95_ms = recent.fold(Counts::default(), Counts::merge).p95_ms().or(all.p95_ms());
         row.p95_ms = p95_ms.unwrap_or_default().min(row.max_ms);
@@ -43,7 +45,9 @@ fn row(scope: &Scope, text: &str, calls: &[&Sampled]) -> Option<Measured> {
             counts.add_timed(call.at_ms, call.span.end - call.span.start, call.span.status == "error");
         };
         add(&mut all);
-        scope.column(call.at_ms).into_iter().for_each(|column| add(&mut minutes[column]));
+        if let Some(column) = scope.column(call.at_ms) {
+            add(&mut minutes[column]);
+        }
     }
     let row = Statement {
         text: text.to_owned(),
@@ -58,18 +62,24 @@ fn row(scope: &Scope, text: &str, calls: &[&Sampled]) -> Option<Measured> {
 pub(super) fn measure(scope: &Scope, spans: &[Sampled]) -> Vec<Measured> {
     let mut by_text: HashMap<String, Vec<&Sampled>> = HashMap::new();
     for sampled in spans {
-        statement(&sampled.span).into_iter().for_each(|text| by_text.entry(text).or_default().push(sampled));
+        if let Some(text) = statement(&sampled.span) {
+            by_text.entry(text).or_default().push(sampled);
+        }
     }
     // Most statements have placeholders already, so each distinct text is normalised only once.
     let mut groups: HashMap<String, Vec<&Sampled>> = HashMap::new();
-    by_text.into_iter().for_each(|(text, calls)| groups.entry(normalise(&text)).or_default().extend(calls));
+    for (text, calls) in by_text {
+        groups.entry(normalise(&text)).or_default().extend(calls);
+    }
     let mut rows: Vec<Measured> = groups.iter().filter_map(|(text, calls)| row(scope, text, calls)).collect();
     rank(&mut rows);
     rows
 }
 
 fn rank(rows: &mut Vec<Measured>) {
-    rows.iter_mut().for_each(Measured::update);
+    for row in rows.iter_mut() {
+        row.update();
+    }
     rows.sort_by(|a, b| b.row.p95_ms.total_cmp(&a.row.p95_ms).then_with(|| a.row.text.cmp(&b.row.text)));
     rows.truncate(MEASURED_MAX);
 }

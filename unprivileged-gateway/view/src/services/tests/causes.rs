@@ -52,7 +52,8 @@ impl Step {
                 services.add_call(child.name, Direction::Consumed, self.node(), call);
             } else {
                 services.add_call(self.name, Direction::Outgoing, child.node(), call);
-                (ms, has_failed) = (ms + child_ms, has_failed || has_child_failed && !child.is_optional);
+                ms += child_ms;
+                has_failed = has_failed || has_child_failed && !child.is_optional;
             }
         }
         if !self.name.contains(':') || self.name.starts_with("down:") && !is_incident {

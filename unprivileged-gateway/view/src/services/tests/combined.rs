@@ -26,13 +26,16 @@ fn incident(count: usize, node: impl Fn(&str, u64) -> usize) -> Vec<Services> {
         // The slow requests of the last minutes all go to one node, so an average of the nodes' p95 would be wrong.
         let ms = if second >= 480 && second % 6 == 0 { 15 } else { 10 };
         let request = seen(second, ms, second >= 480);
-        let (front, billing) = (node("front", second), node("billing", second));
+        let front = node("front", second);
+        let billing = node("billing", second);
         nodes[front].add_request("front", "GET /", request);
         nodes[front].add_lines("front", second * 1000, ["info"].into_iter(), true);
         let kind = if count == 1 { NodeKind::Service } else { NodeKind::External };
         nodes[front].add_call("front", Direction::Outgoing, NodeName { kind, name: "billing".into() }, request);
         nodes[billing].add_request("billing", "POST /pay", request);
-        nodes.iter_mut().for_each(|node| node.expire(second * 1000));
+        for node in &mut nodes {
+            node.expire(second * 1000);
+        }
     }
     nodes
 }
@@ -41,14 +44,18 @@ fn incident(count: usize, node: impl Fn(&str, u64) -> usize) -> Vec<Services> {
 fn three_nodes_show_the_figures_and_the_cause_that_one_would() {
     let now_ms = 599_000;
     let mut one = incident(1, |_, _| 0).remove(0);
-    let (list, map) = (one.snapshot(now_ms).list(|_| false), one.snapshot(now_ms).map(|_| false));
+    let list = one.snapshot(now_ms).list(|_| false);
+    let map = one.snapshot(now_ms).map(|_| false);
     assert_eq!(list.causes[0].text, "front fails because billing does");
     let by_turns: fn(&str, u64) -> usize = |_, second| second as usize % 3;
     for node in [by_turns, |service, second| if service == "front" { second as usize % 2 } else { 2 }] {
         let nodes = incident(3, node);
-        let (mut combined, mut expected) = (combine(&nodes, &[]).list(now_ms), list.clone());
+        let mut combined = combine(&nodes, &[]).list(now_ms);
+        let mut expected = list.clone();
         // The curves of settled minutes are estimates.
-        combined.services.iter_mut().chain(&mut expected.services).for_each(|row| drop(row.p95_trend.drain(..13)));
+        for row in combined.services.iter_mut().chain(&mut expected.services) {
+            drop(row.p95_trend.drain(..13));
+        }
         assert_eq!(json(&combined), json(&expected));
         assert_eq!(json(&combine(&nodes, &[]).map(now_ms)), json(&map));
     }
@@ -82,8 +89,12 @@ fn a_node_that_is_always_slower_is_no_slowdown_and_a_new_node_does_not_hide_one(
 fn the_sum_has_the_limits_of_one_node() {
     let node = |node: usize| {
         let mut services = Services::default();
-        (0..SERVICES_MAX).for_each(|n| services.add_request(&format!("s{}", n * node), "GET /", seen(0, 1, false)));
-        (0..ROUTES_MAX).for_each(|n| services.add_request("s0", &format!("{node}/{n}"), seen(0, 1, false)));
+        for n in 0..SERVICES_MAX {
+            services.add_request(&format!("s{}", n * node), "GET /", seen(0, 1, false));
+        }
+        for n in 0..ROUTES_MAX {
+            services.add_request("s0", &format!("{node}/{n}"), seen(0, 1, false));
+        }
         services
     };
     let nodes = [node(1), node(7)];

@@ -146,7 +146,9 @@ fn a_program_that_logs_only_errors_is_marked_when_they_multiply() {
 
 #[test]
 fn steady_random_traffic_is_almost_never_marked() {
-    let (mut services, mut random, mut marked) = (Services::default(), fastrand::Rng::with_seed(1), 0);
+    let mut services = Services::default();
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut marked = 0;
     for minute in 0..300 {
         for request in 0..120 {
             let ms = (-50.0 * (1.0 - random.f64()).ln()) as u64;
@@ -162,7 +164,9 @@ fn steady_random_traffic_is_almost_never_marked() {
 fn a_route_that_is_too_rare_to_change_the_p95_marks_its_service() {
     let mut services = Services::default();
     for second in 0..3600 {
-        (0..10).for_each(|_| services.add_request("orders", "GET /cart", seen(second, 20, false)));
+        for _ in 0..10 {
+            services.add_request("orders", "GET /cart", seen(second, 20, false));
+        }
         if second % 5 == 0 {
             services.add_request("orders", "GET /history", seen(second, if second < 600 { 50 } else { 950 }, false));
         }
@@ -189,7 +193,8 @@ fn a_curve_has_the_true_rate_in_minutes_that_are_incomplete() {
 fn routes_and_calls_are_limited_and_the_routes_still_add_up() {
     let mut services = Services::default();
     for (service, number) in (0..50).flat_map(|service| (0..300).map(move |number| (service, number))) {
-        let (name, call) = (format!("s{service:02}"), seen(0, 1, false));
+        let name = format!("s{service:02}");
+        let call = seen(0, 1, false);
         services.add_request(&name, &format!("GET /user/{number}"), call);
         let callee = NodeName { kind: NodeKind::External, name: format!("host-{number}") };
         services.add_call(&name, Direction::Outgoing, callee, call);

@@ -50,8 +50,6 @@ pub(crate) struct SimDestination {
 #[derive(Clone, Debug)]
 pub(crate) struct Written {
     pub(crate) seq: u64,
-    pub(crate) items: u32,
-    pub(crate) range: Option<(Source, u64, u64)>,
 }
 
 #[derive(Default, Clone, Debug)]
@@ -213,7 +211,6 @@ impl Sim {
                 let used = self.disk.used();
                 self.disk.set_capacity(left.map(|l| used + l));
             }
-            Op::ReadOnly { on } => self.disk.set_read_only(*on),
         }
         if self.disk.is_dead() {
             self.die((self.now / 1_000_000).is_multiple_of(2))?;
@@ -295,7 +292,8 @@ impl Sim {
     fn after_start(&mut self) -> Check {
         let log = self.log();
         for t in &mut self.sim_destinations {
-            (t.last, t.read_to) = (0, 0);
+            t.last = 0;
+            t.read_to = 0;
             let Some(id) = &t.id else { continue };
             let ids = [id.clone(), DestinationId::new("sink", "a2")];
             let cursor = ids.iter().find_map(|id| log.cursor(id));
@@ -320,7 +318,8 @@ impl Sim {
     }
 
     fn register(&mut self) -> Check {
-        let (log, wanted) = (self.log(), configuration(self.config));
+        let log = self.log();
+        let wanted = configuration(self.config);
         if self.config >= 3 {
             self.sim_destinations[2] = SimDestination::default();
         }
@@ -348,7 +347,8 @@ impl Sim {
         }
         if log.reopen(self.now).is_ok() {
             for t in &mut self.sim_destinations {
-                (t.last, t.read_to) = (0, 0);
+                t.last = 0;
+                t.read_to = 0;
             }
             self.hop_next = log
                 .synced_watermark(&Stream::Gateway(HOP_NODE, HOP_EPOCH))
@@ -399,7 +399,7 @@ impl Sim {
                 if let Some(other) = self.visible.get(&seq) {
                     return Err(format!("I7 seq {seq} was reused; it already identifies frame {other}"));
                 }
-                self.frames.insert(fid, Written { seq, items, range });
+                self.frames.insert(fid, Written { seq });
                 self.waiting_for_sync.push(fid);
                 self.advance_source(source, range);
             }
@@ -438,7 +438,8 @@ impl Sim {
     fn settle(&mut self) {
         let log = self.log();
         let frames = &self.frames;
-        let (acked, tally) = (&mut self.acked, &mut self.tally);
+        let acked = &mut self.acked;
+        let tally = &mut self.tally;
         self.waiting_for_sync.retain(|fid| match log.outcome(frames[fid].seq) {
             Outcome::Pending => true,
             Outcome::Synced => {
@@ -459,7 +460,8 @@ impl Sim {
         let Some(id) = self.sim_destinations[slot].id.clone() else { return Ok(()) };
         let Some(cursor) = log.cursor(&id) else { return Ok(()) };
         let mut reader = log.reader(cursor.seq);
-        let (mut items, mut last) = (0, cursor.seq);
+        let mut items = 0;
+        let mut last = cursor.seq;
         for _ in 0..frames {
             let batch = reader.read(1).map_err(|e| e.to_string())?;
             self.may_be_missing(&batch.skipped, cursor.seq)?;

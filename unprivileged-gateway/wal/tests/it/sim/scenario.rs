@@ -45,9 +45,6 @@ pub(crate) enum Op {
     Full {
         left: Option<u64>,
     },
-    ReadOnly {
-        on: bool,
-    },
 }
 
 /// Relative frequency of each operation.

@@ -13,7 +13,10 @@ pub(crate) fn shrink(mut ops: Vec<Op>, fails: impl Fn(&[Op]) -> Option<String>) 
             let mut shorter = ops.clone();
             shorter.drain(at..(at + size).min(ops.len()));
             match fails(&shorter) {
-                Some(still) => (ops, why) = (shorter, still),
+                Some(still) => {
+                    ops = shorter;
+                    why = still;
+                }
                 None => at += size,
             }
         }

@@ -12,10 +12,10 @@ use wal::{
     Appended, DestinationId, EpochRange, Frame, FrameOrigin, HandOverItem, HandOverReader, NewFrame, NodeId, Stream,
 };
 
+use super::super::network::{MS, Prng, SECOND};
 use super::InjectedBug;
 use super::delivery_log::DeliveryLog;
 use super::member::{Phase, SINKS, SimMember, record, sink, stamp};
-use crate::simulated::network::{MS, Prng, SECOND};
 
 /// A connection that receives nothing ends after this time.
 pub(super) const SILENCE: Duration = Duration::from_secs(3);
@@ -285,7 +285,9 @@ impl HandOverConnection {
                 HandOverItem::Gap { from, to, .. } => ToSuccessor::Gap { from, to },
                 HandOverItem::Frame { frame, done } => {
                     if bug == InjectedBug::AdvanceBeforeAck {
-                        (0..SINKS.len()).for_each(|at| log.advance(&sink(at), frame.seq + 1, 1, frame.seq + 1));
+                        for at in 0..SINKS.len() {
+                            log.advance(&sink(at), frame.seq + 1, 1, frame.seq + 1);
+                        }
                     }
                     ToSuccessor::Frame { frame, done }
                 }

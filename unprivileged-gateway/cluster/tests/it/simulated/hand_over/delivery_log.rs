@@ -39,9 +39,10 @@ impl DeliveryLog {
             return Ok(());
         }
         self.twice += 1;
-        match self.excused.contains(&(sink, record)) {
-            true => Ok(()),
-            false => Err(format!("sink {} received record {record} from each of {before:?}", SINKS[sink])),
+        if self.excused.contains(&(sink, record)) {
+            Ok(())
+        } else {
+            Err(format!("sink {} received record {record} from each of {before:?}", SINKS[sink]))
         }
     }
 
@@ -68,7 +69,8 @@ impl DeliveryLog {
             |sink| self.acknowledged.iter().filter(move |record| !self.delivered.contains_key(&(sink, **record)));
         for (sink, name) in SINKS.iter().enumerate() {
             if let Some(first) = missing(sink).next() {
-                let (count, all) = (missing(sink).count(), self.acknowledged.len());
+                let count = missing(sink).count();
+                let all = self.acknowledged.len();
                 return Err(format!("sink {name} lacks {count} of {all} acknowledged records, the first is {first}"));
             }
         }

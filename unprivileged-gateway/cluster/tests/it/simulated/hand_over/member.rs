@@ -8,8 +8,8 @@ use cluster::{HandOverRecord, OrphanedLogs};
 use wal::simulated_disk::SimulatedDisk;
 use wal::{Appended, Destination, DestinationId, Disk, Epoch, Log, LogOptions, NewFrame, NodeId, Outcome, Space};
 
+use super::super::network::Prng;
 use super::delivery_log::DeliveryLog;
-use crate::simulated::network::Prng;
 
 /// All members have the same destinations.
 pub(super) const SINKS: [&str; 2] = ["a", "b"];
@@ -172,7 +172,8 @@ impl SimMember {
 
     /// Sends a batch of the backlog to a sink that is up.
     pub(super) fn send(&mut self, at: usize, deliveries: &mut DeliveryLog) -> Result<(), String> {
-        let (log, id) = (self.log().clone(), sink(at));
+        let log = self.log().clone();
+        let id = sink(at);
         let Some(cursor) = log.cursor(&id).filter(|cursor| cursor.seq < log.stats().synced_seq) else { return Ok(()) };
         let batch = log.reader(cursor.seq).read(BATCH_BYTES).map_err(|e| e.to_string())?;
         let Some(last) = batch.frames.last().map(|f| f.seq).or(batch.skipped.last().map(|s| s.to - 1)) else {

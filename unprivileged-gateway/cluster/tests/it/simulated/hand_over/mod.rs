@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use cluster::{BacklogReport, HandOverOutcome, LeavePlan, LeaveStep, MemberState, ReturnPlan, ReturnStep, Successor};
 
-use crate::simulated::network::{SECOND, SimNetwork};
+use super::network::{SECOND, SimNetwork};
 use connection::{HANDSHAKE_TIMEOUT, HandOverConnection};
 use delivery_log::DeliveryLog;
 use member::{Phase, SimMember};
@@ -204,7 +204,8 @@ impl SimCluster {
 
     /// Sends SIGTERM for a permanent shutdown. The member stays in the cluster until its hand-over has ended.
     fn leave(&mut self, at: usize, also_leaving: &[usize]) {
-        let (now, successors) = (self.world.now, self.successors(at, also_leaving));
+        let now = self.world.now;
+        let successors = self.successors(at, also_leaving);
         let host = &mut self.members[at];
         host.phase = Phase::Leaving;
         let plan = LeavePlan::new(successors.clone(), host.note(), false, GRACE);
@@ -277,10 +278,14 @@ impl SimCluster {
     }
 
     fn exchange_backlogs(&mut self, at: usize) {
-        let (now, host, member) = (self.world.now, &mut self.world.hosts[at], &mut self.members[at]);
+        let now = self.world.now;
+        let host = &mut self.world.hosts[at];
+        let member = &mut self.members[at];
         let Some(members) = host.node.as_ref().map(cluster::Node::members) else { return };
         member.orphans.set_members(&members);
-        host.backlogs.drain(..).for_each(|report| member.orphans.receive(report));
+        for report in host.backlogs.drain(..) {
+            member.orphans.receive(report);
+        }
         member.orphans.tick(now, now.as_millis() as u64, ORPHANED_AFTER);
         if now >= member.reported_at + REPORT_EVERY && self.bug != InjectedBug::NoBacklogReport {
             member.reported_at = now;
@@ -303,7 +308,8 @@ impl SimCluster {
     /// Connects to the member at an address, if a process there accepts connections.
     fn contact(&mut self, at: usize, addr: SocketAddr) -> Option<HandOverConnection> {
         let other = self.world.hosts.iter().position(|host| host.addr == addr)?;
-        let (leaving_node, successor) = (&self.members[at], &self.members[other]);
+        let leaving_node = &self.members[at];
+        let successor = &self.members[other];
         (successor.phase == Phase::Serving)
             .then(|| HandOverConnection::new(leaving_node, successor, self.world.now, &mut self.world.rng))
     }
@@ -332,7 +338,8 @@ impl SimCluster {
         let now = self.world.now;
         loop {
             if let Some((link, successor, since)) = &mut return_run.querying {
-                let (successor, since) = (*successor, *since);
+                let successor = *successor;
+                let since = *since;
                 let is_alive = link.as_mut().is_none_or(|link| self.step_connection(link));
                 let late = now - since >= HANDSHAKE_TIMEOUT || now - return_run.begun >= RETURN_TIMEOUT;
                 let welcomed = is_alive && link.as_mut().is_some_and(|link| link.welcomed(now));
@@ -392,9 +399,10 @@ impl SimCluster {
                 && self.members[successor].phase == Phase::Serving
                 && !self.members[successor].log().is_closed()
                 && !self.cut(at, successor);
-            match healthy {
-                true => drop(leave_run.healthy.entry(successor).or_insert(now)),
-                false => drop(leave_run.healthy.remove(&successor)),
+            if healthy {
+                leave_run.healthy.entry(successor).or_insert(now);
+            } else {
+                leave_run.healthy.remove(&successor);
             }
         }
         if self.bug != InjectedBug::SuccessorsAtSignal {
@@ -426,10 +434,12 @@ impl SimCluster {
                     if link.unacked() > wal::UNACKED_MAX {
                         return Err(format!("{} frames are unacknowledged, which exceeds the limit", link.unacked()));
                     }
-                    let outcome = match is_alive {
-                        false => Some(HandOverOutcome::Broken),
-                        true if link.is_suspended() => None,
-                        true => link.give(&self.members[at], now, &mut self.world.rng, self.bug)?,
+                    let outcome = if !is_alive {
+                        Some(HandOverOutcome::Broken)
+                    } else if link.is_suspended() {
+                        None
+                    } else {
+                        link.give(&self.members[at], now, &mut self.world.rng, self.bug)?
                     };
                     match outcome {
                         Some(outcome) => {
@@ -457,7 +467,8 @@ impl SimCluster {
                             .find(|other| *name(*other) == *successor.name)
                             .ok_or("the successor is unknown")?;
                         let link = self.contact(at, successor.at);
-                        (leave_run.link, is_alive) = (link, true);
+                        leave_run.link = link;
+                        is_alive = true;
                         leave_run.phase = LeavePhase::Meet { successor: other, since: now };
                     }
                     LeaveStep::Note(_) if self.bug == InjectedBug::NoRecord => {
@@ -473,7 +484,9 @@ impl SimCluster {
                             link.settle(&self.members[at])?;
                             leave_run.unsure.remove(&link.successor);
                         }
-                        leave_run.unsure.iter().for_each(|successor| self.no_response(at, *successor));
+                        for successor in &leave_run.unsure {
+                            self.no_response(at, *successor);
+                        }
                         leave_run.phase = LeavePhase::Give;
                     }
                     LeaveStep::Wait(_) if self.bug == InjectedBug::NoRetry => {
@@ -488,7 +501,8 @@ impl SimCluster {
 
     /// Finishes a member's departure, and checks that any remaining backlog is justified and reported.
     fn finish_leave(&mut self, at: usize, leave_run: LeaveRun, rest: bool) -> Result<(), String> {
-        let (now, backlog) = (self.world.now, self.members[at].backlog());
+        let now = self.world.now;
+        let backlog = self.members[at].backlog();
         self.emit(at, &format!("has left, with a backlog of {backlog} records"));
         let informed = leave_run.link.as_ref().filter(|link| rest && !link.is_suspended()).map(|link| link.successor);
         if let Some(successor) = informed.filter(|_| self.bug != InjectedBug::NoOrphanReport) {
@@ -513,9 +527,10 @@ impl SimCluster {
         if rest && reachable && !known {
             return Err(format!("member {at} left {backlog} records behind, but no other member lists them"));
         }
-        match rest {
-            true => self.left.1 += 1,
-            false => self.left.0 += 1,
+        if rest {
+            self.left.1 += 1;
+        } else {
+            self.left.0 += 1;
         }
         let is_newcomer = |successor: usize| leave_run.first_known.iter().all(|known| *known.name != *name(successor));
         self.late += u64::from(!rest && leave_run.link.as_ref().is_some_and(|link| is_newcomer(link.successor)));

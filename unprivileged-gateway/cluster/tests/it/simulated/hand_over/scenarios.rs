@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use wal::simulated_disk::Fault;
 
+use super::super::network::{MS, SECOND};
 use super::member::Phase;
 use super::{GRACE, InjectedBug, ORPHANED_AFTER, REPORT_EVERY, SimCluster};
-use crate::simulated::network::{MS, SECOND};
 
 /// The result of one seed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -181,9 +181,10 @@ impl SimCluster {
         let several = if self.world.rng.chance(250) { 1 + self.roll(running.len() - 1) } else { 1 };
         let first = self.roll(running.len());
         let leaving_nodes: Vec<usize> = (0..several).map(|n| running[(first + n) % running.len()]).collect();
-        let mut events = match self.world.rng.chance(200) {
-            true => self.replace_others(&leaving_nodes)?,
-            false => self.random_faults(leaving_nodes[0]),
+        let mut events = if self.world.rng.chance(200) {
+            self.replace_others(&leaving_nodes)?
+        } else {
+            self.random_faults(leaving_nodes[0])
         };
         // A disk fault that was armed earlier may have killed one meanwhile.
         for at in self.serving().into_iter().filter(|at| leaving_nodes.contains(at)) {
@@ -220,7 +221,8 @@ impl SimCluster {
             2 => {
                 // The member is killed a second time during its restart.
                 let again = later + self.world.rng.between(60 * MS, 300 * MS);
-                let (kill, back) = (Event::Kill { at: leaving_node, power }, Event::Return { at: leaving_node });
+                let kill = Event::Kill { at: leaving_node, power };
+                let back = Event::Return { at: leaving_node };
                 vec![(soon, kill), (later, back), (again, kill), (again + SECOND, back)]
             }
             3 => vec![(soon, Event::Kill { at: other, power }), (later, Event::Return { at: other })],
@@ -270,7 +272,8 @@ impl SimCluster {
             self.members[at].state_disk.set_read_only(false);
         }
         self.quiet = true;
-        let (begun, mut known) = (self.world.now, None);
+        let begun = self.world.now;
+        let mut known = None;
         loop {
             for at in 0..self.members.len() {
                 // A fault armed earlier may still kill a process.

@@ -22,7 +22,8 @@ fn converted(files: &[(&str, &str)], input: &str) -> (Exit, String, String, Stri
             .map(|(name, _)| dir.path().join(name))
             .collect(),
     };
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let exit = run(&task, &mut out, &mut err).expect("writing to a Vec cannot fail");
     let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
     (exit, text(out), text(err), std::fs::read_to_string(report).unwrap_or_default())

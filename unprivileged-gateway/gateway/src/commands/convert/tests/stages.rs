@@ -58,9 +58,9 @@ fn converted_stages_process_lines_as_alloy_does() {
         (["developers", "shop", "shop-1", "web"], "hello", Some("hello")),
         (["kube-system", "dns", "dns-1", "dns"], "hello", None),
     ];
-    all.iter().for_each(|(pod, text, expected)| {
-        assert_eq!(line(&pipeline, *pod, 0, text).as_deref(), *expected, "{pod:?} {text}")
-    });
+    for (pod, text, expected) in all.iter() {
+        assert_eq!(line(&pipeline, *pod, 0, text).as_deref(), *expected, "{pod:?} {text}");
+    }
 }
 
 #[test]

@@ -14,8 +14,8 @@ use config::{Auth, FakeEnvironment, Override, Request, load};
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use model::wire;
-use otlp_types::common::{AnyValue, any_value};
-use otlp_types::logs::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, LogsData, ResourceLogs, ScopeLogs};
 use peers::cluster::Cluster;
 use prost::Message;
 use serde_json::{Value, json};
@@ -95,7 +95,8 @@ impl TestGateway {
 async fn append(store: &Store, body: bytes::Bytes, items: u32) {
     let intake_meta = IntakeMetadata { received_at: now_ns(), peer: "127.0.0.1:7".into(), ..IntakeMetadata::default() };
     let kind = FrameKind::OtlpLogs;
-    let (signal, source) = (Signal::Logs, IntakeSource::OtlpHttp);
+    let signal = Signal::Logs;
+    let source = IntakeSource::OtlpHttp;
     let frame = IncomingFrame { signal, kind, items, intake_meta, body: vec![body], source, origin: None };
     store.accept(frame).await.unwrap();
 }
@@ -150,7 +151,8 @@ impl CommandOutput {
 }
 
 fn run_command(loaded: &Loaded, command: &WalCommand) -> CommandOutput {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let exit = run_with_output(loaded, command, &mut out, &mut err);
     CommandOutput { exit, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }
@@ -186,9 +188,10 @@ fn export_quarantine() -> WalCommand {
 fn files(path: &Path, all: &mut BTreeMap<PathBuf, Vec<u8>>) {
     for entry in std::fs::read_dir(path).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => files(&path, all),
-            false => drop(all.insert(path.clone(), std::fs::read(path).unwrap())),
+        if path.is_dir() {
+            files(&path, all);
+        } else {
+            all.insert(path.clone(), std::fs::read(path).unwrap());
         }
     }
 }
@@ -207,7 +210,8 @@ async fn inspecting_a_stopped_gateway_does_not_change_its_files() {
     files(&fixture.storage(), &mut before);
     tokio::task::block_in_place(|| {
         let value = fixture.run(NEW, &stats(Format::Json)).json();
-        let (kept, gone) = (destination(&value, "logs", "loki/logs"), destination(&value, "logs", "loki/old"));
+        let kept = destination(&value, "logs", "loki/logs");
+        let gone = destination(&value, "logs", "loki/old");
         assert_eq!((&kept["waiting"]["records"], &kept["configured"]), (&41.into(), &true.into()));
         assert_eq!((&gone["waiting"]["records"], &gone["configured"]), (&41.into(), &false.into()));
         let text = fixture.run(NEW, &stats(Format::Text)).out;
@@ -257,7 +261,9 @@ async fn pages_of_an_export_join_without_gap_or_repeat() {
     let fixture = TestGateway::new();
     fixture.filled().await;
     let view = Inspection::open(&fixture.storage()).unwrap().log("logs").unwrap();
-    let (mut from, mut seqs, mut pages) = (0, Vec::new(), 0);
+    let mut from = 0;
+    let mut seqs = Vec::new();
+    let mut pages = 0;
     loop {
         let page = log_json::export_page(&view, from, 300);
         seqs.extend(page.frames.iter().map(|frame| frame.seq));
@@ -456,7 +462,8 @@ async fn a_running_gateway_gives_the_same_results_as_its_directory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_with_another_directory_is_not_mistaken_for_the_lock_holder() {
-    let (mut holder, mut other) = (TestGateway::new(), TestGateway::new());
+    let mut holder = TestGateway::new();
+    let mut other = TestGateway::new();
     let held = holder.fill().await;
     let (store, _, _open) = serving(&mut other, ", auth: none", NEW).await;
     holder.more = other.more.clone();
@@ -480,7 +487,8 @@ async fn over_https_only_the_configured_certificate_is_trusted() {
         std::fs::write(pem(&format!("{name}.crt")), generated.cert.pem()).unwrap();
         std::fs::write(pem(&format!("{name}.key")), generated.signing_key.serialize_pem()).unwrap();
     }
-    let (cert, key) = (pem("a.crt"), pem("a.key"));
+    let cert = pem("a.crt");
+    let key = pem("a.key");
     let tls = format!(", tls: {{ cert_file: '{}', key_file: '{}' }}", cert.display(), key.display());
     let (store, _, _open) = serving(&mut fixture, &tls, NEW).await;
     let outcome = tokio::task::block_in_place(|| fixture.run(NEW, &stats(Format::Text)));

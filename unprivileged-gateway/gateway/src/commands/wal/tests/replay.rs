@@ -19,7 +19,8 @@ fn series() -> Vec<u8> {
         wire::put_bytes(&mut label, 2, value.as_bytes());
         label
     };
-    let (mut series, mut request) = (Vec::new(), Vec::new());
+    let mut series = Vec::new();
+    let mut request = Vec::new();
     wire::put_bytes(&mut series, 1, &label("__name__", "up"));
     wire::put_bytes(&mut series, 2, &[0x09, 0, 0, 0, 0, 0, 0, 0xf0, 0x3f, 0x10, 0x07]);
     wire::put_bytes(&mut request, 1, &series);
