@@ -1,5 +1,5 @@
 # `make run` shows this machine's telemetry, and `make test` runs the tests. Both install missing tools.
-.PHONY: run test real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
+.PHONY: run test test-all real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
 .PHONY: nodes kernels bench load-test bench-probe ui chart fmt lint
 
 run:
@@ -7,6 +7,10 @@ run:
 
 test:
 	@scripts/test.sh
+
+# Adds the slow tests, and those on containers, clusters and real backends.
+test-all:
+	@scripts/test.sh --all
 
 # Tests against real servers, most of which it installs (docs/backends.md). SCENARIO=nginx selects scenarios.
 real:
@@ -22,9 +26,9 @@ cluster:
 
 kube: cluster
 
-# Runs the unit tests with the restrictions of Nix's build sandbox.
+# Runs the commands of `nix flake check` with the restrictions of Nix's build sandbox. CHECK=docs selects one.
 sandbox:
-	@nix/tests/sandbox.sh
+	@nix/tests/sandbox.sh $(CHECK)
 
 arm64:
 	@scripts/arm64.sh
@@ -86,5 +90,5 @@ fmt:
 	@cargo fmt --all
 
 lint:
-	@cargo clippy --workspace --all-targets -- -D warnings
+	@cargo fetch --locked --quiet && nix/check.sh lint
 	@scripts/lint.sh

@@ -1,15 +1,16 @@
 # The checks of `nix flake check`. The cargo checks use the same source and lock file as the packages.
+# Their commands are in check.sh, so that `make test` can run them too.
 {
   lib,
   pkgs,
 }:
 let
   cargo =
-    name: tools: command:
+    name: tools:
     pkgs.bulkhead-probe.overrideAttrs (old: {
       pname = "bulkhead-${name}";
       nativeBuildInputs = old.nativeBuildInputs ++ tools;
-      buildPhase = command;
+      buildPhase = "bash nix/check.sh ${name}";
       installPhase = "mkdir $out";
       dontFixup = true;
     });
@@ -24,21 +25,15 @@ let
 in
 {
   inherit (pkgs) bulkhead-gateway bulkhead-probe bulkhead-loadgen;
-  format = cargo "format" [ pkgs.rustfmt ] "cargo fmt --all --check";
-  lint = cargo "lint" [ pkgs.clippy ] "cargo clippy --offline --workspace --all-targets --profile ci -- -D warnings";
-  # Only unit tests run here. The end-to-end tests need a network and third-party senders, so `make test` runs them.
-  tests = cargo "tests" [ ] "cargo test --offline --workspace --lib --profile ci";
-  docs =
-    cargo "docs" [ ]
-      "RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --no-deps --document-private-items";
+  format = cargo "format" [ pkgs.rustfmt ];
+  lint = cargo "lint" [ pkgs.clippy ];
+  tests = cargo "tests" [ ];
+  docs = cargo "docs" [ ];
 }
 // scenarios
 // {
   chart = pkgs.runCommand "bulkhead-chart" { nativeBuildInputs = [ pkgs.kubernetes-helm ]; } ''
-    helm lint --strict ${chart}
-    for values in ${chart}/ci/*-values.yaml; do
-      helm template bulkhead ${chart} --values "$values" >/dev/null
-    done
+    bash ${./check.sh} chart ${chart}
     touch $out
   '';
 }

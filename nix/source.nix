@@ -1,15 +1,17 @@
 # Exactly the files that the build reads, so that editing a chart, a module or an image causes no rebuild.
-# `nix/tests` checks that cargo can build from this set alone.
+# `make test` runs the flake's checks on this set alone (tests/sandbox.sh), so keep one path on each line.
 { lib }:
 lib.fileset.toSource {
   root = ../.;
   fileset = lib.fileset.unions [
     ../.cargo/config.toml
+    ../clippy.toml
     ../rustfmt.toml
     ../Cargo.toml
     ../Cargo.lock
     ../ebpf
     ../ipc
+    ../nix/check.sh
     ../privileged-probe
     ../scripts/lib.sh
     ../scripts/pgo.sh
@@ -27,10 +29,15 @@ lib.fileset.toSource {
     ../unprivileged-gateway/fuzz/seeds
     ../unprivileged-gateway/gateway
     ../unprivileged-gateway/loadgen
+    ../unprivileged-gateway/logs
+    ../unprivileged-gateway/metrics
     ../unprivileged-gateway/model
     ../unprivileged-gateway/net
+    ../unprivileged-gateway/otlp-types
     ../unprivileged-gateway/peers
     ../unprivileged-gateway/pods
+    ../unprivileged-gateway/pprof
+    ../unprivileged-gateway/process
     ../unprivileged-gateway/receive
     ../unprivileged-gateway/render
     ../unprivileged-gateway/retry

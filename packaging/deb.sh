@@ -2,7 +2,7 @@
 # Builds the Debian package from the gateway and the probe in BIN_DIR. Usage: deb.sh BIN_DIR OUT_DIR
 # [DPKG_DEB_OPTION...]
 #
-# It uses dpkg-deb, which every Debian has, so `make test` can build the package in seconds without compiling cargo-deb.
+# It uses dpkg-deb, which every Debian has, so the tests can build the package in seconds without compiling cargo-deb.
 # The package is reproducible if SOURCE_DATE_EPOCH is set. The publisher sets DEBFULLNAME and DEBEMAIL.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)

@@ -24,5 +24,5 @@ export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER=qemu-aarch64
 cargo build --locked --target $target --bin gateway --bin probe
 for program in gateway probe; do qemu-aarch64 "$CARGO_TARGET_DIR/$target/debug/$program" --version; done
-[ $# -gt 0 ] || set -- -p ipc -p wal -p model -p cluster
+[ $# -gt 0 ] || set -- -p ipc -p wal -p model -p logs -p metrics -p process -p pprof -p cluster
 cargo test --locked --target $target --lib --no-fail-fast "$@"

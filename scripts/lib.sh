@@ -139,7 +139,7 @@ need_programs() {
     CARGO_TARGET_DIR=$(target_dir)
     export CARGO_TARGET_DIR
     # Use the same command as `make test`, so that both share their build artifacts.
-    cargo test --locked --workspace --profile ci --no-run
+    cargo test --locked --workspace --profile ci --no-run --tests
     BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 }
 

@@ -1,11 +1,14 @@
 #!/usr/bin/env bash
-# Lints prose, shell scripts, Python and workflows. Both `make lint` and `make test` run it.
+# Lints prose, the structure of the Rust code, shell scripts, Python and workflows.
+# Both `make lint` and `make test` run it.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
 
 python3 -B scripts/prose.py
+python3 -B scripts/module_cycles.py
+python3 -B scripts/plain_statements.py
 
 if need shellcheck shellcheck "linting shell scripts"; then
     find . \( -name target -o -name node_modules \) -prune -o -name '*.sh' -print0 | xargs -0 shellcheck -x .ci/run
@@ -18,7 +21,8 @@ if python_tools "$tools" scripts/lint-requirements.txt; then
     "$tools/bin/ruff" check --no-cache .
     "$tools/bin/ruff" format --no-cache --check --quiet .
     # OpenTelemetry's SDK is installed in another environment.
-    for sources in scripts/{testkit,prose.py} unprivileged-gateway/{tests/{real,contract,manual},benches,metrics/tests/it} \
+    for sources in scripts/{testkit,prose.py,module_cycles.py,plain_statements.py} \
+        unprivileged-gateway/{tests/{real,contract,manual},benches,metrics/tests/it} \
         helm/tests/cluster privileged-probe/tests/languages/bench.py; do
         MYPYPATH=scripts "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$sources"
     done

@@ -31,7 +31,7 @@ provide BULKHEAD_VICTORIAMETRICS_BIN unpacked victoria-metrics usr/bin/victoria-
 provide BULKHEAD_PROMETHEUS unpacked prometheus usr/bin/prometheus
 
 # Neither Debian 12 nor conda-forge has Prometheus 3, VictoriaLogs, or a Jaeger that accepts OTLP. `--short` is part of
-# `make test`, so it uses the last two only if an earlier run has compiled them.
+# `make test-all`, so it uses the last two only if an earlier run has compiled them.
 provide BULKHEAD_PROMETHEUS_BIN prometheus_3 prometheus
 COMPILE=yes
 case " $* " in

@@ -1,10 +1,16 @@
 #!/usr/bin/env bash
-# `make test` runs all tests, and then lists those that were skipped, with the reasons.
-# Every step runs even if an earlier one has failed, so that one run shows all failures.
+# `make test` runs the tests that every change needs, and then lists those that were skipped, with the reasons. With
+# `--all` (`make test-all`) it adds the slow ones, and those that need a container, a cluster or other projects'
+# servers. Every step runs even if an earlier one has failed, so that one run shows all failures.
 set -uo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT" || exit 1
+case ${1:-} in
+"") all= ;;
+--all) all=yes ;;
+*) fail "unknown argument $1; the only option is --all" ;;
+esac
 need_build_tools
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
@@ -41,14 +47,11 @@ join_background() {
 
 cargo_test() { cargo test --locked --workspace --profile ci --no-fail-fast "$@"; }
 
-all_but_e2e() {
-    local tests
-    tests=$(cargo metadata --no-deps --format-version 1 | python3 -c 'import json, sys
-print(*{"--test=" + t["name"] for p in json.load(sys.stdin)["packages"]
-    for t in p["targets"] if t["kind"] == ["test"] and t["name"] != "e2e"})') || return 1
-    # shellcheck disable=SC2086
-    cargo_test --lib --bins $tests && cargo_test --doc
-}
+# Every crate's integration tests are called `it`. The two others are the scenarios and the probe's stacks.
+rust_tests() { cargo_test --lib --bins --test it --test stacks; }
+
+# Prints the output of a check of the flake. Its unit tests also run outside the sandbox, which reports what they skip.
+flake_check() { nix/tests/sandbox.sh "$1"; }
 
 ui_tests() {
     if ! need node nodejs "building and testing the web UI" || ! need npm npm "the web UI's packages"; then
@@ -56,7 +59,8 @@ ui_tests() {
         return 0
     fi
     need chromium chromium "the web UI's browser tests" || true
-    (cd unprivileged-gateway/ui && npm ci --no-audit --no-fund --loglevel=error && npm run check && npm test)
+    (cd unprivileged-gateway/ui && npm ci --no-audit --no-fund --loglevel=error && npm run check &&
+        npm test -- "$@")
 }
 
 # Checks the flake, the modules and the units. Some checks are skipped unless NIXPKGS_LIB is a copy of nixpkgs or of its
@@ -81,10 +85,10 @@ smoke() {
     [ "$code" -eq 0 ] || [ "$code" -eq 69 ]
 }
 
-# Tests the chart on a local cluster, ignoring any cluster in the environment. `make cluster` runs all scenarios.
+# Tests the chart on a local cluster, ignoring any cluster in the environment.
 cluster() {
     local code=0
-    env -u BULKHEAD_CLUSTER_KUBECONFIG -u KEEP scripts/cluster.sh --short || code=$?
+    env -u BULKHEAD_CLUSTER_KUBECONFIG -u KEEP scripts/cluster.sh || code=$?
     [ "$code" -ne 69 ] || echo "SKIP cluster: this machine cannot run a cluster (see the reason above)"
     [ "$code" -eq 0 ] || [ "$code" -eq 69 ]
 }
@@ -112,6 +116,8 @@ manual() {
     python3 -B unprivileged-gateway/tests/manual "$BULKHEAD_BIN_DIR"
 }
 
+sabotage() { need patch patch "the sabotage tests" && scripts/sabotage.sh; }
+
 instructions() {
     need valgrind valgrind "counting instructions" || { echo "SKIP instructions: valgrind is missing" && return 0; }
     python3 -B unprivileged-gateway/benches/instructions.py "$BULKHEAD_BIN_DIR"
@@ -121,70 +127,82 @@ need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get inst
 need python3 python3 "third-party senders" || true
 need strace strace "checking that fdatasync precedes the response" || true
 need ld.lld lld "test executables linked with lld" || true
-need patch patch "the sabotage tests" || fail "patch is missing: apt-get install patch"
 
 promtool=$(unpacked prometheus usr/bin/promtool) && export BULKHEAD_PROMTOOL=$promtool
 prometheus=$(unpacked prometheus usr/bin/prometheus) && export BULKHEAD_PROMETHEUS=$prometheus
 exporter=$(unpacked prometheus-node-exporter usr/bin/prometheus-node-exporter) &&
     export BULKHEAD_NODE_EXPORTER=$exporter
 need_journal_remote || true
-prometheus3=$(prometheus_3 prometheus) && export BULKHEAD_PROMETHEUS_3=$prometheus3
+# Compiling Prometheus 3 takes minutes, so `make test` uses it only if an earlier run has compiled it.
+prometheus3=$(COMPILE=${all:-no} prometheus_3 prometheus) && export BULKHEAD_PROMETHEUS_3=$prometheus3
 
 # A test binary that hangs is killed and counted as failed. The slowest one takes 9 minutes on 2 cores.
 host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')
 export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 1800"
 
-# These steps have no deadlines, so they run at low priority next to the scenarios.
+# These steps have no deadlines, so they run at low priority next to the others.
 static_checks() {
     renice -n 19 "$BASHPID" >/dev/null
-    step "format" cargo fmt --all --check
-    # Clippy uses a separate target directory, because cargo locks the one that it builds in.
-    step "lint" cargo clippy --locked --workspace --all-targets --profile ci --target-dir "$CARGO_TARGET_DIR/clippy" \
-        -- -D warnings
+    step "format" flake_check format
     step "lint of scripts" scripts/lint.sh
-    step "advisories" scripts/advisories.sh
-    step "sabotage: the simulators fail when a rule is removed" scripts/sabotage.sh
-    step "instructions per record" instructions
+    step "lint" flake_check lint
+    step "documentation of the crates" flake_check docs
+    step "chart" helm/tests/run.sh
+    step "chart in the flake" flake_check chart
     step "nix" nix_files
 }
 
-web_ui() { step "web UI" ui_tests; }
+slow_static_checks() {
+    renice -n 19 "$BASHPID" >/dev/null
+    step "advisories" scripts/advisories.sh
+    step "sabotage: the simulators fail when a rule is removed" sabotage
+    step "instructions per record" instructions
+}
+
+whole_web_ui() { step "web UI" ui_tests; }
 
 installations() {
     step "packages" packages
     step "whole machine" smoke
-    step "compatibility" contract
     step "manual" manual
     step "differential test" differential
     step "real backends" scripts/real.sh --short
-    step "chart" helm/tests/run.sh
     step "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
 }
 
 # Build the binaries together with the tests. `cargo build --bins` would select different features for a third of the
 # dependencies, and compile them twice.
-step "binaries" cargo_test --no-run
+# Without `--tests`, cargo also links the examples, one of which counts the instructions.
+if [ -n "$all" ]; then step "binaries" cargo_test --no-run; else step "binaries" cargo_test --no-run --tests; fi
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 # Most tests wait for events, so more of them can run at once than there are cores.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 
 in_background static_checks
 step "scenarios" cargo_test --test e2e
+step "tests" rust_tests
+step "unit tests in the flake" flake_check tests
+step "compatibility" contract
+[ -n "$all" ] || step "web UI" ui_tests --short
 join_background
-# This step profiles busy programs, so nothing else may use the CPUs.
-step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
-# The web UI's tests use the SDKs that the scenarios have unpacked under target/tools.
-in_background web_ui
-in_background installations
-step "tests" all_but_e2e
-join_background
-# This step runs alone, because a control plane and two nodes would make other tests miss their deadlines.
-step "cluster" cluster
+
+if [ -n "$all" ]; then
+    # This step profiles busy programs, so nothing else may use the CPUs.
+    step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
+    # The web UI's tests use the SDKs that the scenarios have unpacked under target/tools.
+    in_background whole_web_ui
+    in_background slow_static_checks
+    installations
+    join_background
+    # This step runs alone, because a control plane and two nodes would make other tests miss their deadlines.
+    step "cluster" cluster
+fi
 mapfile -t failed <"$scratch/failed"
 
 say "skipped tests"
 grep -h '^ *SKIP ' "$log" | sed 's/^ *//' | sort -u || true
 grep -q '^ *SKIP ' "$log" || echo "none"
+[ -n "$all" ] || echo "\`make test-all\` adds the slow tests, and those on containers, clusters and real backends."
 [ ${#failed[@]} -eq 0 ] || cat "$scratch/reasons"
 say "$(($(date +%s) - started)) s in total"
 passed=$(grep -hoE '^test result: .* ([0-9]+) passed' "$log" | grep -oE '[0-9]+ passed' |

@@ -14,7 +14,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: make chart-archive TAG="$GITHUB_REF_NAME"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --component clippy,rustfmt
-      - run: sudo --preserve-env env PATH="$PATH" make test
+      - run: sudo --preserve-env env PATH="$PATH" make test-all
 
   build:
     needs: test

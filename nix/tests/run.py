@@ -112,29 +112,13 @@ class Flake(unittest.TestCase):
             ):
                 self.assertIn(f'"{name}"', shown.split(f'"{system}"', 2)[1] + shown, system)
 
-    def test_the_source_is_all_that_cargo_needs(self):
-        """Runs cargo in a directory that has only the files from which Nix builds."""
+    def test_the_sandbox_has_the_files_from_which_nix_builds(self):
+        """sandbox.sh reads source.nix line by line, which must give the same files as its evaluation."""
         source = pathlib.Path(NIX.value(f"toString (import {ROOT}/nix/source.nix {{ inherit lib; }})"))
-        isolated = TARGET / "nix" / "source"
-        shutil.rmtree(isolated, ignore_errors=True)
-        # Reset the modification times. Files in the store date from 1970, so cargo would not notice changes.
-        shutil.copytree(source, isolated, copy_function=shutil.copy)
-        subprocess.run(["chmod", "-R", "u+w", isolated], check=True)
-        check = [
-            "cargo",
-            "check",
-            "--locked",
-            "--offline",
-            "--profile",
-            "ci",
-            "--workspace",
-            "--all-targets",
-            "--target-dir",
-            str(TARGET),
-        ]
-        for command in (["cargo", "fmt", "--all", "--check"], check):
-            result = subprocess.run(command, cwd=isolated, text=True, capture_output=True)
-            self.assertEqual(result.returncode, 0, (result.stdout + result.stderr)[-3000:])
+        evaluated = {path.relative_to(source) for path in source.rglob("*") if path.is_file()}
+        listed = [ROOT / line for line in re.findall(r"^ *\.\./(.*)", (ROOT / "nix/source.nix").read_text(), re.M)]
+        mounted = {file.relative_to(ROOT) for path in listed for file in [path, *path.rglob("*")] if file.is_file()}
+        self.assertEqual(evaluated, mounted)
 
 
 @with_lib

@@ -1,38 +1,86 @@
 #!/usr/bin/env bash
-# `make sandbox` runs the unit tests of `nix flake check` with the restrictions of Nix's build sandbox: loopback only,
-# an unprivileged user, no /usr/bin, /sys or home directory, a minimal /etc, and only the files in nix/source.nix. It
-# needs root. Unlike in Nix, /usr/lib is available, for the C library.
+# Runs the commands of `nix flake check` with the restrictions of Nix's build sandbox, but without Nix.
+#
+#   nix/tests/sandbox.sh [CHECK...]        the names in nix/check.sh; by default all of them
+#
+# A command sees only the files that nix/source.nix lists, and runs as an unprivileged user with loopback, a minimal
+# /etc, and no /usr/bin, /sys or home directory. Unlike in Nix, the machine's libraries and headers are available, and
+# the sources keep their path, so that cargo reuses what `make test` has built. Cargo notices if a file that the earlier
+# build has read is missing. If the machine cannot create the sandbox, the commands run without it.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/../.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
 need_build_tools
-need bwrap bubblewrap "a sandbox like Nix's" || fail "bwrap is missing: apt-get install bubblewrap"
-need jq jq "the list of test programs" || fail "jq is missing: apt-get install jq"
+need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
+mkdir -p "$CARGO_TARGET_DIR"
 work=$(mktemp -d /var/tmp/sandbox.XXXXXX)
 trap 'rm -rf "$work"' EXIT
-mkdir -p "$work"/root/{etc,build,tmp,tools/bin,bin} "$work/root$ROOT"
-chmod 1777 "$work"/root/{build,tmp}
-printf '127.0.0.1 localhost\n::1 localhost\n' >"$work/root/etc/hosts"
-printf 'root:x:0:0::/build:/noshell\nnixbld:x:1000:100::/build:/noshell\n' >"$work/root/etc/passwd"
-printf 'root:x:0:\nnixbld:!:100:\n' >"$work/root/etc/group"
-cp /usr/bin/{bash,true,setpriv} "$work/root/tools/bin"
-ln -s /tools/bin/bash "$work/root/bin/sh"
-ln -s usr/lib usr/lib64 "$work/root"
-sed -n 's#^ *\.\./##p' nix/source.nix | xargs cp -r --parents -t "$work/root$ROOT"
-mkdir "$work/root/usr"
+[ $# -gt 0 ] || set -- format lint tests docs chart
 
-cargo test --locked --workspace --lib --profile ci --no-run --message-format json |
-    jq -r 'select(.executable and .profile.test) | "\(.executable)\t\(.manifest_path)"' >"$work/tests"
+# The programs of Nix's standard environment that a build or a test may start, and those of nix/program.nix.
+TOOLS=(bash cat cp env false ls mkdir rm sed sh sleep true ar as cc gcc ld pkg-config clang llvm-strip)
+
+sysroot=$(rustc --print sysroot)
+cargo_home=${CARGO_HOME:-$HOME/.cargo}
+options=(
+    --unshare-all --uid 1000 --gid 100 --hostname localhost --die-with-parent --proc /proc --dev /dev
+    --ro-bind /usr/lib /usr/lib --ro-bind-try /usr/lib64 /usr/lib64 --ro-bind-try /usr/libexec /usr/libexec
+    --ro-bind /usr/include /usr/include --ro-bind-try /usr/share/pkgconfig /usr/share/pkgconfig
+    --symlink usr/lib /lib --symlink usr/lib64 /lib64 --symlink /tools/bin/bash /bin/sh
+    --ro-bind "$work/etc" /etc --bind "$work/build" /build --bind "$work/tmp" /tmp
+    --ro-bind "$sysroot" "$sysroot" --bind "$cargo_home" "$cargo_home" --bind "$CARGO_TARGET_DIR" "$CARGO_TARGET_DIR"
+    --chdir "$ROOT" --clearenv --setenv PATH "/tools/bin:$sysroot/bin" --setenv HOME /homeless-shelter
+    --setenv TMPDIR /build --setenv CARGO_HOME "$cargo_home"
+)
+mkdir "$work"/{etc,build,tmp}
+printf '127.0.0.1 localhost\n::1 localhost\n' >"$work/etc/hosts"
+printf 'root:x:0:0::/build:/noshell\nnixbld:x:1000:100::/build:/noshell\n' >"$work/etc/passwd"
+printf 'root:x:0:\nnixbld:!:100:\n' >"$work/etc/group"
+
+# With other values than in the earlier build, cargo would compile everything again.
+for variable in CARGO_TARGET_DIR RUSTFLAGS RUST_TEST_THREADS; do
+    [ -z "${!variable+set}" ] || options+=(--setenv "$variable" "${!variable}")
+done
+
+# provide PROGRAM: puts a program of this machine on the sandbox's PATH.
+provide() {
+    local path
+    path=$(readlink -f "$(type -P "$1")")
+    # Programs below /usr/lib, such as clang, find their other files relative to their own path.
+    case $path in
+    /usr/lib/*) options+=(--symlink "$path" "/tools/bin/$1") ;;
+    *) options+=(--ro-bind "$path" "/tools/bin/$1") ;;
+    esac
+}
+for tool in "${TOOLS[@]}"; do provide "$tool"; done
+
+while read -r path; do
+    options+=(--ro-bind "$ROOT/$path" "$ROOT/$path")
+done < <(sed -n 's#^ *\.\./##p' nix/source.nix)
+
+if need bwrap bubblewrap "a sandbox like Nix's" && reason=$(bwrap "${options[@]}" true 2>&1); then
+    sandboxed() { bwrap "${options[@]}" "$@" </dev/null; }
+else
+    # A path that nix/source.nix lists and the tree lacks would fail in Nix too.
+    [[ ${reason:-} != *"find source path"* ]] || fail "$reason"
+    echo "SKIP the sandbox of the flake's checks: ${reason:-bwrap is missing}; they run on the whole tree"
+    sandboxed() { "$@"; }
+fi
+
+cargo fetch --locked --quiet
 failed=0
-while IFS=$'\t' read -r program manifest; do
-    say "${manifest%/*}"
-    bwrap --unshare-net --unshare-pid --unshare-uts --hostname localhost --bind "$work/root" / --proc /proc --dev /dev \
-        --perms 1777 --tmpfs /dev/shm --ro-bind /usr/lib /usr/lib --ro-bind-try /usr/lib64 /usr/lib64 \
-        --ro-bind "$program" /test --chdir "${manifest%/*}" --cap-add ALL --clearenv --setenv PATH /tools/bin \
-        --setenv HOME /homeless-shelter --setenv TMPDIR /build --setenv PROPTEST_RNG_SEED 1 \
-        setpriv --reuid=1000 --regid=100 --clear-groups --inh-caps=-all /test --quiet </dev/null || failed=1
-done <"$work/tests"
+for check in "$@"; do
+    if [ "$check" != chart ]; then
+        sandboxed bash nix/check.sh "$check" || failed=1
+    elif need_conda helm kubernetes-helm; then
+        provide helm
+        options+=(--ro-bind "$ROOT/helm/bulkhead" "$ROOT/helm/bulkhead")
+        sandboxed bash nix/check.sh chart helm/bulkhead || failed=1
+    else
+        echo "SKIP the flake's check of the chart: put helm or micromamba on the PATH"
+    fi
+done
 exit "$failed"

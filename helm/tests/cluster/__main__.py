@@ -85,7 +85,7 @@ def main() -> None:
     known = [scenario.name for scenario in SCENARIOS]
     parser = argparse.ArgumentParser(prog="scripts/cluster.sh", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help=f"default: all of {', '.join(known)}")
-    parser.add_argument("--short", action="store_true", help="run the scenarios of `make test`")
+    parser.add_argument("--short", action="store_true", help="run only the quick scenarios")
     parser.add_argument("--jobs", type=int, default=4, help="number of scenarios that run in parallel")
     parser.add_argument("--list", action="store_true", help="print the selected scenarios and exit")
     parser.add_argument("--kubeconfig", type=Path, help=argparse.SUPPRESS)
@@ -96,7 +96,7 @@ def main() -> None:
         parser.error(f"there is no scenario {', '.join(unknown)}; choose from {', '.join(known)}")
     chosen = [s for s in SCENARIOS if s.name in (options.names or known) and (s.is_short or not options.short)]
     if not chosen or options.jobs < 1:
-        parser.error("nothing would run: --short runs only the scenarios of `make test`, and --jobs must be at least 1")
+        parser.error("nothing would run: --short runs only the quick scenarios, and --jobs must be at least 1")
     if options.list:
         return print(*(scenario.name for scenario in chosen))
     settings = settings_of(options.local)

@@ -56,7 +56,7 @@ SCENARIOS: list[Scenario] = []
 
 
 def scenario(*, short: bool = False, alone: bool = False) -> Callable[[Callable[["Trial"], None]], None]:
-    """Registers a scenario. `short` ones are part of `make test`, and those that affect others run `alone`."""
+    """Registers a scenario. `short` ones are selected by `--short`, and those that affect others run `alone`."""
     return lambda test: SCENARIOS.append(Scenario(test.__name__.replace("_", "-"), test, short, alone))
 
 

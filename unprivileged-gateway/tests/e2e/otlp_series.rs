@@ -20,7 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const SCRAPES: usize = 4;
 
 fn prometheus_3() -> Result<PathBuf, String> {
-    std::env::var_os("BULKHEAD_PROMETHEUS_3").map(PathBuf::from).ok_or("BULKHEAD_PROMETHEUS_3 is not set".to_owned())
+    std::env::var_os("BULKHEAD_PROMETHEUS_3")
+        .map(PathBuf::from)
+        .ok_or("BULKHEAD_PROMETHEUS_3 is not set; `make test-all` compiles it".to_owned())
 }
 
 /// Returns the series of the Go target that arrived by the route `via`, each with its first samples.

@@ -107,7 +107,10 @@ fn agent_queue(to: SocketAddr, protocol: u32, way: &str) -> String {
 async fn a_prometheus_agent_loses_no_sample_when_the_gateway_is_killed() {
     let _guard = shared().await;
     let Some(prometheus) = std::env::var_os("BULKHEAD_PROMETHEUS_3").map(PathBuf::from) else {
-        return skip("a Prometheus agent writes into the gateway", "BULKHEAD_PROMETHEUS_3 is not set");
+        return skip(
+            "a Prometheus agent writes into the gateway",
+            "BULKHEAD_PROMETHEUS_3 is not set; `make test-all` compiles it",
+        );
     };
     let scratch = Scratch::default();
     let agent_at = free_address();

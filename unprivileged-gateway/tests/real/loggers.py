@@ -184,6 +184,6 @@ def postgresql(work: Path) -> Iterator[Log]:
 
 
 Runtime = Callable[[Path], Iterator[Log]]
-# These take a second, and need nothing that `make test` does not install anyway.
+# These take a second, and need nothing that `make test-all` does not install anyway.
 QUICK: list[Runtime] = [python, nginx]
 RUNTIMES: list[Runtime] = [*QUICK, java, node, go, ruby, rust, dotnet, postgresql]

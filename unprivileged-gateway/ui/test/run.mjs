@@ -1,4 +1,5 @@
-// Runs all tests, and prints a SKIP line for those that cannot run on this machine.
+// Runs the tests, and prints a SKIP line for those that cannot run on this machine. With `--short`, the browser only
+// opens each page.
 import { spawnSync } from 'node:child_process';
 import { readdir } from 'node:fs/promises';
 import path from 'node:path';
@@ -8,7 +9,9 @@ import { findChromium } from './browser.mjs';
 const here = path.dirname(fileURLToPath(import.meta.url));
 const needsBrowser = (file) => file.startsWith('page');
 const chromium = await findChromium();
-const files = (await readdir(here)).filter((file) => file.endsWith('.test.mjs')).sort();
+const isShort = process.argv.includes('--short');
+const isSelected = (file) => !isShort || !needsBrowser(file) || file === 'page-tour.test.mjs';
+const files = (await readdir(here)).filter((file) => file.endsWith('.test.mjs') && isSelected(file)).sort();
 const run = files.filter((file) => chromium || !needsBrowser(file));
 const { status } = spawnSync(
   process.execPath,
