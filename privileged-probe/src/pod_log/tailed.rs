@@ -157,10 +157,10 @@ impl TailedFile {
         self.changed_at = now;
         self.is_in_line = false;
         self.has_changed = true;
-        if self.stream.is_none() {
-            if let Some(compressed) = &mut self.compressed {
-                compressed.reset();
-            }
+        if self.stream.is_none()
+            && let Some(compressed) = &mut self.compressed
+        {
+            compressed.reset();
         }
         Ok(true)
     }

@@ -168,7 +168,9 @@ mod tests {
 
     proptest! {
             #[test]
-            fn no_cell_is_allocated_twice_or_leaked(steps in proptest::collection::vec((any::<bool>(), 1u32..40), 1..200)) {
+            fn no_cell_is_allocated_twice_or_leaked(
+                steps in proptest::collection::vec((any::<bool>(), 1u32..40), 1..200),
+            ) {
                 let mut free = FreeList::new(200);
                 let mut held: Vec<Range> = Vec::new();
                 for (take, n) in steps {

@@ -6,6 +6,7 @@ use crate::{App, blocking};
 use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
+use model::sort::CompactSort;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -72,7 +73,7 @@ pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let _permit = search_permit(&app).await?;
     let mut result = blocking(move || view.search(&search)).await?;
     if query.text("sort") == "time" {
-        result.lines.sort_by_cached_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
+        result.lines.compact_sort_by_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
     }
     Ok(json(StatusCode::OK, &result))
 }

@@ -13,6 +13,7 @@ use axum::extract::State;
 use axum::response::Response;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::{Method, StatusCode, Uri};
+use model::sort::CompactSort;
 use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -110,7 +111,7 @@ async fn gather(app: &App, query: &Query) -> Result<(Part, Order), ApiError> {
         merged.merge(part?, &paging);
     }
     // The parts arrive in any order.
-    merged.nodes.sort_by_cached_key(|node| (node.name != app.parts.node.name, node.name.clone()));
+    merged.nodes.compact_sort_by_key(|node| (node.name != app.parts.node.name, node.name.clone()));
     Ok((merged, paging.order))
 }
 

@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::{StatusCode, Uri};
 use model::signal::Signal;
+use model::sort::CompactSort;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::usage::DIMENSIONS;
@@ -44,7 +45,7 @@ pub(super) async fn usage(State(app): State<Arc<App>>, uri: Uri) -> Result<Respo
         }
         rows = sums.into_values().collect();
         nodes = others.nodes();
-        rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
+        rows.compact_sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.bytes.cmp(&a.bytes)));
     }
     for row in &mut rows {
         row.cost_per_month = price.map(|price| price * row.bytes_per_s * MONTH_S / 1e9);

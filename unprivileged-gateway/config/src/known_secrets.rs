@@ -124,10 +124,10 @@ fn visit_common(common: &mut Common, visit: Visit<'_>) {
             if let Some(url) = &mut azure.authority_host {
                 visit(PlainSecret::Url(url));
             }
-            if let AzureIdentity::Managed(managed) = &mut azure.identity {
-                if let Some(url) = &mut managed.endpoint {
-                    visit(PlainSecret::Url(url));
-                }
+            if let AzureIdentity::Managed(managed) = &mut azure.identity
+                && let Some(url) = &mut managed.endpoint
+            {
+                visit(PlainSecret::Url(url));
             }
         }
     }

@@ -14,6 +14,7 @@ use crate::validate::walk;
 use crate::yaml_tree::{self, Entry, Node, Value};
 use crate::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET, check, schema};
 use model::quantity::print_size;
+use model::sort::CompactSort;
 use std::path::{Path, PathBuf};
 
 /// The maximum size of a configuration file.
@@ -165,7 +166,7 @@ impl Loader<'_> {
         };
         let visible = |path: &PathBuf| path.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'));
         let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).filter(visible).collect();
-        files.sort();
+        files.compact_sort_by(Ord::cmp);
         let ends = |path: &PathBuf, end: &str| path.extension().is_some_and(|extension| extension == end);
         for other in files.iter().filter(|path| ends(path, "yml")) {
             let finding = Finding::warning("", None, format!("{} is ignored", other.display()));

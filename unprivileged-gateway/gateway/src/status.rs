@@ -3,6 +3,7 @@
 use config::Config;
 use discovery::kubernetes;
 use model::signal::Signal;
+use model::sort::CompactSort;
 use peers::cluster::Cluster;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -178,7 +179,7 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
         }
     }
     let mut rows: Vec<DestinationStatus> = rows.into_values().collect();
-    rows.sort_by_key(|r| (r.info.kind == VIEW.0, r.info.label()));
+    rows.compact_sort_by_key(|r| (r.info.kind == VIEW.0, r.info.label()));
     rows
 }
 

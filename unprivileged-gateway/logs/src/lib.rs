@@ -1,8 +1,8 @@
 #![forbid(unsafe_code)]
 //! The codecs of logs, without sockets, clocks, disks or tasks.
 //!
-//! [`chunk`] turns the bytes of a [`mod@file`] into a [`record`], with the help of [`cri`] and [`multiline`]. [`parse`] reads
-//! its fields, and [`level`] and [`time`] interpret them. [`loki`] encodes records and OTLP requests as pushes.
+//! [`chunk`] turns the bytes of a [`mod@file`] into a [`record`], with the help of [`cri`] and [`multiline`]. [`parse`]
+//! reads its fields, and [`level`] and [`time`] interpret them. [`loki`] encodes records and OTLP requests as pushes.
 
 pub mod ansi;
 pub mod chunk;

@@ -29,6 +29,7 @@ pub mod proto;
 pub mod quantity;
 pub mod signal;
 pub mod snappy;
+pub mod sort;
 pub mod tenant;
 pub mod visible;
 pub mod wire;

@@ -3,6 +3,7 @@
 //! Memory is bounded by [`NODES_MAX`] nodes with three strings of [`TEXT_BYTES_MAX`] each.
 
 use api::{FleetNode, NodeReport, NodeState};
+use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ impl Fleet {
             }
         };
         let mut rows: Vec<FleetNode> = nodes.iter().map(row).collect();
-        rows.sort_by_cached_key(|FleetNode { state, report, .. }| {
+        rows.compact_sort_by_key(|FleetNode { state, report, .. }| {
             (Reverse((*state, report.lost_records, report.lost_bytes)), report.name.clone())
         });
         rows

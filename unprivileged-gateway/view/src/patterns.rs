@@ -10,6 +10,7 @@
 
 use crate::log_line::{Chunk, Line, LineGroup};
 use api::{CoveredRange, LogPattern, PatternsResponse};
+use model::sort::CompactSort;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -138,7 +139,7 @@ fn learn<'a>(lines: impl Iterator<Item = (&'a LineGroup, &'a Line)>) -> HashMap<
         }
     }
     for patterns in shapes.values_mut() {
-        patterns.sort_by_key(|pattern| pattern.iter().filter(|(word, _)| *word == VARIABLE).count());
+        patterns.compact_sort_by_key(|pattern| pattern.iter().filter(|(word, _)| *word == VARIABLE).count());
     }
     shapes
 }
@@ -179,7 +180,9 @@ pub(super) fn patterns(
         row.first_ms = row.first_ms.min(at_ms);
     }
     let mut patterns: Vec<LogPattern> = rows.into_values().collect();
-    patterns.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| (&a.pattern, &a.filter).cmp(&(&b.pattern, &b.filter))));
+    patterns.compact_sort_by(|a, b| {
+        b.count.cmp(&a.count).then_with(|| (&a.pattern, &a.filter).cmp(&(&b.pattern, &b.filter)))
+    });
     let sampled = by_level.values().any(|count| *count > SAMPLE_MAX);
     PatternsResponse { covers: range, matched: by_level.values().sum(), sampled, other, patterns }
 }

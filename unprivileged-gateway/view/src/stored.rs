@@ -15,6 +15,7 @@ use crate::{LogFilter, MergedProfile, ProfileQuery, TraceQuery, log_line, span, 
 use api::{LogLine, StoredPage};
 use config::Config;
 use model::envelope::FrameKind;
+use model::sort::CompactSort;
 use store::frame_codec;
 use store::reader::cursor_tracker::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk};
@@ -221,7 +222,7 @@ pub fn lines(
         }
         Ok(assembler.first_needed_frame().filter(|_| has_files))
     })?;
-    page.records.sort_by_cached_key(|line| line.ts_ns.parse::<u64>().ok());
+    page.records.compact_sort_by_key(|line| line.ts_ns.parse::<u64>().ok());
     Ok(page.finish())
 }
 

@@ -7,6 +7,7 @@ use crate::log_line::ALLOCATION_BYTES;
 use crate::search::Search;
 use crate::span::{HeldSpan, SpanResource, origin_bytes, shown_bytes};
 use api::{CoveredRange, TraceResponse, TraceSummary, TracesResponse};
+use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -180,8 +181,8 @@ impl Traces {
         let has_overview = query.with_overview && rows.len() > limit;
         let overview = if has_overview { overview(&mut rows).into_iter().map(summary).collect() } else { Vec::new() };
         match query.order {
-            TraceOrder::Newest => rows.sort_by_key(|row| std::cmp::Reverse(row.trace.start)),
-            TraceOrder::Slowest => rows.sort_by_key(|row| std::cmp::Reverse(row.duration)),
+            TraceOrder::Newest => rows.compact_sort_by_key(|row| std::cmp::Reverse(row.trace.start)),
+            TraceOrder::Slowest => rows.compact_sort_by_key(|row| std::cmp::Reverse(row.duration)),
         }
         TracesResponse {
             covers: self.covers(),
@@ -197,7 +198,7 @@ impl Traces {
     pub(super) fn detail(&self, id: &[u8; 16], shown: impl Fn(&HeldSpan) -> api::Span) -> Option<TraceResponse> {
         let trace = self.by_id.get(id)?;
         let mut spans: Vec<&HeldSpan> = trace.spans.iter().collect();
-        spans.sort_by_key(|span| (span.start, std::cmp::Reverse(span.end)));
+        spans.compact_sort_by_key(|span| (span.start, std::cmp::Reverse(span.end)));
         let spans = spans.into_iter().map(shown).collect();
         Some(TraceResponse { trace_id: crate::value::hex(id), spans, logs: 0 })
     }
@@ -298,7 +299,7 @@ fn overview<'a, 'b>(rows: &'a mut [Row<'b>]) -> Vec<&'a Row<'b>> {
     let ms = |row: &Row<'_>| row.trace.received_at / 1_000_000;
     let length = rows.iter().map(ms).max().unwrap_or(0) - rows.iter().map(ms).min().unwrap_or(0);
     let width = (length / (COLUMNS * COLUMN_MS) + 1) * COLUMN_MS;
-    rows.sort_by_key(|row| (ms(row) / width, row.duration));
+    rows.compact_sort_by_key(|row| (ms(row) / width, row.duration));
     let pick = |column: &'a [Row<'b>]| {
         let failed = column.iter().rposition(|row| row.trace.errors > 0);
         let picked: BTreeSet<usize> = [0, column.len() / 2, column.len() - 1].into_iter().chain(failed).collect();

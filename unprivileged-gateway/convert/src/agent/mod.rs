@@ -88,10 +88,10 @@ fn metrics(conversion: &mut Conversion, part: SourceSection<'_>, root: SourceSec
 fn logs(conversion: &mut Conversion, part: SourceSection<'_>, events: Option<SourceSection<'_>>) {
     let instances: Vec<_> = part.each("configs").collect();
     let mut global = part.below("global");
-    if instances.iter().all(|instance| promtail::clients(*instance).next().is_some()) {
-        if let Some(unused) = &global.take() {
-            unused.body.mark_all_read();
-        }
+    if instances.iter().all(|instance| promtail::clients(*instance).next().is_some())
+        && let Some(unused) = &global.take()
+    {
+        unused.body.mark_all_read();
     }
     let names: Vec<_> = instances.iter().map(|instance| conversion.plain(*instance, "name")).collect();
     if let Some(events) = events.map(|events| SourceSection { id: "eventhandler", ..events }) {

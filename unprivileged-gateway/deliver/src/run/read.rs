@@ -86,10 +86,10 @@ impl DestinationLoop {
             TenantState { encoding, concurrency: setup.concurrency.clone(), ..TenantState::default() }
         };
         let name = self.tenants.add(name, state, Instant::now())?;
-        if let Some(tenant) = self.tenants.get_mut(&name).filter(|_| is_new) {
-            if let Some(limit) = &tenant.state.concurrency {
-                tenant.engine.set_concurrency(limit.limit());
-            }
+        if let Some(tenant) = self.tenants.get_mut(&name).filter(|_| is_new)
+            && let Some(limit) = &tenant.state.concurrency
+        {
+            tenant.engine.set_concurrency(limit.limit());
         }
         Some(name)
     }

@@ -115,12 +115,11 @@ impl<O> WatchEvent<O> {
 struct ObjectMap<O>(BTreeMap<ObjectKey, Arc<O>>);
 
 impl<O: PartialEq> ObjectMap<O> {
-    fn put(&mut self, key: ObjectKey, new: O) -> Option<Change<O>> {
+    fn put(&mut self, key: ObjectKey, new: Arc<O>) -> Option<Change<O>> {
         let old = self.0.get(&key).cloned();
-        if old.as_deref() == Some(&new) {
+        if old.as_ref() == Some(&new) {
             return None;
         }
-        let new = Arc::new(new);
         self.0.insert(key.clone(), new.clone());
         Some(Change { key, old, new: Some(new) })
     }
@@ -129,7 +128,7 @@ impl<O: PartialEq> ObjectMap<O> {
         self.0.remove(&key).map(|old| Change { key, old: Some(old), new: None })
     }
 
-    fn replace(&mut self, all: BTreeMap<ObjectKey, O>) -> Vec<Change<O>> {
+    fn replace(&mut self, all: BTreeMap<ObjectKey, Arc<O>>) -> Vec<Change<O>> {
         let deleted: Vec<ObjectKey> = self.0.keys().filter(|key| !all.contains_key(*key)).cloned().collect();
         let mut changes: Vec<Change<O>> = deleted.into_iter().filter_map(|key| self.remove(key)).collect();
         changes.extend(all.into_iter().filter_map(|(key, new)| self.put(key, new)));
@@ -278,8 +277,8 @@ impl Watcher {
     }
 
     /// Parses an object. A list with an invalid object fails as a whole, so that the object does not seem deleted.
-    fn parse<K: Kind>(&mut self, raw: &RawObject) -> Result<K::Object, ListWatchError> {
-        raw.parse::<K>().map_err(|error| {
+    fn parse<K: Kind>(&mut self, raw: &RawObject) -> Result<Arc<K::Object>, ListWatchError> {
+        raw.parse::<K>().map(Arc::new).map_err(|error| {
             if self.is_listing {
                 self.restart();
             }

@@ -3,6 +3,7 @@
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use config::{Finding, Layer, Override, OverrideValue, Request};
+use model::sort::CompactSort;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -64,7 +65,7 @@ pub(super) fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl It
     let sets = if from_variable("set") { args.set.iter().flat_map(lines).collect() } else { args.set };
     let sets = sets.into_iter().filter(|text| !text.trim().is_empty());
     overrides.extend(sets.map(|text| given("set", "--set", OverrideValue::Set(text))));
-    overrides.sort_by_key(|given| given.layer);
+    overrides.compact_sort_by_key(|given| given.layer);
     Request { files: args.config, overrides, notices: suggest_variable(variables) }
 }
 

@@ -74,7 +74,7 @@ fn valid_command_lines_parse_and_invalid_ones_fail() {
         "man x",
         "completions bash",
     ];
-    for line in good.iter() {
+    for line in &good {
         assert!(parsed(line).is_ok(), "{line}");
     }
     let bad = [

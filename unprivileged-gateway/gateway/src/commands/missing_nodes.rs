@@ -12,7 +12,7 @@ const REASON_CHARS: usize = 512;
 pub(crate) fn print_missing(nodes: &[NodeAnswer], out: &mut dyn Write) -> io::Result<()> {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for node in nodes {
-        for why in &node.error {
+        if let Some(why) = &node.error {
             by_reason.entry(why).or_default().push(&node.name);
         }
     }

@@ -8,6 +8,7 @@ use config::secret::read_file;
 use config::server::{Auth, ServerTls};
 use config::{ClientTls, Config, DestinationRef, DestinationTls, SecretSource};
 use futures_util::future::join_all;
+use model::sort::CompactSort;
 use serde::Serialize;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
@@ -98,7 +99,7 @@ fn files(config: &Config, results: &mut Vec<PreflightResult>) {
 
 fn client_files(path: &str, tls: &ClientTls, results: &mut Vec<PreflightResult>) {
     for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
-        for file in file {
+        if let Some(file) = file {
             readable(&format!("{path}.{key}"), file, results);
         }
     }
@@ -108,7 +109,7 @@ fn server_files(section: &str, tls: Option<&ServerTls>, auth: &Auth, results: &m
     if let Some(tls) = tls {
         readable(&format!("{section}.tls.cert_file"), &tls.cert_file, results);
         readable(&format!("{section}.tls.key_file"), &tls.key_file, results);
-        for file in &tls.client_ca_file {
+        if let Some(file) = &tls.client_ca_file {
             readable(&format!("{section}.tls.client_ca_file"), file, results);
         }
     }
@@ -206,7 +207,7 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
     let results = results.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     let mut results = results
         .unwrap_or_else(|e| vec![result("send".to_owned(), Err(format!("failed to start the async runtime: {e}")))]);
-    results.sort_by(|a, b| a.path.cmp(&b.path));
+    results.compact_sort_by(|a, b| a.path.cmp(&b.path));
     results
 }
 

@@ -4,6 +4,7 @@
 //! file systems. A change takes effect when the next poll finds the same version, so half-written files are skipped.
 
 use config::Request;
+use model::sort::CompactSort;
 use net::tls::FileVersion;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +19,7 @@ pub(super) fn versions(request: &Request, others: &[PathBuf]) -> FileVersions {
     let yaml_files_in = |path: &Path| {
         let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
         let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| is_yaml(path)).collect();
-        files.sort();
+        files.compact_sort_by(Ord::cmp);
         files
     };
     let named =

@@ -4,6 +4,22 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The layers in ARCHITECTURE.md, from top to bottom.
+const LAYERS: [&[&str]; 10] = [
+    &["gateway"],
+    &["admin"],
+    &["receive", "scrape", "deliver", "view", "peers"],
+    &["store", "render", "discovery"],
+    &["net", "convert"],
+    &["config", "telemetry", "pods", "frames"],
+    &["process"],
+    &["logs", "metrics", "pprof"],
+    &["model", "otlp-types", "wal", "cluster", "retry", "api"],
+    &["ipc", "ebpf-abi"],
+];
+/// This layer and those below it have no runtime, network or clock.
+const FIRST_PURE_LAYER: usize = 6;
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is two directories up")
 }
@@ -35,31 +51,30 @@ fn pure_crates_do_not_depend_on_runtime_network_or_clock_crates() {
         "jiff",
         "quinn",
     ];
-    for package in ["model", "wal", "cluster", "convert", "retry", "api", "ipc"] {
+    for package in LAYERS[FIRST_PURE_LAYER..].concat().into_iter().chain(["convert"]) {
         let found = tree(package);
-        // `model` needs the calendar and the time zones of jiff.
-        let is_forbidden = |name: &&&str| found.contains(**name) && (package, **name) != ("model", "jiff");
+        // `logs` needs the calendar and the time zones of jiff.
+        let is_forbidden = |name: &&&str| found.contains(**name) && !(**name == "jiff" && found.contains("logs"));
         let forbidden: Vec<_> = FORBIDDEN.iter().filter(is_forbidden).collect();
         assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
     }
-    let model = concat!(env!("CARGO_MANIFEST_DIR"), "/../model/src");
-    let found = std::process::Command::new("grep").args(["-rlE", "(Timestamp|Zoned)::now", model]).output();
-    assert_eq!(found.expect("failed to run grep").status.code(), Some(1), "model must not read jiff's clock");
+    let logs = concat!(env!("CARGO_MANIFEST_DIR"), "/../logs/src");
+    let found = std::process::Command::new("grep").args(["-rlE", "(Timestamp|Zoned)::now", logs]).output();
+    assert_eq!(found.expect("failed to run grep").status.code(), Some(1), "logs must not read jiff's clock");
+}
+
+#[test]
+fn every_crate_of_the_gateway_has_a_layer() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("the workspace has a manifest");
+    let is_ours = |name: &&String| manifest.contains(&format!("\n{name} = {{ path = "));
+    let found = tree("gateway");
+    let missing: Vec<_> =
+        found.iter().filter(is_ours).filter(|name| !LAYERS.concat().contains(&name.as_str())).collect();
+    assert!(missing.is_empty(), "add {missing:?} to the layers, here and in ARCHITECTURE.md");
 }
 
 #[test]
 fn a_crate_uses_only_lower_layers() {
-    /// The layers in ARCHITECTURE.md, from top to bottom.
-    const LAYERS: [&[&str]; 8] = [
-        &["gateway"],
-        &["admin"],
-        &["receive", "scrape", "deliver", "view", "peers"],
-        &["store", "render", "discovery"],
-        &["net"],
-        &["config", "telemetry", "pods", "frames"],
-        &["model", "wal", "cluster", "convert", "retry", "api"],
-        &["ipc", "ebpf-abi"],
-    ];
     for (depth, layer) in LAYERS.iter().enumerate() {
         for package in *layer {
             let found = tree(package);
@@ -93,6 +108,14 @@ fn only_the_chosen_tls_libraries_are_built() {
         assert!(!found.contains(forbidden), "{forbidden} is in the tree; see docs/adr/0009");
     }
     assert!(found.contains("ring"));
+}
+
+#[test]
+fn the_gateway_is_built_without_large_dependencies_that_it_does_not_need() {
+    let found = tree("gateway");
+    for forbidden in ["opentelemetry_sdk", "hickory-resolver", "icu_normalizer"] {
+        assert!(!found.contains(forbidden), "{forbidden} is in the tree, and makes every first build slower");
+    }
 }
 
 #[test]

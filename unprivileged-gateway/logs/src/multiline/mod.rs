@@ -1,4 +1,4 @@
-//! Decides which lines belong to one record: by a pattern, or by recognising stack traces ([`crate::multiline::traces`]).
+//! Decides which lines belong to one record: by a pattern, or by recognising stack traces ([`traces`]).
 
 mod traces;
 

@@ -325,7 +325,8 @@ mod tests {
                     }
                 }
                 let options = ScrapeOptions { honor_labels: true, ..ScrapeOptions::default() };
-                let expected_pairs: Vec<String> = expected.iter().map(|(name, value)| format!("{name}={value}")).collect();
+                let expected_pairs: Vec<String> =
+                    expected.iter().map(|(name, value)| format!("{name}={value}")).collect();
                 prop_assert_eq!(shown(&options, &target, &all), Ok(expected_pairs.join(" ")));
             }
         }

@@ -106,7 +106,7 @@ impl Target {
             self.cache.scraped(&ScrapeOptions::default(), &labels, page.as_bytes(), format, time, &mut record);
         let counts = scraped.expect("the body is valid");
         let mut translator = SeriesTranslator::default();
-        for checkpoint in &self.checkpoint {
+        if let Some(checkpoint) = &self.checkpoint {
             translator.restore(checkpoint).expect("the checkpoint is valid");
         }
         let round = translator.round(&record, SeriesSource::Scrape, at_ms, 0, usize::MAX).expect("the record is valid");

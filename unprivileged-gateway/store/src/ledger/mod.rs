@@ -13,6 +13,7 @@ pub use step::{Counts, CursorStep};
 use crate::SignalLog;
 use announce::Announced;
 use model::signal::Signal;
+use model::sort::CompactSort;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -303,7 +304,7 @@ impl Ledger {
 
     /// Sets the tenants that the destination currently fails on, and logs those that begin or cease to.
     pub fn failing_tenants(&self, mut tenants: Vec<FailingTenant>) {
-        tenants.sort_by_key(|tenant| tenant.since_ms);
+        tenants.compact_sort_by_key(|tenant| tenant.since_ms);
         tenants.truncate(LIMITED_MAX);
         for tenant in &mut tenants {
             tenant.text = truncated(&tenant.text);

@@ -14,6 +14,7 @@ use logs::file::{LogFileInfo, PodLogPath};
 use logs::record::{Line, stored};
 use model::envelope::{FileRef, FrameKind};
 use model::file_roots::PODS;
+use model::sort::CompactSort;
 use process::Tally;
 use process::lines::Draft;
 use process::stream::{RecordStream, Traced};
@@ -139,7 +140,7 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
     let mut newlines = (0..text.len()).filter(|at| text[*at] == b'\n').peekable();
     let mut traced = traced;
     let mut line_number = 1;
-    traced.sort_by_key(|one| one.start);
+    traced.compact_sort_by_key(|one| one.start);
     for Traced { start, records: parts, tally } in traced {
         while newlines.next_if(|at| (*at as u64) < start).is_some() {
             line_number += 1;

@@ -16,6 +16,7 @@ use super::walk::{Head, Sender, Visitor, Walker};
 use super::worker::{Stopped, Turn};
 use api::NodeAnswer;
 use model::otlp::RequestKind;
+use model::sort::CompactSort;
 use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -145,7 +146,7 @@ impl Scan<'_> {
                 visits.extend(from.zip(first).map(|(from, first)| Visit { from, first, place: (at, number), block }));
             }
         }
-        visits.sort_by_key(|visit| visit.from);
+        visits.compact_sort_by_key(|visit| visit.from);
         visits
     }
 

@@ -17,6 +17,7 @@ use condense::{Condenser, LIBRARY_PATHS};
 use ipc::stacks::UnwindEnd;
 use model::Malformed;
 use model::envelope::IntakeMetadata;
+use model::sort::CompactSort;
 use pprof::{LocationKind, Profile};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -219,7 +220,7 @@ fn summary(profile: &Profile<'_>) -> Vec<ProcessSamples> {
         samples,
     };
     let mut rows: Vec<ProcessSamples> = samples.into_iter().map(row).collect();
-    rows.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
+    rows.compact_sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
     rows
 }
 
@@ -301,7 +302,7 @@ fn processes(
             ..row
         };
         let mut processes: Vec<ProcessSamples> = sum.processes.into_values().map(named).collect();
-        processes.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
+        processes.compact_sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
         let cut = processes.len().saturating_sub(PROCESSES_MAX);
         processes.truncate(PROCESSES_MAX);
         ProcessGroup {
@@ -317,7 +318,7 @@ fn processes(
         }
     };
     let mut groups: Vec<ProcessGroup> = sums.into_iter().map(group).collect();
-    groups.sort_by(|a, b| b.samples.cmp(&a.samples).then_with(|| a.service.cmp(&b.service)));
+    groups.compact_sort_by(|a, b| b.samples.cmp(&a.samples).then_with(|| a.service.cmp(&b.service)));
     let cut = groups.len().saturating_sub(GROUPS_MAX);
     groups.truncate(GROUPS_MAX);
     ProcessesResponse {

@@ -5,6 +5,7 @@
 
 use super::{MergedProfile, ProfileLabels, ProfileQuery, Window, processes, timeline};
 use api::{CoveredRange, Instance, ProcessSamples, ProcessesResponse};
+use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -104,7 +105,7 @@ impl ProfileSum {
     }
 
     pub fn processes(mut self) -> ProcessesResponse {
-        self.summaries.sort_by_key(|window| window.from_ns);
+        self.summaries.compact_sort_by_key(|window| window.from_ns);
         processes(&self.summaries, &self.query, self.merged.covers, &BTreeMap::new())
     }
 }

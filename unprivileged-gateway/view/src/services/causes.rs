@@ -10,6 +10,7 @@
 //! tolerates the failures of a callee while it fails for a reason of its own.
 
 use api::{Cause, NodeKind, NodeName, Symptom};
+use model::sort::CompactSort;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A symptom begins at a service if its calls explain less than this share of its excess.
@@ -109,7 +110,7 @@ pub(super) fn find(symptom: Symptom, services: &ExcessByService<'_>) -> Vec<Caus
     let mut rest: Vec<&str> = search.callers.keys().copied().filter(|name| !settled.contains(name)).collect();
     let own_excess = |name: &str| services[name].excess * (1.0 - services[name].explained());
     let reach: BTreeMap<&str, usize> = rest.iter().map(|name| (*name, search.upstream([*name]).len())).collect();
-    rest.sort_by(|a, b| reach[b].cmp(&reach[a]).then(own_excess(b).total_cmp(&own_excess(a))));
+    rest.compact_sort_by(|a, b| reach[b].cmp(&reach[a]).then(own_excess(b).total_cmp(&own_excess(a))));
     for name in rest {
         if !settled.contains(name) {
             origins.push(name);
@@ -135,7 +136,7 @@ pub(super) fn find(symptom: Symptom, services: &ExcessByService<'_>) -> Vec<Caus
         let since_ms = calls.iter().filter_map(|(_, call)| call.since_ms).min();
         causes.push(cause((*callee).clone(), worst, &search.upstream(calls.iter().map(|call| call.0)), since_ms));
     }
-    causes.sort_by_key(|cause| std::cmp::Reverse(cause.affected.len()));
+    causes.compact_sort_by_key(|cause| std::cmp::Reverse(cause.affected.len()));
     causes
 }
 

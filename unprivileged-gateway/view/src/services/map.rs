@@ -5,6 +5,7 @@ use super::track::Reading;
 use super::{Snapshot, UNKNOWN_PEER};
 use crate::span::{phrase, term};
 use api::{Call, Figures, MapNode, NodeKind, NodeName, ServiceChange, ServiceMapResponse};
+use model::sort::CompactSort;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -63,7 +64,7 @@ impl Snapshot<'_> {
                 });
             }
         }
-        calls.sort_by(|a, b| by_urgency(&a.figures, &b.figures));
+        calls.compact_sort_by(|a, b| by_urgency(&a.figures, &b.figures));
         calls
     }
 

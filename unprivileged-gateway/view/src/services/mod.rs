@@ -17,6 +17,7 @@ use crate::UnknownService;
 use crate::instance::NAME_BYTES_MAX;
 use api::{Cause, Instance, NodeKind, NodeName, ServiceResponse, ServiceSummary, ServicesResponse, Symptom};
 use metrics::spans::{Call, Connection, Facts};
+use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use service::{Readings, Service};
 use std::collections::BTreeMap;
@@ -281,7 +282,7 @@ impl Snapshot<'_> {
         let causes = self.causes();
         let mut services: Vec<ServiceSummary> =
             self.services.iter().map(|service| service.summary(self.oldest_ms, &has_metrics)).collect();
-        services.sort_by_cached_key(|row| {
+        services.compact_sort_by_key(|row| {
             let is_origin = causes.iter().any(|cause| cause.service == row.name);
             (row.change, !is_origin, row.errors_since_ms.is_none(), row.p95_ms.is_none())
         });
@@ -292,7 +293,7 @@ impl Snapshot<'_> {
     pub(super) fn page(&self, name: &str, route: &str, has_metrics: impl Fn(&str) -> bool) -> Option<ServiceResponse> {
         let service = self.services.iter().find(|service| service.name == name)?;
         let mut routes: Vec<_> = service.routes.iter().filter_map(|(name, _)| service.route(name)).collect();
-        routes.sort_by(|a, b| map::by_urgency(&a.figures, &b.figures));
+        routes.compact_sort_by(|a, b| map::by_urgency(&a.figures, &b.figures));
         let node = NodeName { kind: NodeKind::Service, name: name.to_owned() };
         let mut causes = self.causes();
         causes.retain(|cause| cause.origin == node || cause.service == name || cause.affected.contains(&node.name));

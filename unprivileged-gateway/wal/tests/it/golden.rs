@@ -1,7 +1,7 @@
 //! Tests the golden WAL of format version 1, which has two segments with every kind of record, and a torn tail.
 //!
 //! The files are never removed, and every later version must read them. `BULKHEAD_WRITE_GOLDEN=1 cargo test -p wal
-//! --test golden` writes them; use it only for a version that has none. The decoder below is written from
+//! --test it golden::` writes them; use it only for a version that has none. The decoder below is written from
 //! `docs/wire.md` alone and shares no code with the crate.
 
 use crate::sim::Prng;

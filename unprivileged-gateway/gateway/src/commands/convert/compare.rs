@@ -360,7 +360,7 @@ mod tests {
             "- `zone` is missing (1): `http://10.0.0.1:80/metrics`",
             "- `annotated_pods` (1): `http://10.0.0.1:82/metrics`",
         ];
-        for line in expected.iter() {
+        for line in &expected {
             assert!(report.contains(line), "{line}\n{report}");
         }
         assert!(!format!("{report}{:?}", result.losses()).contains("hunter2"));

@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn the_default_port_is_added() {
         let same = ["http://a:1/m", "http://[::1]:1/m", "x"];
-        for url in same.iter() {
+        for url in &same {
             assert_eq!(with_port(url), *url);
         }
         let others = [
@@ -292,7 +292,7 @@ mod tests {
             ("https://[::1]/m", "https://[::1]:443/m"),
             ("http://a", "http://a:80"),
         ];
-        for (url, expected) in others.iter() {
+        for (url, expected) in &others {
             assert_eq!(with_port(url), *expected);
         }
     }

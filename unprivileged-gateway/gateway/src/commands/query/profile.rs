@@ -8,6 +8,7 @@ use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{counted, printable, table};
 use api::{ProfileResponse, Searched, ServicesResponse};
 use bytes::Bytes;
+use model::sort::CompactSort;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -178,7 +179,7 @@ fn functions(tree: &ProfileResponse, query: &ProfileQuery) -> io::Result<Vec<u8>
     if query.sort == ProfileOrder::Total {
         sums.retain(|(_, sum)| 2 * sum.in_trunk <= sum.total);
     }
-    sums.sort_by_key(|(_, sum)| {
+    sums.compact_sort_by_key(|(_, sum)| {
         std::cmp::Reverse(if query.sort == ProfileOrder::Total { (sum.total, sum.own) } else { (sum.own, sum.total) })
     });
     let share = |count| format!("{:.1} %", 100.0 * count as f64 / tree.samples as f64);

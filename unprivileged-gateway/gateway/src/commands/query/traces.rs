@@ -7,6 +7,7 @@ use crate::cli::query::TracesQuery;
 use crate::commands::client::{Client, WithJson};
 use crate::commands::text::Alignment::{Left, Right};
 use crate::commands::text::{printable, table};
+use model::sort::CompactSort;
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
@@ -103,7 +104,7 @@ pub(super) fn show(
     each_page(client, &path, &query.listing, err, |spans| {
         if let Some(count) = query.slowest {
             slowest.extend(spans.iter().map(line));
-            slowest.sort();
+            slowest.compact_sort_by(Ord::cmp);
             slowest.truncate(count.into());
         } else if query.id.is_none() || is_json {
             spans.iter().try_for_each(|span| writeln!(out, "{}", line(span).1))?;
@@ -123,7 +124,7 @@ pub(super) fn show(
 
 /// Prints each span once, even if it was stored twice, has no parent or is its own ancestor.
 fn tree(mut spans: Vec<Span>, out: &mut dyn Write) -> io::Result<()> {
-    spans.sort_by_key(|span| span.start);
+    spans.compact_sort_by_key(|span| span.start);
     let Some(start) = spans.first().map(|span| span.start) else { return Ok(()) };
     let mut children: HashMap<&str, Vec<&Span>> = HashMap::new();
     for span in &spans {

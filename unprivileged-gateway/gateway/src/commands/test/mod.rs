@@ -151,14 +151,14 @@ fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
             differences.push(Difference { what: what.to_owned(), wanted: wanted.shown(), found });
         }
     };
-    for wanted in &expected.line {
+    if let Some(wanted) = &expected.line {
         one("line", wanted, &output.text);
     }
-    for wanted in &expected.name {
+    if let Some(wanted) = &expected.name {
         one("name", wanted, &output.text);
     }
     for (key, wanted) in expected.of_log() {
-        for wanted in wanted {
+        if let Some(wanted) = wanted {
             one(key, wanted, output.of_log.get(key).map_or("", String::as_str));
         }
     }

@@ -4,6 +4,7 @@
 //! minute without its core, because only that core recognises duplicates. A core with a new address counts as another
 //! core.
 
+use model::sort::CompactSort;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wal::NodeId;
@@ -30,7 +31,7 @@ impl CoreSelector {
     /// Returns the address to try next, or `None` if `found` is empty.
     pub(super) fn select(&self, found: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
         let mut ranked = found.to_vec();
-        ranked.sort_by_key(|address| std::cmp::Reverse(self.weight(*address)));
+        ranked.compact_sort_by_key(|address| std::cmp::Reverse(self.weight(*address)));
         ranked.dedup();
         let is_all_dropped = self.gone_since.is_some_and(|since| now.duration_since(since) >= STICKY_FOR);
         match self.at.filter(|at| ranked.contains(at)) {

@@ -8,6 +8,7 @@ use crate::instance::NAME_BYTES_MAX;
 use crate::services::baseline::BEGINS_ABOVE;
 use crate::span::{REQUEST_FIELD, SpanResource, plain, term};
 use api::{Comparison, Difference, Route};
+use model::sort::CompactSort;
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -96,7 +97,7 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
             Some((gap, pair, indexes))
         })
         .collect();
-    candidates.sort_by(|a, b| {
+    candidates.compact_sort_by(|a, b| {
         b.0.total_cmp(&a.0).then((a.1.0 != REQUEST_FIELD).cmp(&(b.1.0 != REQUEST_FIELD))).then(a.1.cmp(b.1))
     });
     let mut shown: Vec<(&(String, String), &Vec<u32>)> = Vec::new();
@@ -134,7 +135,7 @@ fn comparison(route: &Route, values: &Values, is_chosen: &[bool], skipped: &[&st
 pub(super) fn compare(route: &Route, spans: &[Sampled]) -> (Comparison, Comparison, Option<f64>) {
     let requests: Vec<&Sampled> = spans.iter().filter(|sampled| sampled.span.is_request()).collect();
     let mut durations: Vec<f64> = requests.iter().map(|request| request.duration_ms()).collect();
-    durations.sort_by(f64::total_cmp);
+    durations.compact_sort_by(f64::total_cmp);
     // During a slowdown the p95 is itself slow, and would leave most slow requests among the others.
     let usual_ms = route.figures.slower_since_ms.and(route.figures.usual_p95_ms);
     let p95_ms = durations.get((95 * durations.len()).div_ceil(100).saturating_sub(1)).copied();

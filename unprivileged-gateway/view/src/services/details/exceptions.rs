@@ -11,6 +11,7 @@ use crate::services::{MINUTES, is_error_level};
 use crate::span::{EXCEPTION_FIELD, exception_of, phrase, term};
 use crate::value::head;
 use api::ExceptionGroup;
+use model::sort::CompactSort;
 use regex::Regex;
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
@@ -103,7 +104,7 @@ pub(super) fn group<'a>(
 }
 
 fn sort(rows: &mut [ExceptionGroup]) {
-    rows.sort_by(|a, b| b.traces.max(b.lines).cmp(&a.traces.max(a.lines)).then_with(|| a.name.cmp(&b.name)));
+    rows.compact_sort_by(|a, b| b.traces.max(b.lines).cmp(&a.traces.max(a.lines)).then_with(|| a.name.cmp(&b.name)));
 }
 
 /// Adds the groups of another node.

@@ -6,6 +6,7 @@ use crate::services::counts::Counts;
 use crate::span::STATEMENT_FIELD;
 use crate::span::statement::{id, normalise, statement};
 use api::Statement;
+use model::sort::CompactSort;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
@@ -80,7 +81,7 @@ fn rank(rows: &mut Vec<Measured>) {
     for row in rows.iter_mut() {
         row.update();
     }
-    rows.sort_by(|a, b| b.row.p95_ms.total_cmp(&a.row.p95_ms).then_with(|| a.row.text.cmp(&b.row.text)));
+    rows.compact_sort_by(|a, b| b.row.p95_ms.total_cmp(&a.row.p95_ms).then_with(|| a.row.text.cmp(&b.row.text)));
     rows.truncate(MEASURED_MAX);
 }
 

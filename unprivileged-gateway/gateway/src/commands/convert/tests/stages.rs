@@ -58,7 +58,7 @@ fn converted_stages_process_lines_as_alloy_does() {
         (["developers", "shop", "shop-1", "web"], "hello", Some("hello")),
         (["kube-system", "dns", "dns-1", "dns"], "hello", None),
     ];
-    for (pod, text, expected) in all.iter() {
+    for (pod, text, expected) in &all {
         assert_eq!(line(&pipeline, *pod, 0, text).as_deref(), *expected, "{pod:?} {text}");
     }
 }
