@@ -30,7 +30,7 @@ stand_in() {
     images copy --quiet "$container" "$2" / >/dev/null
     images config --env PATH=/usr/local/rust/bin:/usr/sbin:/usr/bin:/sbin:/bin "$container"
     # This halves the build time, and nothing in the Dockerfile depends on it.
-    images config --env CARGO_PROFILE_RELEASE_OPT_LEVEL=0 --env CARGO_PROFILE_OPTIMISED_LTO=off "$container"
+    images config --env CARGO_PROFILE_OPTIMISED_OPT_LEVEL=0 --env CARGO_PROFILE_OPTIMISED_LTO=off "$container"
     [ -z "${3:-}" ] || images run --volume /etc/apt/apt.conf.d:/etc/apt/apt.conf.d:ro "$container" -- sh -c "$3"
     images commit --quiet --rm "$container" "$1" >/dev/null
 }

@@ -1,4 +1,4 @@
-# Runs `make test` for every pull request. The tests of the probe and of the cluster need root.
+# Runs `make test` for every pull request. The tests of the probe need root.
 name: test
 on: pull_request
 permissions: { contents: read }

@@ -35,7 +35,7 @@ pub enum FrameKind {
     Quarantined = 7,
     /// The body of a request to `/ingest`, in any format.
     PyroscopeIngest = 8,
-    /// Records of a log file that were assembled and parsed on receipt; see [`logs::record`].
+    /// Records of a log file that were assembled and parsed on receipt; see `logs::record`.
     LogRecords = 9,
 }
 

@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 const DNS_PORT: u16 = 53;
+const INVALID_NAME: &str = "it is not a valid DNS name; a name has at most 255 bytes, and a label at most 63";
 
 /// The settings of `/etc/resolv.conf` that a lookup uses.
 #[derive(Debug, PartialEq, Eq)]
@@ -101,5 +102,5 @@ fn parse_name(name: &str) -> Result<Name<'static>, SrvError> {
     } else {
         url::Host::parse(name).map_err(|e| invalid(e.to_string()))?.to_string()
     };
-    Name::new(&ascii).map(Name::into_owned).map_err(|e| invalid(e.to_string()))
+    Name::new(&ascii).map(Name::into_owned).map_err(|_| invalid(INVALID_NAME.to_owned()))
 }

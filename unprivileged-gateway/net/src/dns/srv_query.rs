@@ -13,6 +13,8 @@ use tokio::net::{TcpStream, UdpSocket};
 /// The size of a datagram that is announced with EDNS. It avoids fragmentation on nearly all networks.
 const EDNS_BYTES: u16 = 1232;
 const HEADER_BYTES: usize = 12;
+/// The maximum number of queries for one name and its aliases.
+const QUERIES_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QueryOptions {
@@ -33,6 +35,8 @@ pub(super) enum QueryError {
     Unrelated,
     #[error("it responded with the error {0:?}")]
     Refused(RCODE),
+    #[error("the name has too many aliases (CNAME); check them for a loop")]
+    TooManyAliases,
 }
 
 /// Returns the host and port of each record, or an empty list if the server reports that there is none.
@@ -41,6 +45,23 @@ pub(super) async fn query(
     name: &Name<'_>,
     options: QueryOptions,
 ) -> Result<Vec<(String, u16)>, QueryError> {
+    let mut name = name.clone().into_owned();
+    for _ in 0..QUERIES_MAX {
+        match query_once(server, &name, options).await? {
+            Answer::Hosts(hosts) => return Ok(hosts),
+            Answer::Alias(target) => name = target,
+        }
+    }
+    Err(QueryError::TooManyAliases)
+}
+
+enum Answer {
+    Hosts(Vec<(String, u16)>),
+    /// The name is an alias, and the server has not followed it to its end.
+    Alias(Name<'static>),
+}
+
+async fn query_once(server: SocketAddr, name: &Name<'_>, options: QueryOptions) -> Result<Answer, QueryError> {
     let request = request(name, options.uses_edns)?;
     let exchange = async {
         match over_udp(server, &request).await? {
@@ -56,11 +77,19 @@ pub(super) async fn query(
     if !matches!(response.rcode(), RCODE::NoError | RCODE::NameError) {
         return Err(QueryError::Refused(response.rcode()));
     }
-    let hosts = response.answers.iter().filter_map(|record| match &record.rdata {
-        RData::SRV(srv) => Some((srv.target.to_string().trim_end_matches('.').to_owned(), srv.port)),
-        _ => None,
-    });
-    Ok(hosts.collect())
+    let mut hosts = Vec::new();
+    let mut alias = None;
+    for record in &response.answers {
+        match &record.rdata {
+            RData::SRV(srv) => hosts.push((srv.target.to_string().trim_end_matches('.').to_owned(), srv.port)),
+            RData::CNAME(target) => alias = Some(target.0.clone().into_owned()),
+            _ => {}
+        }
+    }
+    match alias {
+        Some(target) if hosts.is_empty() && response.rcode() == RCODE::NoError => Ok(Answer::Alias(target)),
+        _ => Ok(Answer::Hosts(hosts)),
+    }
 }
 
 fn request<'a>(name: &Name<'a>, uses_edns: bool) -> Result<Packet<'a>, QueryError> {

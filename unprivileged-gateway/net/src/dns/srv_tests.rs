@@ -4,7 +4,8 @@ use super::error::SrvError;
 use super::srv::{ResolverSettings, search};
 use super::srv_query::QueryOptions;
 use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::{RData, Record, rdata::SRV};
+use hickory_proto::rr::rdata::{CNAME, SRV};
+use hickory_proto::rr::{Name, RData, Record};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -100,6 +101,27 @@ async fn a_truncated_response_is_requested_again_over_tcp() {
     });
     let found = search("_m._tcp.large.", &settings(&[server], &[], 1)).await.unwrap();
     assert_eq!(found, (1..=300).map(|port| ("_m._tcp.large".to_owned(), port)).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn an_alias_is_followed_unless_it_forms_a_loop() {
+    let server = serve(loopback().await, |request| {
+        let mut response = response(request, [1]);
+        let name = response.queries[0].name().clone();
+        let target = match name.to_ascii().as_str() {
+            "alias." => Some("service."),
+            "loop." => Some("loop."),
+            _ => None,
+        };
+        if let Some(target) = target {
+            let alias = RData::CNAME(CNAME(Name::from_ascii(target).unwrap()));
+            response.answers = vec![Record::from_rdata(name, 0, alias)];
+        }
+        vec![response.to_vec().unwrap()]
+    });
+    let settings = settings(&[server], &[], 1);
+    assert_eq!(search("alias.", &settings).await, Ok(vec![("service".to_owned(), 1)]));
+    assert!(search("loop.", &settings).await.is_err_and(|error| error.to_string().contains("too many aliases")));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 //!
 //! [`Lines::line`] parses a whole line. OpenMetrics is stricter about whitespace and requires `# EOF`.
 //! [`Lines::read_known_series`] compares the line with a series that was parsed before, and then parses only the value.
-//! The same input is accepted as by Prometheus' parsers (see `tests/expositions.txt`).
+//! The same input is accepted as by Prometheus' parsers (see `tests/it/expositions.txt`).
 //!
 //! Limitation: `a{b="1",c="2"}` and `a{c="2",b="1"}` appear to be different series until their labels are parsed.
 
