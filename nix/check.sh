@@ -7,7 +7,11 @@ format) cargo fmt --all --check ;;
 lint) cargo clippy --offline --workspace --all-targets --profile ci -- -D warnings ;;
 # Only unit tests run here. The other tests need a network and other projects' programs, so `make test` runs them.
 tests) cargo test --offline --workspace --lib --profile ci --no-fail-fast ;;
-docs) RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --no-deps --document-private-items --profile ci ;;
+# With the examples, the dependencies have the same features as in the other checks, and need not be checked again.
+docs)
+    RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --lib --examples --no-deps --document-private-items \
+        --profile ci
+    ;;
 chart)
     helm lint --strict "$2"
     for values in "$2"/ci/*-values.yaml; do

@@ -59,5 +59,6 @@ lib.fileset.toSource {
     ../docs/examples
     ../docs/metrics.md
     ../docs/moving-from-alloy.md
+    ../docs/openapi.json
   ];
 }

@@ -71,11 +71,16 @@ unpacked() {
     [ -e "$directory/$2" ] && printf '%s' "$directory/$2"
 }
 
+# Ensures that Python can create virtual environments.
+need_venv() {
+    # ensurepip is not a command, so `need` never finds it and always installs the package.
+    python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv "Python's virtual environments" || true
+}
+
 # python_tools DIRECTORY LIST: creates a virtual environment with the packages in the file LIST. Returns 1 on failure.
 python_tools() {
     cmp -s "$2" "$1/installed" && return 0
-    # ensurepip is not a command, so `need` never finds it and always installs the package.
-    python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv "Python's virtual environments" || true
+    need_venv
     python3 -m venv --clear "$1" && "$1/bin/pip" install -q --disable-pip-version-check -r "$2" &&
         cp "$2" "$1/installed"
 }

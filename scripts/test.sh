@@ -47,10 +47,20 @@ join_background() {
 
 cargo_test() { cargo test --locked --workspace --profile ci --no-fail-fast "$@"; }
 
-# Every crate's integration tests are called `it`. The two others are the scenarios and the probe's stacks.
-rust_tests() { cargo_test --lib --bins --test it --test stacks; }
+# Each scenario gets a thread, because they limit their concurrency themselves. Waiting for a turn is no cause for
+# alarm.
+scenarios() { cargo_test --test e2e -- --test-threads 500 | sed -u '/has been running for over 60 seconds$/d'; }
 
-# Prints the output of a check of the flake. Its unit tests also run outside the sandbox, which reports what they skip.
+# Runs every test program but the scenarios.
+rust_tests() {
+    local targets
+    targets=$(cargo metadata --no-deps --format-version 1 | python3 -c 'import json, sys
+print(*{"--" + t["kind"][0] + "=" + t["name"] for p in json.load(sys.stdin)["packages"]
+    for t in p["targets"] if t["test"] and t["kind"] in (["test"], ["bin"]) and t["name"] != "e2e"})') || return 1
+    # shellcheck disable=SC2086
+    cargo_test --lib $targets
+}
+
 flake_check() { nix/tests/sandbox.sh "$1"; }
 
 ui_tests() {
@@ -125,6 +135,11 @@ instructions() {
 
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need python3 python3 "third-party senders" || true
+need_venv
+need git git "listing the files to lint" || fail "git is missing: apt-get install git"
+need ip iproute2 "network namespaces" || true
+need npm npm "the JavaScript SDK and the web UI" || true
+need_conda go go || true
 need strace strace "checking that fdatasync precedes the response" || true
 need ld.lld lld "test executables linked with lld" || true
 
@@ -159,6 +174,12 @@ slow_static_checks() {
     step "instructions per record" instructions
 }
 
+beside_rust_tests() {
+    step "compatibility" contract
+    [ -n "$all" ] || step "web UI" ui_tests --short
+    step "unit tests in the flake" flake_check tests
+}
+
 whole_web_ui() { step "web UI" ui_tests; }
 
 installations() {
@@ -171,19 +192,17 @@ installations() {
 }
 
 # Build the binaries together with the tests. `cargo build --bins` would select different features for a third of the
-# dependencies, and compile them twice.
-# Without `--tests`, cargo also links the examples, one of which counts the instructions.
+# dependencies, and compile them twice. Without `--tests`, cargo also links the examples, one of which counts the
+# instructions.
 if [ -n "$all" ]; then step "binaries" cargo_test --no-run; else step "binaries" cargo_test --no-run --tests; fi
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 # Most tests wait for events, so more of them can run at once than there are cores.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
 
 in_background static_checks
-step "scenarios" cargo_test --test e2e
+step "scenarios" scenarios
+in_background beside_rust_tests
 step "tests" rust_tests
-step "unit tests in the flake" flake_check tests
-step "compatibility" contract
-[ -n "$all" ] || step "web UI" ui_tests --short
 join_background
 
 if [ -n "$all" ]; then

@@ -15,7 +15,7 @@ need_build_tools
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
-mkdir -p "$CARGO_TARGET_DIR"
+mkdir -p "$CARGO_TARGET_DIR/tools"
 work=$(mktemp -d /var/tmp/sandbox.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 [ $# -gt 0 ] || set -- format lint tests docs chart
@@ -32,6 +32,10 @@ options=(
     --symlink usr/lib /lib --symlink usr/lib64 /lib64 --symlink /tools/bin/bash /bin/sh
     --ro-bind "$work/etc" /etc --bind "$work/build" /build --bind "$work/tmp" /tmp
     --ro-bind "$sysroot" "$sysroot" --bind "$cargo_home" "$cargo_home" --bind "$CARGO_TARGET_DIR" "$CARGO_TARGET_DIR"
+    # Cargo would prefer rustup's proxies, which need a home directory. gcc looks for its files relative to its path.
+    --tmpfs "$cargo_home/bin" --symlink /usr/lib /tools/lib --symlink /usr/libexec /tools/libexec
+    # Nix does not have the programs that the tests have unpacked.
+    --tmpfs "$CARGO_TARGET_DIR/tools"
     --chdir "$ROOT" --clearenv --setenv PATH "/tools/bin:$sysroot/bin" --setenv HOME /homeless-shelter
     --setenv TMPDIR /build --setenv CARGO_HOME "$cargo_home"
 )
@@ -74,7 +78,8 @@ cargo fetch --locked --quiet
 failed=0
 for check in "$@"; do
     if [ "$check" != chart ]; then
-        sandboxed bash nix/check.sh "$check" || failed=1
+        # A test that lacks a program here also runs outside the sandbox, so it is not reported as skipped.
+        sandboxed bash nix/check.sh "$check" | sed 's/^SKIP /not possible in the sandbox: /' || failed=1
     elif need_conda helm kubernetes-helm; then
         provide helm
         options+=(--ro-bind "$ROOT/helm/bulkhead" "$ROOT/helm/bulkhead")

@@ -56,16 +56,23 @@ mod sync_before_ack;
 mod syslog;
 mod target_access;
 
-use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 
-static EXCLUSIVE_RUN: RwLock<()> = RwLock::const_new(());
+/// The number of tests that run at once. Most of them wait for events, so it is higher than the number of cores.
+const CONCURRENT_TESTS: u32 = 6;
+
+static PLACES: Semaphore = Semaphore::const_new(CONCURRENT_TESTS as usize);
+/// Only one test at a time waits for all places. If each test has a thread, as in `make test`, the others that run
+/// alone therefore come last, and do not interrupt the concurrent ones.
+static NEXT_ALONE: Mutex<()> = Mutex::const_new(());
 
 /// Lets a test run concurrently with other shared tests.
-async fn shared() -> RwLockReadGuard<'static, ()> {
-    EXCLUSIVE_RUN.read().await
+async fn shared() -> SemaphorePermit<'static> {
+    PLACES.acquire().await.expect("the semaphore is never closed")
 }
 
 /// Lets a test that measures time or memory run alone.
-async fn alone() -> RwLockWriteGuard<'static, ()> {
-    EXCLUSIVE_RUN.write().await
+async fn alone() -> (SemaphorePermit<'static>, MutexGuard<'static, ()>) {
+    let turn = NEXT_ALONE.lock().await;
+    (PLACES.acquire_many(CONCURRENT_TESTS).await.expect("the semaphore is never closed"), turn)
 }

@@ -8,12 +8,18 @@ use serde::Serialize;
 const ROUNDS: u64 = 300;
 
 /// Checks that a type keeps every field of the request, and writes the same JSON.
-fn assert_same<Ours: Message + Default + Serialize>(request: &(impl Message + Serialize), seed: u64) {
+fn assert_same<Ours, Official>(request: &Official, seed: u64)
+where
+    Ours: Message + Default + Serialize,
+    Official: Message + Default + Serialize,
+{
     let encoded = request.encode_to_vec();
     let ours = Ours::decode(encoded.as_slice()).expect("the request should be decoded");
     assert_eq!(ours.encode_to_vec(), encoded, "seed {seed}");
     let json = serde_json::to_string(&ours).expect("our type should have a JSON form");
-    let expected = serde_json::to_string(request).expect("the official type should have a JSON form");
+    // The encoding omits a field with the value -0.0, so both sides are decoded.
+    let official = Official::decode(encoded.as_slice()).expect("the request should be decoded");
+    let expected = serde_json::to_string(&official).expect("the official type should have a JSON form");
     assert_eq!(json, expected, "seed {seed}");
 }
 
@@ -21,9 +27,9 @@ fn assert_same<Ours: Message + Default + Serialize>(request: &(impl Message + Se
 fn random_requests_have_the_official_encodings() {
     for seed in 0..ROUNDS {
         let rng = &mut Prng(seed);
-        assert_same::<otlp_types::logs::LogsData>(&fixtures::logs(rng), seed);
-        assert_same::<otlp_types::trace::TracesData>(&fixtures::traces(rng), seed);
-        assert_same::<otlp_types::metrics::MetricsData>(&fixtures::metrics(rng), seed);
+        assert_same::<otlp_types::logs::LogsData, _>(&fixtures::logs(rng), seed);
+        assert_same::<otlp_types::trace::TracesData, _>(&fixtures::traces(rng), seed);
+        assert_same::<otlp_types::metrics::MetricsData, _>(&fixtures::metrics(rng), seed);
     }
 }
 
