@@ -68,6 +68,11 @@ ui_tests() {
         echo "SKIP web UI: node and npm are missing and could not be installed"
         return 0
     fi
+    # The browser tests need a newer version than Debian 12 has.
+    if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
+        need_conda node-20-or-newer nodejs || true
+        PATH=$CARGO_TARGET_DIR/tools/nodejs/bin:$PATH
+    fi
     need chromium chromium "the web UI's browser tests" || true
     (cd unprivileged-gateway/ui && npm ci --no-audit --no-fund --loglevel=error && npm run check &&
         npm test -- "$@")

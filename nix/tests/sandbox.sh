@@ -78,8 +78,8 @@ cargo fetch --locked --quiet
 failed=0
 for check in "$@"; do
     if [ "$check" != chart ]; then
-        # A test that lacks a program here also runs outside the sandbox, so it is not reported as skipped.
-        sandboxed bash nix/check.sh "$check" | sed 's/^SKIP /not possible in the sandbox: /' || failed=1
+        # The unit tests also run outside the sandbox, so the summary of `make test` must not count them or their skips.
+        sandboxed bash nix/check.sh "$check" | sed -E 's/^(SKIP |test result: )/in the sandbox: &/' || failed=1
     elif need_conda helm kubernetes-helm; then
         provide helm
         options+=(--ro-bind "$ROOT/helm/bulkhead" "$ROOT/helm/bulkhead")

@@ -4,24 +4,29 @@ import { spawnSync } from 'node:child_process';
 import { readdir } from 'node:fs/promises';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { findChromium } from './browser.mjs';
 
+/** Returns why no browser can be started, or null. */
+async function browserProblem() {
+  // Playwright ends the process if it is imported by an older version, such as that of Debian 12.
+  if (Number.parseInt(process.versions.node, 10) < 20)
+    return `Playwright needs Node.js 20, and this is ${process.version}. Put a newer one or micromamba on the PATH.`;
+  const { findChromium } = await import('./browser.mjs');
+  if (await findChromium()) return null;
+  return `no Chromium at ${process.env.CHROMIUM || '/usr/bin/chromium'}. Install it or set CHROMIUM=/path/to/chromium.`;
+}
+
+const problem = await browserProblem();
 const here = path.dirname(fileURLToPath(import.meta.url));
 const needsBrowser = (file) => file.startsWith('page');
-const chromium = await findChromium();
 const isShort = process.argv.includes('--short');
 const isSelected = (file) => !isShort || !needsBrowser(file) || file === 'page-tour.test.mjs';
 const files = (await readdir(here)).filter((file) => file.endsWith('.test.mjs') && isSelected(file)).sort();
-const run = files.filter((file) => chromium || !needsBrowser(file));
+const run = files.filter((file) => !problem || !needsBrowser(file));
 const { status } = spawnSync(
   process.execPath,
   ['--test', '--test-concurrency=1', '--test-reporter=spec', ...run.map((file) => path.join(here, file))],
   { stdio: 'inherit' },
 );
 const skipped = files.filter((file) => !run.includes(file));
-if (skipped.length)
-  console.log(
-    `SKIP ${skipped.join(', ')}: no Chromium at ${process.env.CHROMIUM || '/usr/bin/chromium'}. ` +
-      'Install it or set CHROMIUM=/path/to/chromium.',
-  );
+if (skipped.length) console.log(`SKIP ${skipped.join(', ')}: ${problem}`);
 process.exitCode = status ?? 1;

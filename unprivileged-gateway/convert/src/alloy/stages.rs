@@ -1,7 +1,7 @@
 //! Converts the steps that become stages of `process`.
 //!
-//! All records pass `process`, so a step for one branch needs a condition ([`scope`]), such as the `job` of files or
-//! series. Without one, a filter can become the `where` of its destinations, and any other step is reported as lost.
+//! All records pass `process`, so a step for one branch needs a condition ([`mod@scope`]), such as the `job` of files
+//! or series. Without one, a filter can become the `where` of its destinations, and any other step is reported as lost.
 
 use super::AlloyConversion;
 use super::graph::Signal;

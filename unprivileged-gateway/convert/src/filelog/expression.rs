@@ -23,7 +23,7 @@ pub(super) fn reference(text: &str) -> Option<String> {
     is_valid.then(|| keys.join("."))
 }
 
-/// Parses alternative conditions, each with tests that must all match. Their fields are [references](reference).
+/// Parses alternative conditions, each with tests that must all match. Their fields are [references](reference()).
 pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     let is = |token: &Token, word: &str, sign: &'static str| {
         *token == Token::Sign(sign) || matches!(token, Token::Word(found) if found == word)

@@ -173,7 +173,7 @@ impl TargetCache {
     }
 
     /// Appends a `prometheus.WriteRequest` to `out`, with samples, histograms, exemplars, metadata, staleness markers
-    /// and the report series. Read it with [`frames`], which expands the series of a large scrape. `target` holds the
+    /// and the report series. Read it with [`frames()`], which expands the series of a large scrape. `target` holds the
     /// labels of all series. On error, `out` and the cache are unchanged, and the caller must call
     /// [`TargetCache::failed`].
     pub fn scraped(

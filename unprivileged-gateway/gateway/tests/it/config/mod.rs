@@ -107,6 +107,7 @@ fn without_a_file_the_probe_and_the_journal_are_used_if_they_exist() -> Test {
     let there = of(&environment)?;
     assert_eq!(there.probe.map(|probe| probe.socket), Some(config::PROBE_SOCKET.into()));
     let logs = there.logs.ok_or("`logs` is missing")?;
+    assert!(logs.files.contains_key("system"), "the files that `make run` reads should cause no warning");
     let labels = logs.pods.map(|pods| pods.labels.join(" "));
     assert_eq!(labels.as_deref(), Some("namespace pod container app job stream container_runtime"));
     assert!(logs.journal.is_some_and(|journal| journal.units.is_empty() && journal.directory.is_none()));
