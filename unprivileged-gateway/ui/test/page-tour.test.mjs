@@ -16,8 +16,11 @@ const READY = {
   cluster: '[data-testid=peer-row]',
 };
 
-for (const theme of ['dark', 'light']) {
-  for (const width of [360, 1440]) {
+// The short run makes one pass.
+const isShort = process.env.BULKHEAD_SHORT === '1';
+
+for (const theme of isShort ? ['dark'] : ['dark', 'light']) {
+  for (const width of isShort ? [1440] : [360, 1440]) {
     test(`every page passes axe-core, logs no errors and fits the window, ${theme}, ${width} px`, async () => {
       for (const name of PAGES) {
         await on('well', name, { theme, width }, async (page) => {

@@ -25,7 +25,7 @@ const run = files.filter((file) => !problem || !needsBrowser(file));
 const { status } = spawnSync(
   process.execPath,
   ['--test', '--test-concurrency=1', '--test-reporter=spec', ...run.map((file) => path.join(here, file))],
-  { stdio: 'inherit' },
+  { stdio: 'inherit', env: { ...process.env, BULKHEAD_SHORT: isShort ? '1' : '' } },
 );
 const skipped = files.filter((file) => !run.includes(file));
 if (skipped.length) console.log(`SKIP ${skipped.join(', ')}: ${problem}`);
