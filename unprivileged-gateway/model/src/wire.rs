@@ -129,17 +129,26 @@ pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], WireError> {
     take(b, len)
 }
 
+/// Returns the rest of a message that begins with this one-byte key. `strip_prefix` would call `memcmp` in some builds.
+#[inline(always)]
+fn after_key(message: &[u8], key: u8) -> Option<&[u8]> {
+    match message {
+        [first, rest @ ..] if *first == key => Some(rest),
+        _ => None,
+    }
+}
+
 /// Returns the content of a length-delimited field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
 pub fn only_bytes(message: &[u8], field: u32) -> Option<&[u8]> {
-    let mut rest = message.strip_prefix(&[len_key(field)])?;
+    let mut rest = after_key(message, len_key(field))?;
     (varint(&mut rest).ok()? == rest.len() as u64).then_some(rest)
 }
 
 /// Returns the value of a varint field numbered 1 to 15, if the message holds nothing else.
 #[inline(always)]
 pub fn only_varint(message: &[u8], field: u32) -> Option<u64> {
-    let mut rest = message.strip_prefix(&[varint_key(field)])?;
+    let mut rest = after_key(message, varint_key(field))?;
     varint(&mut rest).ok().filter(|_| rest.is_empty())
 }
 
