@@ -59,7 +59,7 @@ mod target_access;
 use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 
 /// The number of tests that run at once. Most of them wait for events, so it is higher than the number of cores.
-const CONCURRENT_TESTS: u32 = 6;
+const CONCURRENT_TESTS: u32 = 4;
 
 static PLACES: Semaphore = Semaphore::const_new(CONCURRENT_TESTS as usize);
 /// Only one test at a time waits for all places. If each test has a thread, as in `make test`, the others that run

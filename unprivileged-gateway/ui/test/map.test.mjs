@@ -22,7 +22,7 @@ test('the surroundings of a node are its callers and callees, nearest first', ()
 test('callers are left of callees, in any order of the input, and a cycle or an odd name is laid out', () => {
   const { nodes } = arrange(nodesOf(SHOP), SHOP);
   for (const [from, to] of SHOP) assert.ok(nodes.get(from).x < nodes.get(to).x, `${from} ${to}`);
-  assert.deepEqual(arrange(nodesOf(SHOP).reverse(), SHOP.toReversed()).nodes, nodes);
+  assert.deepEqual(arrange(nodesOf(SHOP).reverse(), [...SHOP].reverse()).nodes, nodes);
   const odd = edges('__proto__>constructor constructor>c c>__proto__');
   assert.equal(new Set([...arrange(nodesOf(odd), odd).nodes.values()].map(({ x }) => x)).size, 3);
 });
