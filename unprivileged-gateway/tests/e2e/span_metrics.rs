@@ -118,7 +118,9 @@ async fn spans_are_counted_before_sampling_and_once_through_reloads_and_restarts
     let gateway = setup.start();
     assert_eq!(send(&setup, "cart", 0..100), 200);
     reaches(&prometheus, &format!("{SPANS}{{card=\"hidden\"}}"), 100);
-    let exemplars = prometheus.exemplars("__name__", "traces_span_metrics_duration_milliseconds_bucket");
+    let read_exemplars = || prometheus.exemplars("__name__", "traces_span_metrics_duration_milliseconds_bucket");
+    eventually("an exemplar has arrived", TIMEOUT, || !read_exemplars().is_empty());
+    let exemplars = read_exemplars();
     let trace = exemplars[0].1.split("\"trace_id\":\"").nth(1).and_then(|rest| rest.get(..32)).expect("a trace ID");
     let stored = || http::get(setup.http, &format!("/api/v1/traces/{trace}")).is_ok_and(|it| it.status == 200);
     eventually("the exemplar's trace is among the stored ones", TIMEOUT, stored);
