@@ -1,5 +1,5 @@
 # `make run` shows this machine's telemetry, and `make test` runs the tests. Both install missing tools.
-.PHONY: run test test-all real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
+.PHONY: run test test-all simulate real cluster kube sandbox arm64 static chart-archive deb dist dist-check images vm
 .PHONY: nodes kernels bench load-test bench-probe ui chart fmt lint
 
 run:
@@ -11,6 +11,11 @@ test:
 # Adds the slow tests, and those on containers, clusters and real backends.
 test-all:
 	@scripts/test.sh --all
+
+# Runs many seeds of the simulator of the data path, and its long scenarios. 100,000 seeds take about an hour of CPU time.
+SEEDS ?= 0..5000
+simulate:
+	@BULKHEAD_SEEDS=$(SEEDS) cargo test --locked --profile simulator -p simulator -- --include-ignored
 
 # Tests against real servers, most of which it installs (docs/backends.md). SCENARIO=nginx selects scenarios.
 real:

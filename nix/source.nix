@@ -20,6 +20,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/api
     ../unprivileged-gateway/benches
     ../unprivileged-gateway/cluster
+    ../unprivileged-gateway/component
     ../unprivileged-gateway/config
     ../unprivileged-gateway/convert
     ../unprivileged-gateway/deliver

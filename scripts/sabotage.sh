@@ -17,7 +17,9 @@ failed=0
 
 fresh_copy() {
     rm -rf "$copy" && mkdir -p "$copy"
-    tar -C "$root" --exclude=./target --exclude=./.git --exclude=node_modules -cf - . | tar -C "$copy" -xf -
+    # Other steps of `make test-all` write to the tree meanwhile, so only the files that git knows of are copied.
+    git -C "$root" ls-files -z --cached --others --exclude-standard |
+        tar -C "$root" --null --ignore-failed-read -T - -cf - | tar -C "$copy" -xf -
 }
 
 for patch in "${patches[@]}"; do

@@ -177,6 +177,7 @@ slow_static_checks() {
     step "advisories" scripts/advisories.sh
     step "sabotage: the simulators fail when a rule is removed" sabotage
     step "instructions per record" instructions
+    step "more seeds of the simulator" make simulate
 }
 
 beside_rust_tests() {

@@ -4,6 +4,7 @@ import base64
 import json
 import re
 import secrets
+from contextlib import suppress
 from pathlib import Path
 
 from kube import ROOT, TIMEOUT_SECONDS, wait_for
@@ -80,6 +81,15 @@ class Release:
     def uninstall_at_the_end(self) -> None:
         # Deleting the namespace would leave the release's ClusterRoles behind.
         self.trial.cleanup.callback(self.helm, "uninstall", "--ignore-not-found")
+        self.trial.cleanup.callback(self.check_all_accounted)
+
+    def check_all_accounted(self) -> None:
+        """No gateway may have lost the outcome of a record, in any scenario."""
+        for pod in [*self.pods("gateway"), *self.pods("collector")]:
+            # A pod that is pending or has just gone has no log.
+            with suppress(Failed):
+                is_accounted = "records have no outcome" not in self.trial.log(pod, "gateway")
+                self.trial.check(is_accounted, f"{pod} has unaccounted records")
 
     def upgrade(self, settings: str, *flags: str) -> None:
         # With --reuse-values, the values that an earlier chart lacks have no defaults, which the templates must allow.

@@ -1,7 +1,8 @@
 //! `/-/ready`, `/-/healthy`, `/-/live`, `/-/reload` and `/metrics`.
 //!
-//! Ready means that the gateway can accept traffic, and healthy that no WAL has failed. Live only means that the
-//! process responds, because a failed liveness check gets it killed. A full disk affects readiness but not health.
+//! Ready means that the gateway can accept traffic, and healthy that no WAL and no component has failed. Live only
+//! means that the process responds, because a failed liveness check gets it killed. A full disk affects readiness but
+//! not health.
 
 use crate::api_error::{ApiError, text, typed};
 use crate::{App, snapshot};
@@ -31,7 +32,13 @@ pub(super) async fn healthy(State(app): State<Arc<App>>) -> Response {
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, &format!("unhealthy: {error}")),
     };
     let closed = snapshot.logs.iter().filter_map(|log| Some(format!("{} WAL ({})", log.name, log.closed.as_ref()?)));
-    match closed.collect::<Vec<_>>() {
+    let components = app.parts.telemetry.components().all();
+    let failed = components.into_iter().filter_map(|component| {
+        // A message of a panic may quote records, and this route needs no credentials.
+        let problem = component.problem?;
+        Some(format!("{} ({})", component.name, problem.split(':').next().unwrap_or_default()))
+    });
+    match closed.chain(failed).collect::<Vec<_>>() {
         unhealthy if unhealthy.is_empty() => text(StatusCode::OK, "all components are healthy"),
         unhealthy => text(StatusCode::INTERNAL_SERVER_ERROR, &format!("unhealthy: {}", unhealthy.join(", "))),
     }

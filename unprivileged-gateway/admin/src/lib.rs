@@ -12,6 +12,7 @@ mod cluster;
 mod events;
 mod explore;
 mod fleet;
+mod forget;
 mod health;
 mod history;
 mod nodes;
@@ -231,7 +232,7 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<App>>)> {
         ("/api/v1/wal/quarantine/purge", post(wal::purge_quarantine)),
         ("/api/v1/wal/replay/{kind}/{name}", post(wal::replay)),
         ("/api/v1/wal/export/{log}", get(wal::export)),
-        ("/api/v1/wal/forget/{kind}/{name}", post(wal::forget)),
+        ("/api/v1/wal/forget/{kind}/{name}", post(forget::forget)),
         ("/api/v1/wal/set-aside/{kind}/{name}", post(wal::set_aside)),
         ("/api/v0/web/peers", get(cluster::peers)),
         ("/api/v0/web/cluster", get(cluster::cluster)),

@@ -132,7 +132,7 @@ fn is_shared(method: &str, path: &str) -> bool {
     match (method, path.strip_prefix("/api/v1/")) {
         ("GET", Some("services" | "targets" | "usage")) => true,
         ("GET", Some(path)) => path.starts_with("search/"),
-        ("POST", Some("release")) => true,
+        ("POST", Some(path)) => path == "release" || path.starts_with("wal/forget/"),
         _ => false,
     }
 }

@@ -1,11 +1,9 @@
 //! The status of the active configuration, and the channel for requesting a reload.
 
-use api::{ActiveConfig, Addresses, ConfigValue, FailedReload};
+use api::{ActiveConfig, ConfigValue, FailedReload};
 use arc_swap::ArcSwap;
 use config::Loaded;
-use receive::listener::LocalAddress;
 use std::sync::Arc;
-use telemetry::source::Source;
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of requests that can queue while a reload is running.
@@ -18,6 +16,8 @@ pub enum ReloadError {
     ShuttingDown,
     #[error("{0}")]
     Invalid(config::Findings),
+    #[error("error: the configuration files did not respond within {0} s\nconfiguration not loaded")]
+    TimedOut(u64),
     #[error("loading the configuration panicked: {0}")]
     Panicked(tokio::task::JoinError),
     /// The configuration is valid, but a component cannot use it.
@@ -35,9 +35,8 @@ pub struct ConfigStatus {
     pub at_start: Vec<ConfigValue>,
     /// The flags and environment variables from startup, which also apply to every reload.
     pub overrides: Vec<config::Override>,
-    pub addresses: Addresses,
-    /// The configured sources that have no address by which the status could recognise them.
-    pub optional_sources: Vec<Source>,
+    /// The URL of the web UI.
+    pub ui_address: Option<String>,
     /// The time at which the active configuration was loaded.
     pub loaded_ms: u64,
     /// The latest reload, if it failed.
@@ -47,22 +46,12 @@ pub struct ConfigStatus {
 }
 
 impl ConfigStatus {
-    /// Records that `loaded` is now active, and that `listeners` receive pushed data.
-    pub fn set_loaded(&mut self, loaded: &Loaded, listeners: &[LocalAddress]) {
+    /// Records that `loaded` is now active.
+    pub fn set_loaded(&mut self, loaded: &Loaded) {
         let files = loaded.files.iter().map(|file| file.display().to_string()).collect();
         self.active = ActiveConfig { yaml: loaded.yaml(), files, explain: loaded.explain() };
         self.loaded_ms = telemetry::unix_ms();
         self.refused = None;
-        let logs = loaded.config.logs.as_ref();
-        let docker = logs.and_then(|logs| logs.docker.as_ref()).map(|_| Source::Docker);
-        let events = logs.and_then(|logs| logs.events.as_ref()).map(|_| Source::Events);
-        self.optional_sources = docker.into_iter().chain(events).collect();
-        let url = |source| LocalAddress::find(listeners, source).map(|local| local.url());
-        self.addresses.otlp_grpc = url(Source::OtlpGrpc);
-        self.addresses.otlp_http = url(Source::OtlpHttp);
-        self.addresses.remote_write = url(Source::RemoteWrite).map(|base| base + receive::remote_write::PATH);
-        self.addresses.loki = url(Source::Loki).map(|base| base + receive::loki::PATH);
-        self.addresses.syslog = receive::syslog::urls(listeners);
     }
 }
 

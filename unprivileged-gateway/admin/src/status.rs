@@ -5,8 +5,9 @@
 use crate::AdminContext;
 use crate::summary::{dropped_by, given_up, summary};
 use api::{
-    CommitStatus, DestinationStatus, MemoryPart, MemoryStatus, NodeStatus, QuarantineStatus, Readiness, Refusal,
-    Rejection, ReloadStatus, SignalDetails, SignalStatus, SourceStatus, StatusResponse, StorageStatus, ViewStatus,
+    Addresses, CommitStatus, ComponentStatus, DestinationStatus, MemoryPart, MemoryStatus, NodeStatus,
+    QuarantineStatus, Readiness, Refusal, Rejection, ReloadStatus, SignalDetails, SignalStatus, SourceStatus,
+    StatusResponse, StorageStatus, ViewStatus,
 };
 use model::signal::Signal;
 use telemetry::source::Source;
@@ -17,6 +18,7 @@ pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusR
     let AdminContext { telemetry, node, .. } = parts;
     let reloads = parts.reloads.status();
     let now_ms = unix_ms();
+    let components = telemetry.components().all();
     StatusResponse {
         now_ms,
         node: NodeStatus {
@@ -35,7 +37,7 @@ pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusR
             parts: snapshot.memory.parts().map(|(name, bytes)| MemoryPart { name: name.into(), bytes }).into(),
         },
         signals: Signal::ALL.map(|signal| (signal.to_string(), signal_status(signal, telemetry, snapshot))).into(),
-        sources: sources(parts, snapshot),
+        sources: sources(parts, snapshot, &components),
         edges: telemetry.edges().peers(),
         destinations: snapshot.destinations.iter().map(|one| destination(one, now_ms)).collect(),
         targets: crate::targets::counts(&parts.targets),
@@ -43,12 +45,30 @@ pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusR
         damage: telemetry.damage_by_kind(),
         quarantine: QuarantineStatus { records: snapshot.in_quarantine },
         kubernetes: snapshot.kubernetes.clone(),
-        addresses: reloads.addresses.clone(),
+        addresses: addresses(reloads.ui_address.clone(), &components),
         config: ReloadStatus {
             loaded_ms: reloads.loaded_ms,
             refused: reloads.refused.clone(),
             needs_restart: strings(&reloads.needs_restart),
         },
+        components,
+    }
+}
+
+/// Fills the fields that predate the list of components. A new listener needs none.
+fn addresses(ui: Option<String>, components: &[ComponentStatus]) -> Addresses {
+    let urls = |source: &str| {
+        let listeners = components.iter().flat_map(|component| &component.listeners);
+        let urls: Vec<&str> = listeners.filter(|it| it.source == source).map(|it| it.url.as_str()).collect();
+        (!urls.is_empty()).then(|| urls.join(", "))
+    };
+    Addresses {
+        ui,
+        otlp_grpc: urls("otlp/grpc"),
+        otlp_http: urls("otlp/http"),
+        remote_write: urls("remote_write"),
+        loki: urls("loki"),
+        syslog: urls("syslog"),
     }
 }
 
@@ -94,20 +114,16 @@ fn signal_status(signal: Signal, telemetry: &Telemetry, snapshot: &StatusSnapsho
 }
 
 /// Lists the configured sources of the served signals, and any other source that has received records.
-fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<SourceStatus> {
+fn sources(parts: &AdminContext, snapshot: &StatusSnapshot, components: &[ComponentStatus]) -> Vec<SourceStatus> {
     let rows = parts.telemetry.sources().into_iter().filter(|row| {
         // A row of zeros suggests that data is expected, so a source without data is listed only if it can deliver
         // some.
         let is_configured = match row.source {
             Source::Probe => parts.probe.is_some(),
-            Source::SelfMetrics | Source::SpanMetrics | Source::HandOver => false,
-            Source::Docker | Source::Events => parts.reloads.status().optional_sources.contains(&row.source),
             Source::Edge => !parts.telemetry.edges().peers().is_empty(),
             Source::Scrape => !parts.targets.loop_status.watched().is_empty(),
-            Source::RemoteWrite => parts.reloads.status().addresses.remote_write.is_some(),
-            Source::Loki => parts.reloads.status().addresses.loki.is_some(),
-            Source::Syslog => parts.reloads.status().addresses.syslog.is_some(),
             Source::OtlpGrpc | Source::OtlpHttp | Source::Journal | Source::Host => true,
+            other => components.iter().flat_map(|component| &component.sources).any(|name| name == other.name()),
         };
         let listener = is_configured && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();
         listener || row.accepted + row.refused > 0

@@ -108,12 +108,6 @@ pub(super) async fn quarantined(State(app): State<Arc<App>>, uri: Uri) -> ApiRes
     run_blocking(&app, move |service| service.quarantined(id)).await
 }
 
-pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
-    let kind = path_segment(&uri, 1);
-    let name = last_segment(&uri);
-    run_blocking(&app, move |service| service.forget(&kind, &name)).await
-}
-
 pub(super) async fn set_aside(State(app): State<Arc<App>>, uri: Uri) -> ApiResult {
     let id = DestinationId::new(&path_segment(&uri, 1), &last_segment(&uri));
     run_blocking(&app, move |service| service.set_aside(&id)).await
@@ -160,11 +154,11 @@ fn selection(query: &Query) -> Result<Selection, ApiError> {
 }
 
 /// Returns a segment of the path, counted from the end.
-fn path_segment(uri: &Uri, from_end: usize) -> String {
+pub(super) fn path_segment(uri: &Uri, from_end: usize) -> String {
     percent_decode_str(uri.path().rsplit('/').nth(from_end).unwrap_or_default()).decode_utf8_lossy().into_owned()
 }
 
-fn last_segment(uri: &Uri) -> String {
+pub(super) fn last_segment(uri: &Uri) -> String {
     path_segment(uri, 0)
 }
 

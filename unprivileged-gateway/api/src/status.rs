@@ -26,6 +26,30 @@ deserializable!(
         pub kubernetes: KubernetesSnapshot,
         pub addresses: Addresses,
         pub config: ReloadStatus,
+        #[serde(default)]
+        pub components: Vec<ComponentStatus>,
+    }
+
+    /// A part of the gateway that is started and restarted on its own.
+    pub struct ComponentStatus {
+        /// Its name, which is usually the path of its section in the configuration.
+        pub name: String,
+        /// Its last failure. It is absent while the component is healthy.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schemars(with = "String"))]
+        pub problem: Option<String>,
+        /// The number of attempts to start it again after a failure.
+        pub restarts: u64,
+        /// The sources under which its records are counted.
+        pub sources: Vec<String>,
+        pub listeners: Vec<ListenerStatus>,
+    }
+
+    /// An address on which a component listens.
+    pub struct ListenerStatus {
+        pub source: String,
+        /// What a sender must be given.
+        pub url: String,
     }
 
     /// The targets that this gateway scrapes.
@@ -183,8 +207,11 @@ deserializable!(
         pub quarantined: u64,
         pub dropped: u64,
         pub damaged: u64,
-        /// The records that the destination's `where` does not select.
+        /// The records that the destination's `where` does not select, or that it has got from another member.
         pub unwanted: u64,
+        /// The records for which delivery has lost the outcome. They are also quarantined. It should be 0.
+        #[serde(default)]
+        pub unaccounted: u64,
         /// The compressed size on the wire.
         pub sent_bytes: u64,
         /// The number of requests that were retried.

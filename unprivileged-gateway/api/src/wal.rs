@@ -2,6 +2,7 @@
 //!
 //! `gateway wal` builds the same types from the directory of a stopped gateway.
 
+use crate::NodeAnswer;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::de::Error;
@@ -173,7 +174,11 @@ deserializable!(
         pub destination: String,
         pub records: u64,
         pub bytes: u64,
+        /// The WALs from which the destination was removed. With several nodes, each WAL has their sum.
         pub logs: Vec<DroppedBacklog>,
+        /// The nodes that were asked, if `scope` has others than this one.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub nodes: Vec<NodeAnswer>,
     }
 
     /// The backlog that was dropped from one WAL together with its destination.
@@ -237,7 +242,7 @@ impl ForgetResponse {
     pub fn new(destination: &str, logs: Vec<DroppedBacklog>) -> ForgetResponse {
         let records = logs.iter().map(|log| log.records).sum();
         let bytes = logs.iter().map(|log| log.bytes).sum();
-        ForgetResponse { destination: destination.to_owned(), records, bytes, logs }
+        ForgetResponse { destination: destination.to_owned(), records, bytes, logs, nodes: Vec::new() }
     }
 }
 

@@ -250,6 +250,11 @@ pub struct Common {
     #[serde(default = "default_timeout", with = "unit::duration")]
     #[schemars(with = "DurationText", extend("default" = "10s"))]
     pub timeout: Duration,
+    /// Texts by which this backend confirms a request. An HTTP response with a 2xx status is a success if its body is
+    /// empty, is the protocol's response, is a usual one such as `OK` or `{}`, or contains one of these. With `[""]`,
+    /// any body is.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub success_texts: Vec<String>,
     /// Where a new destination starts in the WAL. `now` sends only records that arrive later, and `oldest` starts at
     /// the oldest stored record. It has no effect on a destination that already has a position.
     #[serde(default)]
@@ -282,6 +287,14 @@ pub struct Common {
     pub on_quarantine_full: OnQuarantineFull,
 }
 
+impl Common {
+    /// Returns the files of `tls`, which are read when the destination starts.
+    pub fn certificate_files(&self) -> Vec<std::path::PathBuf> {
+        let Some(DestinationTls::On(tls)) = &self.tls else { return Vec::new() };
+        [&tls.ca_file, &tls.cert_file, &tls.key_file].into_iter().flatten().cloned().collect()
+    }
+}
+
 impl Default for Common {
     fn default() -> Common {
         Common {
@@ -299,6 +312,7 @@ impl Default for Common {
             at_most: None,
             max_age: None,
             on_quarantine_full: OnQuarantineFull::default(),
+            success_texts: Vec::new(),
         }
     }
 }

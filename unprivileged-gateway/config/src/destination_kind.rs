@@ -4,11 +4,9 @@
 //! place that a new backend has to handle.
 
 use crate::destination::{push_url, url_of};
-use crate::process::conditions;
-use crate::routing::{TenantChoice, route_of};
+use crate::routing::{Routing, TenantChoice};
 use crate::{Common, EdgeDestination, Loki, OtlpDestination, Pyroscope, RemoteWrite, Tenant};
 use model::signal::Signal;
-use process::route::RouteSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -60,7 +58,39 @@ pub enum DestinationRef<'a> {
     Edge(&'a EdgeDestination),
 }
 
+/// Owns the settings of one destination.
+#[derive(Clone, Debug, PartialEq)]
+pub enum DestinationSettings {
+    Loki(Loki),
+    Otlp(OtlpDestination),
+    Pyroscope(Pyroscope),
+    RemoteWrite(RemoteWrite),
+    Edge(EdgeDestination),
+}
+
+impl DestinationSettings {
+    pub fn as_ref(&self) -> DestinationRef<'_> {
+        match self {
+            Self::Loki(to) => DestinationRef::Loki(to),
+            Self::Otlp(to) => DestinationRef::Otlp(to),
+            Self::Pyroscope(to) => DestinationRef::Pyroscope(to),
+            Self::RemoteWrite(to) => DestinationRef::RemoteWrite(to),
+            Self::Edge(to) => DestinationRef::Edge(to),
+        }
+    }
+}
+
 impl<'a> DestinationRef<'a> {
+    pub fn to_settings(self) -> DestinationSettings {
+        match self {
+            Self::Loki(to) => DestinationSettings::Loki(to.clone()),
+            Self::Otlp(to) => DestinationSettings::Otlp(to.clone()),
+            Self::Pyroscope(to) => DestinationSettings::Pyroscope(to.clone()),
+            Self::RemoteWrite(to) => DestinationSettings::RemoteWrite(to.clone()),
+            Self::Edge(to) => DestinationSettings::Edge(to.clone()),
+        }
+    }
+
     pub fn kind(self) -> DestinationKind {
         match self {
             Self::Loki(_) => DestinationKind::Loki,
@@ -125,23 +155,14 @@ impl<'a> DestinationRef<'a> {
         if let Some(Tenant::Chosen(choice)) = self.tenant_setting() { Some(choice) } else { None }
     }
 
-    /// Returns `None` if the destination gets all records under one tenant.
-    pub fn route(self) -> Option<RouteSettings> {
-        let mut settings = route_of(&self.common().selector);
-        if let Some(TenantChoice { rules, from, default, .. }) = self.tenant_choice() {
-            settings.tenant_rules = rules.iter().map(|rule| (conditions(&rule.selector), rule.name.clone())).collect();
-            settings.tenant_fields = from.clone();
-            settings.default_tenant = default.clone();
+    pub fn routing(self) -> Routing {
+        let Common { selector, release_ignores, .. } = self.common();
+        let mut routing =
+            Routing { selector: selector.clone(), release_ignores: release_ignores.clone(), ..Routing::default() };
+        if let Some(TenantChoice { rules, from, default, patience: _ }) = self.tenant_choice().cloned() {
+            routing = Routing { rules, from, default, ..routing };
         }
-        (settings != RouteSettings::default()).then_some(settings)
-    }
-
-    /// Returns the route of released records, or `None` if it is the same as that of all others.
-    pub fn release_route(self) -> Option<RouteSettings> {
-        let ignored = &self.common().release_ignores;
-        let mut settings = self.route().filter(|_| !ignored.is_empty())?;
-        settings.selector.retain(|(field, _)| !ignored.contains(field));
-        Some(settings)
+        routing
     }
 }
 

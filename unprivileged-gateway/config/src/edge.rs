@@ -97,7 +97,8 @@ struct EdgeForm {
     /// The trusted CAs and this gateway's client certificate. The files are read for each connection.
     tls: ClientTls,
     /// Lets the users of the core search and release all records of this gateway and of the nodes that allow it the
-    /// same, and see their services, targets and usage. `signals` and `where` do not restrict this.
+    /// same, see their services, targets and usage, and forget their removed destinations. `signals` and `where` do not
+    /// restrict this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schemars(extend("default" = false))]
     allow_queries: bool,

@@ -24,9 +24,8 @@ impl Config {
                 Auth::Bearer(source) => mask.add_source(source),
                 Auth::Basic(basic) => mask.add_basic(basic),
                 Auth::TenantTokens(directory) => {
-                    let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
-                    for file in files {
-                        mask.add_file(Some(&file.path()));
+                    for file in crate::slow_file::list(directory, usize::MAX, |_| true).unwrap_or_default() {
+                        mask.add_file(Some(&file));
                     }
                 }
                 Auth::Unset | Auth::Open | Auth::Mtls => {}

@@ -16,6 +16,7 @@ mod destination_kind;
 mod edge;
 mod environment;
 mod expand;
+mod file_version;
 mod finding;
 mod known_secrets;
 mod kubernetes;
@@ -47,6 +48,7 @@ mod secret_places;
 mod section;
 pub mod server;
 mod size_limit;
+pub mod slow_file;
 mod source;
 mod source_labels;
 mod span_metrics;
@@ -68,8 +70,9 @@ pub use destination::{
     Common, Compression, DestinationTls, LineFormat, Loki, LokiLimits, OnQuarantineFull, OnRemove, OtlpDestination,
     OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, StartAt, served_signals,
 };
-pub use destination_kind::{DestinationKind, DestinationRef, Destinations};
+pub use destination_kind::{DestinationKind, DestinationRef, DestinationSettings, Destinations};
 pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeReceiver};
+pub use file_version::FileVersion;
 pub use finding::{Finding, Findings, Severity};
 pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors, is_namespace};
 pub use kubernetes_job::{AttachMetadata, KubernetesJob, Role, RoleSelector};
@@ -95,7 +98,7 @@ pub use known_secrets::PARAMETER_LABEL_PREFIX;
 pub use oauth2::OAuth2;
 pub use relabel::{Relabel, RelabelAction, read_rules};
 pub use remote_write::{RemoteWrite, RemoteWriteLimits};
-pub use routing::{Tenant, TenantChoice, route_of};
+pub use routing::{Routing, Tenant, TenantChoice, route_of};
 pub use schema::published as schema;
 pub use scrape::{
     FileSdJob, HTTP_SD_REFRESH, HttpSdJob, HttpSdRequest, PageFormat, SCRAPE_INTERVAL, SCRAPE_TIMEOUT, Scheme,
@@ -355,6 +358,31 @@ pub struct Receive {
     /// Receive records from other gateways, over QUIC with mutual TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edge: Option<EdgeReceiver>,
+}
+
+impl Receive {
+    /// The sections that take requests over HTTP or gRPC.
+    fn receivers(&self) -> Vec<receiver::Receiver<'_>> {
+        // The pattern names every field, so that a new section does not compile until it is listed.
+        let Receive { otlp, remote_write, loki, syslog: _, edge: _ } = self;
+        let otlp = otlp.iter().map(Otlp::receiver);
+        let loki = loki.iter().map(LokiReceiver::receiver);
+        otlp.chain(remote_write.iter().map(RemoteWriteReceiver::receiver)).chain(loki).collect()
+    }
+
+    /// The section and the `max_request` of each receiver.
+    fn request_limits(&mut self) -> Vec<(std::borrow::Cow<'static, str>, &mut u64)> {
+        let Receive { otlp, remote_write, loki, syslog: _, edge: _ } = self;
+        let otlp = otlp.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
+        let remote_write = remote_write.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
+        let loki = loki.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
+        otlp.chain(remote_write).chain(loki).collect()
+    }
+
+    /// The addresses of the sections that have a protocol of their own.
+    fn other_listeners(&self) -> Vec<receiver::Listener<'_>> {
+        self.syslog.iter().flat_map(|(name, syslog)| syslog.listeners(name)).collect()
+    }
 }
 
 /// The OTLP listeners.

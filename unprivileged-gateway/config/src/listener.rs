@@ -1,29 +1,16 @@
 //! Lists every address that a configuration listens on.
 //!
-//! The port check, the authentication rule, the banner, `gateway check` and the mask of secrets all read these lists,
-//! so a new listener is added here and nowhere else in this crate.
+//! The port check, the authentication rule, the banner, `gateway check` and the mask of secrets all read these lists.
+//! A new listener is added to [`crate::Receive`], and not here.
 
-use crate::receiver::{Access, Listener, Receiver, RemoteWriteReceiver};
-use crate::{Auth, Config, LokiReceiver, Otlp, Transport};
+use crate::receiver::{Access, Listener, Receiver};
+use crate::{Auth, Config, Transport};
 use std::borrow::Cow;
 use std::time::Duration;
 
 impl Config {
     pub fn receivers(&self) -> Vec<Receiver<'_>> {
-        // The pattern names every field, so that a new section does not compile until it is listed.
-        let crate::Receive { otlp, remote_write, loki, syslog: _, edge: _ } = &self.receive;
-        let otlp = otlp.iter().map(Otlp::receiver);
-        let loki = loki.iter().map(LokiReceiver::receiver);
-        otlp.chain(remote_write.iter().map(RemoteWriteReceiver::receiver)).chain(loki).collect()
-    }
-
-    /// The section and the `max_request` of each receiver.
-    pub(super) fn request_limits(&mut self) -> Vec<(Cow<'static, str>, &mut u64)> {
-        let crate::Receive { otlp, remote_write, loki, syslog: _, edge: _ } = &mut self.receive;
-        let otlp = otlp.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
-        let remote_write = remote_write.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
-        let loki = loki.iter_mut().map(|it| (it.receiver().access.section, &mut it.max_request));
-        otlp.chain(remote_write).chain(loki).collect()
+        self.receive.receivers()
     }
 
     pub fn listeners(&self) -> Vec<Listener<'_>> {
@@ -43,7 +30,7 @@ impl Config {
         for Receiver { access, addresses, .. } in self.receivers() {
             all.extend(addresses.into_iter().map(|(key, address)| tcp(key, address, Some(access.clone()))));
         }
-        all.extend(self.receive.syslog.iter().flat_map(|(name, syslog)| syslog.listeners(name)));
+        all.extend(self.receive.other_listeners());
         if let Some(edge) = &self.receive.edge {
             let section = "receive.edge".into();
             let tls = Some(&edge.tls);

@@ -183,7 +183,7 @@ impl Loader<'_> {
 
     fn file(&mut self, path: &Path) -> Option<Node> {
         let name = path.display().to_string();
-        match crate::text_file::read(path, FILE_BYTES_MAX) {
+        match crate::text_file::read_without_deadline(path, FILE_BYTES_MAX) {
             Ok(text) => self.text(Source::new(Layer::File, name, &text), &text),
             Err(error) => {
                 let error = error.to_string();

@@ -82,13 +82,8 @@ impl Logs {
         all.filter_map(|(path, parse)| Some((format!("{path}.parse"), parse?)))
     }
 
-    /// Returns the settings for a journal, if it is parsed.
-    pub fn journal_parser(&self, journal: &Journal) -> Option<Settings> {
-        journal.parse.as_ref().or(self.parse.as_ref())?.of_source()
-    }
-
-    /// Returns these settings without those of parsing, which take effect without restarting a component.
-    pub fn without_parsers(mut self) -> Logs {
+    /// Removes the `parse` of the pods, the containers and the files, so that the default applies to them.
+    pub fn remove_source_parsers(&mut self) {
         if let Some(pods) = &mut self.pods {
             pods.parse = None;
         }
@@ -98,7 +93,11 @@ impl Logs {
         for files in self.files.values_mut() {
             files.parse = None;
         }
-        Logs { parse: None, max_label_values: None, ..self }
+    }
+
+    /// Returns the settings for a journal, if it is parsed.
+    pub fn journal_parser(&self, journal: &Journal) -> Option<Settings> {
+        journal.parse.as_ref().or(self.parse.as_ref())?.of_source()
     }
 }
 

@@ -34,7 +34,7 @@ pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>
     hold("kubernetes", old.kubernetes == new.kubernetes);
     hold("cluster", old.cluster == new.cluster);
     hold("local_view", old.local_view == new.local_view);
-    for (_, max_request) in new.request_limits().into_iter().filter(|_| budget) {
+    for (_, max_request) in new.receive.request_limits().into_iter().filter(|_| budget) {
         // A request larger than half the budget could starve forever.
         *max_request = (*max_request).min(old.memory.budget / 2);
     }

@@ -48,6 +48,39 @@ pub struct TenantRule {
     pub name: String,
 }
 
+/// The settings of a destination that decide which records it gets, and under which tenants. They are stored with its
+/// progress, so the names of the fields must not change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Routing {
+    pub selector: BTreeMap<String, Condition>,
+    pub release_ignores: Vec<String>,
+    /// These are the keys of [`TenantChoice`]. They are empty if the destination has one tenant.
+    pub rules: Vec<TenantRule>,
+    pub from: Vec<String>,
+    pub default: String,
+}
+
+impl Routing {
+    /// Returns `None` if the destination gets all records under one tenant.
+    pub fn route(&self) -> Option<RouteSettings> {
+        let settings = RouteSettings {
+            tenant_rules: self.rules.iter().map(|rule| (conditions(&rule.selector), rule.name.clone())).collect(),
+            tenant_fields: self.from.clone(),
+            default_tenant: self.default.clone(),
+            ..route_of(&self.selector)
+        };
+        (settings != RouteSettings::default()).then_some(settings)
+    }
+
+    /// Returns the route of released records, or `None` if it is the same as that of all others.
+    pub fn release_route(&self) -> Option<RouteSettings> {
+        let mut settings = self.route().filter(|_| !self.release_ignores.is_empty())?;
+        settings.selector.retain(|(field, _)| !self.release_ignores.contains(field));
+        Some(settings)
+    }
+}
+
 fn default_patience() -> Duration {
     Duration::from_secs(3_600)
 }

@@ -8,8 +8,16 @@ use std::path::Path;
 /// Returns the text of a file without its byte order mark. Fails with `FileTooLarge` above `max` bytes, and with
 /// `InvalidData` if the file is not text.
 pub fn read(path: &Path, max: u64) -> io::Result<String> {
-    let bytes = read_bytes(path, max)?;
-    let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
+    decode(&read_bytes(path, max)?)
+}
+
+/// Like [`read`], but waits as long as it takes, because the file may be a pipe from a program that decrypts it.
+pub(crate) fn read_without_deadline(path: &Path, max: u64) -> io::Result<String> {
+    decode(&read_up_to(path, max)?)
+}
+
+fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
     let (text, has_errors) = encoding.decode_without_bom_handling(&bytes[mark..]);
     let Some(at) = text.find(|c| c == '\0' || has_errors && c == '\u{fffd}') else { return Ok(text.into_owned()) };
     let line = text[..at].matches('\n').count() + 1;
@@ -24,8 +32,13 @@ pub fn read_pem(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     Ok(UTF_8.decode(&read_bytes(path, max)?).0.into_owned().into_bytes())
 }
 
+/// Reads a file of at most `max` bytes. Fails with `TimedOut` if it does not respond.
+pub fn read_bytes(path: &Path, max: u64) -> io::Result<Vec<u8>> {
+    crate::slow_file::access(path, move |path| read_up_to(path, max))
+}
+
 /// Limits the number of bytes that are read, because a pipe or a device has no length.
-pub(crate) fn read_bytes(path: &Path, max: u64) -> io::Result<Vec<u8>> {
+fn read_up_to(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if std::fs::File::open(path)?.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
         Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {}; check the path", print_size(max))))

@@ -1,184 +1,142 @@
 //! Persists the state of a destination's translation (running sums or start times) across restarts.
 //!
-//! Invariants: a checkpoint is synced before the cursor enters a segment, and at startup the records between the newest
-//! checkpoint and the cursor are translated again without being sent (ADR 16).
+//! A checkpoint is named after the position from which it is valid. Invariants: a changed state is synced before the
+//! cursor enters the next segment, and at startup the records of the cursor's segment are translated again without
+//! being sent (ADR 16). Records that were handed over to another member leave no trace in the state.
 //!
 //! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile.
 
-use metrics::translate::EMPTY_CHECKPOINT_BYTES;
 use model::Malformed;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use wal::{DestinationId, Log};
+use std::sync::Arc;
+use wal::{DestinationId, Disk, Durability, Log, Volume};
+
+/// Where the state of one tenant is kept, and the position for which it is wanted.
+#[derive(Clone)]
+pub(crate) struct StatePlace {
+    pub(crate) volume: Arc<dyn Volume>,
+    pub(crate) directory: String,
+    pub(crate) log: Log,
+    pub(crate) id: DestinationId,
+    pub(crate) position: u64,
+    /// The state begins anew at this position, because the records before it were handed over.
+    pub(crate) handed_over_upto: u64,
+}
+
+impl StatePlace {
+    fn disk(&self) -> Arc<dyn Disk> {
+        self.volume.disk(&self.directory)
+    }
+
+    /// Returns the position before which the checkpoints have all changes of the state.
+    pub(crate) fn resume_at(&self) -> u64 {
+        // A segment's changes are saved when the next one is read, which a cursor at its first record has not done.
+        let segment = self.log.segment_of(self.position.saturating_sub(1));
+        let start = if segment == 0 { self.position } else { segment };
+        start.max(self.handed_over_upto.min(self.position))
+    }
+}
 
 pub(crate) struct Checkpoints {
-    directory: PathBuf,
-    log: Log,
-    id: DestinationId,
-    /// The first record of the segment that is being read.
+    place: StatePlace,
+    /// The state has the changes of all records before this one.
+    resumes_at: u64,
+    /// The record that is being translated, and the first one of its segment.
+    record: u64,
     segment: u64,
-    /// The sequence numbers of the checkpoints on disk, in ascending order.
+    /// The position after the last record that has changed the state.
+    changed_upto: u64,
+    is_saved: bool,
+    /// The positions of the checkpoints on disk, in ascending order.
     written: Vec<u64>,
 }
 
 impl Checkpoints {
-    /// Passes to `restore` the newest readable checkpoint in `directory` that is not beyond the cursor of `id`.
-    pub(crate) fn open(
-        directory: PathBuf,
-        log: Log,
-        id: DestinationId,
-        restore: impl FnMut(&[u8]) -> Result<(), Malformed>,
-    ) -> Checkpoints {
-        let cursor = log.cursor(&id).unwrap_or_default().seq;
-        let mut checkpoints = Checkpoints { directory, log, id, segment: 0, written: Vec::new() };
-        checkpoints.restore(cursor, restore);
-        checkpoints
-    }
-
-    fn restore(&mut self, cursor: u64, mut restore: impl FnMut(&[u8]) -> Result<(), Malformed>) {
-        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
-        self.written = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-        self.written.sort_unstable();
-        // A segment's checkpoint is written when its first record is read, which a cursor at that record has not done.
-        self.segment = self.log.segment_of(cursor.saturating_sub(1));
-        for seq in self.written.iter().rev().copied().filter(|seq| *seq <= cursor) {
-            let path = self.path(seq);
-            let read = fs::read(&path).map_err(|e| e.to_string());
-            match read.and_then(|bytes| restore(&bytes).map_err(|e| e.to_string())) {
-                Ok(()) => {
-                    self.segment = seq;
-                    return;
-                }
-                Err(error) => {
-                    tracing::error!(
-                        path = %path.display(), error, "failed to read a checkpoint; falling back to an older one"
-                    );
-                }
-            }
+    /// Passes to `restore` the newest readable checkpoint that is not beyond the position. Later ones are deleted,
+    /// because their records are translated again.
+    pub(crate) fn open(place: StatePlace, mut restore: impl FnMut(&[u8]) -> Result<(), Malformed>) -> Checkpoints {
+        let disk = place.disk();
+        let mut written: Vec<u64> = disk.list().into_iter().flatten().filter_map(|name| name.parse().ok()).collect();
+        written.sort_unstable();
+        for void in written.extract_if(.., |seq| *seq > place.position || *seq <= place.handed_over_upto) {
+            let _ = disk.remove(&void.to_string());
         }
+        let mut resumes_at = place.resume_at();
+        for (newer, seq) in written.iter().rev().enumerate() {
+            let bytes = disk.read_file(&seq.to_string()).map_err(|error| error.to_string());
+            let Err(error) = bytes.and_then(|bytes| restore(&bytes).map_err(|error| error.to_string())) else {
+                resumes_at = if newer == 0 { resumes_at.max(*seq) } else { *seq };
+                break;
+            };
+            let path = format!("{}/{seq}", place.directory);
+            tracing::error!(path, error, "failed to read a checkpoint; falling back to an older one");
+        }
+        Checkpoints { place, resumes_at, record: 0, segment: 0, changed_upto: 0, is_saved: true, written }
     }
 
-    /// Returns the record from which everything up to the cursor is to be translated again. Call it before any record.
+    /// Returns the record from which everything up to the position is to be translated again.
     pub(crate) fn resumes_at(&self) -> u64 {
-        self.segment
+        self.resumes_at
     }
 
-    /// Writes a checkpoint of `state` if the next record, `seq`, begins a segment.
-    pub(crate) fn begin_record(&mut self, seq: u64, state: impl FnOnce() -> Vec<u8>) {
-        let segment_start = self.log.segment_of(seq);
-        if segment_start <= self.segment {
+    /// Writes a checkpoint of `state` if it has changed in a segment before that of the next record, `seq`. Returns
+    /// whether the state lacks that record.
+    pub(crate) fn begin_record(&mut self, seq: u64, state: impl FnOnce() -> Vec<u8>) -> bool {
+        self.record = seq;
+        let segment = self.place.log.segment_of(seq);
+        if segment > self.segment {
+            self.segment = segment;
+            self.save(state);
+        }
+        seq >= self.resumes_at
+    }
+
+    /// Notes that the current record changes the state.
+    pub(crate) fn note_change(&mut self) {
+        self.changed_upto = self.record + 1;
+        self.is_saved = false;
+    }
+
+    pub(crate) fn has_changed_since(&self, position: u64) -> bool {
+        self.changed_upto > position
+    }
+
+    fn save(&mut self, state: impl FnOnce() -> Vec<u8>) {
+        if self.is_saved {
             return;
         }
-        self.segment = segment_start;
-        let checkpoint = state();
-        if checkpoint.len() <= EMPTY_CHECKPOINT_BYTES && self.written.is_empty() {
-            return;
-        }
-        match self.write(segment_start, &checkpoint) {
+        match self.place.disk().replace_file(&self.changed_upto.to_string(), &state(), Durability::Synced) {
             Ok(()) => {
-                // An earlier run may have read further and already written this checkpoint.
-                if let Err(at) = self.written.binary_search(&segment_start) {
-                    self.written.insert(at, segment_start);
-                }
+                self.written.push(self.changed_upto);
+                self.is_saved = true;
             }
-            Err(e) => tracing::error!(
-                folder = %self.directory.display(), error = %e,
+            Err(error) => tracing::error!(
+                folder = self.place.directory, %error,
                 "failed to write a checkpoint; a restart will reset delta sums and start times"
             ),
         }
     }
 
     /// Deletes the checkpoints that the synced cursor no longer needs.
-    pub(crate) fn cursor_moved(&mut self) {
-        self.remove_before(self.log.cursor_synced(&self.id).unwrap_or_default().seq);
+    pub(crate) fn remove_obsolete(&mut self) {
+        if self.written.len() < 2 {
+            return;
+        }
+        let cursor = self.place.log.cursor_synced(&self.place.id).unwrap_or_default().seq;
+        let obsolete = self.written.partition_point(|seq| *seq <= cursor).saturating_sub(1);
+        for seq in self.written.drain(..obsolete) {
+            let _ = self.place.disk().remove(&seq.to_string());
+        }
     }
 
     /// Deletes the checkpoints of a tenant whose state is discarded.
-    pub(crate) fn remove_all(&self) {
-        let _ = fs::remove_dir_all(&self.directory);
-    }
-
-    fn remove_before(&mut self, cursor: u64) {
-        let obsolete = self.written.partition_point(|seq| *seq <= cursor).saturating_sub(1);
-        for seq in self.written.drain(..obsolete).collect::<Vec<_>>() {
-            let _ = fs::remove_file(self.path(seq));
+    pub(crate) fn remove_all(&mut self) {
+        let disk = self.place.disk();
+        for seq in self.written.drain(..) {
+            let _ = disk.remove(&seq.to_string());
         }
-    }
-
-    fn path(&self, seq: u64) -> PathBuf {
-        self.directory.join(seq.to_string())
-    }
-
-    fn write(&self, seq: u64, checkpoint: &[u8]) -> io::Result<()> {
-        fs::create_dir_all(&self.directory)?;
-        let path = self.path(seq);
-        let new = self.directory.join("new");
-        let mut file = File::create(&new)?;
-        file.write_all(checkpoint)?;
-        file.sync_all()?;
-        fs::rename(&new, &path)?;
-        sync(&self.directory)
-    }
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::sync::Arc;
-    use wal::simulated_disk::SimulatedDisk;
-    use wal::{Destination, Epoch, LogOptions, NewFrame, NodeId, Space};
-
-    /// Returns a WAL of two segments, and the first sequence number of each.
-    fn two_segments() -> (Log, u64, u64) {
-        let disk = Arc::new(SimulatedDisk::new(1));
-        let start = |counter| {
-            let epoch = Epoch { counter, random: 1 };
-            let space = Space::new(256 << 20, &["metrics"]);
-            let mut nonces = fastrand::Rng::with_seed(counter);
-            let options = LogOptions::new("metrics", NodeId([1; 16]), epoch, space, Box::new(move || nonces.u64(..)));
-            let (log, _) = Log::open(disk.clone(), options, 1).unwrap();
-            log.register(&[Destination { kind: "sink".into(), name: "a".into(), ..Default::default() }], 1).unwrap();
-            for _ in 0..3 {
-                assert!(log.append(NewFrame { parts: &[b"x"], items: 1, ..Default::default() }).is_ok());
-                let _ = log.commit(1).unwrap();
-            }
-            log
-        };
-        let first = start(1).segment_of(u64::MAX);
-        let log = start(2);
-        let second = log.segment_of(u64::MAX);
-        assert!(first < second);
-        (log, first, second)
-    }
-
-    fn open(directory: &Path, log: &Log, cursor: u64) -> Checkpoints {
-        let mut checkpoints =
-            Checkpoints::open(directory.into(), log.clone(), DestinationId::new("sink", "a"), |_| Ok(()));
-        checkpoints.restore(cursor, |_| Ok(()));
-        checkpoints
-    }
-
-    #[test]
-    fn a_checkpoint_that_two_runs_have_written_is_kept() {
-        let (log, first, second) = two_segments();
-        let directory = tempfile::tempdir().unwrap();
-        for synced_cursor in [first, second] {
-            let mut checkpoints = open(directory.path(), &log, first);
-            checkpoints.begin_record(second, || vec![1; EMPTY_CHECKPOINT_BYTES + 1]);
-            checkpoints.remove_before(synced_cursor);
-            assert!(checkpoints.path(second).exists());
+        // The directory of the default tenant holds those of the others.
+        if self.place.volume.directories(&self.place.directory).is_empty() {
+            let _ = self.place.volume.remove_directory(&self.place.directory);
         }
-    }
-
-    #[test]
-    fn a_cursor_at_the_beginning_of_a_segment_without_a_checkpoint_reads_the_segment_before() {
-        let (log, first, second) = two_segments();
-        let directory = tempfile::tempdir().unwrap();
-        assert_eq!(open(directory.path(), &log, second).resumes_at(), first);
     }
 }

@@ -5,8 +5,9 @@ use crate::loki::{self, StreamRates};
 use crate::pyroscope::Packer;
 use crate::remote_write::series::SeriesEncoder;
 use crate::series_as_otlp::SeriesAsOtlp;
+use crate::settings::DeliverySettings;
 use crate::transform::{EncodePosition, LokiEncoders, PushBatch, RecipientFilter, SpecialStreams};
-use config::{Compression, Config, DestinationRef};
+use config::{Compression, DestinationRef};
 use logs::chunk::join::LineAssembler;
 use model::signal::Signal;
 use retry::{Options, Order};
@@ -19,10 +20,6 @@ use wal::Frame;
 const LOKI_ORDER: Order = Order::Within(Duration::from_secs(1_800));
 /// The `patience` of destinations that cannot configure it.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// The maximum amount of data that is resent after a crash because an earlier request was still failing.
-const LEAD_BYTES_MAX: u64 = 64 << 20;
-/// The number of members of a cluster that are assumed to send each stream. The chart scales up to this many.
-const MEMBERS_ASSUMED: usize = 6;
 
 pub(crate) enum Encoding {
     Loki(Box<LokiEncoders>, StreamRates),
@@ -34,18 +31,12 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     /// Returns `None` for remote write, whose encoding has state on disk, and for another gateway.
-    pub(crate) fn stateless(
-        config: &Config,
-        store: &Store,
-        to: DestinationRef<'_>,
-        signal: Signal,
-    ) -> Option<Encoding> {
-        match to {
+    pub(crate) fn stateless(settings: &DeliverySettings, store: &Store, signal: Signal) -> Option<Encoding> {
+        match settings.to() {
             DestinationRef::Loki(to) => {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
-                let encoder = Box::new(LokiEncoders::new(loki::encoder(to, file_lines::labels(config)), cores));
-                let gateways = if config.cluster.is_some() { MEMBERS_ASSUMED } else { 1 };
-                Some(Encoding::Loki(encoder, StreamRates::new(store.shards(signal).len() * gateways)))
+                let encoder = Box::new(LokiEncoders::new(loki::encoder(to, settings.files.clone()), cores));
+                Some(Encoding::Loki(encoder, StreamRates::new(store.shards(signal).len() * settings.gateways)))
             }
             DestinationRef::Otlp(to) => {
                 Some(Encoding::Otlp((to.series && signal == Signal::Metrics).then(Box::default), to.compression))
@@ -73,11 +64,11 @@ impl Encoding {
         }
     }
 
-    /// Notes that the frames up to `seq` have nothing more for this encoding, so that its checkpoints keep up.
+    /// Notes that the frames before `seq` have nothing more for this encoding, so that its checkpoints keep up.
     pub(crate) fn pass(&mut self, seq: u64) {
         match self {
             Encoding::Series(encoder) => encoder.begin_record(seq),
-            Encoding::Otlp(Some(series), _) => series.begin_record(seq),
+            Encoding::Otlp(Some(series), _) => drop(series.begin_record(seq)),
             Encoding::Otlp(None, _) | Encoding::Loki(..) | Encoding::Pyroscope(_) => {}
         }
     }
@@ -111,13 +102,15 @@ impl Encoding {
 }
 
 /// Returns an empty assembler for the lines of files, with the destination's maximum line length.
-pub(crate) fn line_assembler(config: &Config, to: DestinationRef<'_>) -> LineAssembler {
+pub(crate) fn line_assembler(settings: &DeliverySettings) -> LineAssembler {
+    let to = settings.to();
     let line_bytes =
         if let DestinationRef::Loki(to) = to { to.limits.line as usize } else { file_lines::OTLP_LINE_BYTES };
-    file_lines::assembler(config, line_bytes)
+    file_lines::assembler(settings.open_line_bytes, line_bytes)
 }
 
-pub(crate) fn retry_options(config: &Config, to: DestinationRef<'_>, signal: Signal) -> Options {
+pub(crate) fn retry_options(settings: &DeliverySettings, signal: Signal) -> Options {
+    let to = settings.to();
     let defaults = Options {
         order: Order::Any,
         is_idempotent: false,
@@ -125,7 +118,7 @@ pub(crate) fn retry_options(config: &Config, to: DestinationRef<'_>, signal: Sig
         concurrency: if signal == Signal::Profiles { 8 } else { 4 },
         request_bytes: usize::MAX,
         window_bytes: if to.tenant_choice().is_some() { 4 << 20 } else { 10 << 20 },
-        lead_bytes: LEAD_BYTES_MAX.min(config.storage.max / 16),
+        lead_bytes: settings.lead_bytes,
         patience: PATIENCE,
     };
     match to {

@@ -7,10 +7,11 @@ use crate::backend::Backend;
 use crate::body::Body;
 use crate::otlp;
 use crate::response::Response;
+use crate::transport::Transport;
 use config::Compression;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue};
-use net::http::{HttpClient, NoReply, RESPONSE_BYTES_MAX, Reply};
+use net::http::{NoReply, RESPONSE_BYTES_MAX, Reply};
 use retry::{Failure, Meaning, Status};
 use std::io::Read;
 use tonic::Code;
@@ -28,7 +29,7 @@ impl GrpcMethod {
 
     pub(crate) async fn call(
         &self,
-        client: &HttpClient,
+        client: &dyn Transport,
         mut headers: HeaderMap,
         message: Body,
         backend: &Backend,

@@ -81,12 +81,23 @@ struct PartialSuccess {
     error_message: String,
 }
 
-/// Adds the number of rejected records to a success. A body that is not OTLP, such as a short text, rejects none.
-pub(crate) fn read_partial_success(response: &mut Response, body: &[u8]) {
-    if let Some(partial) = ExportResponse::decode(body).ok().and_then(|body| body.partial_success) {
-        response.rejected = partial.rejected.max(0) as u64;
-        response.message = partial.error_message;
-    }
+/// Some receivers respond in OTLP's JSON encoding, whatever the request's.
+fn partial_success_in_json(body: &[u8]) -> Option<PartialSuccess> {
+    let body: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let members = body.get("partialSuccess").or_else(|| body.get("partial_success"))?.as_object()?;
+    let member = |prefix: &str| members.iter().find(|(name, _)| name.starts_with(prefix)).map(|(_, value)| value);
+    let rejected = member("rejected").and_then(|count| count.as_i64().or_else(|| count.as_str()?.parse().ok()));
+    let error_message = member("error").and_then(serde_json::Value::as_str).unwrap_or_default().to_owned();
+    Some(PartialSuccess { rejected: rejected.unwrap_or_default(), error_message })
+}
+
+/// Adds the number of rejected records to a success. Returns whether the body is an export response that has one.
+pub(crate) fn read_partial_success(response: &mut Response, body: &[u8]) -> bool {
+    let partial = ExportResponse::decode(body).ok().and_then(|body| body.partial_success);
+    let Some(partial) = partial.or_else(|| partial_success_in_json(body)) else { return false };
+    response.rejected = partial.rejected.max(0) as u64;
+    response.message = partial.error_message;
+    true
 }
 
 pub(crate) fn status_message(body: &[u8]) -> Option<String> {

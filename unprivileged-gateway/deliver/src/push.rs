@@ -7,13 +7,15 @@ use metrics::remote_write::{self, ItemCounts, Protocol};
 use metrics::translate::to_otlp::samples_in;
 use model::divide;
 use model::otlp::RequestKind;
-use retry::{Placed, Record, Request};
+use retry::{Record, Request};
 use std::ops::Range;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of streams that are listed in a message.
 const NAMED_STREAMS_MAX: usize = 20;
+/// A larger body is a considerable part of the buffer that it shares.
+const DETACHED_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Push {
@@ -32,8 +34,8 @@ pub(crate) struct Push {
     pub(crate) original: Option<Bytes>,
     /// The sequence numbers of the frames that contain its records.
     pub(crate) seqs: Range<u64>,
-    /// The id of its batch in the cursor tracker.
-    pub(crate) batch: u64,
+    /// The id of the portion from which it was encoded.
+    pub(crate) portion: u64,
 }
 
 /// How the contents of a request relate to the records in the WAL.
@@ -90,7 +92,7 @@ impl Push {
         let (streams, queues, unconfirmed, original) = Default::default();
         let content = Content::Records;
         let bytes = body.len();
-        Push { form, content, bytes, body, items, streams, queues, unconfirmed, original, seqs, batch: 0 }
+        Push { form, content, bytes, body, items, streams, queues, unconfirmed, original, seqs, portion: 0 }
     }
 
     pub(crate) fn holding(self, content: Content) -> Push {
@@ -134,6 +136,20 @@ impl Push {
         }
     }
 
+    /// Returns the number of its items that stand for records of the WAL.
+    pub(crate) fn counted_items(&self) -> u64 {
+        if self.content == Content::StartZeros { 0 } else { self.items }
+    }
+
+    /// Copies a small body, which may otherwise keep a whole read of the WAL in memory.
+    pub(crate) fn detach(&mut self) {
+        for body in self.original.iter_mut().chain([&mut self.body]) {
+            if body.len() <= DETACHED_BYTES_MAX && !body.is_unique() {
+                *body = Bytes::copy_from_slice(body);
+            }
+        }
+    }
+
     /// Returns the parts of a remote-write request. Other forms have none.
     pub(crate) fn target_parts(&self) -> &[TargetPart] {
         if let Form::Series(_, parts) = &self.form { parts } else { &[] }
@@ -161,16 +177,10 @@ impl Push {
     /// Returns a Loki push with some entries of this one.
     pub(crate) fn with_entries(&self, push: logs::loki::Push, is_late: bool) -> Push {
         Push {
-            batch: self.batch,
+            portion: self.portion,
             unconfirmed: self.unconfirmed.clone(),
             ..Push::loki(push, is_late, self.seqs.clone())
         }
-    }
-}
-
-impl Placed for Push {
-    fn positions(&self) -> Range<u64> {
-        self.seqs.clone()
     }
 }
 
@@ -237,7 +247,7 @@ impl Request for Push {
                 split.into_iter().map(|parts| Push::series(*protocol, parts)).collect()
             }
         };
-        let part_of_this = |push: Push| Push { batch: self.batch, ..push.holding(self.content) };
+        let part_of_this = |push: Push| Push { portion: self.portion, ..push.holding(self.content) };
         (pushes.len() == parts).then(|| pushes.into_iter().map(part_of_this).collect())
     }
 }
@@ -248,6 +258,17 @@ mod tests {
     use model::wire::put_bytes;
     use retry::{Engine, Next, Options, Order};
     use std::time::{Duration, Instant};
+
+    #[test]
+    fn the_parts_of_a_push_have_its_content_and_its_portion() {
+        let mut records = Vec::new();
+        put_bytes(&mut records, 2, &[2 << 3 | 2, 0].repeat(2));
+        let mut body = Vec::new();
+        put_bytes(&mut body, 1, &records);
+        let whole = Push::otlp(RequestKind::Logs, body.into(), 2, 0..1).holding(Content::StartZeros);
+        let parts = Push { portion: 7, ..whole }.partition(&[0, 1], 2).unwrap();
+        assert!(parts.iter().all(|part| (part.items, part.counted_items(), part.portion) == (1, 0, 7)));
+    }
 
     #[test]
     fn a_busy_stream_is_sent_alone_if_a_split_has_removed_the_last_stream() {

@@ -5,6 +5,7 @@
 
 use crate::encoding::{Encoding, line_assembler};
 use crate::sender::{Attempt, Sender};
+use crate::settings::DeliverySettings;
 use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
 use bytes::Bytes;
 use config::{Config, DestinationRef};
@@ -24,8 +25,7 @@ use std::time::{Duration, Instant};
 use store::Store;
 use store::frame_codec::{self, DecodedFrame};
 use store::quarantine::Header;
-use store::reader::file_lines;
-use store::reader::router::{Router, Split};
+use store::reader::router::{Parts, Router};
 use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
 
 /// A replay of the quarantine waits this long for a backend that limits its rate.
@@ -76,7 +76,8 @@ impl ReplaySender {
     pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<ReplaySender, SetupError> {
         let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
         let to = config.send.find(id.as_str()).ok_or_else(|| failed("it is not in the configuration".into()))?;
-        let router = Router::new(config, id, to, signal).map_err(|error| failed(error.to_string()))?;
+        let settings = DeliverySettings::new(config, id, to);
+        let router = settings.router(signal).map_err(|error| failed(error.to_string()))?;
         let mut series = None;
         let sender = match to {
             // The quarantine holds requests of protocol 1, which every receiver supports.
@@ -88,8 +89,8 @@ impl ReplaySender {
             }
             _ => Sender::new(id.as_str(), to, signal)?,
         };
-        let encoding = Encoding::stateless(config, store, to, signal);
-        let files = file_lines::labels(config);
+        let encoding = Encoding::stateless(&settings, store, signal);
+        let files = settings.files.clone();
         Ok(ReplaySender {
             id: id.clone(),
             signal,
@@ -98,13 +99,13 @@ impl ReplaySender {
             series,
             router,
             files,
-            assembler: line_assembler(config, to),
+            assembler: line_assembler(&settings),
         })
     }
 
     /// Returns the frames of each tenant, without those that the destination does not want. A destination without a
     /// route has one tenant with an empty name.
-    fn split(&mut self, frames: &[Frame]) -> Split {
+    fn split(&mut self, frames: &[Frame]) -> Parts {
         let Some(router) = &self.router else { return [(Target::Tenant(String::new()), frames.to_vec())].into() };
         let mut split = router.split(frames, &mut self.assembler);
         split.remove(&Target::Unwanted);
@@ -227,7 +228,7 @@ impl ReplaySender {
 
 fn tenant_of(target: Target) -> Result<String, String> {
     match target {
-        Target::Tenant(name) => Ok(name),
+        Target::Tenant(name) | Target::ExcessTenant(name) => Ok(name),
         Target::InvalidTenant(name) => Err(format!("the tenant {name:?} is not {}", model::tenant::SYNTAX)),
         Target::Unwanted => Err("the destination's `where` does not select these records".to_owned()),
     }

@@ -4,6 +4,7 @@ use crate::backend::Backend;
 use crate::body::Body;
 use crate::grpc::GrpcMethod;
 use crate::response::Response;
+use crate::transport::Transport;
 use crate::{otlp, pyroscope_ingest, remote_write};
 use config::{Compression, DestinationRef, SecretMask};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
@@ -14,6 +15,7 @@ use net::client_tls::Alpn;
 use net::credentials::{Authorization, Credentials};
 use net::http::{ClientOptions, HttpClient, NoReply, SetupError, destination_settings};
 use retry::Status;
+use std::sync::Arc;
 
 const TENANT: HeaderName = HeaderName::from_static("x-scope-orgid");
 
@@ -41,9 +43,10 @@ pub(crate) struct Sender {
     headers: HeaderMap,
     tenant: Option<String>,
     credentials: Credentials,
-    client: HttpClient,
+    client: Arc<dyn Transport>,
     grpc: Option<GrpcMethod>,
     backend: Backend,
+    success_texts: Vec<String>,
 }
 
 impl Sender {
@@ -96,7 +99,21 @@ impl Sender {
         let client = HttpClient::new(destination_settings(to.common()), options).ready_for(&url);
         let client = client.map_err(|source| SetupError::Tls { destination: id.to_owned(), source })?;
         let credentials = Credentials::new(id, &url, to.common())?;
-        Ok(Sender { url, headers, tenant: to.tenant().map(str::to_owned), credentials, client, grpc, backend })
+        Ok(Sender {
+            url,
+            headers,
+            tenant: to.tenant().map(str::to_owned),
+            credentials,
+            client: Arc::new(client),
+            grpc,
+            backend,
+            success_texts: to.common().success_texts.clone(),
+        })
+    }
+
+    /// Replaces the network, if a transport is given.
+    pub(crate) fn through(self, transport: Option<Arc<dyn Transport>>) -> Sender {
+        Sender { client: transport.unwrap_or(self.client), ..self }
     }
 
     /// Returns the URL that requests are sent to. It may contain credentials.
@@ -158,7 +175,7 @@ impl Sender {
         if let Some(method) = &self.grpc {
             let mut headers = authorization.headers.clone();
             headers.extend(tenant);
-            return method.call(&self.client, headers, given, &self.backend).await;
+            return method.call(&*self.client, headers, given, &self.backend).await;
         }
         let mut headers = self.headers.clone();
         let mut body = given.bytes().clone();
@@ -184,6 +201,7 @@ impl Sender {
             headers.append(name, value.clone());
         }
         transmission.bytes = body.len() as u64;
-        Ok(self.backend.response(&self.client.post(&transmission.url, headers, body).await?, attempt.items))
+        let reply = self.client.post(&transmission.url, headers, body).await?;
+        Ok(self.backend.response(&reply, attempt.items, &self.success_texts))
     }
 }

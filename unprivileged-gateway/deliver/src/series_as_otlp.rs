@@ -2,14 +2,13 @@
 //!
 //! Frames must come once each and in order, because the start times of counters depend on them.
 
-use crate::checkpoints::Checkpoints;
+use crate::checkpoints::{Checkpoints, StatePlace};
 use crate::otlp::REQUEST_BYTES;
 use metrics::translate::to_otlp::{Round, SeriesSource, SeriesTranslator};
 use model::Malformed;
 use model::envelope::{FrameKind, IntakeMetadata};
-use std::path::PathBuf;
 use store::frame_codec::{self, DecodedFrame};
-use wal::{DestinationId, Frame, Log};
+use wal::Frame;
 
 /// The rule for samples that OTLP cannot express, such as native gauge histograms.
 pub(crate) const NO_OTLP_FORM: &str = "no_otlp_form";
@@ -22,22 +21,24 @@ pub(crate) struct SeriesAsOtlp {
 }
 
 impl SeriesAsOtlp {
-    /// `directory` holds the destination's checkpoints.
-    pub(crate) fn open(directory: PathBuf, log: Log, id: DestinationId) -> SeriesAsOtlp {
+    pub(crate) fn open(place: StatePlace) -> SeriesAsOtlp {
         let mut translator = SeriesTranslator::default();
-        let checkpoints = Checkpoints::open(directory, log, id, |checkpoint| translator.restore(checkpoint));
+        let checkpoints = Checkpoints::open(place, |checkpoint| translator.restore(checkpoint));
         SeriesAsOtlp { translator, checkpoints: Some(checkpoints) }
     }
 
-    /// Call it before each frame of the WAL, whatever its kind.
-    pub(crate) fn begin_record(&mut self, seq: u64) {
-        if let Some(checkpoints) = &mut self.checkpoints {
-            checkpoints.begin_record(seq, || self.translator.checkpoint());
-        }
+    /// Call it before each frame of the WAL, whatever its kind. Returns whether the start times lack that frame.
+    pub(crate) fn begin_record(&mut self, seq: u64) -> bool {
+        self.checkpoints
+            .as_mut()
+            .is_none_or(|checkpoints| checkpoints.begin_record(seq, || self.translator.checkpoint()))
     }
 
     /// Translates as many points of a frame as fit into one request, starting at index `from`.
     pub(crate) fn round(&mut self, intake_meta: &IntakeMetadata, raw: &[u8], from: usize) -> Result<Round, Malformed> {
+        if let Some(checkpoints) = &mut self.checkpoints {
+            checkpoints.note_change();
+        }
         let origin = if intake_meta.is_pushed() { SeriesSource::RemoteWrite } else { SeriesSource::Scrape };
         let received_ms = (intake_meta.received_at / 1_000_000) as i64;
         self.translator.round(raw, origin, received_ms, from, REQUEST_BYTES)
@@ -46,7 +47,9 @@ impl SeriesAsOtlp {
     /// Updates the start times from frames that are not sent.
     pub(crate) fn skip(&mut self, frames: &[Frame]) {
         for frame in frames {
-            self.begin_record(frame.seq);
+            if !self.begin_record(frame.seq) {
+                continue;
+            }
             let Ok(DecodedFrame { kind: FrameKind::Series, intake_meta, raw }) = frame_codec::open(frame) else {
                 continue;
             };

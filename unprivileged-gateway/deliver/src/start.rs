@@ -1,134 +1,145 @@
-//! Starts one thread per destination, signal and shard, so that a slow transform or a stuck backend never shares a
-//! thread with intake.
+//! A destination as a component. It has one thread for each signal and shard, so that a slow transform or a stuck
+//! backend never shares a thread with intake.
 
-use crate::encoding::{Encoding, line_assembler, retry_options};
+use crate::encoding::{line_assembler, retry_options};
+use crate::encodings::Encodings;
 use crate::remote_write::concurrency_limit::ConcurrencyLimit;
-use crate::remote_write::series::SeriesEncoder;
-use crate::run::{DestinationLoop, ProgressFile, Setup, TenantSetup};
+use crate::remote_write::series;
+use crate::run::{DestinationLoop, Roster, SavedProgress, Setup};
 use crate::sender::Sender;
-use crate::series_as_otlp::SeriesAsOtlp;
-use config::{Compression, Config, DestinationKind, DestinationRef};
-use model::signal::Signal;
+use crate::settings::DeliverySettings;
+use crate::transport::Transport;
+use component::{Component, PrepareError, Prepared, Role, Task};
+use config::{Config, DestinationRef};
+use metrics::remote_write;
 use net::client_tls::quic_config;
 use net::http::SetupError;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::JoinHandle;
-use store::reader::file_lines;
+use std::time::Duration;
+use store::budget::Budget;
+use store::reader::progress::{Generation, Progress, ProgressFiles, read_old};
 use store::reader::router::Router;
-use store::release::Recipient;
-use store::{Ledger, Store};
+use store::reader::stall::StallWatch;
+use store::{SignalLog, Store};
 use tokio_util::sync::CancellationToken;
-use wal::{DestinationId, Log};
-use xxhash_rust::xxh3::xxh3_64;
 
-/// Starts every configured destination except other gateways, which have their own loop.
-///
-/// Fails if a destination's certificates or headers are invalid, or a thread cannot be spawned. The caller must then
-/// signal `stop` to end the threads that were already started.
-pub fn start(config: &Config, store: &Store, stop: &CancellationToken) -> Result<Vec<JoinHandle<()>>, SetupError> {
-    let mut threads = Vec::new();
-    for (name, to) in config.send.all().filter(|(_, to)| to.kind() != DestinationKind::Edge) {
-        let id = DestinationId::new(to.kind().name(), name);
-        let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
-        for shard in store.logs().filter(|shard| to.signals().contains(&shard.signal)) {
-            let signal = shard.signal;
-            let log = shard.log.clone();
-            let ledger = shard.ledger(&id).ok_or_else(|| failed("it is not registered in the WAL".into()))?;
-            let directory = state_directory(config, name, to, signal);
-            let stateful = stateful_encodings(config, to, log.clone(), ledger.clone());
-            let encoding = match &directory {
-                Some(directory) => Some(stateful(directory.clone()).map_err(&failed)?),
-                None => Encoding::stateless(config, store, to, signal),
-            };
-            let tenants = to.tenant_choice().map(|choice| {
-                let directory = directory.map(|directory| directory.join("tenants"));
-                let entries = directory.iter().flat_map(std::fs::read_dir).flatten().flatten();
-                let known = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-                TenantSetup {
-                    patience: choice.patience,
-                    known,
-                    encoding_of: Box::new(move |tenant| stateful(directory.as_ref()?.join(tenant)).ok()),
-                    progress: progress_file(config, to, &id, &log),
-                    store: store.clone(),
-                }
-            });
-            let concurrency = if let DestinationRef::RemoteWrite(to) = to {
-                Some(ConcurrencyLimit::new(to.limits.requests))
-            } else {
-                None
-            };
-            let setup = Setup {
-                id: id.clone(),
-                signal,
-                node: config.node.name.clone(),
-                log,
-                rounds: shard.committer.rounds(),
-                encoding: encoding.ok_or_else(|| failed("its protocol has no encoder".into()))?,
-                sender: Arc::new(Sender::new(id.as_str(), to, signal)?),
-                options: retry_options(config, to, signal),
-                concurrency,
-                recipient: Recipient::new(config, &id),
-                router: Router::new(config, &id, to, signal).map_err(|error| failed(error.to_string()))?,
-                tenants,
-                ledger,
-                quarantine: store.quarantine().clone(),
-                on_quarantine_full: to.common().on_quarantine_full,
-                stop: stop.clone(),
-                files: file_lines::labels(config),
-                assembler: line_assembler(config, to),
-            };
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.map_err(|e| failed(format!("failed to create the async runtime: {e}")))?;
-            let thread = std::thread::Builder::new().name(format!("{name}/{}", shard.log.name()));
-            let thread = thread.spawn(move || runtime.block_on(DestinationLoop::new(setup).run()));
-            threads.push(thread.map_err(|e| failed(format!("failed to spawn the delivery thread: {e}")))?);
-        }
+/// A destination with a backlog has stalled if it makes no attempt for this long beyond its `timeout`.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+
+/// What delivery shares with the rest of the gateway.
+#[derive(Clone)]
+pub struct DeliveryServices {
+    pub store: Store,
+    pub budget: Budget,
+    /// If it is set, all requests go there and not to the network.
+    pub transport: Option<Arc<dyn Transport>>,
+}
+
+impl DeliveryServices {
+    pub fn new(store: Store, budget: Budget) -> DeliveryServices {
+        DeliveryServices { store, budget, transport: None }
     }
-    Ok(threads)
 }
 
-/// Returns the directory for the checkpoints of a destination whose encoding depends on earlier frames.
-fn state_directory(config: &Config, name: &str, to: DestinationRef<'_>, signal: Signal) -> Option<PathBuf> {
-    let kind = match to {
-        DestinationRef::RemoteWrite(_) => "sums",
-        DestinationRef::Otlp(to) if to.series && signal == Signal::Metrics => "starts",
-        _ => return None,
-    };
-    Some(config.storage.path.join(kind).join(name))
+impl Component for DeliverySettings {
+    type Services = DeliveryServices;
+    const ROLE: Role = Role::Destination;
+
+    fn name(&self) -> String {
+        self.recipient.section()
+    }
+
+    fn secrets(&self) -> Vec<PathBuf> {
+        self.to().common().certificate_files()
+    }
+
+    fn prepare(&self, services: &DeliveryServices, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let shards = services.store.logs().filter(|shard| self.to().signals().contains(&shard.signal));
+        let tasks: Result<Vec<Task>, SetupError> = shards.map(|shard| self.task(services, shard, stop)).collect();
+        let limit = self.to().common().timeout + STALLED_AFTER;
+        let mut watch = StallWatch::new(services.store.clone(), self.id().clone(), limit);
+        Ok(Prepared { stall_check: Some(Box::new(move || watch.check())), ..tasks?.into() })
+    }
 }
 
-/// Returns a function that opens such an encoding with the checkpoints in a directory. Each tenant has its own.
-fn stateful_encodings(
-    config: &Config,
-    to: DestinationRef<'_>,
-    log: Log,
-    ledger: Arc<Ledger>,
-) -> impl Fn(PathBuf) -> Result<Encoding, String> + Send + use<> {
-    let receiver = if let DestinationRef::RemoteWrite(to) = to { Some(to.clone()) } else { None };
-    let compression = if let DestinationRef::Otlp(to) = to { to.compression } else { Compression::None };
-    let translation = config.translate_options(receiver.as_ref());
-    move |directory| {
-        Ok(match &receiver {
-            Some(to) => {
-                let encoder = SeriesEncoder::new(to, translation.clone(), directory, log.clone(), ledger.clone());
-                Encoding::Series(Box::new(encoder.map_err(|e| format!("write_relabel: {e}"))?))
+/// What a loop needs that can fail to be made. It is made before the old loop is stopped.
+struct Checked {
+    sender: Sender,
+    router: Option<Router>,
+    series: Option<remote_write::Options>,
+}
+
+impl DeliverySettings {
+    fn task(
+        &self,
+        services: &DeliveryServices,
+        shard: &SignalLog,
+        stop: &CancellationToken,
+    ) -> Result<Task, SetupError> {
+        let failed = |why: String| SetupError::Other { destination: self.id().to_string(), why };
+        let signal = shard.signal;
+        let number = shard.shard;
+        let series = if let DestinationRef::RemoteWrite(to) = self.to() { Some(series::options(to)) } else { None };
+        let checked = Checked {
+            sender: Sender::new(self.id().as_str(), self.to(), signal)?.through(services.transport.clone()),
+            router: self.router(signal).map_err(|error| failed(error.to_string()))?,
+            series: series.transpose().map_err(|error| failed(format!("write_relabel: {error}")))?,
+        };
+        let settings = self.clone();
+        let store = services.store.clone();
+        let budget = services.budget.clone();
+        let stop = stop.clone();
+        Ok(Task::thread(format!("{}/{}", self.id().name(), shard.log.name()), async move || {
+            if let Some(delivery) = settings.new_loop(checked, &store, &store.shards(signal)[number], &budget, stop) {
+                delivery.run().await;
             }
-            None => Encoding::Otlp(
-                Some(Box::new(SeriesAsOtlp::open(directory, log.clone(), ledger.id.clone()))),
-                compression,
-            ),
-        })
+        }))
     }
-}
 
-fn progress_file(config: &Config, to: DestinationRef<'_>, id: &DestinationId, log: &Log) -> ProgressFile {
-    let registered_at =
-        log.stats().destinations.into_iter().find(|known| known.id == *id).map(|known| known.registered_at);
-    let owner =
-        xxh3_64(format!("{registered_at:?} {:?} {:?}", to.route(), file_lines::labels(config).files).as_bytes());
-    let name = format!("{}.{}.json", id.as_str().replace('/', "."), log.name());
-    ProgressFile::open(config.storage.path.join("tenants").join(name), owner)
+    /// Returns `None` if the destination is not registered in the WAL.
+    fn new_loop(
+        &self,
+        checked: Checked,
+        store: &Store,
+        shard: &SignalLog,
+        budget: &Budget,
+        stop: CancellationToken,
+    ) -> Option<DestinationLoop> {
+        let id = self.id();
+        let to = self.to();
+        let files = ProgressFiles::new(store, &shard.log, id);
+        let rules = Generation { routing: to.routing(), labels: self.files.files.clone(), ..Generation::default() };
+        let mut progress = files.read();
+        if progress == Progress::default() && to.tenant_choice().is_some() {
+            progress.generations.extend(read_old(store, &shard.log, id, &rules));
+        }
+        let requests = if let DestinationRef::RemoteWrite(to) = to { Some(to.limits.requests) } else { None };
+        let roster = Roster {
+            encodings: Encodings::new(self, checked.series, store, shard, files.handed_over_upto())?,
+            options: retry_options(self, shard.signal),
+            concurrency: requests.map(ConcurrencyLimit::new),
+            patience: to.tenant_choice().map(|choice| choice.patience),
+            tenants_max: to.tenant_choice().map(|_| self.tenants_max),
+        };
+        let setup = Setup {
+            id: id.clone(),
+            signal: shard.signal,
+            node: self.node.clone(),
+            store: store.clone(),
+            log: shard.log.clone(),
+            rounds: shard.committer.rounds(),
+            sender: Arc::new(checked.sender),
+            recipient: self.recipient.clone(),
+            router: checked.router.map(Arc::new),
+            ledger: shard.ledger(id)?,
+            on_quarantine_full: to.common().on_quarantine_full,
+            stop,
+            files: self.files.clone(),
+            assembler: line_assembler(self),
+        };
+        Some(DestinationLoop::new(setup, roster, SavedProgress { files, rules, progress }, budget.for_delivery()))
+    }
 }
 
 /// Checks the certificates and headers of every destination in `config`, without starting any.

@@ -7,9 +7,9 @@ use crate::job_template::JobTemplate;
 use crate::target_groups::{self, Syntax};
 use crate::{JobRegistry, Jobs};
 use config::FileSdJob;
+use config::FileVersion;
 use metrics::relabel::RuleError;
 use model::labels::Labels;
-use net::tls::FileVersion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -149,10 +149,9 @@ fn matching(path: &Path) -> Result<Vec<PathBuf>, String> {
         return Ok(vec![path.to_owned()]);
     }
     let directory = path.parent().unwrap_or(Path::new("."));
-    let listed =
-        std::fs::read_dir(directory).map_err(|e| format!("cannot read the directory {}: {e}", directory.display()))?;
-    let files = listed.filter_map(Result::ok).map(|entry| entry.path()).filter(|file| is_named(path, file));
-    let files: Vec<PathBuf> = files.take(FILES_MAX + 1).collect();
+    let pattern = path.to_owned();
+    let files = config::slow_file::list(directory, FILES_MAX + 1, move |file| is_named(&pattern, file));
+    let files = files.map_err(|e| format!("cannot read the directory {}: {e}", directory.display()))?;
     if files.len() > FILES_MAX {
         Err(format!("{} matches more than {FILES_MAX} files; merge them, or use more patterns", path.display()))
     } else {

@@ -1,32 +1,24 @@
 //! The addresses and warnings that the gateway prints when it has started.
 
+use component::Endpoint;
 use config::{Auth, Config, Listener, Loaded};
 use model::signal::Signal;
-use receive::listener::LocalAddress;
 use store::Store;
 use telemetry::source::Source;
 
 /// Prints the startup summary on stdout. It is meant for people; programs should read `/api/v1/status`.
-pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[LocalAddress]) {
+pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, listeners: &[Endpoint]) {
     let config: &Config = &loaded.config;
     let state =
         if loaded.built_in() { "running without a configuration; no data leaves this machine" } else { "running" };
-    let listener_of = |source| LocalAddress::find(listeners, source);
+    let listener_of = |source| listeners.iter().find(|endpoint| endpoint.source == source);
     let address_of = |source| listener_of(source).map_or("off".to_owned(), |local| local.address.to_string());
     println!("gateway {}  {state}", env!("CARGO_PKG_VERSION"));
     println!("  web UI      {url}");
     println!("  OTLP        grpc {}   http {}", address_of(Source::OtlpGrpc), address_of(Source::OtlpHttp));
-    if let Some(local) = listener_of(Source::RemoteWrite) {
-        println!("  Prometheus  {}{} (remote write)", local.url(), receive::remote_write::PATH);
-    }
-    if let Some(local) = listener_of(Source::Loki) {
-        println!("  Loki push   {}{}", local.url(), receive::loki::PATH);
-    }
-    if let Some(urls) = receive::syslog::urls(listeners) {
-        println!("  syslog      {urls}");
-    }
-    if let Some(local) = listener_of(Source::Edge) {
-        println!("  edges       {} (QUIC, with certificates)", local.address);
+    for same in listeners.chunk_by(|one, other| one.label == other.label).filter(|same| same[0].label != "OTLP") {
+        let urls: Vec<&str> = same.iter().map(|endpoint| endpoint.url.as_str()).collect();
+        println!("  {:<11} {}{}", same[0].label, urls.join(", "), same[0].remark);
     }
     println!("  WAL         {} (at most {})", config.storage.path.display(), format_size(config.storage.max));
     for destination in config.sent_without_tls() {

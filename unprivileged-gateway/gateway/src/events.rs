@@ -3,6 +3,7 @@
 //! The entries of a batch are followed by an empty frame for each position, in the same group commit. The WAL keeps
 //! that position like a journal's cursor, so a gateway that restarts knows its last batch even if the Lease does not.
 
+use component::{Component, PrepareError, Prepared, Role, Task};
 use config::Config;
 use discovery::kubernetes::Status;
 use discovery::kubernetes::events::{Entry, EventReader, EventSink, Timing};
@@ -12,7 +13,7 @@ use model::signal::Signal;
 use std::collections::BTreeMap;
 use store::intake::{IncomingFrame, Refusal};
 use store::received::ReceivedLogs;
-use store::{AppendResult, Store};
+use store::{AppendResult, Store, destinations_of};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio_util::sync::CancellationToken;
@@ -21,17 +22,56 @@ use wal::{FrameOrigin, Stream};
 /// The default of the label `job`.
 const JOB: &str = "kubernetes-events";
 
-/// Runs `logs.events` until `stop` is cancelled.
-pub(crate) async fn run(config: Config, store: Store, telemetry: Telemetry, status: Status, stop: CancellationToken) {
-    let (Some(kubernetes), Some(settings)) = (config.kubernetes, config.logs.and_then(|logs| logs.events)) else {
-        return;
-    };
-    let identity = format!("{}_{}", config.node.name, store.directory().node());
-    let mut labels = settings.labels.clone();
-    labels.entry("job".to_owned()).or_insert_with(|| JOB.to_owned());
-    labels.retain(|_, value| !value.is_empty());
-    let sink = WalSink { store, telemetry, labels };
-    EventReader { kubernetes, settings, identity, sink, status, timing: Timing::default() }.run(stop).await;
+/// The reader of Kubernetes events, and its election.
+#[derive(PartialEq)]
+pub(crate) struct EventSettings {
+    kubernetes: config::Kubernetes,
+    events: config::Events,
+    /// The value of `node.name`.
+    node: String,
+}
+
+impl EventSettings {
+    pub(crate) fn of(config: &Config) -> Option<EventSettings> {
+        let logs = config.logs.as_ref().filter(|_| !destinations_of(config, Signal::Logs).is_empty())?;
+        let kubernetes = config.kubernetes.clone()?;
+        Some(EventSettings { kubernetes, events: logs.events.clone()?, node: config.node.name.clone() })
+    }
+}
+
+impl Component for EventSettings {
+    type Services = (Store, Status);
+    const ROLE: Role = Role::Source;
+
+    fn name(&self) -> String {
+        "logs.events".to_owned()
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        vec![Source::Events]
+    }
+
+    fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let (store, status) = services.clone();
+        let mut labels = self.events.labels.clone();
+        labels.entry("job".to_owned()).or_insert_with(|| JOB.to_owned());
+        labels.retain(|_, value| !value.is_empty());
+        let reader = EventReader {
+            kubernetes: self.kubernetes.clone(),
+            settings: self.events.clone(),
+            identity: format!("{}_{}", self.node, store.directory().node()),
+            sink: WalSink { telemetry: store.telemetry().clone(), store, labels },
+            status,
+            timing: Timing::default(),
+        };
+        let stop = stop.clone();
+        let work = async move {
+            // The reader returns at once outside of Kubernetes.
+            reader.run(stop.clone()).await;
+            stop.cancelled().await;
+        };
+        Ok(Task::shared(work).into())
+    }
 }
 
 struct WalSink {

@@ -8,21 +8,25 @@
 use crate::banner::banner;
 use crate::certificates;
 use crate::cli::Exit;
-use crate::reload::{self, BoundListeners, Reloader, SharedServices, Supervisor};
+use crate::reload::{self, Parts, Plan, PlanError, Reloader, SharedServices};
 use crate::status::{Phase, Status};
 use crate::systemd::Systemd;
 use admin::reloads::{ReloadHandle, ReloadRequests};
 use admin::wal_service::StoreAdmin;
 use admin::{Admin, NodeInfo};
 use arc_swap::ArcSwap;
+use component::{Executor, Threads};
+use component::{Role, StartError, watched};
 use config::{Config, Loaded, Request};
 use discovery::kubernetes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use net::tls;
 use peers::cluster::{Cluster, Engine, OpenError};
 use peers::fleet::Reporter;
 use peers::query::Queries;
 use peers::{edge, leave};
-use receive::listener::{self, LocalAddress};
+use receive::listener::{self, ListenerServices};
 use receive::{probe, remote_write};
 use scrape::Targets;
 use std::process::ExitCode;
@@ -76,7 +80,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     }
     let mut terminate = listen_for(SignalKind::terminate())?;
     let mut interrupt = listen_for(SignalKind::interrupt())?;
-    let running = start(opened, &loaded, request, hang_up)?;
+    let running = start(opened, &loaded, request, hang_up).await?;
     let is_leave_requested = tokio::select! {
         _ = terminate.recv() => false,
         _ = interrupt.recv() => false,
@@ -99,7 +103,8 @@ struct Opened {
     active_config: Arc<ArcSwap<Config>>,
     stop: DropGuard,
     http: TcpListener,
-    listeners: BoundListeners,
+    parts: Parts,
+    plan: Plan,
     hand_over_listener: Option<edge::receive::Listener>,
     cluster_auth: Option<edge::ClusterAuth>,
     engine: Option<Engine>,
@@ -154,9 +159,16 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let stop = stopped.clone().drop_guard();
     let listener_threads = listener::start_threads(store.clone())
         .map_err(|e| Failure(Exit::Failed, format!("failed to start the listener threads: {e}")))?;
+    let listeners = ListenerServices {
+        store: store.clone(),
+        budget: budget.clone(),
+        pods,
+        context: shared,
+        threads: listener_threads,
+        shutdown: stopped.clone(),
+    };
     let services = SharedServices {
         store,
-        listener_threads,
         budget,
         status,
         telemetry,
@@ -166,12 +178,17 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
         watched,
         probe,
         stopped,
-        listeners: shared,
+        listeners,
         remote_write,
         edges: edge::receive::Binder::default(),
     };
-    let listeners = BoundListeners::of(&config, &services).map_err(unavailable)?;
-    Ok(Opened { services, active_config, stop, http, listeners, hand_over_listener, cluster_auth, engine })
+    let parts = Parts::new(services.clone());
+    let plan = parts.plan(&config).map_err(|error| match error {
+        PlanError::Store(error) => storage(error),
+        PlanError::Component(StartError { role: Role::Listener, error }) => unavailable(error),
+        PlanError::Component(_) | PlanError::Stages(_) => Failure(Exit::Config, error.to_string()),
+    })?;
+    Ok(Opened { services, active_config, stop, http, parts, plan, hand_over_listener, cluster_auth, engine })
 }
 
 /// Everything that [`drain`] has to stop and wait for.
@@ -190,34 +207,39 @@ struct Running {
     membership_tasks: tokio::task::JoinSet<()>,
     depart: DropGuard,
     supervisor: tokio::task::JoinHandle<()>,
-    threads: Vec<std::thread::JoinHandle<()>>,
 }
 
-fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::unix::Signal) -> Result<Running, Failure> {
-    let Opened { services, active_config, stop, http, listeners, hand_over_listener, cluster_auth, engine } = opened;
+async fn start(
+    opened: Opened,
+    loaded: &Loaded,
+    request: Request,
+    hang_up: signal::unix::Signal,
+) -> Result<Running, Failure> {
+    let Opened { services, active_config, stop, http, mut parts, plan, hand_over_listener, cluster_auth, engine } =
+        opened;
     let SharedServices { store, status, telemetry, cluster, queries, stopped, .. } = services.clone();
-    let keep_alive = services.listeners.keep_alive.clone();
+    let keep_alive = services.listeners.context.keep_alive.clone();
     let config = active_config.load_full();
     let http_address = http.local_addr().map_err(unavailable)?;
-    let addresses = listeners.addresses();
+    let addresses = plan.listeners();
     let view = config.local_view.as_ref().map(|v| View::new(v.max, v.window));
     let leave_signal = leave::LeaveSignal::default();
-    let (reloads, reload_requests) = reloads(loaded, &request, &addresses);
+    let (reloads, reload_requests) = reloads(loaded, &request);
     let web_ui =
         AdminListener::open(loaded, &services, view.clone(), http, &reloads, &active_config, leave_signal.clone())?;
-    let supervisor =
-        Supervisor::start(services, &config, listeners).map_err(|error| Failure(Exit::Config, error.to_string()))?;
-    let mut threads = Vec::new();
-    if let Some(view) = &view {
-        threads.extend(
-            view::reader::start(&config, &store, view, &stopped).map_err(|e| Failure(Exit::Failed, e.to_string()))?,
-        );
+    parts.apply(plan, &config).await;
+    let mut tasks = tokio::task::JoinSet::new();
+    let watch =
+        |name: &'static str, work: BoxFuture<'static, ()>| watched(name, telemetry.clone(), stopped.clone(), work);
+    for task in view.iter().flat_map(|view| view::reader::tasks(&config, &store, view, &stopped)) {
+        let start =
+            Threads.reserve(task).map_err(|e| Failure(Exit::Failed, format!("cannot start the local view: {e}")))?;
+        tasks.spawn(watch("local_view", Box::pin(start().map(drop))));
     }
 
     banner(loaded, &store, &web_ui.url, &addresses);
-    let mut tasks = tokio::task::JoinSet::new();
     if let Some(listener) = hand_over_listener {
-        tasks.spawn(listener.serve(stopped.clone()));
+        tasks.spawn(watch("hand-over listener", Box::pin(listener.serve(stopped.clone()))));
     }
     let admin = web_ui.admin.clone();
     let mut membership_tasks = tokio::task::JoinSet::new();
@@ -226,14 +248,18 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     // With `transport: http` the other members reach this one on the admin port.
     let (group, until) = if cluster.over_http() { (&mut membership_tasks, &departed) } else { (&mut tasks, &stopped) };
     group.spawn(web_ui.admin.serve(web_ui.listener, web_ui.tls, until.clone().cancelled_owned()));
-    tasks.spawn(store::watch(store.clone(), active_config.clone(), stopped.clone()));
-    tasks.spawn(certificates::watch_expiry(active_config.clone(), telemetry.clone(), stopped.clone()));
+    tasks.spawn(watch("storage limits", Box::pin(store::watch(store.clone(), active_config.clone(), stopped.clone()))));
+    let expiry = certificates::watch_expiry(active_config.clone(), telemetry.clone(), stopped.clone());
+    tasks.spawn(watch("certificate expiry", Box::pin(expiry)));
     if let Some(view) = view {
         let node = config.node.name.clone();
-        tasks.spawn(view::own_traces::run(telemetry.clone(), view, node, stopped.clone()));
+        tasks.spawn(watch(
+            "own traces",
+            Box::pin(view::own_traces::run(telemetry.clone(), view, node, stopped.clone())),
+        ));
     }
     if let Some(engine) = engine {
-        membership_tasks.spawn(engine.run(departed));
+        membership_tasks.spawn(watched("cluster", telemetry.clone(), departed.clone(), engine.run(departed)));
     }
     status.set_phase(Phase::Serving);
     cluster.activate();
@@ -242,17 +268,13 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     // This task is never stopped, so that the watchdog is also fed during shutdown.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
     let reporter = Reporter { node: store.directory().node(), telemetry: telemetry.clone(), queries };
-    tokio::spawn(reporter.run(active_config.clone()));
-    let reloader = Reloader {
-        request,
-        config: active_config.clone(),
-        supervisor,
-        admin,
-        telemetry,
-        systemd: systemd.clone(),
-        reloads,
-    };
-    let supervisor = tokio::spawn(reloader.run(reload_requests, hang_up, stopped));
+    tokio::spawn(watch("fleet reports", Box::pin(reporter.run(active_config.clone()))));
+    let reloader =
+        Reloader { request, config: active_config.clone(), parts, admin, telemetry, systemd: systemd.clone(), reloads };
+    let reloading = reloader.run(reload_requests, hang_up, stopped.clone());
+    let supervising = watched("supervisor", store.telemetry().clone(), stopped, reloading);
+    let runtime = tokio::runtime::Handle::current();
+    let supervisor = tokio::task::spawn_blocking(move || runtime.block_on(supervising));
     Ok(Running {
         store,
         status,
@@ -267,7 +289,6 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
         membership_tasks,
         depart,
         supervisor,
-        threads,
     })
 }
 
@@ -294,7 +315,6 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
         mut membership_tasks,
         depart,
         supervisor,
-        threads,
         ..
     } = running;
     let until = tokio::time::Instant::now() + leave::GRACE;
@@ -311,17 +331,12 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
     }
     supervisor.await.map_err(|e| Failure(Exit::Failed, format!("failed to stop the components: {e}")))?;
     let config = active_config.load_full();
-    let joined = tokio::task::spawn_blocking(move || {
-        for thread in threads {
-            if thread.join().is_err() {
-                tracing::error!("the local view panicked; its records remain in the WAL");
-            }
-        }
-    });
-    joined.await.map_err(|e| Failure(Exit::Failed, format!("failed to stop the local view: {e}")))?;
     let hand_over = match (why, &cluster_auth) {
         (Some(reason), Some(cluster_auth)) => {
             tracing::info!("leaving the cluster permanently: {reason}");
+            if let Err(error) = store.open_unserved(&config) {
+                tracing::error!(%error, "failed to open a WAL that has no destinations; it is not handed over");
+            }
             leave::LeavingNode { config: &config, store: &store, cluster_auth, cluster: &cluster, reason }
                 .leave(until)
                 .await
@@ -370,7 +385,7 @@ impl AdminListener {
         let token = admin::token(&loaded.config.storage.path).map_err(|e| Failure(Exit::Storage, e.to_string()))?;
         let base = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
         let url = if http.auth.is_unset() { format!("{base}/?token={}", token.expose()) } else { format!("{base}/") };
-        reloads.change(|config_status| config_status.addresses.ui = Some(base.clone()));
+        reloads.change(|config_status| config_status.ui_address = Some(base.clone()));
         let role = if cluster.is_alone() { "node" } else { "cluster" };
         let parts = admin::AdminContext {
             telemetry: telemetry.clone(),
@@ -399,14 +414,14 @@ fn storage(e: StoreError) -> Failure {
     Failure(Exit::Storage, e.to_string())
 }
 
-fn reloads(loaded: &Loaded, request: &Request, listeners: &[LocalAddress]) -> (ReloadHandle, ReloadRequests) {
+fn reloads(loaded: &Loaded, request: &Request) -> (ReloadHandle, ReloadRequests) {
     let mut config_status = admin::reloads::ConfigStatus {
         at_start: loaded.explain(),
         overrides: request.overrides.clone(),
 
         ..Default::default()
     };
-    config_status.set_loaded(loaded, listeners);
+    config_status.set_loaded(loaded);
     ReloadHandle::new(config_status)
 }
 

@@ -110,6 +110,7 @@ impl StatusSource for Status {
                 budget_bytes: self.0.budget.limit(),
                 used_bytes: self.0.budget.used(),
                 scrape_bytes: self.0.budget.used_by(BudgetShare::Scrape),
+                delivery_bytes: self.0.budget.used_by(BudgetShare::Delivery),
                 wal_bytes: store.logs().map(|l| l.log.memory_bytes() as u64).sum(),
             },
             logs,

@@ -10,7 +10,6 @@ pub mod client_tls;
 pub mod connect;
 pub mod credentials;
 pub mod dns;
-mod file_version;
 pub mod http;
 mod http_text;
 pub mod oauth2;

@@ -5,10 +5,10 @@
 //! connections keep their configuration until they reach their maximum age.
 
 pub use crate::certificate::TlsError;
-pub use crate::file_version::FileVersion;
 
 use crate::certificate::{self, Pem, Trust};
 use arc_swap::ArcSwap;
+use config::FileVersion;
 use config::ServerTls;
 use parking_lot::Mutex;
 use rustls::ServerConfig;

@@ -1,10 +1,10 @@
 //! Authenticates members on a QUIC connection by the cluster key.
 //!
 //! Certificates are ephemeral and prove nothing. Each side sends a MAC of keying material exported from the TLS
-//! session, which is valid only for this connection, role and node. A hash of `send` accompanies it, so that a member
-//! with other destinations gets no data.
+//! session, which is valid only for this connection, role and node. A hash of `send` accompanies it, because earlier
+//! versions take a backlog only from a member with the same destinations.
 
-use crate::wire::{HAND_OVER_ALPN, KeyProof, QUERY_ALPN, Reason};
+use crate::wire::{HAND_OVER_ALPN, KeyProof, QUERY_ALPN};
 use arc_swap::ArcSwap;
 use config::{Config, Secret, SecretError};
 use net::certificate::provider;
@@ -30,23 +30,10 @@ pub(crate) enum Role {
     Responding = 4,
 }
 
-/// Why a peer must not take part in a hand-over. The message includes the remedy.
+/// A peer must not take part in a hand-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PeerMismatch {
-    #[error("the peer does not have the key of this cluster; give all members the same `cluster.key_file`")]
-    OtherKey,
-    #[error("the peer's `send` section differs, so records would go to other destinations; they are not handed over")]
-    OtherDestinations,
-}
-
-impl PeerMismatch {
-    pub(crate) fn reason(self) -> Reason {
-        match self {
-            PeerMismatch::OtherKey => Reason::Key,
-            PeerMismatch::OtherDestinations => Reason::ConfigMismatch,
-        }
-    }
-}
+#[error("the peer does not have the key of this cluster; give all members the same `cluster.key_file`")]
+pub struct PeerMismatch;
 
 /// The self-signed certificate of the hand-over listener cannot be made or used.
 #[derive(Debug, thiserror::Error)]
@@ -105,8 +92,7 @@ impl ClusterAuth {
         Some(KeyProof { proof: self.proof(connection, side, &node.0)?, rules: self.rules() })
     }
 
-    /// Verifies that the peer, which claims to be `node`, has the same key and destinations. The error includes the
-    /// remedy.
+    /// Verifies that the peer, which claims to be `node`, has the same key.
     pub(crate) fn verify_peer(
         &self,
         connection: &Connection,
@@ -114,13 +100,7 @@ impl ClusterAuth {
         node: NodeId,
         key_proof: &KeyProof,
     ) -> Result<(), PeerMismatch> {
-        if !self.is_proven(connection, side, &node.0, &key_proof.proof) {
-            return Err(PeerMismatch::OtherKey);
-        }
-        if key_proof.rules != self.rules() {
-            return Err(PeerMismatch::OtherDestinations);
-        }
-        Ok(())
+        if self.is_proven(connection, side, &node.0, &key_proof.proof) { Ok(()) } else { Err(PeerMismatch) }
     }
 }
 

@@ -62,6 +62,38 @@ pub enum Target {
     Tenant(String),
     /// The record is wanted, but this value of its field cannot be the name of a tenant.
     InvalidTenant(String),
+    /// The record is wanted, but the destination has too many tenants to add this one. Only [`Recipients`] choose it.
+    ExcessTenant(String),
+}
+
+/// Bounds the memory of a split. Each part repeats the attributes that its records share, so a request with many
+/// targets can grow a thousandfold.
+pub trait Recipients {
+    /// Returns the target in whose part the records of `target` are put.
+    fn redirect(&mut self, target: Target) -> Target;
+    /// Whether the part of a target needs its records. Otherwise it has only their number.
+    fn wants(&mut self, target: &Target) -> bool;
+    /// Notes that a part has grown by this size.
+    fn note_copy(&mut self, _bytes: usize) {}
+}
+
+/// Gives every tenant its records. All records with invalid tenants share the part of the first one.
+#[derive(Default)]
+pub struct AllTenants {
+    first_invalid: Option<Target>,
+}
+
+impl Recipients for AllTenants {
+    fn redirect(&mut self, target: Target) -> Target {
+        match target {
+            Target::InvalidTenant(_) => self.first_invalid.get_or_insert(target).clone(),
+            _ => target,
+        }
+    }
+
+    fn wants(&mut self, target: &Target) -> bool {
+        *target != Target::Unwanted
+    }
 }
 
 /// The values of `source` and `sender_tenant`, which all records of a frame share.
@@ -78,7 +110,7 @@ pub enum Routed {
     Parts(BTreeMap<Target, Part>),
 }
 
-/// The records of a request that have one target. The part for [`Target::Unwanted`] has only their number.
+/// The records of a request that have one target. It has only their number unless the [`Recipients`] want it.
 #[derive(Debug, Default, PartialEq)]
 pub struct Part {
     pub body: Vec<u8>,
@@ -240,38 +272,44 @@ impl Route {
         frame: FrameFields<'_>,
         request: &[u8],
         intake_meta: &IntakeMetadata,
+        recipients: &mut dyn Recipients,
     ) -> Result<Routed, EditError> {
-        let groups = || {
-            all(request, request::RESOURCE_GROUPS)
-                .enumerate()
-                .map(|(at, content)| (content, intake_meta.resources.of(at)))
-        };
-        let runs = groups().map(|(content, enrichment)| self.runs(signal, frame, content, enrichment));
-        let runs = runs.collect::<Result<Vec<Vec<Run>>, EditError>>()?;
-        let mut targets = runs.iter().flatten().map(|run| &run.target);
+        let mut groups = Vec::new();
+        for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
+            let enrichment = intake_meta.resources.of(at);
+            let runs = self.runs(signal, frame, content, enrichment, recipients)?;
+            groups.push(RoutedGroup { content, enrichment, runs });
+        }
+        let mut targets = groups.iter().flat_map(|group| &group.runs).map(|run| &run.target);
         let first = targets.next().cloned().unwrap_or(Target::Unwanted);
         if targets.all(|target| *target == first) {
             return Ok(Routed::Whole(first));
         }
-        let mut parts: BTreeMap<&Target, (Part, Vec<_>)> = BTreeMap::new();
-        for ((content, enrichment), runs) in groups().zip(&runs) {
-            for run in runs {
-                parts.entry(&run.target).or_default().0.items += run.items;
-            }
-            let wanted = runs.iter().map(|run| &run.target).filter(|target| **target != Target::Unwanted);
-            for target in wanted.collect::<BTreeSet<_>>() {
-                let (part, sets) = parts.entry(target).or_default();
-                put_bytes(&mut part.body, request::RESOURCE_GROUPS, &only(signal, content, runs, target)?);
-                sets.push(enrichment.into());
+        // This holds the number of each target's records, and the groups that have them.
+        let mut places: BTreeMap<&Target, (u32, BTreeSet<usize>)> = BTreeMap::new();
+        for (at, group) in groups.iter().enumerate() {
+            for run in &group.runs {
+                let (items, own_groups) = places.entry(&run.target).or_default();
+                *items += run.items;
+                own_groups.insert(at);
             }
         }
-        let finish = |(target, (mut part, sets)): (&Target, (Part, Vec<_>))| {
+        let mut parts = BTreeMap::new();
+        for (target, (items, own_groups)) in places {
+            let mut part = Part { items, ..Part::default() };
+            let mut sets = Vec::new();
+            let is_wanted = recipients.wants(target);
+            for group in own_groups.into_iter().filter(|_| is_wanted).map(|at| &groups[at]) {
+                put_bytes(&mut part.body, request::RESOURCE_GROUPS, &only(signal, group.content, &group.runs, target)?);
+                sets.push(group.enrichment.into());
+            }
             if !intake_meta.resources.is_empty() {
                 part.resources = otlp::table(&sets);
             }
-            (target.clone(), part)
-        };
-        Ok(Routed::Parts(parts.into_iter().map(finish).collect()))
+            recipients.note_copy(part.body.len());
+            parts.insert(target.clone(), part);
+        }
+        Ok(Routed::Parts(parts))
     }
 
     /// Returns the targets of the records of one resource.
@@ -281,6 +319,7 @@ impl Route {
         frame: FrameFields<'_>,
         content: &[u8],
         enrichment: &[u8],
+        recipients: &mut dyn Recipients,
     ) -> Result<Vec<Run>, EditError> {
         let mut runs: Vec<Run> = Vec::new();
         // The scope whose attributes alone have decided about the previous record.
@@ -290,6 +329,7 @@ impl Route {
             let scope = if attributes::has_any(record.content, record.attributes, &self.names)? { None } else { scope };
             let is_same = scope.is_some() && scope == decided_by;
             let target = if is_same { None } else { Some(self.target(frame, |field| record.get(field))?) };
+            let target = target.map(|target| recipients.redirect(target));
             decided_by = scope;
             if let Some(target) = target.filter(|target| runs.last().is_none_or(|run| run.target != *target)) {
                 runs.push(Run { target, len: 0, items: 0 });
@@ -304,17 +344,18 @@ impl Route {
     }
 
     /// Routes a `prometheus.WriteRequest`. Each part gets the metadata of its own metrics.
-    pub fn series(&self, frame: FrameFields<'_>, request: &[u8]) -> Routed {
+    pub fn series(&self, frame: FrameFields<'_>, request: &[u8], recipients: &mut dyn Recipients) -> Routed {
         let mut parts: BTreeMap<Target, (Part, BTreeSet<&[u8]>)> = BTreeMap::new();
         let target_of = |series| self.target_of(frame, |field| series_field(series, field));
         let mut targets = all(request, write_request::TIMESERIES).map(target_of);
         let first = targets.next().unwrap_or_else(|| target_of(&[]));
         if targets.all(|target| target == first) {
-            return Routed::Whole(first);
+            return Routed::Whole(recipients.redirect(first));
         }
+        // Series share no labels, so their parts are no larger than the request.
         for series in all(request, write_request::TIMESERIES) {
-            let target = target_of(series);
-            let is_wanted = target != Target::Unwanted;
+            let target = recipients.redirect(target_of(series));
+            let is_wanted = recipients.wants(&target);
             let (part, names) = parts.entry(target).or_default();
             part.items += series::samples(series);
             if is_wanted {
@@ -333,6 +374,13 @@ impl Route {
         }
         Routed::Parts(parts.into_iter().map(|(target, (part, _))| (target, part)).collect())
     }
+}
+
+/// A resource of a request, with the targets of its records.
+struct RoutedGroup<'a> {
+    content: &'a [u8],
+    enrichment: &'a [u8],
+    runs: Vec<Run>,
 }
 
 /// Consecutive records with one target. `items` omits the data points that no receiver will see.

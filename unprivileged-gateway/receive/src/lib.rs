@@ -1,7 +1,6 @@
-//! Sources that send to the gateway: [`otlp`] with pushed profiles, [`remote_write`], [`loki`] pushes, [`syslog`],
-//! the [`probe`] and the [`journal`].
+//! Sources that send to the gateway: the listeners, the [`probe`] and the [`journal`].
 //!
-//! Each appends to the store and acknowledges only what is synced. [`listener`] holds what the first four share.
+//! Each appends to the store and acknowledges only what is synced. [`listener`] holds what the listeners share.
 
 pub mod journal;
 pub mod listener;
@@ -10,3 +9,25 @@ pub mod otlp;
 pub mod probe;
 pub mod remote_write;
 pub mod syslog;
+
+use component::Components;
+use config::Config;
+use listener::ListenerServices;
+
+/// Adds the sources of this crate that a configuration enables. `probe` is `None` if no probe is configured.
+pub fn add_components(
+    all: &mut Components,
+    config: &Config,
+    services: &ListenerServices,
+    remote_write: &remote_write::RemoteWriteState,
+    probe: Option<&probe::ProbeState>,
+) {
+    all.add(otlp::OtlpSettings::of(config), services);
+    all.add(remote_write::RemoteWriteSettings::of(config), &(services.clone(), remote_write.clone()));
+    all.add(loki::LokiSettings::of(config), services);
+    all.add(syslog::SyslogSettings::of(config), services);
+    all.add(journal::JournalSettings::of(config), &services.store);
+    if let Some(state) = probe {
+        all.add(probe::ProbeSettings::of(config), &(services.clone(), state.clone()));
+    }
+}

@@ -3,7 +3,7 @@
 //! Invariant: a part of a request keeps the request's position, whichever group it moves to. The records of a stream
 //! are therefore always in order.
 
-use crate::evidence::Failures;
+use crate::entry::Entry;
 use crate::group::{GroupId, IsolatedGroup};
 use crate::{Options, Request};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -20,65 +20,6 @@ pub(crate) struct BacklogKey {
     /// The order among the parts. Parts with the same offset and place share no stream and may be sent concurrently.
     pub(crate) place: u64,
     id: u64,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Entry<R> {
-    pub(crate) request: R,
-    pub(crate) group: Option<GroupId>,
-    /// The number of places that are reserved for the entry's parts, starting at its own place.
-    pub(crate) span: u64,
-    pub(crate) waiting_since: Instant,
-    /// When the records were first isolated.
-    pub(crate) isolated_at: Option<Instant>,
-    pub(crate) failures: Failures,
-    /// The time of the first failure of this request or its parent.
-    pub(crate) failed_at: Option<Instant>,
-    /// The hash of this request's last response.
-    pub(crate) response: Option<u64>,
-    /// Whether this request or its parent has failed more often than chance explains.
-    pub(crate) is_suspect: bool,
-    /// Whether other requests were accepted between those failures, so that they do not indicate an outage.
-    pub(crate) is_explained: bool,
-    /// Whether the request is known to have one record, or cannot be split.
-    pub(crate) is_single: bool,
-    /// Whether the group has counted this record in [`IsolatedGroup::failed_records`].
-    pub(crate) has_failed_alone: bool,
-    /// The retry time if another request has been accepted since the failure, and the retry time otherwise.
-    pub(crate) retry_at: Option<(Instant, Instant)>,
-    pub(crate) is_in_flight: bool,
-    pub(crate) is_withdrawn: bool,
-}
-
-impl<R: Request> Entry<R> {
-    pub(crate) fn new(request: R, waiting_since: Instant) -> Entry<R> {
-        Entry {
-            request,
-            group: None,
-            span: u64::MAX,
-            waiting_since,
-            isolated_at: None,
-            failures: Failures::default(),
-            failed_at: None,
-            response: None,
-            is_suspect: false,
-            is_explained: false,
-            is_single: false,
-            has_failed_alone: false,
-            retry_at: None,
-            is_in_flight: false,
-            is_withdrawn: false,
-        }
-    }
-
-    /// Returns the entry for a part of this request. The part has no failures of its own yet.
-    pub(crate) fn part(&self, request: R) -> Entry<R> {
-        let Entry { group, span, isolated_at, failed_at, is_suspect, is_explained, is_withdrawn, .. } = *self;
-        let new = Entry::new(request, self.waiting_since);
-        let mut part = Entry { group, span, isolated_at, failed_at, is_suspect, is_explained, is_withdrawn, ..new };
-        part.failures.follow(&self.failures);
-        part
-    }
 }
 
 #[derive(Debug)]

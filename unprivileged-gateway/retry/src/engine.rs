@@ -1,6 +1,8 @@
 //! The engine's interface, and the choice of the next request. [`crate::outcome`] handles the responses.
 
-use crate::backlog::{Backlog, BacklogKey, Entry};
+use crate::backlog::{Backlog, BacklogKey};
+use crate::entry::Entry;
+use crate::entry::EntryState;
 use crate::evidence::Precedents;
 use crate::group::{GroupId, IsolatedGroup, SAMPLES};
 use crate::health::{FIRST_PAUSE, Health, WORKING_FOR};
@@ -22,7 +24,7 @@ const CONTROL_EVERY: u32 = 8;
 /// a repeat may be stored twice.
 const CONTROL_EVERY_TRANSIENT: u32 = 64;
 /// An accepted request of up to this size is not worth splitting to save memory.
-const SMALL_BYTES: usize = 32 << 10;
+const SMALL_BYTES: usize = 2 << 10;
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
 
 /// The requests to one destination, for one signal.
@@ -137,14 +139,20 @@ impl<R: Request> Engine<R> {
         self.backlog.has_capacity(&self.options)
     }
 
-    pub(crate) fn held_bytes(&self) -> usize {
+    /// Returns the size of the requests that are held.
+    pub fn held_bytes(&self) -> usize {
         self.backlog.held_bytes()
     }
 
-    /// Reduces the last accepted request to the one record of it that may be needed again.
-    pub(crate) fn shrink(&mut self) {
-        if let Some(control) = self.control.as_mut().filter(|control| control.bytes() > SMALL_BYTES) {
-            *control = take_record(control, control.records().len().saturating_sub(1)).0;
+    pub fn can_shrink(&self) -> bool {
+        self.control.as_ref().is_some_and(|control| control.bytes() > SMALL_BYTES)
+    }
+
+    /// Reduces the last accepted request to the one record of it that may be needed again. A large record is not kept.
+    pub fn shrink(&mut self) {
+        if let Some(control) = self.control.take_if(|control| control.bytes() > SMALL_BYTES) {
+            let (record, _) = take_record(&control, control.records().len().saturating_sub(1));
+            self.control = Some(record).filter(|record| record.bytes() <= SMALL_BYTES);
         }
     }
 
@@ -167,6 +175,11 @@ impl<R: Request> Engine<R> {
         self.health.is_down
     }
 
+    /// Whether the destination has asked for a pause that lasts beyond `time`.
+    pub fn is_paused_at(&self, time: Instant) -> bool {
+        self.health.paused_until.is_some_and(|until| until > time)
+    }
+
     /// The number of trials that have failed since the destination last worked.
     pub fn failed_trials(&self) -> u32 {
         self.health.trials
@@ -186,10 +199,15 @@ impl<R: Request> Engine<R> {
         self.options.concurrency = concurrency;
     }
 
+    /// Changes [`Options::window_bytes`]. The requests that are held stay.
+    pub fn set_window(&mut self, window_bytes: usize) {
+        self.options.window_bytes = window_bytes;
+    }
+
     pub fn suspect(&self, now: Instant) -> Option<Suspect<'_, R>> {
         let failing = self.backlog.entries.values().filter_map(|entry| Some((entry, entry.failed_at?)));
         let (entry, since) = failing.min_by_key(|(entry, since)| (entry.group.is_none(), *since))?;
-        let others_accepted = entry.is_explained && self.health.has_succeeded_within(SEARCH_FOR, now);
+        let others_accepted = entry.is_explained() && self.health.has_succeeded_within(SEARCH_FOR, now);
         Some(Suspect { request: &entry.request, since, others_accepted })
     }
 
@@ -204,10 +222,11 @@ impl<R: Request> Engine<R> {
     /// by the others, and any records that could show that the destination works come after them.
     pub fn withdraw_failing(&mut self) -> Vec<Settled<R>> {
         let is_stuck = self.control.is_none() && !self.has_capacity();
-        for entry in self.backlog.entries.values_mut() {
-            entry.is_withdrawn = is_stuck || entry.failed_at.is_some();
+        let is_failing = |entry: &Entry<R>| is_stuck || entry.failed_at.is_some();
+        for entry in self.backlog.entries.values_mut().filter(|entry| entry.state.is_in_flight() && is_failing(entry)) {
+            entry.state = EntryState::Withdrawing;
         }
-        self.withdraw_entries(|_, entry| entry.is_withdrawn)
+        self.withdraw_entries(|_, entry| is_failing(entry))
     }
 
     /// Returns the requests that are proven to fail, without waiting for [`Options::patience`] to expire.
@@ -215,7 +234,7 @@ impl<R: Request> Engine<R> {
         self.withdraw_entries(|engine, entry| {
             let Engine { backlog, health, .. } = engine;
             let group = entry.group.map(|id| &backlog.groups[&id]).filter(|_| !health.is_down);
-            let is_proven = entry.is_single && entry.failures.confirmed >= health.noise.proof(false);
+            let is_proven = entry.is_single() && entry.failures.confirmed >= health.noise.proof(false);
             // A known reason, such as the age of samples, proves nothing about the requests that were not sent yet.
             let group = group.filter(|group| group.last_failure.is_some());
             // Neither does a single record that fails repeatedly and blocks those after it.
@@ -226,7 +245,8 @@ impl<R: Request> Engine<R> {
     }
 
     fn withdraw_entries(&mut self, is_chosen: impl Fn(&Self, &Entry<R>) -> bool) -> Vec<Settled<R>> {
-        let chosen = self.backlog.entries.iter().filter(|(_, entry)| !entry.is_in_flight && is_chosen(self, entry));
+        let chosen =
+            self.backlog.entries.iter().filter(|(_, entry)| !entry.state.is_in_flight() && is_chosen(self, entry));
         let keys: Vec<BacklogKey> = chosen.map(|(key, _)| *key).collect();
         let withdraw = |key: BacklogKey| {
             let request = self.backlog.remove(key)?.request;
@@ -282,7 +302,7 @@ impl<R: Request> Engine<R> {
             }
             let own = current.len();
             current.extend(self.queues(entry));
-            if entry.is_in_flight {
+            if entry.state.is_in_flight() {
                 continue;
             }
             if current[own..].iter().any(|queue| blocked.contains(queue)) {
@@ -293,7 +313,7 @@ impl<R: Request> Engine<R> {
                 continue;
             }
             let is_failing =
-                |id| entry.is_suspect || self.health.noise.explains(self.backlog.groups[&id].failures.confirmed);
+                |id| entry.is_suspect() || self.health.noise.explains(self.backlog.groups[&id].failures.confirmed);
             let slot = if entry.group.is_some_and(is_failing) { Slot::Suspect } else { Slot::Ordinary };
             match self.ready_at(*key, entry, now).filter(|at| *at > now) {
                 Some(at) => *wake = Some(wake.map_or(at, |wake| at.min(wake))),
@@ -310,7 +330,7 @@ impl<R: Request> Engine<R> {
     fn queues<'a>(&self, entry: &'a Entry<R>) -> impl Iterator<Item = Queue> + 'a {
         let is_ordered = match self.options.order {
             Order::Strict => true,
-            _ if entry.is_single && entry.is_suspect => false,
+            _ if entry.is_single() && entry.is_suspect() => false,
             Order::Within(_) => true,
             // A source without budget sends one request at a time, or all of its overdue ones would be retried
             // together.
@@ -322,8 +342,11 @@ impl<R: Request> Engine<R> {
 
     /// Returns the time before which an entry must not be sent.
     fn ready_at(&self, key: BacklogKey, entry: &Entry<R>, now: Instant) -> Option<Instant> {
-        let can_confirm = entry.failures.can_confirm(self.health.serials);
-        let retry_at = entry.retry_at.map(|(soon, due)| if can_confirm { soon } else { due });
+        let retry_at = match entry.state {
+            EntryState::Pausing { soon, .. } if entry.failures.can_confirm(self.health.serials) => Some(soon),
+            EntryState::Pausing { due, .. } => Some(due),
+            EntryState::Ready | EntryState::InFlight | EntryState::Withdrawing => None,
+        };
         let Some(group) = entry.group.map(|id| &self.backlog.groups[&id]) else { return retry_at };
         // A throttled request that has waited too long is sent immediately, so that it is either accepted or given up.
         let paced = group
@@ -347,7 +370,7 @@ impl<R: Request> Engine<R> {
         let entry = &self.backlog.entries[&key];
         let pace = entry.group.and_then(|id| self.backlog.groups[&id].pace.as_ref());
         let limit = self.health.request_bytes(&self.options).min(pace.map_or(usize::MAX, |pace| pace.request_bytes));
-        if entry.is_single || entry.request.bytes() <= limit {
+        if entry.is_single() || entry.request.bytes() <= limit {
             return false;
         }
         let Some(entry) = self.backlog.remove(key) else { return false };
@@ -403,7 +426,7 @@ impl<R: Request> Engine<R> {
         if let Purpose::Entry(key) | Purpose::Trial { key, .. } = &purpose
             && let Some(entry) = self.backlog.entries.get_mut(key)
         {
-            entry.is_in_flight = true;
+            entry.state = EntryState::InFlight;
         }
         self.in_flight[slot as usize] += 1;
         self.health.serials.sent += 1;

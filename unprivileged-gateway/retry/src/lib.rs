@@ -27,7 +27,7 @@
 //! An isolated source has a queue of its own, and its records are taken out of all later requests, so it delays no
 //! other source. [`evidence`] defines the proof, and [`group`] limits the cost of a failing source.
 //!
-//! A destination with tenants has one engine for each of them ([`Tenants`]).
+//! A destination with tenants has one engine for each of them.
 //!
 //! Invariants (ADR 24):
 //! - A request is [`Fate::Stored`] only after the verdict that it was stored.
@@ -42,19 +42,19 @@
 mod backlog;
 mod backoff;
 mod engine;
+mod entry;
 mod evidence;
 mod group;
 mod health;
 mod outcome;
 mod split;
 mod status;
-mod tenants;
 mod trial;
 
 pub use backoff::Backoff;
 pub use engine::{Engine, Next, Suspect, Ticket};
 pub use status::{ERRORS, Meaning, Override, Status};
-pub use tenants::{CatchUp, Encoder, Placed, Progress, TENANTS_MAX, Tenant, TenantName, Tenants};
+pub use trial::take_record;
 
 use std::time::Duration;
 

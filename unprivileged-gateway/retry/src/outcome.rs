@@ -1,7 +1,9 @@
 //! Handles responses. A request is stored, retried, split or rejected.
 
-use crate::backlog::{BacklogKey, Entry, REQUESTS_MAX};
+use crate::backlog::{BacklogKey, REQUESTS_MAX};
 use crate::engine::Purpose;
+use crate::entry::Entry;
+use crate::entry::{Blame, EntryState, Extent};
 use crate::evidence::Failures;
 use crate::group::GroupId;
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, QUICK_PAUSE, WORKING_FOR, backoff, requested_pause};
@@ -36,6 +38,8 @@ struct Response {
     failed: Option<Failed>,
     took: Duration,
     is_overdue: bool,
+    /// Whether the caller has asked for the request while it was in flight.
+    is_withdrawn: bool,
 }
 
 impl Response {
@@ -71,8 +75,10 @@ impl<R: Request> Engine<R> {
         let was_full = !self.has_capacity();
         let is_overdue = self.backlog.entries.get(&key).is_some_and(|entry| self.is_overdue(key, entry, now));
         let Some(mut entry) = self.backlog.remove(key) else { return Vec::new() };
-        entry.is_in_flight = false;
-        entry.is_explained |= entry.group.is_some_and(|id| self.backlog.groups[&id].is_explained);
+        let is_withdrawn = std::mem::replace(&mut entry.state, EntryState::Ready) == EntryState::Withdrawing;
+        if entry.group.is_some_and(|id| self.backlog.groups[&id].is_explained) {
+            entry.blame = Blame::Explained;
+        }
         if let Some(rest) = rest.filter(|_| !matches!(verdict, Verdict::Failed(_))) {
             let record = entry.part(request);
             self.backlog.insert(key, Entry { request: rest, ..entry });
@@ -81,7 +87,7 @@ impl<R: Request> Engine<R> {
         let group = entry.group;
         let took = now.saturating_duration_since(sent_at);
         let failures = entry.failures.count.max(failed_trials);
-        let response = |failed| Response { failed, took, is_overdue };
+        let response = |failed| Response { failed, took, is_overdue, is_withdrawn };
         let mut settled = Vec::new();
         match verdict {
             Verdict::Stored => {
@@ -116,15 +122,18 @@ impl<R: Request> Engine<R> {
             }
             Verdict::Failed(failed) if is_trial => {
                 self.health.trial_failed(failed, now, &mut self.rng);
-                if !entry.is_explained || failed.failure == Failure::Unreachable {
+                entry.failed_at.get_or_insert(now);
+                if !entry.is_explained() || failed.failure == Failure::Unreachable {
                     self.health.failed(serial, failed, now, &mut self.rng);
                 }
-                settled.extend(self.put_back(key, entry));
+                settled.extend(self.put_back(key, entry, response(Some(failed))));
             }
             Verdict::Failed(failed) => {
                 let confirmed = entry.failures.confirmed + u32::from(entry.failures.can_confirm(self.health.serials));
-                entry.is_explained |= entry.is_suspect && self.health.noise.explains(confirmed);
-                if !entry.is_explained || failed.failure == Failure::Unreachable {
+                if entry.is_suspect() && self.health.noise.explains(confirmed) {
+                    entry.blame = Blame::Explained;
+                }
+                if !entry.is_explained() || failed.failure == Failure::Unreachable {
                     self.health.failed(serial, failed, now, &mut self.rng);
                 }
                 settled.extend(self.failed(key, entry, response(Some(failed)), now));
@@ -194,8 +203,8 @@ impl<R: Request> Engine<R> {
     }
 
     /// Puts an entry back, or returns it if the caller has withdrawn it meanwhile.
-    fn put_back(&mut self, key: BacklogKey, entry: Entry<R>) -> Option<(R, Fate)> {
-        if entry.is_withdrawn {
+    fn put_back(&mut self, key: BacklogKey, entry: Entry<R>, response: Response) -> Option<(R, Fate)> {
+        if response.is_withdrawn {
             return Some((entry.request, Fate::Withdrawn));
         }
         self.backlog.insert(key, entry);
@@ -205,10 +214,10 @@ impl<R: Request> Engine<R> {
     fn failed(&mut self, key: BacklogKey, mut entry: Entry<R>, response: Response, now: Instant) -> Option<(R, Fate)> {
         entry.failed_at.get_or_insert(now);
         let failure = response.failure();
-        if self.health.is_down || failure == Some(Failure::Unreachable) || entry.is_withdrawn {
+        if self.health.is_down || failure == Some(Failure::Unreachable) || response.is_withdrawn {
             entry.failures.count += 1;
-            entry.retry_at = self.retry_at(&entry, response, now);
-            return self.put_back(key, entry);
+            entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
+            return self.put_back(key, entry, response);
         }
         if let Some(id) = entry.group {
             entry.failures.follow(&self.backlog.groups[&id].failures);
@@ -216,29 +225,30 @@ impl<R: Request> Engine<R> {
         let is_confirmed = entry.failures.add(self.health.serials);
         entry.response = response.failed.map(|failed| failed.response);
         let bytes = entry.request.bytes();
-        let is_large = !entry.is_single && !entry.is_explained && bytes > LEARNT_BYTES_MIN;
+        let is_large = !entry.is_single() && !entry.is_explained() && bytes > LEARNT_BYTES_MIN;
         let is_above_burst = failure == Some(Failure::Limited) && entry.failures.count >= ABOVE_BURST_AFTER;
         if is_large && (failure == Some(Failure::TooLarge) || is_above_burst) {
             self.health.learn_limit(bytes);
-            return self.put_back(key, entry);
+            return self.put_back(key, entry, response);
         }
-        let working_for = if entry.is_explained { EXPLAINED_FOR } else { WORKING_FOR };
-        let is_unlikely = entry.failures.count
-            >= self.health.noise.unlikely_run(entry.is_suspect || entry.is_explained)
+        let working_for = if entry.is_explained() { EXPLAINED_FOR } else { WORKING_FOR };
+        let is_unlikely = entry.failures.count >= self.health.noise.unlikely_run(entry.is_suspect())
             && (is_confirmed || self.health.has_succeeded_within(working_for, now));
         let is_suspect = failure.is_none() || is_unlikely || self.is_left_over(&entry);
         let records = if is_suspect || entry.group.is_some() { entry.request.records() } else { Vec::new() };
-        entry.is_single |= is_suspect && records.len() <= 1;
+        if is_suspect && records.len() <= 1 {
+            entry.extent = entry.extent.max(Extent::Single);
+        }
         self.charge(&mut entry, response, now);
         let step = if is_suspect {
-            entry.is_suspect = true;
-            entry.is_explained |= failure.is_none() || self.health.noise.explains(entry.failures.confirmed);
+            let is_explained = failure.is_none() || self.health.noise.explains(entry.failures.confirmed);
+            entry.blame = entry.blame.max(if is_explained { Blame::Explained } else { Blame::Suspect });
             self.isolate(&mut entry, &records, response, now);
             self.decide(&entry, &records, response, now)
         } else {
             Step::Retry
         };
-        let needs_proof = entry.is_suspect || entry.is_explained || self.relies_on_control;
+        let needs_proof = entry.is_suspect() || self.relies_on_control;
         self.health.awaits_proof |= needs_proof && matches!(step, Step::Retry);
         match step {
             Step::Reject => {
@@ -248,7 +258,7 @@ impl<R: Request> Engine<R> {
             Step::Split if self.begin_sampling(&entry) => self.backlog.insert_samples(key, entry, &records),
             Step::Split => self.backlog.insert_halves(key, entry, &records),
             Step::Retry => {
-                entry.retry_at = self.retry_at(&entry, response, now);
+                entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
                 self.backlog.insert(key, entry);
             }
         }
@@ -261,14 +271,17 @@ impl<R: Request> Engine<R> {
         group.refill(response.is_overdue, now);
         group.failures.add(self.health.serials);
         group.is_explained |= self.health.noise.explains(group.failures.confirmed);
-        group.failed(response.failure(), entry.is_single, response.took, now);
-        group.failed_records += usize::from(entry.is_single && !std::mem::replace(&mut entry.has_failed_alone, true));
+        group.failed(response.failure(), entry.is_single(), response.took, now);
+        if entry.extent == Extent::Single {
+            entry.extent = Extent::FailedAlone;
+            group.failed_records += 1;
+        }
     }
 
     /// Moves a suspect entry that has only one source, or only one series, into the group for it.
     fn isolate(&mut self, entry: &mut Entry<R>, records: &[Record], response: Response, now: Instant) {
         let first = records.first().copied().unwrap_or_default();
-        if !entry.is_single && records.iter().any(|record| record.source != first.source) {
+        if !entry.is_single() && records.iter().any(|record| record.source != first.source) {
             return;
         }
         let streams = GroupId::Streams(first.source);
@@ -296,7 +309,7 @@ impl<R: Request> Engine<R> {
         let fails_entirely = group.fails_entirely(noise, now) && (is_overdue || failure.is_none());
         let is_exhausted = group.affordable_at().is_some() || self.backlog.entries.len() >= 2 * REQUESTS_MAX;
         let is_flood = fails_entirely || is_overdue && is_exhausted;
-        if !entry.is_single && !fails_entirely {
+        if !entry.is_single() && !fails_entirely {
             let awaits_precedent = group.failed_singles() > 0 && entry.failures.confirmed < noise.proof(false);
             match failure {
                 _ if !is_flood => return Step::Split,
@@ -321,7 +334,7 @@ impl<R: Request> Engine<R> {
     fn is_left_over(&self, entry: &Entry<R>) -> bool {
         // A record that first failed after the last accepted request may have failed because of an outage.
         let has_failed_alone =
-            |entry: &Entry<R>| entry.is_single && entry.is_explained && self.health.succeeded_at > entry.failed_at;
+            |entry: &Entry<R>| entry.is_single() && entry.is_explained() && self.health.succeeded_at > entry.failed_at;
         self.health.trials >= LEFT_OVER_TRIALS
             && self.health.noise.explains(1)
             && has_failed_alone(entry)
@@ -335,14 +348,14 @@ impl<R: Request> Engine<R> {
         })
     }
 
-    /// Returns the retry time if another request is accepted meanwhile, and the retry time otherwise.
-    fn retry_at(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> Option<(Instant, Instant)> {
+    /// Returns the state of an entry that has to pause before its next attempt.
+    fn pause(&mut self, entry: &Entry<R>, response: Response, now: Instant) -> Option<EntryState> {
         let failed = response.failed?;
         if let Some(pause) = requested_pause(failed.retry_after, &mut self.rng) {
-            return Some((now + pause, now + pause));
+            return Some(EntryState::Pausing { soon: now + pause, due: now + pause });
         }
         let is_limited = failed.failure == Failure::Limited;
-        let first = match (entry.is_explained && self.health.noise.explains(entry.failures.count), is_limited) {
+        let first = match (entry.is_explained() && self.health.noise.explains(entry.failures.count), is_limited) {
             (true, _) => WORKING_FOR,
             (false, true) => FIRST_PAUSE,
             (false, false) => QUICK_PAUSE,
@@ -353,7 +366,7 @@ impl<R: Request> Engine<R> {
         // run of attempts without a pause reaches each replica.
         let Failures { confirmed, unconfirmed, .. } = entry.failures;
         // Under a rate limit, such runs are sent only when a single record keeps failing.
-        if (!is_limited || entry.is_single && confirmed > RUN_EVERY)
+        if (!is_limited || entry.is_single() && confirmed > RUN_EVERY)
             && confirmed % RUN_EVERY == RUN_EVERY - 1
             && unconfirmed < RUN_LENGTH
         {
@@ -364,6 +377,6 @@ impl<R: Request> Engine<R> {
         } else {
             QUICK_PAUSE.mul_f64(2.0 * self.rng.f64())
         };
-        Some((now + soon, now + due.max(soon)))
+        Some(EntryState::Pausing { soon: now + soon, due: now + due.max(soon) })
     }
 }

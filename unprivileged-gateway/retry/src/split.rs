@@ -1,6 +1,8 @@
 //! Splits requests to find the records that fail, to fit a size limit, and to separate isolated sources.
 
-use crate::backlog::{Backlog, BacklogKey, Entry};
+use crate::backlog::{Backlog, BacklogKey};
+use crate::entry::Entry;
+use crate::entry::{Blame, Extent};
 use crate::group::{GroupId, SAMPLES};
 use crate::{Record, Request};
 use std::collections::HashMap;
@@ -38,7 +40,7 @@ impl<R: Request> Backlog<R> {
         let in_order = || (0..records.len()).map(|i| usize::from(i >= records.len() / 2)).collect();
         let part_of = by_key.or_else(|| (records.len() > 1 && step > 0).then(in_order));
         let Some(halves) = part_of.and_then(|part_of| entry.request.partition(&part_of, 2)) else {
-            return self.insert(key, Entry { is_single: true, ..entry });
+            return self.insert(key, Entry { extent: entry.extent.max(Extent::Single), ..entry });
         };
         for (half, place) in halves.into_iter().zip([key.place, key.place + step]) {
             let span = if step > 0 { step } else { entry.span };
@@ -97,8 +99,7 @@ impl<R: Request> Backlog<R> {
                 Some(id) => drop(self.isolate(&mut part, id, now)),
                 // The records that were removed are the likely cause of its failures.
                 None => {
-                    part.is_suspect = false;
-                    part.is_explained = false;
+                    part.blame = Blame::None;
                     part.failed_at = None;
                 }
             }

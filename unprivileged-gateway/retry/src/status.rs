@@ -27,6 +27,8 @@ pub enum Meaning {
 }
 
 /// A phrase of a backend that changes the meaning of these HTTP statuses, and of the gRPC codes that stand for them.
+///
+/// A phrase that begins with `: ` must begin the text, or one of the causes that it lists.
 #[derive(Clone, Debug)]
 pub struct Override(pub RangeInclusive<u16>, pub &'static str, pub Meaning);
 
@@ -64,11 +66,14 @@ impl Status {
             Status::Http(status) => (status, text.to_ascii_lowercase()),
             Status::Grpc(code) => (http_status(code), text.to_ascii_lowercase()),
         };
+        let text = format!(": {text}");
         let applies = |Override(statuses, phrase, _): &&Override| statuses.contains(&status) && text.contains(phrase);
         if let Some(Override(_, _, meaning)) = overrides.iter().chain(&COMMON).find(applies) {
             return *meaning;
         }
         match status {
+            // Multi-Status reports a mix of results, in a form that none of the protocols defines.
+            207 => Meaning::Failed(Failure::Refused),
             200..=299 => Meaning::Success,
             413 => TOO_LARGE,
             429 => Meaning::Failed(Failure::Limited),

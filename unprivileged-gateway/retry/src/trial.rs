@@ -22,7 +22,7 @@ struct Candidates {
 }
 
 /// Returns a request with record `index` alone, and one with the other records, if there are any.
-pub(crate) fn take_record<R: Request>(request: &R, index: usize) -> (R, Option<R>) {
+pub fn take_record<R: Request>(request: &R, index: usize) -> (R, Option<R>) {
     let part_of: Vec<usize> = (0..request.records().len()).map(|i| usize::from(i != index)).collect();
     let parts = (part_of.len() > 1).then(|| request.partition(&part_of, 2)).flatten();
     match parts.map(<[R; 2]>::try_from) {
@@ -56,7 +56,7 @@ impl<R: Request> Backlog<R> {
                     }
                     Order::Any => true,
                 };
-                if entry.is_in_flight || is_throttled || !(is_first || may_overtake) {
+                if entry.state.is_in_flight() || is_throttled || !(is_first || may_overtake) {
                     continue;
                 }
                 let candidate = (*key, index);

@@ -112,6 +112,7 @@ impl Store {
         let mut parts: Vec<&[u8]> = Vec::with_capacity(incoming.body.len() + 1);
         parts.push(&header);
         parts.extend(incoming.body.iter().map(|b| &b[..]));
+        crate::refused_tenants::check(signal_log, incoming, &parts)?;
         let raw_len = parts.iter().map(|p| p.len()).sum::<usize>() as u32;
         let block = frame_codec::compress(incoming.kind, signal_log.compresses.load(Ordering::Relaxed), &parts);
         let stored = [block.as_deref().unwrap_or_default()];
@@ -230,6 +231,7 @@ impl Store {
     /// `limit` is the fill level from which the frame is refused.
     pub(super) fn check_capacity_below(&self, signal_log: &SignalLog, limit: f64) -> Result<(), Refusal> {
         let pressure = self.0.space.pressure(signal_log.signal.name());
+        self.limit_unconfigured(signal_log.signal, pressure.fraction);
         if pressure.fraction >= limit {
             return Err(self.full(signal_log, pressure.fraction));
         }
@@ -258,17 +260,16 @@ impl Store {
     }
 
     fn full(&self, signal_log: &SignalLog, fraction: f64) -> Refusal {
-        Refusal {
-            class: RefusalClass::Exhausted,
-            reason: RefusalReason::Full,
-            message: format!(
-                "the {} WAL in {} is {:.0} % full because its destinations are behind; fix them or raise storage.max",
-                signal_log.signal,
-                self.0.path,
-                fraction * 100.0
-            ),
-            retry_after: Some(RETRY_AFTER),
+        let mut message = format!(
+            "the {} WAL in {} is {:.0} % full because its destinations are behind; fix them or raise storage.max",
+            signal_log.signal,
+            self.0.path,
+            fraction * 100.0
+        );
+        for id in signal_log.log.unconfigured() {
+            message += &format!("; {id} is no longer configured, and `gateway wal forget {id}` removes its backlog");
         }
+        Refusal { class: RefusalClass::Exhausted, reason: RefusalReason::Full, message, retry_after: Some(RETRY_AFTER) }
     }
 }
 

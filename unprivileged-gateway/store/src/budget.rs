@@ -3,6 +3,8 @@
 //! Each [`BudgetShare`] has a guaranteed part. One permit at a time may borrow from other shares, which can briefly
 //! delay them. Memory is reserved before use and every wait has a timeout, so growing permits cannot deadlock. Growing
 //! permits are served before new ones, because they release their memory only when they finish.
+//!
+//! Delivery never waits and never borrows: each loop reads the WAL only as far as its [`DeliveryMemory`] allows.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -17,10 +19,8 @@ use tokio::time::Instant;
 pub enum BudgetShare {
     /// Requests that are being read, decompressed or validated, or that wait for their sync.
     Ingest,
-    /// Frames that wait for a commit.
-    Commit,
-    /// Batches that are being delivered to destinations.
-    ReadAhead,
+    /// Records that are being delivered to destinations.
+    Delivery,
     /// Responses of scrape targets.
     Scrape,
     /// Gossip and control messages.
@@ -28,14 +28,13 @@ pub enum BudgetShare {
 }
 
 impl BudgetShare {
-    pub const ALL: [BudgetShare; 5] =
-        [BudgetShare::Ingest, BudgetShare::Commit, BudgetShare::ReadAhead, BudgetShare::Scrape, BudgetShare::Cluster];
+    pub const ALL: [BudgetShare; 4] =
+        [BudgetShare::Ingest, BudgetShare::Delivery, BudgetShare::Scrape, BudgetShare::Cluster];
 
     pub const fn name(self) -> &'static str {
         match self {
             BudgetShare::Ingest => "ingest",
-            BudgetShare::Commit => "commit",
-            BudgetShare::ReadAhead => "read_ahead",
+            BudgetShare::Delivery => "delivery",
             BudgetShare::Scrape => "scrape",
             BudgetShare::Cluster => "cluster",
         }
@@ -45,8 +44,7 @@ impl BudgetShare {
     const fn percent(self) -> u64 {
         match self {
             BudgetShare::Ingest => 25,
-            BudgetShare::Commit => 15,
-            BudgetShare::ReadAhead => 30,
+            BudgetShare::Delivery => 45,
             BudgetShare::Scrape => 15,
             BudgetShare::Cluster => 5,
         }
@@ -84,11 +82,15 @@ struct Reservations {
     queue: VecDeque<QueuedRequest>,
     /// Readers that wait in [`Permit::poll_capacity`] for any free memory.
     capacity_wakers: Vec<Waker>,
+    /// The number of delivery loops, and the bytes that they hold beyond their own parts.
+    delivery_loops: u64,
+    delivery_pooled: u64,
 }
 
 struct QueuedRequest {
     share: BudgetShare,
     permit: u64,
+    own: u64,
     bytes: u64,
     granted: Arc<Notify>,
 }
@@ -121,6 +123,11 @@ impl Budget {
         Permit { inner: self.0.clone(), share, id: state.next_id, bytes: 0 }
     }
 
+    pub fn for_delivery(&self) -> DeliveryMemory {
+        self.0.state.lock().delivery_loops += 1;
+        DeliveryMemory { inner: self.0.clone(), held: 0, pooled: 0 }
+    }
+
     /// Reserves `bytes`, waiting at most `max_wait` for memory to be released.
     pub async fn take(&self, share: BudgetShare, bytes: u64, max_wait: Duration) -> Result<Permit, BudgetExceeded> {
         let mut permit = self.permit(share);
@@ -130,10 +137,17 @@ impl Budget {
 }
 
 impl Inner {
-    /// Charges the bytes if they fit now.
-    fn charge(&self, state: &mut Reservations, share: BudgetShare, permit: u64, bytes: u64) -> bool {
-        let total: u64 = state.used.iter().sum();
-        if total.saturating_add(bytes) > self.limit {
+    /// Returns the bytes that count against the limit for a permit that has `own` bytes. A destination may hold its
+    /// share for the length of an outage, which must not keep a single large request from ever being accepted.
+    fn total(&self, state: &Reservations, own: u64) -> u64 {
+        let delivery = state.used[BudgetShare::Delivery as usize];
+        let others = state.used.iter().sum::<u64>() - delivery;
+        if others == own { others } else { others + delivery.min(self.guarantee(BudgetShare::Delivery)) }
+    }
+
+    /// Charges the bytes if they fit now. `own` is what the permit already has.
+    fn charge(&self, state: &mut Reservations, share: BudgetShare, permit: u64, own: u64, bytes: u64) -> bool {
+        if self.total(state, own).saturating_add(bytes) > self.limit {
             return false;
         }
         if state.used[share as usize] + bytes > self.guarantee(share) {
@@ -158,9 +172,10 @@ impl Inner {
         while let Some(request) = state.queue.get(at) {
             let share = request.share;
             let permit = request.permit;
+            let own = request.own;
             let bytes = request.bytes;
             let granted = request.granted.clone();
-            if !blocked[share as usize] && self.charge(state, share, permit, bytes) {
+            if !blocked[share as usize] && self.charge(state, share, permit, own, bytes) {
                 state.queue.remove(at);
                 granted.notify_one();
             } else {
@@ -184,6 +199,42 @@ impl Inner {
         for waker in woken {
             waker.wake();
         }
+    }
+}
+
+/// The memory of one delivery loop. Half of the share is divided among all loops, so that one whose destination is down
+/// cannot stop another. The other half goes to those that need it first.
+pub struct DeliveryMemory {
+    inner: Arc<Inner>,
+    held: u64,
+    pooled: u64,
+}
+
+impl DeliveryMemory {
+    /// Sets the bytes that the loop holds, and returns how many it may hold now. A loop whose destination is away
+    /// should not use the pool, because it would keep that memory for the whole outage.
+    pub fn update(&mut self, held: usize, uses_pool: bool) -> usize {
+        let held = held as u64;
+        let half = self.inner.guarantee(BudgetShare::Delivery) / 2;
+        let mut state = self.inner.state.lock();
+        let own = half / state.delivery_loops;
+        let pooled_by_others = state.delivery_pooled - self.pooled;
+        self.pooled = held.saturating_sub(own);
+        state.delivery_pooled = pooled_by_others + self.pooled;
+        state.used[BudgetShare::Delivery as usize] += held.saturating_sub(self.held);
+        drop(state);
+        if held < self.held {
+            self.inner.release(BudgetShare::Delivery, self.held - held, None);
+        }
+        self.held = held;
+        (own + if uses_pool { half.saturating_sub(pooled_by_others) } else { 0 }) as usize
+    }
+}
+
+impl Drop for DeliveryMemory {
+    fn drop(&mut self) {
+        self.update(0, true);
+        self.inner.state.lock().delivery_loops -= 1;
     }
 }
 
@@ -237,7 +288,7 @@ impl Permit {
             .queue
             .iter()
             .any(|request| request.share == self.share && (self.bytes == 0 || request.permit == self.id));
-        let fits = !is_queued && self.inner.charge(&mut state, self.share, self.id, more);
+        let fits = !is_queued && self.inner.charge(&mut state, self.share, self.id, self.bytes, more);
         if fits {
             self.bytes += more;
         }
@@ -258,7 +309,7 @@ impl Permit {
     /// declared length then exceed the budget by at most one chunk per worker thread.
     pub fn poll_capacity(&self, context: &mut Context<'_>) -> bool {
         let mut state = self.inner.state.lock();
-        let full = state.used.iter().sum::<u64>() >= self.inner.limit;
+        let full = self.inner.total(&state, self.bytes) >= self.inner.limit;
         let lent = state.overdraft_holder.is_some_and(|(_, borrower)| borrower != self.id);
         let open = !full && (!lent || state.used[self.share as usize] < self.inner.guarantee(self.share));
         if !open && !state.capacity_wakers.iter().any(|waker| waker.will_wake(context.waker())) {
@@ -279,7 +330,8 @@ impl Permit {
 
     fn queue(&self, bytes: u64) -> QueueTicket {
         let granted = Arc::new(Notify::new());
-        let request = QueuedRequest { share: self.share, permit: self.id, bytes, granted: granted.clone() };
+        let request =
+            QueuedRequest { share: self.share, permit: self.id, own: self.bytes, bytes, granted: granted.clone() };
         let mut state = self.inner.state.lock();
         // Partly read requests go first, because they release their memory only when they complete.
         let at = if self.bytes > 0 {
@@ -366,11 +418,37 @@ mod tests {
         assert!(matches!(never, Ok(Err(BudgetExceeded::Never { .. }))));
     }
 
+    #[test]
+    fn each_delivery_loop_keeps_its_own_part_and_all_stay_within_the_share() {
+        let budget = Budget::new(2_000);
+        let mut loops = [(); 3].map(|()| budget.for_delivery());
+        let mut limits = Vec::new();
+        for memory in &mut loops {
+            let limit = memory.update(0, true);
+            memory.update(limit, true);
+            limits.push(limit);
+        }
+        assert_eq!((limits, budget.used_by(BudgetShare::Delivery)), (vec![600, 150, 150], 900));
+        drop(loops);
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_destination_that_is_down_does_not_keep_a_large_request_out() {
+        let budget = Budget::new(100);
+        let mut memory = budget.for_delivery();
+        memory.update(300, true);
+        let mut small = budget.permit(BudgetShare::Scrape);
+        assert!(small.try_grow(10) && !budget.permit(BudgetShare::Ingest).try_grow(50));
+        drop(small);
+        assert!(budget.permit(BudgetShare::Ingest).try_grow(90));
+    }
+
     #[tokio::test]
     async fn a_waiting_request_is_served_when_memory_is_released() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
         let mut holder = budget.take(BudgetShare::Ingest, 8 * MIB, SHORT).await?;
-        let mut waiting = pin!(budget.take(BudgetShare::Commit, MIB, LONG));
+        let mut waiting = pin!(budget.take(BudgetShare::Scrape, MIB, LONG));
         assert!(timeout(SHORT, waiting.as_mut()).await.is_err());
         holder.shrink_to(7 * MIB);
         assert_eq!(waiting.await?.bytes(), MIB);
@@ -409,7 +487,7 @@ mod tests {
     #[tokio::test]
     async fn a_half_read_request_goes_before_a_new_one() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
-        let blocker = budget.take(BudgetShare::ReadAhead, 5 * MIB, SHORT).await?;
+        let blocker = budget.take(BudgetShare::Delivery, 5 * MIB, SHORT).await?;
         let mut half = budget.take(BudgetShare::Ingest, 2 * MIB, SHORT).await?;
         let mut new = pin!(budget.take(BudgetShare::Ingest, 2 * MIB, LONG));
         assert!(timeout(SHORT, new.as_mut()).await.is_err());
@@ -434,7 +512,7 @@ mod tests {
             tasks.spawn(async move {
                 let mut random = fastrand::Rng::with_seed(seed);
                 for _ in 0..50 {
-                    let share = BudgetShare::ALL[random.usize(..BudgetShare::ALL.len())];
+                    let share = [BudgetShare::Ingest, BudgetShare::Scrape, BudgetShare::Cluster][random.usize(..3)];
                     let mut permit = budget.permit(share);
                     for _ in 0..random.usize(..4) {
                         let max_wait = Duration::from_micros(random.u64(..300));
@@ -458,7 +536,7 @@ mod tests {
     async fn poll_capacity_is_false_at_the_limit_and_wakes_on_release() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
         let mut reader = budget.permit(BudgetShare::Ingest);
-        let holder = budget.take(BudgetShare::ReadAhead, 8 * MIB, SHORT).await?;
+        let holder = budget.take(BudgetShare::Scrape, 8 * MIB, SHORT).await?;
         let mut capacity = pin!(std::future::poll_fn(|context| {
             if reader.poll_capacity(context) { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
         }));

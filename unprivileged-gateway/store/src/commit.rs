@@ -73,6 +73,23 @@ struct WindowState {
 pub struct Committer {
     shared: Arc<CommitControl>,
     thread: Mutex<Option<JoinHandle<()>>>,
+    /// A committer without a thread keeps its worker, for [`Committer::commit_now`].
+    worker: Option<Mutex<Worker>>,
+}
+
+/// How the WALs of a store are committed.
+#[derive(Clone)]
+pub(crate) struct CommitSettings {
+    pub(crate) window: Duration,
+    pub(crate) ended: Arc<CommitEnded>,
+    /// Without threads, nothing is committed until [`Committer::commit_now`] is called.
+    pub(crate) has_threads: bool,
+}
+
+impl CommitSettings {
+    pub(crate) fn new(window: Duration) -> CommitSettings {
+        CommitSettings { window, ended: Arc::default(), has_threads: true }
+    }
 }
 
 impl Committer {
@@ -80,21 +97,20 @@ impl Committer {
     pub(crate) fn start(
         name: &'static str,
         log: Log,
-        window: Duration,
+        settings: CommitSettings,
         telemetry: Telemetry,
-        ended: Arc<CommitEnded>,
     ) -> std::io::Result<Committer> {
-        Committer::with_timing(name, log, window, DEFERRED_WAIT_MAX, telemetry, ended)
+        Committer::with_timing(name, log, settings, DEFERRED_WAIT_MAX, telemetry)
     }
 
     fn with_timing(
         name: &'static str,
         log: Log,
-        window: Duration,
+        settings: CommitSettings,
         max_wait: Duration,
         telemetry: Telemetry,
-        ended: Arc<CommitEnded>,
     ) -> std::io::Result<Committer> {
+        let CommitSettings { window, ended, has_threads } = settings;
         let shared = Arc::new(CommitControl {
             stop: Mutex::new(false),
             wake: Condvar::new(),
@@ -112,14 +128,36 @@ impl Committer {
             read_pause_ns: AtomicU64::new(NO_READ_PAUSE),
         });
         let thread = std::thread::Builder::new().name(format!("wal-{}", log.name()));
-        let worker = Worker { name, log, window, max_wait, telemetry, ended, shared: shared.clone() };
+        let worker = Worker {
+            name,
+            log,
+            window,
+            max_wait,
+            telemetry,
+            ended,
+            shared: shared.clone(),
+            reopen: Reopen::default(),
+            damage: BTreeMap::new(),
+        };
+        if !has_threads {
+            return Ok(Committer { shared, thread: Mutex::default(), worker: Some(Mutex::new(worker)) });
+        }
         let thread = thread.spawn(move || {
             // After a panic in this thread, only recovery can determine the state on disk (ADR 12).
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run())).is_err() {
                 std::process::abort();
             }
         })?;
-        Ok(Committer { shared, thread: Mutex::new(Some(thread)) })
+        Ok(Committer { shared, thread: Mutex::new(Some(thread)), worker: None })
+    }
+
+    /// Does one round of the commit thread on the calling one, if the store has no threads.
+    pub fn commit_now(&self) {
+        if let Some(worker) = &self.worker {
+            let mut worker = worker.lock();
+            worker.check_wal();
+            worker.commit(Instant::now());
+        }
     }
 
     /// Reports that `pending_bytes` are waiting for a commit. `urgent` means that a sender waits for the sync. This
@@ -163,6 +201,7 @@ impl Committer {
 
     /// Commits the pending frames and stops the thread.
     pub fn stop(&self) {
+        self.commit_now();
         *self.shared.stop.lock() = true;
         self.shared.wake.notify_one();
         let thread = self.thread.lock().take();
@@ -181,13 +220,14 @@ struct Worker {
     telemetry: Telemetry,
     ended: Arc<CommitEnded>,
     shared: Arc<CommitControl>,
+    reopen: Reopen,
+    /// The damage that has been counted, by kind.
+    damage: BTreeMap<&'static str, u64>,
 }
 
 impl Worker {
-    fn run(self) {
+    fn run(mut self) {
         let mut last = Instant::now().checked_sub(self.window).unwrap_or_else(Instant::now);
-        let mut reopen = Reopen::default();
-        let mut damage = BTreeMap::new();
         let mut checked_at = last;
         let mut had_reader = false;
         loop {
@@ -198,10 +238,9 @@ impl Worker {
             // `Log::stats` allocates a list of destinations, so it is called only once per second.
             if last.duration_since(checked_at) >= IDLE_COMMIT {
                 checked_at = last;
-                self.check_wal(&mut reopen, &mut damage);
+                self.check_wal();
             }
             self.commit(last);
-            self.shared.rounds.send_modify(|n| *n += 1);
             if had_reader {
                 self.ended.notify();
             }
@@ -216,16 +255,16 @@ impl Worker {
     }
 
     /// Counts damage that readers found since the last call, and tries to reopen a closed intake.
-    fn check_wal(&self, reopen: &mut Reopen, seen: &mut BTreeMap<&'static str, u64>) {
+    fn check_wal(&mut self) {
         let stats = self.log.stats();
         for (kind, count) in stats.damage {
-            let before = seen.insert(kind, count).unwrap_or_default();
+            let before = self.damage.insert(kind, count).unwrap_or_default();
             if count > before {
                 self.telemetry.damaged(self.name, kind, count - before);
             }
         }
         if stats.closed.is_some() {
-            reopen.attempt(self.log.name(), &self.log);
+            self.reopen.attempt(self.log.name(), &self.log);
         }
     }
 
@@ -250,6 +289,7 @@ impl Worker {
                 )
             }
         }
+        self.shared.rounds.send_modify(|n| *n += 1);
     }
 
     fn trace(&self, seconds: f64, synced: Option<&wal::Synced>) {
@@ -320,13 +360,13 @@ struct Reopen {
 
 impl Default for Reopen {
     fn default() -> Self {
-        Reopen { not_before: Instant::now(), backoff: Backoff::new(REOPEN_FIRST, REOPEN_MAX) }
+        Reopen { not_before: telemetry::now(), backoff: Backoff::new(REOPEN_FIRST, REOPEN_MAX) }
     }
 }
 
 impl Reopen {
     fn attempt(&mut self, name: &str, log: &Log) {
-        if Instant::now() < self.not_before {
+        if telemetry::now() < self.not_before {
             return;
         }
         match log.reopen(now_ns()) {
@@ -338,7 +378,7 @@ impl Reopen {
                 tracing::warn!(
                     log = name, error = %e, "failed to reopen the WAL for writing; stored records are still delivered"
                 );
-                self.not_before = Instant::now() + self.backoff.pause();
+                self.not_before = telemetry::now() + self.backoff.pause();
             }
         }
     }
@@ -358,8 +398,9 @@ mod tests {
         let epoch = Epoch { counter: 1, random: 1 };
         let options = LogOptions::new("metrics", NodeId([1; 16]), epoch, space, Box::new(|| fastrand::u64(..)));
         let (log, _) = Log::open(disk, options, 1).expect("failed to open the WAL");
-        let committer = Committer::with_timing("metrics", log.clone(), window, HOUR, Telemetry::new(), Arc::default())
-            .expect("failed to start the commit thread");
+        let committer =
+            Committer::with_timing("metrics", log.clone(), CommitSettings::new(window), HOUR, Telemetry::new())
+                .expect("failed to start the commit thread");
         (log, committer)
     }
 

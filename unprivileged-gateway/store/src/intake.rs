@@ -39,6 +39,8 @@ pub enum RefusalClass {
 pub enum RefusalReason {
     /// The WAL or the quarantine has reached its size limit.
     Full,
+    /// The tenant of the records has used up its share of the disk.
+    TenantFull,
     /// The WAL does not accept writes.
     Closed,
     DiskSlow,
@@ -64,6 +66,7 @@ impl RefusalReason {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Full => "full",
+            Self::TenantFull => "tenant_full",
             Self::Closed => "closed",
             Self::DiskSlow => "disk_slow",
             Self::DiskFailed => "disk_failed",

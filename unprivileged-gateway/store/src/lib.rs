@@ -15,6 +15,7 @@ mod commit;
 mod commit_window;
 pub mod destination_config;
 pub mod enrich;
+pub mod hand_over;
 mod indexer;
 pub mod intake;
 mod ledger;
@@ -26,9 +27,11 @@ mod read_pause;
 pub mod reader;
 pub mod received;
 mod recipient;
+mod refused_tenants;
 mod relay;
 pub mod release;
 pub mod spans;
+mod unconfigured;
 mod usage;
 pub mod watch;
 
@@ -36,22 +39,26 @@ pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, 
 pub use commit::Committer;
 pub use destination_config::{VIEW, destinations_of};
 pub use frames::frame_codec;
-pub use ledger::{AT_MOST, DropRule, Health, INTAKE_OFF, Ledger, MAX_AGE, QUARANTINE_FULL};
+pub use ledger::{AT_MOST, INTAKE_OFF, MAX_AGE, NOT_CONFIGURED, QUARANTINE_FULL};
+pub use ledger::{Counted, Counts, CursorStep, DropRule, Health, Ledger, Outcome, Reading};
 pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;
 pub use watch::watch;
 
 use crate::process::Stages;
+use crate::reader::progress::{self, ProgressFiles};
 use arc_swap::ArcSwap;
+use commit::CommitSettings;
 use config::Config;
 use model::signal::Signal;
-use read_pause::CommitEnded;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use telemetry::{Processed, Telemetry, now_ns};
+use wal::QUARANTINE;
 use wal::{DestinationId, Directory, DirectoryError, Log, LogOptions, Space};
 
 /// The rule under which the backlog of a destination with `on_remove: discard` is counted when it is removed.
@@ -59,7 +66,8 @@ pub const DISCARDED: &str = "discarded";
 
 /// How long startup waits for an exiting process to release the storage directory.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
-use wal::QUARANTINE;
+/// Each WAL keeps at most the memory budget divided by this number in memory.
+const TAIL_DIVISOR: u64 = 8;
 
 /// Why the store could not be opened. The exit code is 74 for all of them.
 #[derive(Debug, thiserror::Error)]
@@ -81,8 +89,12 @@ pub struct SignalLog {
     pub log: Log,
     pub committer: Committer,
     ledgers: ArcSwap<Ledgers>,
+    /// The destinations of the signal in the active configuration.
+    configured: ArcSwap<Vec<wal::Destination>>,
     /// The destinations with `intake: false`. Every new frame is marked as done for them.
     draining: ArcSwap<Vec<DestinationId>>,
+    /// The tenants of each destination that have used up their share of the disk.
+    refused_tenants: ArcSwap<BTreeMap<DestinationId, Arc<refused_tenants::RefusedTenants>>>,
     /// Whether the signal has a destination or the local view. If not, the WAL stays open but accepts no frames.
     served: AtomicBool,
     /// Whether `storage.compress` is set, or the frames are forwarded to another gateway as they are stored.
@@ -104,14 +116,18 @@ struct Inner {
     /// The value of `storage.shards`. Additional shards from an earlier run are delivered, but get no new frames.
     intake_shards: usize,
     quarantine: QuarantineLog,
-    indexer_thread: indexer::Indexer,
+    indexer_thread: Option<indexer::Indexer>,
     path: String,
     telemetry: Telemetry,
     /// The stages that frames pass before they are appended.
     stages: ArcSwap<Stages>,
     spans: Arc<spans::Spans>,
     releases: release::Releases,
-    commit_ended: Arc<CommitEnded>,
+    commits: CommitSettings,
+    /// The size of the newest frames that each WAL keeps in memory for its readers.
+    tail_bytes: usize,
+    /// This is locked while destinations are registered, or while those that are not configured lose records.
+    reconfiguring: Mutex<()>,
 }
 
 /// A cheaply cloneable handle to all WALs.
@@ -123,89 +139,109 @@ impl Store {
     ///
     /// Nothing is acknowledged before the registrations are synced. On a full disk, a WAL opens with its intake closed.
     pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
-        let path: &Path = &config.storage.path;
-        let shown = path.display().to_string();
-        let directory = open_directory(path)?;
-        let (served, later): (Vec<Signal>, Vec<Signal>) = Signal::ALL.into_iter().partition(|s| serves(config, *s));
-        let mut names: Vec<&str> = served.iter().map(|s| s.name()).collect();
-        names.push(QUARANTINE);
-        let later: Vec<&str> = later.iter().map(|s| s.name()).collect();
-        let space = Space::with_later(config.storage.max, &names, &later);
+        let directory = open_directory(&config.storage.path)?;
+        Store::open_in(directory, config, CommitSettings::new(config.storage.commit_window), telemetry)
+    }
+
+    /// Opens a store that has no threads. The caller commits each WAL with [`Committer::commit_now`].
+    #[cfg(any(test, feature = "testing"))]
+    pub fn simulated(directory: Directory, config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
+        let commits = CommitSettings { has_threads: false, ..CommitSettings::new(Duration::ZERO) };
+        Store::open_in(directory, config, commits, telemetry)
+    }
+
+    fn open_in(
+        directory: Directory,
+        config: &Config,
+        commits: CommitSettings,
+        telemetry: Telemetry,
+    ) -> Result<Store, StoreError> {
+        let path = directory.path().display().to_string();
+        let io = |source| StoreError::Io { path: path.clone(), source };
+        let space = Space::with_later(config.storage.max, &[QUARANTINE], &Signal::ALL.map(Signal::name));
         let intake_shards = config.storage.shards.into();
-        let commit_ended = Arc::default();
-        let location = LogLocation {
-            path: &shown,
-            directory: &directory,
-            space: &space,
-            telemetry: &telemetry,
-            intake_shards,
-            commit_ended: &commit_ended,
-        };
-        let logs: BTreeMap<Signal, OnceLock<Vec<SignalLog>>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
-        for signal in served {
-            let _ = logs[&signal].set(location.signal(signal, config)?);
+        // The reserve of each WAL depends on the number of active ones.
+        for signal in Signal::ALL.into_iter().filter(|signal| serves(config, *signal)) {
+            space.activate(signal.name(), 1);
         }
+        let tail_bytes = wal::TAIL_BYTES.min((config.memory.budget / TAIL_DIVISOR) as usize);
+        let location =
+            LogLocation { directory: &directory, space: &space, telemetry: &telemetry, commits: &commits, tail_bytes };
         let log = location.open(QUARANTINE, 0, Duration::ZERO)?;
         log.register(&[QuarantineLog::retaining_destination()], now_ns())
             .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
-        let io = |source| StoreError::Io { path: shown.clone(), source };
-        let quarantine = QuarantineLog::start(log, &config.node.name, config.storage.commit_window, telemetry.clone())
-            .map_err(io)?;
-        let open = logs.values().filter_map(OnceLock::get).flatten();
-        let all = open.map(|l| l.log.clone()).chain([quarantine.log().clone()]).collect();
-        let indexer_thread = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
-        let stages = ArcSwap::default();
+        let indexer = commits.has_threads.then(|| indexer::Indexer::start(directory.path().into(), vec![log.clone()]));
+        let own_commits = CommitSettings { ended: Arc::default(), ..commits.clone() };
+        let quarantine = QuarantineLog::with_commits(log, &config.node.name, own_commits, telemetry.clone());
         let store = Store(Arc::new(Inner {
-            directory,
             space,
-            logs,
+            logs: Signal::ALL.map(|signal| (signal, OnceLock::new())).into(),
             intake_shards,
-            quarantine,
-            indexer_thread,
-            path: shown,
+            quarantine: quarantine.map_err(io)?,
+            indexer_thread: indexer.transpose().map_err(io)?,
+            path: path.clone(),
             telemetry,
-            stages,
+            stages: ArcSwap::default(),
             spans: Arc::new(spans::Spans::new(config)),
-            releases: release::Releases::open(path),
-            commit_ended,
+            releases: release::Releases::open(&directory),
+            commits,
+            tail_bytes,
+            reconfiguring: Mutex::default(),
+            directory,
         }));
-        store.0.releases.notes.follow(&store, config);
-        store.configure_spans(config);
-        watch::limit_backlogs(&store, config);
+        store.open_signals(config).inspect_err(|_| store.close())?;
+        store.reconfigure(config);
         Ok(store)
     }
 
-    /// Registers the destinations of `config` and opens the WAL of any newly served signal. The registration is synced
-    /// on return unless the disk fails. The delivery loop of a removed, renamed or replaced destination must have
-    /// stopped.
-    pub fn reconfigure(&self, config: &Config) -> Result<(), StoreError> {
-        let Inner { directory, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
-        for (signal, slot) in logs {
-            match slot.get() {
-                Some(shards) => shards.iter().try_for_each(|shard| shard.register(config, telemetry))?,
-                None if serves(config, *signal) => {
-                    let location = LogLocation {
-                        path,
-                        directory,
-                        space,
-                        telemetry,
-                        intake_shards: self.0.intake_shards,
-                        commit_ended: &self.0.commit_ended,
-                    };
-                    let shards = location.signal(*signal, config)?;
-                    for shard in &shards {
-                        indexer_thread.add(shard.log.clone());
-                    }
-                    let _ = slot.set(shards);
+    /// Opens the WAL of each signal that `config` serves for the first time. It accepts nothing before
+    /// [`Store::reconfigure`].
+    pub fn open_signals(&self, config: &Config) -> Result<(), StoreError> {
+        self.open_where(config, &|signal| serves(config, signal))
+    }
+
+    /// Opens the WALs that an earlier configuration has left on the disk, so that their backlogs can be handed over.
+    pub fn open_unserved(&self, config: &Config) -> Result<(), StoreError> {
+        let directories = self.directory().volume().directories("");
+        self.open_where(config, &|signal| directories.iter().any(|name| name == signal.name()))?;
+        self.reconfigure(config);
+        Ok(())
+    }
+
+    fn open_where(&self, config: &Config, is_wanted: &dyn Fn(Signal) -> bool) -> Result<(), StoreError> {
+        let Inner { directory, space, logs, telemetry, commits, indexer_thread, intake_shards, .. } = &*self.0;
+        let location = LogLocation { directory, space, telemetry, commits, tail_bytes: self.0.tail_bytes };
+        for (signal, slot) in logs.iter().filter(|(signal, slot)| slot.get().is_none() && is_wanted(**signal)) {
+            let shards = location.signal(*signal, *intake_shards, retain(config, *signal))?;
+            if let Some(indexer) = indexer_thread {
+                for shard in &shards {
+                    indexer.add(shard.log.clone());
                 }
-                None => {}
+            }
+            let _ = slot.set(shards);
+        }
+        Ok(())
+    }
+
+    /// Registers the destinations of `config`, whose signals must be open. The registration is synced on return unless
+    /// the disk fails. The delivery loop of a removed, renamed or replaced destination must have stopped.
+    pub fn reconfigure(&self, config: &Config) {
+        let _guard = self.0.reconfiguring.lock();
+        for signal in Signal::ALL {
+            let mut absent = Vec::new();
+            for shard in self.shards(signal) {
+                // A destination that is temporarily unconfigured must also get the records of a new shard.
+                shard.log.inherit(&absent, now_ns());
+                shard.register(config, self);
+                if shard.shard == 0 {
+                    absent.extend(shard.log.stats().destinations.into_iter().filter(|d| !d.configured).map(|d| d.id));
+                }
             }
         }
         self.0.releases.notes.follow(self, config);
         self.configure_spans(config);
         watch::limit_backlogs(self, config);
         self.quarantine().follow_renames(config);
-        Ok(())
     }
 
     /// Sets the stages for subsequent frames; frames in progress use the previous ones.
@@ -249,7 +285,7 @@ impl Store {
         self.0.logs.values().filter_map(OnceLock::get).flatten()
     }
 
-    pub(crate) fn telemetry(&self) -> &Telemetry {
+    pub fn telemetry(&self) -> &Telemetry {
         &self.0.telemetry
     }
 
@@ -268,7 +304,9 @@ impl Store {
     /// Commits the pending frames and stops the commit threads. Call it after intake and delivery have stopped.
     pub fn close(&self) {
         self.0.releases.close();
-        self.0.indexer_thread.stop();
+        if let Some(indexer) = &self.0.indexer_thread {
+            indexer.stop();
+        }
         for l in self.logs() {
             l.committer.stop();
         }
@@ -278,26 +316,30 @@ impl Store {
 
 /// The storage directory and the shared state needed to open a WAL in it.
 struct LogLocation<'a> {
-    path: &'a str,
     directory: &'a Directory,
     space: &'a Arc<Space>,
     telemetry: &'a Telemetry,
-    intake_shards: usize,
-    commit_ended: &'a Arc<CommitEnded>,
+    commits: &'a CommitSettings,
+    tail_bytes: usize,
 }
 
 impl LogLocation<'_> {
+    fn path(&self) -> String {
+        self.directory.path().display().to_string()
+    }
+
     fn open(&self, signal: &'static str, shard: usize, retain: Duration) -> Result<Log, StoreError> {
         let name = &wal::shard_name(signal, shard);
-        let disk = self.directory.disk(name).map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
+        let disk = self.directory.disk(name).map_err(|source| StoreError::Io { path: self.path(), source })?;
         let nonce = Box::new(|| fastrand::u64(..));
         let mut options =
             LogOptions::new(name, self.directory.node(), self.directory.epoch(), self.space.clone(), nonce);
+        options.tail_bytes = self.tail_bytes;
         options.retain_ns = u64::try_from(retain.as_nanos()).unwrap_or(u64::MAX);
         let begun = std::time::Instant::now();
-        let (log, recovery) = Log::open(Arc::new(disk), options, now_ns()).map_err(|source| StoreError::Open {
+        let (log, recovery) = Log::open(disk, options, now_ns()).map_err(|source| StoreError::Open {
             log: name.into(),
-            path: self.path.to_owned(),
+            path: self.path(),
             source,
         })?;
         self.telemetry.recovered(signal, begun.elapsed());
@@ -306,55 +348,43 @@ impl LogLocation<'_> {
     }
 
     /// Opens the configured shards of a signal, and any others that exist on disk.
-    fn signal(&self, signal: Signal, config: &Config) -> Result<Vec<SignalLog>, StoreError> {
-        let wanted = if is_sharded(signal) { self.intake_shards } else { 1 };
-        let directory = |shard| self.directory.path().join(wal::shard_name(signal.name(), shard));
-        let exists = |shard: &usize| is_sharded(signal) && directory(*shard).is_dir();
+    fn signal(&self, signal: Signal, intake_shards: usize, retain: Duration) -> Result<Vec<SignalLog>, StoreError> {
+        let wanted = if is_sharded(signal) { intake_shards } else { 1 };
+        let directories = self.directory.volume().directories("");
+        let exists =
+            |shard: &usize| is_sharded(signal) && directories.contains(&wal::shard_name(signal.name(), *shard));
         let count = (wanted..config::SHARDS_MAX.into()).rfind(exists).map_or(wanted, |last| last + 1);
         self.space.activate(signal.name(), count);
-        let mut shards = vec![self.shard(signal, 0, config, &[])?];
-        // A destination that is temporarily unconfigured must also get the records of a new shard.
-        let absent = shards[0].log.stats().destinations.into_iter().filter(|d| !d.configured);
-        let absent: Vec<DestinationId> = absent.map(|d| d.id).collect();
-        for shard in 1..count {
-            shards.push(self.shard(signal, shard, config, &absent)?);
-        }
-        Ok(shards)
+        (0..count).map(|shard| self.shard(signal, shard, retain)).collect()
     }
 
-    fn shard(
-        &self,
-        signal: Signal,
-        shard: usize,
-        config: &Config,
-        absent: &[DestinationId],
-    ) -> Result<SignalLog, StoreError> {
-        let log = self.open(signal.name(), shard, retain(config, signal))?;
-        log.inherit(absent, now_ns());
-        let window = config.storage.commit_window;
-        let ended = self.commit_ended.clone();
-        let committer = Committer::start(signal.name(), log.clone(), window, self.telemetry.clone(), ended)
-            .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
-        let (ledgers, draining) = Default::default();
-        let (wanted, compresses, is_forwarded, keeps_originals) = Default::default();
-        let served = SignalLog {
+    fn shard(&self, signal: Signal, shard: usize, retain: Duration) -> Result<SignalLog, StoreError> {
+        let log = self.open(signal.name(), shard, retain)?;
+        log.check_version().map_err(|source| StoreError::Register { log: log.name().into(), source })?;
+        let committer = Committer::start(signal.name(), log.clone(), self.commits.clone(), self.telemetry.clone())
+            .map_err(|source| StoreError::Io { path: self.path(), source })?;
+        Ok(SignalLog {
             signal,
             shard,
             log,
             committer,
-            ledgers,
-            draining,
-            served: wanted,
-            compresses,
-            is_forwarded,
-            keeps_originals,
-        };
-        served.register(config, self.telemetry)?;
-        Ok(served)
+            ledgers: ArcSwap::default(),
+            configured: ArcSwap::default(),
+            draining: ArcSwap::default(),
+            refused_tenants: ArcSwap::default(),
+            served: AtomicBool::default(),
+            compresses: AtomicBool::default(),
+            is_forwarded: AtomicBool::default(),
+            keeps_originals: AtomicBool::default(),
+        })
     }
 }
 
 impl SignalLog {
+    pub fn is_configured(&self, id: &DestinationId) -> bool {
+        self.configured.load().iter().any(|destination| destination.id() == *id)
+    }
+
     pub fn ledgers(&self) -> Arc<Ledgers> {
         self.ledgers.load_full()
     }
@@ -364,14 +394,14 @@ impl SignalLog {
     }
 
     /// Nothing is acknowledged for a new destination before its registration is synced.
-    fn register(&self, config: &Config, telemetry: &Telemetry) -> Result<(), StoreError> {
+    fn register(&self, config: &Config, store: &Store) {
+        let telemetry = store.telemetry();
         let signal = self.signal;
         let wanted = destinations_of(config, self.signal);
+        let was_unconfigured = if self.ledgers().is_empty() { Vec::new() } else { self.log.unconfigured() };
         let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
-        let registration = self
-            .log
-            .register(&wanted, now_ns())
-            .map_err(|source| StoreError::Register { log: self.log.name().into(), source })?;
+        // This fails only for a WAL of a later version, which has not been opened.
+        let Ok(registration) = self.log.register(&wanted, now_ns()) else { return };
         self.report_registration(&registration, telemetry);
         let known = self.ledgers();
         // A ledger continues unless its destination was replaced, or was removed and added again.
@@ -384,11 +414,18 @@ impl SignalLog {
             let ledger = existing_ledger(&d).unwrap_or_else(|| {
                 let account = telemetry.register(destination_config::info_of(config, &d.id, signal));
                 let before = telemetry.processed_so_far().remove(&signal).unwrap_or_default();
-                Arc::new(Ledger::new(d.id.clone(), signal, &self.log, account, before))
+                let counted = ProgressFiles::new(store, &self.log, &d.id).read().counted;
+                Arc::new(Ledger::new(d.id.clone(), signal, &self.log, account, before, counted))
             });
             (d.id, ledger)
         };
-        self.ledgers.store(Arc::new(self.log.stats().destinations.into_iter().map(ledger).collect()));
+        let ledgers: Ledgers = self.log.stats().destinations.into_iter().map(ledger).collect();
+        for old in known.values().filter(|old| ledgers.get(&old.id).is_none_or(|new| !Arc::ptr_eq(old, new))) {
+            // A delivery loop that has not stopped in time must not move the cursor behind the new ledger's back.
+            old.begin_reading();
+        }
+        self.ledgers.store(Arc::new(ledgers));
+        progress::remove_unused(store, self);
         self.draining.store(Arc::new(destination_config::draining(config, signal)));
         self.served.store(!wanted.is_empty(), Ordering::Relaxed);
         let is_forwarded = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
@@ -396,7 +433,14 @@ impl SignalLog {
         let is_compressed = config.send.otlp.values().any(|to| to.compression != config::Compression::None);
         self.keeps_originals.store(is_compressed, Ordering::Relaxed);
         self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
-        Ok(())
+        self.configured.store(Arc::new(wanted));
+        for id in self.log.unconfigured().iter().filter(|id| self.shard == 0 && !was_unconfigured.contains(id)) {
+            tracing::warn!(
+                destination = %id, %signal, records = self.log.waiting(id).items,
+                "a destination is no longer configured, and its backlog is kept until the WAL fills; configure it \
+                 again, or remove it with `gateway wal forget`"
+            );
+        }
     }
 
     fn report_registration(&self, registration: &wal::Registration, telemetry: &Telemetry) {
@@ -483,3 +527,6 @@ fn retain(config: &Config, signal: Signal) -> Duration {
         _ => requested,
     }
 }
+
+#[cfg(test)]
+mod tests;

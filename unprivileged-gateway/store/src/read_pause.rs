@@ -72,7 +72,7 @@ impl Store {
             NextRead::AfterCommit if is_last => Some(now + READ_PAUSE_MAX),
             NextRead::AfterCommit | NextRead::Soon => Some(now + short),
         });
-        self.0.commit_ended.wait_until(deadlines.min().unwrap_or(now + short));
+        self.0.commits.ended.wait_until(deadlines.min().unwrap_or(now + short));
     }
 }
 

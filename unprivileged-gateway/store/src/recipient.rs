@@ -34,7 +34,7 @@ pub fn forwarded(frame: Frame) -> Frame {
 }
 
 /// The names under which copies are addressed to one destination.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipient {
     id: DestinationId,
     /// The name before a rename.
@@ -46,6 +46,28 @@ impl Recipient {
         let was = config.send.find(id.as_str()).and_then(|to| to.common().was.as_ref());
         let was = was.map(|was| DestinationId::new(id.kind(), was));
         Recipient { id: id.clone(), was: was.filter(|was| config.send.find(was.as_str()).is_none()) }
+    }
+
+    pub fn id(&self) -> &DestinationId {
+        &self.id
+    }
+
+    /// Returns the path of the destination's section in the configuration.
+    pub fn section(&self) -> String {
+        format!("send.{}.{}", self.id.kind(), self.id.name())
+    }
+
+    /// Returns the name before a rename, without the kind.
+    pub fn previous_name(&self) -> Option<&str> {
+        self.was.as_ref().map(DestinationId::name)
+    }
+
+    /// Marks a frame as done for this destination if it is marked so under the previous name.
+    pub fn follow_rename(&self, frame: &mut Frame) {
+        if let Some(was) = self.was.as_ref().filter(|was| frame.is_done(was)) {
+            let mark = if frame.was_delivered(was) { self.id.delivered() } else { self.id.clone() };
+            frame.done.push(mark.to_string());
+        }
     }
 
     /// Whether the frame is a copy for another destination.

@@ -98,13 +98,6 @@ impl Store {
         signal_log.log.begin_epoch(node, epoch, first, next, now_ns()).map_err(|e| self.refusal(signal_log, &e))
     }
 
-    /// Registers and syncs the destinations of another member's frames before the first frame arrives. Blocks on the
-    /// disk if one is new.
-    pub fn adopt(&self, signal: Signal, ids: &[DestinationId]) -> Result<(), Refusal> {
-        let signal_log = self.log_for(signal)?;
-        signal_log.log.adopt(ids, now_ns()).map_err(|e| unavailable(RefusalReason::Closed, e.to_string()))
-    }
-
     /// Waits for pending syncs, and returns the sequence number below which the frames of `node` are stored here or
     /// needed by no destination.
     pub async fn stored_up_to(&self, signal: Signal, node: NodeId) -> u64 {

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use config::Config;
 use model::signal::Signal;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use telemetry::now_ns;
 use tokio_util::sync::CancellationToken;
 use wal::{DestinationId, Log};
@@ -30,7 +30,7 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, stopped: Cancella
         let config = config.load_full();
         // Finding a position in an old segment may read from disk.
         let round = tokio::task::spawn_blocking(move || {
-            check_destinations(&store, &config, Instant::now());
+            check_destinations(&store, &config);
             check_disk(&store, &config);
         });
         if let Err(e) = round.await {
@@ -78,8 +78,13 @@ fn retention_limit(free: u64, size: u64) -> u64 {
     if free < size / SHORT_DIVISOR { free / RETAINED_DIVISOR } else { u64::MAX }
 }
 
-fn check_destinations(store: &Store, config: &Config, now: Instant) {
+/// Limits the backlogs, writes the log lines that are due, and counts the quarantine. It may read from the disk.
+pub fn check_destinations(store: &Store, config: &Config) {
+    let now = telemetry::now();
     limit_backlogs(store, config);
+    for signal in Signal::ALL {
+        store.limit_unconfigured(signal, store.space().pressure(signal.name()).fraction);
+    }
     for log in store.logs() {
         for ledger in log.ledgers().values() {
             ledger.announce(now);
@@ -203,7 +208,7 @@ mod tests {
                 append(&store, Signal::Logs, 100 << 10, 0).await;
                 append(&store, Signal::Traces, 10, 0).await;
             }
-            check_destinations(&store, &config, Instant::now());
+            check_destinations(&store, &config);
             // 6 MiB hold 61 of the large frames, and the small ones between and before them.
             assert_eq!(floors("limited"), expected);
         }
@@ -219,7 +224,7 @@ mod tests {
         for minutes_ago in [60, 21, 19, 30, 0] {
             append(&first, Signal::Logs, 10, minutes_ago).await;
         }
-        check_destinations(&first, &config, Instant::now());
+        check_destinations(&first, &config);
         assert_eq!(ledger(&first, "limited", Signal::Logs).floor(), 3);
         first.close();
         drop(first);
@@ -228,7 +233,7 @@ mod tests {
         let rules = |name| [1, 2, 3, 4, 5].map(|seq| ledger(&store, name, Signal::Logs).drop_rule(seq));
         let expired = Some("max_age");
         assert_eq!((rules("limited"), rules("unlimited")), ([expired, expired, None, None, None], [None; 5]));
-        store.reconfigure(&configured(dir.path(), Some("max_age: 10m"))).expect("failed to reconfigure the store");
+        store.reconfigure(&configured(dir.path(), Some("max_age: 10m")));
         assert_eq!(rules("limited"), [expired, expired, expired, expired, None]);
         store.close();
     }
@@ -244,7 +249,7 @@ mod tests {
             append(&store, signal, 10, 0).await;
         }
         for _ in 0..2 {
-            store.reconfigure(&configured(dir.path(), None)).expect("failed to reconfigure the store");
+            store.reconfigure(&configured(dir.path(), None));
             let dropped = [Signal::Logs, Signal::Traces].map(|s| telemetry.dropped_by_rule(s, &Default::default()));
             assert_eq!(dropped, [2, 1].map(|records| [(DISCARDED.to_owned(), records)].into()));
         }

@@ -45,9 +45,11 @@ fn controller(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     let components = 2 + served.len() + snapshot.destinations.iter().filter(|d| d.configured).count();
     let mut running = Family::gauge(
         "alloy_component_controller_running_components",
-        "Number of receivers, WALs and destinations, by health. A closed WAL is unhealthy.",
+        "Number of receivers, WALs and destinations, by health. Closed WALs and failed components are unhealthy.",
     );
-    let counts = [("healthy", components - closed), ("unhealthy", closed), ("unknown", 0), ("exited", 0)];
+    let unhealthy = closed + telemetry.components().all().iter().filter(|it| it.problem.is_some()).count();
+    let counts =
+        [("healthy", components.saturating_sub(unhealthy)), ("unhealthy", unhealthy), ("unknown", 0), ("exited", 0)];
     for (health, count) in counts {
         let labels = [("controller_id", ""), ("controller_path", "/"), ("health_type", health)];
         running.count(with(Vec::new(), &labels), count as u64);

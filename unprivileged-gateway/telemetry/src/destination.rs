@@ -37,6 +37,7 @@ struct Account {
     damaged: u64,
     unwanted: u64,
     cut: u64,
+    unaccounted: u64,
     retries: u64,
     released: u64,
 }
@@ -160,6 +161,13 @@ impl Destination {
         }
     }
 
+    /// Counts records that have no outcome although their delivery has ended, which is a fault of the gateway.
+    pub fn unaccounted(&self, signal: Signal, records: u64) {
+        if let Some(account) = self.accounts.get(&signal) {
+            account.lock().unaccounted += records;
+        }
+    }
+
     /// Counts records that a release has added to the backlog.
     pub fn released(&self, signal: Signal, records: u64) {
         if let Some(account) = self.accounts.get(&signal) {
@@ -188,7 +196,7 @@ impl Destination {
         if recent.len() == RECENT_MAX {
             recent.pop_front();
         }
-        recent.push_back((Instant::now(), event));
+        recent.push_back((crate::now(), event));
     }
 
     /// Returns the throughput and latency at `now`, or `None` if there were no recent requests.
@@ -236,6 +244,7 @@ impl Destination {
         ledger.dropped = account.dropped.clone();
         ledger.damaged = account.damaged;
         ledger.unwanted = account.unwanted;
+        ledger.unaccounted = account.unaccounted;
         ledger.cut = account.cut;
         ledger.released = account.released;
         ledger.retries = account.retries;

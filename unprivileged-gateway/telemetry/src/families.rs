@@ -19,6 +19,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     families.extend(memory(snapshot));
     families.push(host(telemetry));
     families.push(certificates(telemetry));
+    families.extend(telemetry.components().families());
     families.extend(telemetry.listeners().families());
     families.extend(telemetry.attributions().families());
     families.extend(telemetry.span_metrics().families());
@@ -96,6 +97,10 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
         "bulkhead_destination_dropped_records",
         "Records dropped for this destination, by rule. Includes those that `process` dropped for all destinations.",
     );
+    let mut unaccounted = Family::counter(
+        "bulkhead_destination_unaccounted_records",
+        "Records for which the gateway has lost the outcome of delivery. They are also quarantined. It should be 0.",
+    );
     let mut damaged = Family::counter(
         "bulkhead_destination_damaged_records",
         "Records that could not be delivered to this destination because they were damaged on disk.",
@@ -129,6 +134,7 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
             accepted.count(labels(), ledger.accepted);
             sent.count(labels(), ledger.sent);
             damaged.count(labels(), ledger.damaged);
+            unaccounted.count(labels(), ledger.unaccounted);
             unwanted.count(labels(), ledger.unwanted);
             released.count(labels(), ledger.released);
             retries.count(labels(), ledger.retries);
@@ -141,7 +147,7 @@ fn records_out(snapshot: &StatusSnapshot) -> Vec<Family> {
             }
         }
     }
-    vec![accepted, sent, lost, damaged, unwanted, released, quarantined, rejected, retries, cut]
+    vec![accepted, sent, lost, damaged, unaccounted, unwanted, released, quarantined, rejected, retries, cut]
 }
 
 fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
@@ -239,8 +245,10 @@ fn memory(snapshot: &StatusSnapshot) -> [Family; 2] {
     for (part, bytes) in snapshot.memory.parts() {
         parts.count(vec![("part", text(part))], bytes);
     }
-    let mut budget =
-        Family::gauge("bulkhead_memory_budget_bytes", "Combined memory limit of the parts `requests` and `scrapes`.");
+    let mut budget = Family::gauge(
+        "bulkhead_memory_budget_bytes",
+        "Combined memory limit of the parts `requests`, `scrapes` and `delivery`.",
+    );
     budget.count(Vec::new(), snapshot.memory.budget_bytes);
     [parts, budget]
 }

@@ -7,7 +7,9 @@
 mod alloy;
 pub mod attribution;
 mod buckets;
+pub mod clock;
 pub mod cluster;
+mod components;
 pub mod destination;
 mod destination_info;
 mod edge;
@@ -31,6 +33,8 @@ mod spans;
 pub mod usage;
 
 pub use api::{FailingTenant, LastError, Suspects, Waiting};
+pub use clock::{now, now_ns, unix_ms};
+pub use components::Components;
 pub use destination::{Destination, FinishedRecords};
 pub use destination_info::{DestinationInfo, ExportProtocol, Pace, Request};
 pub use edge::Edges;
@@ -57,7 +61,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// The refusal reasons that are initialised to zero: first the WAL's, then the listeners'. Others appear when they are
 /// first counted.
@@ -109,6 +113,7 @@ struct Inner {
     spans: Arc<spans::Spans>,
     probe: Probe,
     listeners: Listeners,
+    components: Components,
     span_metrics: SpanMetrics,
     attributions: attribution::Attributions,
     scrapes: Scrapes,
@@ -191,6 +196,7 @@ impl Telemetry {
             spans: Arc::default(),
             probe: Probe::default(),
             listeners: Listeners::default(),
+            components: Components::default(),
             span_metrics: SpanMetrics::default(),
             attributions: attribution::Attributions::default(),
             scrapes: Scrapes::default(),
@@ -350,6 +356,10 @@ impl Telemetry {
         &self.0.probe
     }
 
+    pub fn components(&self) -> &Components {
+        &self.0.components
+    }
+
     pub fn listeners(&self) -> &Listeners {
         &self.0.listeners
     }
@@ -468,17 +478,8 @@ impl Telemetry {
     }
 }
 
-pub fn unix_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
-}
-
 /// The expiry time of each certificate in Unix seconds, by configuration section (such as `http.tls`) and file.
 pub type Expiries = BTreeMap<(String, String), i64>;
-
-/// Returns Unix time in nanoseconds. The data path reads the wall clock only through this function.
-pub fn now_ns() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
-}
 
 #[cfg(test)]
 mod tests;

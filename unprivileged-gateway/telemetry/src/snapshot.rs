@@ -113,18 +113,20 @@ impl StorageState {
 pub struct MemoryStatus {
     pub budget_bytes: u64,
     pub used_bytes: u64,
-    /// The part of `used_bytes` that scrapes use. Requests use the rest.
+    /// The parts of `used_bytes` that scrapes and delivery use. Requests use the rest.
     pub scrape_bytes: u64,
+    pub delivery_bytes: u64,
     pub wal_bytes: u64,
 }
 
 impl MemoryStatus {
     /// Breaks the resident memory down by purpose. Reserved bytes count although they may not be resident yet.
-    pub fn parts(&self) -> [(&'static str, u64); 5] {
+    pub fn parts(&self) -> [(&'static str, u64); 6] {
         let [anonymous, program] = crate::memory::status_bytes(["RssAnon:", "RssFile:"]);
         [
-            ("requests", self.used_bytes.saturating_sub(self.scrape_bytes)),
+            ("requests", self.used_bytes.saturating_sub(self.scrape_bytes + self.delivery_bytes)),
             ("scrapes", self.scrape_bytes),
+            ("delivery", self.delivery_bytes),
             ("wal", self.wal_bytes),
             ("program", program),
             ("other", anonymous.saturating_sub(self.used_bytes + self.wal_bytes)),
@@ -260,6 +262,7 @@ impl DestinationStatus {
             dropped: sum(|ledger| ledger.dropped_records() + ledger.processed_records()),
             damaged: sum(|ledger| ledger.damaged),
             unwanted: sum(|ledger| ledger.unwanted),
+            unaccounted: sum(|ledger| ledger.unaccounted),
             sent_bytes: sum(|ledger| ledger.sent_bytes),
             retries: sum(|ledger| ledger.retries),
         }
@@ -295,8 +298,10 @@ pub struct LedgerSnapshot {
     /// Records that `process` dropped before the WAL, by stage.
     pub processed: BTreeMap<String, u64>,
     pub damaged: u64,
-    /// Records that the destination's `where` does not select.
+    /// Records that the destination's `where` does not select, or that it has got from another member.
     pub unwanted: u64,
+    /// The records for which delivery has lost the outcome. They are also counted as quarantined.
+    pub unaccounted: u64,
     pub retries: u64,
     /// Lines that were truncated.
     pub cut: u64,
@@ -317,6 +322,7 @@ impl LedgerSnapshot {
             processed: BTreeMap::new(),
             damaged: 0,
             unwanted: 0,
+            unaccounted: 0,
             retries: 0,
             cut: 0,
             released: 0,
@@ -339,7 +345,7 @@ impl LedgerSnapshot {
     pub fn adds_up(&self) -> bool {
         let dropped = self.dropped_records() + self.processed_records();
         let lost = self.quarantined_records() + dropped + self.damaged;
-        self.accepted == self.sent + self.waiting.records + self.unwanted + lost
+        self.accepted == self.sent + self.waiting.records + self.unwanted + lost && self.unaccounted == 0
     }
 }
 

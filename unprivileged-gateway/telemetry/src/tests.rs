@@ -179,6 +179,7 @@ fn the_ledger_of_every_destination_adds_up_in_the_exposition() {
             "bulkhead_quarantined_records_total",
             "bulkhead_destination_dropped_records_total",
             "bulkhead_destination_damaged_records_total",
+            "bulkhead_destination_unaccounted_records_total",
         ];
         let sum: f64 = parts.iter().map(|part| value(&text, part, &labels)).sum();
         assert_eq!(value(&text, "bulkhead_destination_accepted_records_total", &labels), sum);

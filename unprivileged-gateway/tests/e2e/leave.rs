@@ -103,6 +103,47 @@ async fn a_gateway_that_leaves_hands_over_its_backlog() {
     ));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_successor_with_a_corrected_url_takes_the_backlog() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let (_stored, [stays, mut goes]) = pair(["stays", "goes"], &sink);
+    goes.loki[0].1 = free_address();
+    let successor = stays.start();
+    let leaving_node = goes.start();
+    eventually("both members see each other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
+    let sent = Load::new(&goes, Protocol::Grpc, Records::Logs).records(500).send().await;
+    assert!(leave(&goes, leaving_node, false, || true));
+    settled(&successor);
+    sent.assert_complete_and_once(&sink);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_command_forgets_a_removed_destination_on_all_members() {
+    let _guard = shared().await;
+    let sink = sink().await;
+    let (_stored, members) = pair(["one", "other"], &sink);
+    let mut members = members.map(|member| member.loki("trial", Some(free_address()), ""));
+    let _running = members.each_ref().map(Setup::start);
+    eventually("both members see each other", TIMEOUT, || sees_both(&members[0]).and(sees_both(&members[1])));
+    let forget = ["wal", "forget", "loki/trial", "--all-nodes"];
+    let mut outputs = Vec::new();
+    for number in 0..2 {
+        let member = &mut members[number];
+        Load::new(member, Protocol::Grpc, Records::Logs).records(100).send().await;
+        member.loki.pop();
+        member.write();
+        assert_eq!(http::request(member.http, "POST", "/-/reload", &[], &[]).expect("reload").status, 200);
+        let output = members[0].run(&forget);
+        outputs.push((output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned()));
+    }
+    let (code, text) = &outputs[0];
+    assert!(*code == Some(1) && text.contains("other: failed") && text.contains("100 records"), "{text}");
+    let (code, text) = &outputs[1];
+    assert!(*code == Some(0) && text.contains("other: done") && text.contains("100 records"), "{text}");
+    assert!(members.iter().all(|member| !member.run_ok(&["wal", "stats"]).contains("loki/trial")));
+}
+
 /// Only the StatefulSet shows whether SIGTERM means a restart or a scale-down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarting_replica_keeps_its_wal_and_a_surplus_one_hands_it_over() {

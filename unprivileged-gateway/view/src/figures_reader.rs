@@ -8,7 +8,7 @@ use crate::seek::first_since;
 use metrics::spans::Input;
 use model::envelope::FrameKind;
 use store::frame_codec;
-use store::reader::cursor_tracker::BATCH_BYTES;
+use store::reader::BATCH_BYTES;
 use store::release::is_copy;
 use store::spans::Subscription;
 use telemetry::now_ns;

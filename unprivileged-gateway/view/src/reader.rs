@@ -5,6 +5,7 @@
 use crate::View;
 use crate::figures_reader::FiguresReader;
 use crate::seek::first_since;
+use component::Task;
 use config::Config;
 use futures_util::future::select_all;
 use logs::chunk::FileLabels;
@@ -13,12 +14,12 @@ use logs::record::Line;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 use store::frame_codec::{self, DecodedFrame};
-use store::reader::cursor_tracker::{BATCH_BYTES, Counts, CursorTracker};
+use store::reader::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk, IdleLineTimer};
 use store::release::is_copy;
+use store::{CursorStep, Outcome};
 use store::{Ledger, SignalLog, Store, VIEW};
 use telemetry::now_ns;
 use tokio::sync::watch;
@@ -32,14 +33,9 @@ const LINES_AT_A_TIME: usize = 4096;
 /// The maximum length of an assembled line. The web UI shows no more than this.
 const LINE_BYTES_MAX: usize = 32 << 10;
 
-/// Starts a reader for each signal, and one for the figures of services. Fails if a thread cannot be spawned.
-pub fn start(
-    config: &Config,
-    store: &Store,
-    view: &View,
-    stop: &CancellationToken,
-) -> std::io::Result<Vec<JoinHandle<()>>> {
-    let Some(settings) = &config.local_view else { return Ok(Vec::new()) };
+/// Returns a reader for each signal, and one for the figures of services.
+pub fn tasks(config: &Config, store: &Store, view: &View, stop: &CancellationToken) -> Vec<Task> {
+    let Some(settings) = &config.local_view else { return Vec::new() };
     let id = DestinationId::new(VIEW.0, VIEW.1);
     // The view shows the same series that the first remote-write destination gets.
     view.translate_with(config.translate_options(config.send.remote_write.values().next()));
@@ -50,7 +46,7 @@ pub fn start(
         view: view.clone(),
         stop: stop.clone(),
     };
-    let mut threads = vec![spawn("view/figures".into(), move || figures.run(since))?];
+    let mut tasks = vec![Task::thread("view/figures".into(), move || figures.run(since))];
     for signal in Signal::ALL {
         let shards: Vec<Shard> = store.shards(signal).iter().filter_map(|shard| Shard::new(shard, &id)).collect();
         if shards.is_empty() {
@@ -62,20 +58,12 @@ pub fn start(
             view: view.clone(),
             stop: stop.clone(),
             labels: file_lines::labels(config),
-            assembler: file_lines::assembler(config, LINE_BYTES_MAX),
+            assembler: file_lines::assembler(file_lines::open_line_bytes(config), LINE_BYTES_MAX),
             idle_lines: IdleLineTimer::default(),
         };
-        threads.push(spawn(format!("view/{signal}"), move || reader.run(since))?);
+        tasks.push(Task::thread(format!("view/{signal}"), move || reader.run(since)));
     }
-    Ok(threads)
-}
-
-fn spawn<F: Future<Output = ()>>(
-    name: String,
-    run: impl FnOnce() -> F + Send + 'static,
-) -> std::io::Result<JoinHandle<()>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    std::thread::Builder::new().name(name).spawn(move || runtime.block_on(run()))
+    tasks
 }
 
 /// The view's cursor in one shard.
@@ -85,7 +73,7 @@ struct Shard {
     ledger: Arc<Ledger>,
     /// Frames below this sequence number were counted before the restart.
     counted_from: u64,
-    tracker: CursorTracker,
+    step: CursorStep,
 }
 
 impl Shard {
@@ -95,26 +83,28 @@ impl Shard {
             rounds: shard.committer.rounds(),
             ledger: shard.ledger(id)?,
             counted_from: shard.log.cursor(id).map_or(0, |cursor| cursor.seq),
-            tracker: CursorTracker::default(),
+            step: CursorStep::default(),
         })
     }
 
     fn count(&mut self, item: &MergedItem) {
-        let (seqs, items, damaged) = match item {
-            MergedItem::Frame(frame) => (frame.seq..frame.seq + 1, frame.items.into(), 0),
+        let (seqs, items, outcome) = match item {
+            MergedItem::Frame(frame) => (frame.seq..frame.seq + 1, frame.items.into(), Outcome::Sent),
             // Deleted segments do not count as damage, because the view never holds back deletion.
-            MergedItem::Skipped(gap) if gap.why == SkipReason::Deleted => (gap.from..gap.to, gap.items, 0),
-            MergedItem::Skipped(gap) => (gap.from..gap.to, gap.items, gap.items),
+            MergedItem::Skipped(gap) if gap.why == SkipReason::Deleted => {
+                (gap.from..gap.to, gap.items, Outcome::Unwanted)
+            }
+            MergedItem::Skipped(gap) => (gap.from..gap.to, gap.items, Outcome::Damaged),
         };
         if seqs.start >= self.counted_from {
-            let batch = self.tracker.add_batch(seqs.end, items);
-            self.tracker.finish(batch, Counts::damaged(damaged));
+            self.step.extend(seqs.end, items);
+            self.step.counts.add(outcome, items, 0);
         }
     }
 
     fn advance(&mut self) {
-        if let Some(step) = self.tracker.step() {
-            self.ledger.pass(&self.log, &step);
+        if self.step.seq > 0 {
+            self.ledger.pass(&std::mem::take(&mut self.step));
         }
         self.ledger.succeeded();
     }

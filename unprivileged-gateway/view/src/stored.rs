@@ -17,7 +17,7 @@ use config::Config;
 use model::envelope::FrameKind;
 use model::sort::CompactSort;
 use store::frame_codec;
-use store::reader::cursor_tracker::BATCH_BYTES;
+use store::reader::BATCH_BYTES;
 use store::reader::file_lines::{self, Chunk};
 use store::release::is_copy;
 use wal::{Frame, Log, MergedItem, MergedReader};
@@ -186,7 +186,7 @@ pub fn lines(
     let wanted = CompiledFilter::new(filter);
     let compiled = CompiledFilter::new(if with_context { &context } else { filter });
     let labels = file_lines::labels(config);
-    let mut assembler = file_lines::assembler(config, LINE_BYTES_MAX);
+    let mut assembler = file_lines::assembler(file_lines::open_line_bytes(config), LINE_BYTES_MAX);
     let mut page = Page::read(shards, filter.from_ms, filter.to_ms, cursor, |frame, page| {
         // Files are in the first shard. The shard's number keeps the ids of lines unique.
         let has_files = page.shard == 0;

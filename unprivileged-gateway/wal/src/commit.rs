@@ -367,7 +367,8 @@ impl Inner {
     }
 
     /// Closes the intake. If `is_write_failure`, unsynced frames are refused and watermarks revert to the synced ones.
-    /// Sequence numbers never decrease.
+    /// Their numbers are not reused. Readers stay before them, because `reopen` may recover them with their
+    /// watermarks, after which a sender's retry is acknowledged as a duplicate.
     pub(crate) fn close(&self, c: &mut Committer, why: String, is_write_failure: bool) {
         tracing::error!(log = self.name, why, "intake is closed");
         let mut intake = self.intake.lock();
@@ -377,7 +378,7 @@ impl Inner {
         let next = intake.totals.next_seq;
         if is_write_failure {
             // A destination that was registered after frames that are now refused would miscount its backlog.
-            let end = *c.failed_at.insert(Cursor::at(visible.totals));
+            let end = Cursor::at(visible.totals);
             for d in registry.by_uid.values_mut().filter(|d| d.cursor.seq > from) {
                 d.cursor = end;
             }
@@ -387,12 +388,11 @@ impl Inner {
             if visible.refused.len() > REFUSED_MAX {
                 visible.refused.remove(0);
             }
-            visible.totals.next_seq = next;
             self.synced_seq.store(next, Release);
         }
         if is_write_failure {
             intake.marks = visible.marks.clone();
-            intake.totals = visible.totals;
+            intake.totals = RunningTotals { next_seq: next, ..visible.totals };
             intake.group = CommitGroup::new(c.place, c.end, c.end, BytesMut::new());
             c.write_error = Some(why.clone());
         }

@@ -8,6 +8,7 @@
 use crate::group::RunningTotals;
 use crate::log::Log;
 use crate::reader::{ReadError, Reader};
+use crate::state::Cursor;
 
 /// The amount of payload that a search reads at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -46,6 +47,24 @@ impl Log {
     /// Returns the lowest sequence number from which at most `bytes` of payload are stored.
     pub fn newest(&self, bytes: u64) -> Result<u64, ReadError> {
         Ok(keep_newest(&[(self, 0)], bytes)?[0])
+    }
+
+    /// Returns the start of the newest segments that together have at most `share` of the size of all, and at least
+    /// that of the newest one.
+    pub fn newest_segments(&self, share: f64) -> Cursor {
+        let visible = self.0.visible.lock();
+        let mut bytes: u64 = visible.segments.iter().map(|segment| segment.file_bytes).sum();
+        let bytes_max = (bytes as f64 * share) as u64;
+        let mut start = Cursor::default();
+        for segment in &visible.segments {
+            start =
+                Cursor { seq: segment.first_seq, items: segment.items_before, bytes: segment.bytes_before, ..start };
+            if bytes <= bytes_max {
+                break;
+            }
+            bytes -= segment.file_bytes;
+        }
+        start
     }
 
     /// Returns the first frame from `from` on that was received at or after `since` (Unix nanoseconds), or the end of

@@ -22,6 +22,12 @@ pub struct Registration {
 }
 
 impl Log {
+    /// Fails for a WAL that a later version has written.
+    pub fn check_version(&self) -> Result<(), CommitFailed> {
+        let c = self.0.committer.lock();
+        if c.frozen { self.0.check_writable(&c) } else { Ok(()) }
+    }
+
     /// Makes the registered destinations match the configuration, and syncs them. A destination that is no longer
     /// configured stays registered, unless it was last registered with `on_remove: discard`. No segment is deleted
     /// before the first call.
@@ -30,10 +36,8 @@ impl Log {
     pub fn register(&self, wanted: &[Destination], now: u64) -> Result<Registration, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
+        self.check_version()?;
         let mut c = inner.committer.lock();
-        if c.frozen {
-            inner.check_writable(&c)?;
-        }
         // A registration at "now" must not skip appended frames, so both are written in one group.
         let discarded = inner.register_destination(&mut c, wanted, now);
         let unsaved = inner.commit_locked(&mut c, now).err();
@@ -121,7 +125,7 @@ impl Inner {
 
     fn add(&self, c: &mut Committer, d: &Destination, now: u64, configured: bool) {
         let cursor =
-            if d.from == StartAt::Oldest || c.start_unknown_at_oldest { self.oldest(c) } else { self.newest(c) };
+            if d.from == StartAt::Oldest || c.start_unknown_at_oldest { self.oldest() } else { self.newest(c) };
         let new = RegisteredDestination {
             uid: (c.nonce)(),
             kind: d.kind.clone(),
@@ -156,10 +160,10 @@ impl Inner {
         dropped
     }
 
-    fn oldest(&self, c: &Committer) -> Cursor {
+    fn oldest(&self) -> Cursor {
         let visible = self.visible.lock();
         let oldest = visible.segments.iter().find(|s| s.upper > s.first_seq);
-        oldest.map_or(c.failed_at.unwrap_or(Cursor::at(visible.totals)), |s| Cursor {
+        oldest.map_or(Cursor::at(visible.totals), |s| Cursor {
             seq: s.first_seq,
             items: s.items_before,
             bytes: s.bytes_before,
@@ -168,7 +172,9 @@ impl Inner {
     }
 
     fn newest(&self, c: &Committer) -> Cursor {
-        c.failed_at.unwrap_or_else(|| Cursor::at(self.intake.lock().totals))
+        // After a failed write, `reopen` may recover refused frames behind the synced ones.
+        let totals = if c.write_error.is_some() { self.visible.lock().totals } else { self.intake.lock().totals };
+        Cursor::at(totals)
     }
 }
 

@@ -7,8 +7,9 @@
 //! Limitation: `flock` does not work across machines, so only one gateway may use a directory on a shared file system.
 
 use crate::commit::is_full;
-use crate::disk::RealDisk;
+use crate::disk::{Disk, RealDisk};
 use crate::origin::{Epoch, NodeId};
+use crate::volume::{RealVolume, Volume};
 use crate::wire::{Put, Take};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs;
@@ -16,6 +17,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The reason why a storage directory cannot be used. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -76,12 +78,18 @@ pub struct DirectoryOptions {
 }
 
 /// The locked storage directory. The lock is released when it is dropped.
-#[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
     node: NodeId,
     epoch: Epoch,
-    _lock: Flock<File>,
+    volume: Arc<dyn Volume>,
+    _lock: Option<Flock<File>>,
+}
+
+impl std::fmt::Debug for Directory {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} of node {}", self.path.display(), self.node)
+    }
 }
 
 pub(crate) const IDENTITY_MAGIC: [u8; 4] = *b"BHid";
@@ -124,7 +132,17 @@ impl Directory {
         b[..8].copy_from_slice(&epoch.counter.to_le_bytes());
         b[8..].copy_from_slice(&epoch.random.to_le_bytes());
         unless_full(store(path, "epoch", EPOCH_MAGIC, b)).map_err(unwritable)?;
-        Ok(Directory { path: path.into(), node, epoch, _lock: lock })
+        Ok(Directory { path: path.into(), node, epoch, volume: Arc::new(RealVolume(path.into())), _lock: Some(lock) })
+    }
+
+    /// Returns a directory on a volume that no other process can reach.
+    #[cfg(feature = "testing")]
+    pub fn simulated(volume: impl Volume, node: NodeId, epoch: Epoch) -> Directory {
+        Directory { path: "simulated".into(), node, epoch, volume: Arc::new(volume), _lock: None }
+    }
+
+    pub fn volume(&self) -> &Arc<dyn Volume> {
+        &self.volume
     }
 
     pub fn path(&self) -> &Path {
@@ -139,9 +157,9 @@ impl Directory {
         self.epoch
     }
     /// Opens the subdirectory of one WAL. On a full disk a new one is created later, with its first file.
-    pub fn disk(&self, log: &str) -> io::Result<RealDisk> {
-        let path = self.path.join(log);
-        unless_full(RealDisk::open(&path).map(drop)).map(|()| RealDisk { path })
+    pub fn disk(&self, log: &str) -> io::Result<Arc<dyn Disk>> {
+        unless_full(self.volume.create_directory(log))?;
+        Ok(self.volume.disk(log))
     }
 }
 

@@ -44,7 +44,7 @@ impl Inner {
     /// Saves the destinations' progress as a marker, and deletes the segments that they have passed.
     pub(crate) fn delete_delivered(&self, c: &mut Committer, recovered: &mut RecoveredLog) {
         let needed = oldest_needed(self.registry.lock().by_uid.values(), &self.evictable);
-        let passed = needed.or(c.failed_at).unwrap_or_else(|| Cursor::at(self.visible.lock().totals));
+        let passed = needed.unwrap_or_else(|| Cursor::at(self.visible.lock().totals));
         let marker = marker_name(recovered.newest, &passed);
         let saved = self.save_marker(&marker);
         // Some file systems need space even for an empty file, and only the deletion provides it. A crash before the

@@ -47,10 +47,13 @@ mod segment_reader;
 mod shard;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated_disk;
+#[cfg(any(test, feature = "testing"))]
+pub mod simulated_volume;
 mod space;
 mod state;
 mod stats;
 mod visible;
+mod volume;
 mod wire;
 
 pub use commit::{CommitFailed, Synced};
@@ -77,3 +80,4 @@ pub use shard::{shard_name, split_shard_name};
 pub use space::{Level, Pressure, QUARANTINE, Space};
 pub use state::{Cursor, Destination, DestinationId, DroppedBacklog, OnRemove, StartAt};
 pub use stats::{DestinationStats, Stats, Waiting};
+pub use volume::{Durability, Volume};

@@ -200,8 +200,6 @@ pub(crate) struct Committer {
     pub(crate) start_unknown_at_oldest: bool,
     /// The error after two consecutive failures. While it is set, nothing is written until `reopen`.
     pub(crate) write_error: Option<String>,
-    /// The end of the synced frames when the WAL failed. `reopen` may recover refused frames after it.
-    pub(crate) failed_at: Option<Cursor>,
     /// Whether a later version wrote one of the segments. If so, nothing is written or deleted.
     pub(crate) frozen: bool,
     /// Whether removing a delivered segment failed, in which case rolling would free nothing.
@@ -382,6 +380,16 @@ impl Log {
         self.0.registry.lock().find(d).map(|r| r.cursor)
     }
 
+    /// Returns the registered destinations that the last [`Log::register`] has not named.
+    pub fn unconfigured(&self) -> Vec<DestinationId> {
+        self.0.registry.lock().by_uid.values().filter(|r| !r.configured).map(|r| r.id()).collect()
+    }
+
+    /// Returns a number that identifies the registration of a destination. It stays the same through a rename.
+    pub fn registration(&self, d: &DestinationId) -> Option<u64> {
+        self.0.registry.lock().find(d).map(|r| r.uid)
+    }
+
     /// The cursor of a registered destination as it is on the disk.
     pub fn cursor_synced(&self, d: &DestinationId) -> Option<Cursor> {
         self.0.registry.lock().find(d).and_then(|r| r.synced)
@@ -506,7 +514,7 @@ impl Log {
             bytes: visible.bytes(),
             segments: visible.segments.len(),
             next_seq,
-            synced_seq: inner.synced_seq.load(Acquire),
+            synced_seq: visible.totals.next_seq,
             items: visible.totals.items,
             oldest_seq: visible.segments.first().map_or(next_seq, |s| s.first_seq),
             closed: visible.closed.clone(),

@@ -57,7 +57,6 @@ fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, 
             ready: false,
             start_unknown_at_oldest: false,
             write_error: None,
-            failed_at: None,
             frozen: false,
             delete_failed: false,
             reserve_used: false,
@@ -138,7 +137,6 @@ impl Inner {
         let closed = match created {
             Ok(segment) => {
                 c.write_error = None;
-                c.failed_at = None;
                 self.remove_markers(None);
                 self.take_over(c, recovered, Some(segment));
                 (!self.take_reserve(c)).then(|| "the disk is full, so the reserve cannot be allocated".to_string())

@@ -67,6 +67,25 @@ impl Frame {
         }
     }
 
+    /// Returns a frame that is in no WAL, with an uncompressed payload.
+    pub fn unstored(payload: Bytes, items: u32) -> Frame {
+        Frame {
+            seq: 0,
+            epoch: Epoch::default(),
+            items,
+            codec: Codec::Raw,
+            raw_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
+            hops: 0,
+            appended_at: 0,
+            origin: None,
+            done: Vec::new(),
+            items_before: 0,
+            hash: 0,
+            payload,
+            original: None,
+        }
+    }
+
     pub fn is_done(&self, d: &DestinationId) -> bool {
         self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX).unwrap_or(id) == d.as_str())
     }

@@ -104,7 +104,9 @@ impl Space {
 
     /// The segment size for this cap. It shrinks with the number of shards, since each keeps two delivered segments.
     pub fn segment_bytes(&self, log: &str) -> u64 {
-        (self.max / 64 / self.shards(log)).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+        // Only simulations have a cap that is too small for sixteen of the smallest segments.
+        let smallest = SEGMENT_BYTES_MIN.min(self.max / 16);
+        (self.max / 64 / self.shards(log)).clamp(smallest, SEGMENT_BYTES_MAX)
     }
 
     /// The size of the reserve that each shard of a WAL allocates for cursors and deletions.
@@ -228,7 +230,7 @@ mod tests {
 
     #[test]
     fn segments_are_a_sixty_fourth_within_bounds() {
-        assert_eq!(Space::new(1 << 20, &["a"]).segment_bytes("a"), 1 << 20);
+        assert_eq!(Space::new(16 << 20, &["a"]).segment_bytes("a"), 1 << 20);
         assert_eq!(Space::new(1 << 30, &["a"]).segment_bytes("a"), 16 << 20);
         assert_eq!(Space::new(1 << 40, &["a"]).segment_bytes("a"), 64 << 20);
     }

@@ -26,6 +26,10 @@ impl DestinationId {
     pub fn delivered(&self) -> DestinationId {
         DestinationId(format!("{DELIVERED_PREFIX}{}", self.0))
     }
+    /// The part after the slash.
+    pub fn name(&self) -> &str {
+        self.0.split_once('/').map_or("", |(_, name)| name)
+    }
     /// The part before the slash.
     pub fn kind(&self) -> &str {
         self.0.split('/').next().unwrap_or_default()

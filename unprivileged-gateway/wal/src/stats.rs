@@ -37,7 +37,7 @@ pub struct Stats {
     pub bytes: u64,
     pub segments: usize,
     pub next_seq: u64,
-    /// All frames below this number are synced or refused.
+    /// The position that a reader has when it has caught up.
     pub synced_seq: u64,
     /// The number of records ever synced.
     pub items: u64,

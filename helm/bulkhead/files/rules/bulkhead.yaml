@@ -182,6 +182,12 @@ groups:
         annotations:
           summary: "Acknowledged records in the {{ $labels.signal }} WAL of {{ $labels.instance }} are damaged."
           runbook: docs/runbook/WalCorrupted.md
+      - alert: RecordsUnaccounted
+        expr: bulkhead_destination_unaccounted_records_total > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has lost track of {{ $labels.signal }} for {{ $labels.destination }} (records: {{ $value | humanize }})."
+          runbook: docs/runbook/RecordsUnaccounted.md
       # A rule's series appears with its first drop, which increase() does not detect; the `or` does. Each `unless`
       # after it excludes intentional drops. A stage of `process` may have the name of another rule, so a series is
       # excluded only if the stage accounts for all of it.

@@ -392,6 +392,8 @@ fn wal(api: &mut Document) {
         .errors(&[NO_DESTINATION, (409, "The destination is not failing on any record.")]);
     api.route("POST /api/v1/wal/forget/{kind}/{name}", "Deletes the backlog of a removed destination.")
         .parameters(DESTINATION)
+        .parameters(&[("scope", "string", "`node` (the default), `edges` for this node and its edges, or `cluster`.")])
+        .parameters(&[("if_known", "boolean", "Whether it is no error that a node does not have the destination.")])
         .json::<ForgetResponse>()
         .errors(&[NO_DESTINATION, (409, "The destination is still configured, or its WAL is not open.")]);
 }

@@ -100,7 +100,7 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
 /// Lowers the default `max_request` to half of a small budget; an explicit value is never changed.
 fn fit_max_request(config: &mut Config, checker: &mut Checker<'_>) {
     let half = config.memory.budget / 2;
-    for (section, max_request) in config.request_limits() {
+    for (section, max_request) in config.receive.request_limits() {
         let key = format!("{section}.max_request");
         if !checker.is_written(&key) && *max_request > half {
             *max_request = half;
@@ -330,7 +330,8 @@ fn has_input_and_output(config: &Config, checker: &mut Checker<'_>) {
     let collects = !local_sources::sources(config).is_empty();
     let has_invalid_source = ["receive", "logs", "scrape", "profiles"].iter().any(|path| checker.is_tainted(path));
     let keeps = sends || config.local_view.is_some();
-    let receives = !config.receivers().is_empty() || config.receive.edge.is_some() || !config.receive.syslog.is_empty();
+    let listens = config.listeners().iter().any(|listener| listener.key.starts_with("receive."));
+    let receives = listens || !config.receivers().is_empty();
     if !receives && !collects && !has_invalid_source {
         let message = "no data source is configured".to_owned();
         checker.warning(

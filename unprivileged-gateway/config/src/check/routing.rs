@@ -21,7 +21,7 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         check_tenant(checker, &path, to);
         check_release(config, checker, &path, to);
         is_sender_tenant_used |= to.kind() == DestinationKind::Edge;
-        let Some(settings) = to.route() else { continue };
+        let Some(settings) = to.routing().route() else { continue };
         let mut errors = to.signals().iter().filter_map(|signal| Route::new(&settings, *signal).err());
         for error in errors.next().into_iter().flatten() {
             let at = format!("{path}.{}", error.path);

@@ -6,7 +6,7 @@ mod stream_rates;
 pub(crate) use stream_rates::StreamRates;
 
 use crate::push::{Form, Push, Unconfirmed, source_of};
-use crate::response::Response;
+use crate::response::{Response, is_binary};
 use logs::chunk::FileLabels;
 use logs::loki::push_response::{self, NO_METADATA, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND};
 use logs::loki::pushed::{Change, Pushed};
@@ -54,7 +54,7 @@ pub(crate) fn named_entries(push: &Push, response: &Response, node: &str) -> Opt
     let (Form::Loki { is_late }, Status::Http(status @ (400 | 429))) = (&push.form, response.status) else {
         return None;
     };
-    let pushed = Pushed::read(&push.body)?;
+    let pushed = Pushed::read(&push.body).filter(|_| !is_binary(&response.message))?;
     let mut named = Vec::new();
     for push_response::Rejected { reason, text, entries: numbers } in
         push_response::rejected(&pushed, &response.message)

@@ -96,7 +96,7 @@ impl StreamRates {
 
     /// Notes the limit that a response has reported. If it has no figure, the lowest is assumed.
     pub(crate) fn set_limit(&mut self, tenant: &str, bytes_per_s: Option<u64>) {
-        let limit = &mut self.tenant(source_of(tenant), Instant::now()).limit;
+        let limit = &mut self.tenant(source_of(tenant), telemetry::now()).limit;
         *limit = bytes_per_s.map(|rate| rate as f32).or(*limit).or(Some(RATE_MIN));
     }
 

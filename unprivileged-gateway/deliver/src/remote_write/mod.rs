@@ -29,8 +29,9 @@ pub(crate) const OVERRIDES: &[Override] = &[
     Override(ERRORS, "sample-timestamp-too-old", OUT_OF_ORDER),
     Override(ERRORS, "duplicate sample for timestamp", DUPLICATE),
     Override(ERRORS, "sample-duplicate-timestamp", DUPLICATE),
-    // With a 5xx status, this phrase may come from a server's own array index error.
-    Override(400..=499, "out of bounds", OUT_OF_BOUNDS),
+    // With another status, or within a sentence, this phrase may be a proxy's or a server's own error.
+    Override(400..=400, ": out of bounds", OUT_OF_BOUNDS),
+    Override(409..=409, ": out of bounds", OUT_OF_BOUNDS),
     Override(ERRORS, "too far in the future", OUT_OF_BOUNDS),
     Override(ERRORS, "too-far-in-future", OUT_OF_BOUNDS),
     Override(ERRORS, "native histograms are disabled", Meaning::Invalid("native_histograms_disabled")),

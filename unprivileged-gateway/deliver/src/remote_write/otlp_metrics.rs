@@ -1,13 +1,12 @@
 //! Translates the OTLP metrics of one remote-write destination, with running sums that survive a restart.
 
-use crate::checkpoints::Checkpoints;
+use crate::checkpoints::{Checkpoints, StatePlace};
 use metrics::translate::{Collision, ResumePoint, STATE_BYTES_MAX, TranslateOptions, Translator};
 use model::Malformed;
 use model::envelope::IntakeMetadata;
 use model::visible::escape_string;
 use std::collections::HashSet;
-use std::path::PathBuf;
-use wal::{DestinationId, Log};
+use wal::DestinationId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The maximum number of collisions that one run of a destination logs.
@@ -29,9 +28,12 @@ pub(super) struct Round<'a> {
     pub(super) late: &'a [u8],
 }
 
-/// The numbers of a request's points that needed special handling.
+/// What has become of a request's points.
 #[derive(Default)]
 pub(super) struct Points {
+    /// The points that became samples, and the number of those samples.
+    pub(super) translated: u32,
+    pub(super) samples: u32,
     /// Points seen before, or deltas of a repeated request.
     pub(super) repeated: u32,
     /// Points whose time is more than ten minutes after their receipt.
@@ -44,16 +46,15 @@ pub(super) struct Points {
 }
 
 impl OtlpMetrics {
-    /// `directory` holds the destination's checkpoints.
-    pub(super) fn open(options: TranslateOptions, directory: PathBuf, log: Log, id: DestinationId) -> OtlpMetrics {
+    pub(super) fn open(options: TranslateOptions, place: StatePlace) -> OtlpMetrics {
         let mut translator = Translator::new(STATE_BYTES_MAX, options);
-        let checkpoints = Checkpoints::open(directory, log, id, |checkpoint| translator.restore(checkpoint));
+        let checkpoints = Checkpoints::open(place, |checkpoint| translator.restore(checkpoint));
         OtlpMetrics { translator, checkpoints, reported: HashSet::new() }
     }
 
-    /// Call it before each record of the WAL, whatever its kind.
-    pub(super) fn begin_record(&mut self, seq: u64) {
-        self.checkpoints.begin_record(seq, || self.translator.checkpoint());
+    /// Call it before each record of the WAL, whatever its kind. Returns whether the sums lack that record.
+    pub(super) fn begin_record(&mut self, seq: u64) -> bool {
+        self.checkpoints.begin_record(seq, || self.translator.checkpoint())
     }
 
     /// Translates a whole request, and gives each round to `take`.
@@ -63,12 +64,15 @@ impl OtlpMetrics {
         intake_meta: &IntakeMetadata,
         mut take: impl FnMut(Round<'_>) -> Result<(), Malformed>,
     ) -> Result<Points, Malformed> {
+        self.checkpoints.note_change();
         let mut points = Points::default();
         let mut position = Some(ResumePoint::default());
         let mut out = Vec::new();
         while let Some(from) = position {
             out.clear();
             let counts = self.translator.request(raw, intake_meta, from, &mut out)?;
+            points.translated += counts.points;
+            points.samples += counts.items;
             points.repeated += counts.repeated;
             points.too_far_ahead += counts.too_far_ahead;
             points.unfit += counts.unfit;

@@ -5,7 +5,7 @@
 
 use super::otlp_metrics::{OtlpMetrics, Round};
 use super::zeros::Zeros;
-use crate::checkpoints::Checkpoints;
+use crate::checkpoints::{Checkpoints, StatePlace};
 use crate::push::{Push, TargetPart};
 use crate::transform::{PushBatch, RecipientFilter};
 use config::Relabel;
@@ -16,12 +16,11 @@ use model::Malformed;
 use model::envelope::FrameKind;
 use std::collections::{HashMap, HashSet};
 use std::iter::repeat;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::frame_codec::{self, DecodedFrame};
 use store::{Ledger, QuarantineItem};
-use wal::{Frame, Log};
+use wal::Frame;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The queue of all OTLP metrics, whose series are not bound to a connection.
@@ -67,30 +66,20 @@ pub(crate) struct SeriesEncoder {
 }
 
 impl SeriesEncoder {
-    /// `sums` is the directory for the checkpoints of running sums.
-    pub(crate) fn new(
-        to: &config::RemoteWrite,
-        translation: TranslateOptions,
-        sums: PathBuf,
-        log: Log,
-        ledger: Arc<Ledger>,
-    ) -> Result<Self, RuleError> {
-        let options = options(to)?;
-        let sums = OtlpMetrics::open(translation, sums, log, ledger.id.clone());
-        ledger.account().remote.limits(to.limits.samples, to.limits.requests);
-        Ok(SeriesEncoder {
+    pub(crate) fn new(options: Options, translation: TranslateOptions, place: StatePlace, ledger: Arc<Ledger>) -> Self {
+        SeriesEncoder {
             samples_max: options.samples_max,
             encoder: Encoder::new(options),
             waves: Default::default(),
-            sums,
+            sums: OtlpMetrics::open(translation, place),
             zeros: Zeros::default(),
             ledger,
             active: HashMap::new(),
             counted: 0,
-            counted_at: Instant::now(),
+            counted_at: telemetry::now(),
             describe_at: None,
             described_at: None,
-        })
+        }
     }
 
     pub(crate) fn checkpoints(&mut self) -> &mut Checkpoints {
@@ -104,8 +93,9 @@ impl SeriesEncoder {
     /// Updates the running sums from frames that are not sent.
     pub(crate) fn skip(&mut self, frames: &[Frame]) {
         for frame in frames {
-            self.sums.begin_record(frame.seq);
-            if let Ok(DecodedFrame { kind: FrameKind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame) {
+            if self.sums.begin_record(frame.seq)
+                && let Ok(DecodedFrame { kind: FrameKind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame)
+            {
                 let _ = self.sums.request(&raw, &intake_meta, |_| Ok(()));
             }
         }
@@ -115,10 +105,12 @@ impl SeriesEncoder {
         let mut out = PushBatch::default();
         let mut parts = Vec::new();
         for frame in frames {
-            self.ledger.account().remote.read();
             if frame.is_done(filter.id) {
                 self.skip(std::slice::from_ref(frame));
-            } else if let Err(e) = self.split(frame, &mut parts, &mut out) {
+                continue;
+            }
+            self.ledger.account().remote.read();
+            if let Err(e) = self.split(frame, &mut parts, &mut out) {
                 out.rejected.push(filter.malformed(frame, &e.to_string()));
             }
         }
@@ -165,6 +157,17 @@ impl SeriesEncoder {
                     zeros.add(preceding, TargetPart { queue, line: None, seq: frame.seq, received_at_ns, part });
                 }
                 sums.report_collisions(&ledger.id);
+                // A rule drops samples, and a point counts as dropped in proportion to them.
+                let mut kept_points = u64::from(points.translated);
+                for (rule, samples) in std::mem::take(&mut record.dropped) {
+                    remote.dropped(rule, samples);
+                    let share = u64::from(samples) * u64::from(points.translated);
+                    let dropped_points = share.div_ceil(points.samples.max(1).into()).min(kept_points);
+                    kept_points -= dropped_points;
+                    *out.dropped.entry(rule).or_default() += dropped_points;
+                }
+                let kept_samples: u32 = record.parts.iter().map(|part| part.tally.items()).sum();
+                out.surplus += i64::from(kept_samples) - kept_points as i64;
                 let skipped = [(NOT_NEWER, points.repeated), (TOO_FAR_AHEAD, points.too_far_ahead)];
                 record.dropped.extend(skipped.into_iter().filter(|(_, count)| *count > 0));
                 remote.restarted(points.restarted);
@@ -197,8 +200,8 @@ impl SeriesEncoder {
     }
 
     fn count_active(&mut self) {
-        if self.counted_at.elapsed() >= COUNT_ACTIVE_EVERY {
-            self.counted_at = Instant::now();
+        if telemetry::now() - self.counted_at >= COUNT_ACTIVE_EVERY {
+            self.counted_at = telemetry::now();
             let newest = self.active.values().map(|(_, at)| *at).max().unwrap_or(0);
             self.active.retain(|_, (_, at)| *at + ACTIVE_FOR_NS >= newest);
             let series = self.active.values().map(|(series, _)| u64::from(*series)).sum();

@@ -10,7 +10,7 @@ use config::{Config, DestinationKind};
 use model::signal::Signal;
 use net::http::SetupError;
 use std::time::Duration;
-use store::reader::cursor_tracker::BATCH_BYTES;
+use store::reader::BATCH_BYTES;
 use store::release::Recipient;
 use store::{Store, VIEW, destinations_of};
 use wal::inspect::LogView;

@@ -2,6 +2,8 @@
 //!
 //! The body is untrusted. It is shown as one line of bounded length, with the destination's secrets masked.
 
+pub(crate) mod confirmation;
+
 use config::SecretMask;
 use http::HeaderMap;
 use net::http::{NoReply, Reply, Stage, one_line};
@@ -32,7 +34,7 @@ pub(crate) struct Response {
 impl Response {
     pub(crate) fn new(status: Status, message: &[u8], overrides: &[Override]) -> Response {
         let message = String::from_utf8_lossy(&message[..message.len().min(SEARCHED_BYTES)]).into_owned();
-        let meaning = status.meaning(&message, overrides);
+        let meaning = status.meaning(if is_binary(&message) { "" } else { &message }, overrides);
         Response { status, meaning, retry_after: None, message, text: String::new(), rejected: 0, stage: Stage::Sent }
     }
 
@@ -108,6 +110,11 @@ impl Response {
             Meaning::Failed(Failure::Unavailable | Failure::Unreachable) => "unavailable",
         }
     }
+}
+
+/// No backend reports an error in binary data. It is probably a copy of the request, whose records may have any phrase.
+pub(crate) fn is_binary(message: &str) -> bool {
+    message.bytes().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace())
 }
 
 /// No backend confirms a push with HTML or XML, so such a body comes from a proxy or from the wrong server.

@@ -32,7 +32,7 @@ fn loki_push() -> Push {
 }
 
 fn means(backend: &Backend, reply: &Reply) -> String {
-    let response = backend.response(reply, 1);
+    let response = backend.response(reply, 1, &[]);
     let named = matches!(backend, Backend::Loki).then(|| crate::loki::named_entries(&loki_push(), &response, "node"));
     match (named.flatten(), response.meaning) {
         (Some(named), _) => format!("named: {}", named[0].reason),
@@ -43,7 +43,7 @@ fn means(backend: &Backend, reply: &Reply) -> String {
 }
 
 fn text(reply: &Reply) -> String {
-    let mut response = Backend::Loki.response(reply, 1);
+    let mut response = Backend::Loki.response(reply, 1, &[]);
     let mut mask = SecretMask::default();
     mask.add("hunter2hunter2");
     response.describe("http://loki/push?token=t", &mask);
@@ -105,6 +105,45 @@ fn a_web_page_is_not_a_success_but_a_short_text_is() {
 }
 
 #[test]
+fn only_a_usual_or_a_listed_body_confirms_a_request() {
+    let usual = ["", "\n", "OK", "Ok.", "\"OK\"", "true", "{}", "{\"ok\":1}", "{\"requestId\":\"a1\"}"];
+    let detailed = [r#"{"code":200,"status":"success","errors":[]}"#, r#"{"partialSuccess":{}}"#];
+    let foreign = ["Welcome to the default backend", "not ok", "[]", "\u{8}\u{1}", r#"{"hello":"world"}"#];
+    let errors = [r#"{"status":"error"}"#, r#"{"ok":false}"#, r#"{"code":200,"errors":["quota"]}"#, r#"{"code":401}"#];
+    for backend in &backends() {
+        for body in usual.into_iter().chain(detailed) {
+            assert_eq!(means(backend, &reply(200, &[], body)), "stored", "{body}");
+        }
+        for body in foreign.into_iter().chain(errors) {
+            assert_eq!(means(backend, &reply(200, &[], body)), "waits: Refused", "{body}");
+        }
+        assert_eq!(means(backend, &reply(207, &[], "")), "waits: Refused");
+        let is_success =
+            |status, body| backend.response(&reply(status, &[], body), 1, &["queued".into()]).is_plain_success();
+        assert!(is_success(202, "queued as 17") && is_success(207, "all queued"));
+        assert!(!is_success(200, "Welcome") && !is_success(500, "not queued"));
+        assert!(!matches!(backend, Backend::Loki) || !is_success(260, "blocked, not queued"));
+    }
+}
+
+#[test]
+fn a_partial_success_in_json_counts_the_rejected_records() {
+    let body = r#"{"partialSuccess":{"rejectedSpans":"3","errorMessage":"too old"}}"#;
+    let response = Backend::Otlp(Compression::None).response(&reply(200, &[], body), 8, &[]);
+    assert_eq!((response.rejected, response.message.as_str()), (3, "too old"));
+}
+
+#[test]
+fn a_phrase_of_a_proxy_or_in_a_copy_of_the_request_rejects_no_record() {
+    let texts = [(403, "client address out of bounds"), (400, "client address out of bounds"), (403, "out of bounds")];
+    for backend in &backends() {
+        for (status, text) in texts.into_iter().chain([(400, "bad request: \n\u{12}out of order sample")]) {
+            assert_eq!(means(backend, &reply(status, &[], text)), "waits: Refused", "{text}");
+        }
+    }
+}
+
+#[test]
 fn protocol_2_needs_written_samples() {
     let backend = Backend::RemoteWrite(Protocol::Two);
     let header = "x-prometheus-remote-write-samples-written";
@@ -115,7 +154,7 @@ fn protocol_2_needs_written_samples() {
 #[test]
 fn a_long_partial_success_counts_the_rejected_records() {
     let body = field(1, &[&[0x08, 3][..], &field(2, &[b'x'; 70_000])].concat());
-    let response = Backend::Otlp(Compression::None).response(&reply(200, &[], body), 8);
+    let response = Backend::Otlp(Compression::None).response(&reply(200, &[], body), 8, &[]);
     assert_eq!((response.meaning, response.rejected), (Meaning::Success, 3));
 }
 

@@ -5,7 +5,7 @@
 //! very large frames are less full.
 
 use crate::loki::PUSH_BYTES;
-use store::reader::cursor_tracker::BATCH_BYTES;
+use store::reader::BATCH_BYTES;
 use wal::Frame;
 
 /// A batch with more tenants than this makes the next one larger, so that the pushes are not too small.

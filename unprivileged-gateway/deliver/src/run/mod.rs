@@ -1,261 +1,343 @@
-//! The delivery loop of one destination and signal: it [`read`]s frames in order, encodes them, sends what the retry
-//! engine of each tenant chooses, and advances the cursor.
+//! The delivery loop of one destination and signal.
 //!
-//! Invariant: the cursor passes a record only when the backend has stored it, the quarantine has synced it, or an
-//! operator's rule has dropped it. The loop decides nothing about retries; [`outcome`] accounts for the engine's
-//! results.
+//! ```text
+//!  read, reread -> slice -> portion -> retry engine -> send -> outcome -> tracker -> cursor
+//!                  (by tenant)          (of each tenant)          '-> quarantine -^
+//! ```
+//!
+//! [`read`] follows the WAL, and [`slice`] divides each batch among the [`tenants`]. A [`tenant`] that cannot take its
+//! part falls behind, and gets it from [`reread`] later. Each part becomes a [`portion`], which is encoded as pushes.
+//! The retry engines decide what to [`send`] and when, and [`outcome`] counts what they return.
+//!
+//! Invariant: the cursor passes a record only when the [`tracker`] has its outcome: the backend has confirmed it, the
+//! quarantine has synced it, or an operator's rule has dropped it.
 //!
 //! A line of a file may begin in one frame and end in another. The cursor then stays where the line began and
 //! `sent_upto` records how far delivery got. After a restart, the frames in between are read only for unfinished lines.
 
 mod batch_size;
-mod deferred;
+mod disk_share;
+mod give_up;
+mod index;
 mod outcome;
+mod portion;
 mod progress;
+mod quarantine;
 mod read;
 mod report;
+mod reread;
+mod roster;
+mod send;
+mod slice;
+mod tenant;
+mod tenants;
+mod tracker;
 
-pub(crate) use progress::ProgressFile;
+pub(crate) use progress::SavedProgress;
+pub(crate) use roster::Roster;
 
-use crate::body::Body;
-use crate::encoding::Encoding;
-use crate::push::Push;
-use crate::remote_write::concurrency_limit::ConcurrencyLimit;
-use crate::sender::{Attempt, Sender};
-use crate::transform::EncodePosition;
+use crate::response::Response;
+use crate::sender::Sender;
 use batch_size::BatchSize;
 use config::OnQuarantineFull;
-use deferred::Deferred;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
 use model::signal::Signal;
-use outcome::{Exchange, Rejected};
-use read::Rereader;
-use report::Unreported;
-use retry::{TenantName, Tenants, Ticket};
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
+use slice::{Position, Slicer};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::reader::cursor_tracker::{Counts, CursorTracker};
+use store::budget::DeliveryMemory;
 use store::reader::file_lines::IdleLineTimer;
 use store::reader::router::Router;
-use store::reader::unless_stopped;
 use store::release::Recipient;
-use store::{Ledger, QuarantineLog, Store};
-use telemetry::{Request, now_ns};
+use store::{Ledger, QuarantineItem, Reading, SignalLog, Store};
+use telemetry::now_ns;
+use tenant::{Attempts, SLOW_AFTER, TenantName};
+use tenants::Tenants;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use wal::{DestinationId, Frame, Log};
+use tracker::CursorTracker;
+use wal::{DestinationId, Log};
 
-/// The maximum number of unfinished batches.
-const TRACKER_MAX: usize = 8_192;
-/// How long the remaining pushes of partly sent batches may still be started after the stop signal.
+/// How long the remaining pushes of partly sent portions may still be started after the stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The pause after a failed read of the WAL.
 const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The interval of the work that concerns all tenants, while there is any work and while there is none.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+const IDLE_REVIEW_EVERY: Duration = Duration::from_secs(60);
 
-/// Everything that one destination needs for one signal.
+/// What one destination needs for one signal, and what does not change while it runs.
 pub(crate) struct Setup {
     pub(crate) id: DestinationId,
     pub(crate) signal: Signal,
     /// The value of `node.name`.
     pub(crate) node: String,
+    pub(crate) store: Store,
     pub(crate) log: Log,
     pub(crate) rounds: watch::Receiver<u64>,
-    pub(crate) encoding: Encoding,
     pub(crate) sender: Arc<Sender>,
-    pub(crate) options: retry::Options,
-    /// The adaptive limit, if any, which adjusts the concurrency in `options`.
-    pub(crate) concurrency: Option<ConcurrencyLimit>,
     pub(crate) recipient: Recipient,
-    pub(crate) router: Option<Router>,
-    pub(crate) tenants: Option<TenantSetup>,
+    pub(crate) router: Option<Arc<Router>>,
     pub(crate) ledger: Arc<Ledger>,
-    pub(crate) quarantine: QuarantineLog,
     pub(crate) on_quarantine_full: OnQuarantineFull,
     pub(crate) stop: CancellationToken,
     pub(crate) files: Arc<FileLabels>,
-    /// The assembler with the lines that are unfinished between two batches.
+    /// An empty assembler with the destination's limits.
     pub(crate) assembler: LineAssembler,
 }
 
-/// The settings of a destination that chooses a tenant for each record.
-pub(crate) struct TenantSetup {
-    pub(crate) patience: Duration,
-    /// The tenants that have checkpoints.
-    pub(crate) known: Vec<String>,
-    pub(crate) encoding_of: TenantEncodings,
-    pub(crate) progress: ProgressFile,
-    pub(crate) store: Store,
-}
-
-/// Opens the encoding of a tenant, if the destination's encoding has state.
-type TenantEncodings = Box<dyn Fn(&str) -> Option<Encoding> + Send>;
-
 impl Setup {
-    fn default_tenant(&self) -> &str {
-        self.router.as_ref().map_or("", Router::default_tenant)
+    fn shard(&self) -> &SignalLog {
+        &self.store.shards(self.signal)[self.ledger.shard]
     }
 }
 
 /// A finished background operation of the loop.
 enum Done {
-    Responded(Box<Exchange>),
-    /// Rejected records are settled. Each count comes with the batch that waits for it.
-    Quarantined(Vec<(u64, Counts)>),
-    /// The operation has no result, or the gateway stopped first.
+    Responded(Box<outcome::Exchange>),
+    Quarantined(Vec<QuarantineItem>),
+    /// A request with metric metadata has ended.
+    Described,
+    /// A tenant that is refused has been tried.
+    Sampled(TenantName, Box<Response>),
+    /// The gateway stopped first.
     Nothing,
 }
 
 type Work = FuturesUnordered<Pin<Box<dyn Future<Output = Done>>>>;
 
-/// Frames that are being encoded.
-struct OpenBatch {
-    frames: Vec<Frame>,
-    batch: u64,
-    position: EncodePosition,
-    /// The streams that are omitted now and reread later.
-    deferred: BTreeSet<String>,
-}
-
-impl OpenBatch {
-    fn first_unencoded(&self) -> Option<u64> {
-        self.frames.get(self.position.next_frame()).map(|frame| frame.seq)
-    }
-}
-
-/// What the loop keeps for each tenant besides its engine.
-#[derive(Default)]
-struct TenantState {
-    /// An encoding with state that no other tenant may share. Without one, the tenant uses that of the [`Setup`].
-    encoding: Option<Encoding>,
-    concurrency: Option<ConcurrencyLimit>,
-    open: Option<OpenBatch>,
-    deferred: Vec<Deferred>,
-    /// While the tenant is behind, these are the unfinished lines at its position and the records after it.
-    assembler: Option<LineAssembler>,
-    omitted: u64,
-    /// The newest batch of which a push was sent.
-    last_begun: u64,
-    last_error: String,
-}
-
-impl TenantState {
-    fn encoding<'a>(&'a mut self, setup: &'a mut Setup) -> &'a mut Encoding {
-        self.encoding.as_mut().unwrap_or(&mut setup.encoding)
-    }
-}
-
-impl retry::Encoder for TenantState {
-    fn is_encoding(&self) -> bool {
-        self.open.is_some()
-    }
-
-    fn first_unsent(&self) -> Option<u64> {
-        // A deferred stream may have had entries in any round of the open batch.
-        let deferred = self.deferred.iter().filter_map(Deferred::first_frame);
-        deferred.chain(self.open.as_ref().and_then(OpenBatch::first_unencoded)).min()
-    }
-}
-
 pub(crate) struct DestinationLoop {
     setup: Setup,
+    roster: Roster,
+    saved: SavedProgress,
+    memory: DeliveryMemory,
+    reading: Reading,
+    slicer: Slicer,
     tracker: CursorTracker,
-    tenants: Tenants<Push, TenantState>,
-    /// The reader for tenants that are behind, and the time at which it may retry after an error.
-    rereader: Option<Rereader>,
-    reread_at: Option<Instant>,
-    /// The records that wait for the next write to the quarantine, and whether a write is in progress.
-    rejected: Vec<Rejected>,
-    is_writing_quarantine: bool,
-    /// The number of each batch's records that are queued for the quarantine or being written to it.
-    quarantining: BTreeMap<u64, u64>,
-    failure: Option<Unreported>,
-    /// An earlier run has sent the frames below this number.
-    sent_upto: u64,
+    tenants: Tenants,
+    main: read::MainReader,
+    rereads: reread::Rereads,
+    rejected: quarantine::Rejected,
+    metadata: send::Metadata,
+    outages: give_up::Outages,
+    disk_shares: disk_share::DiskShares,
+    reports: report::Reports,
     idle_lines: IdleLineTimer,
-    /// Whether the last read found nothing new. `read_at` is the time of the next read.
-    is_caught_up: bool,
-    read_at: Option<Instant>,
     batch_size: BatchSize,
-    reported_at: Option<Instant>,
+    portions_made: u64,
+    review_at: Instant,
 }
 
 impl DestinationLoop {
-    pub(crate) fn new(setup: Setup) -> DestinationLoop {
+    pub(crate) fn new(setup: Setup, roster: Roster, saved: SavedProgress, memory: DeliveryMemory) -> DestinationLoop {
+        let reading = setup.ledger.begin_reading();
         let cursor = setup.log.cursor(&setup.id).unwrap_or_default();
-        let (patience, saved) =
-            setup.tenants.as_ref().map(|tenants| (tenants.patience, tenants.progress.saved())).unzip();
-        DestinationLoop {
-            tenants: Tenants::new(setup.options, patience, cursor.seq, saved.unwrap_or_default(), fastrand::u64(..)),
+        setup.shard().refuse_no_tenant(&setup.id);
+        let mut history = Vec::new();
+        for generation in saved.progress.generations.iter().filter(|generation| generation.upto > cursor.seq) {
+            let labels = FileLabels { files: generation.labels.clone(), ..FileLabels::default() };
+            let router = Router::new(&setup.id, &generation.routing, &labels, setup.signal).ok().flatten();
+            history.extend(router.map(|router| (generation.clone(), router)));
+        }
+        let slicer = Slicer {
+            recipient: setup.recipient.clone(),
+            router: setup.router.clone(),
+            history,
+            cursor: cursor.seq,
             sent_upto: if setup.signal == Signal::Logs { cursor.sent_upto } else { 0 },
-            batch_size: BatchSize::new(setup.options.lead_bytes),
-            setup,
-            tracker: CursorTracker::default(),
-            rereader: None,
-            reread_at: None,
-            rejected: Vec::new(),
-            is_writing_quarantine: false,
-            quarantining: BTreeMap::new(),
-            failure: None,
+            counted_upto: reading.counted().upto,
+            is_stateful: roster.encodings.have_state(),
+        };
+        let mut tenants = Tenants::new(roster.options, roster.has_tenants());
+        for name in roster.encodings.tenants_with_state().into_iter().chain([slicer.default_tenant().to_owned()]) {
+            if tenants.get(&name).is_none() {
+                roster.add(&mut tenants, &name.into());
+            }
+        }
+        // A checkpoint that cannot be read is replaced by an older one, which needs more of the WAL.
+        let restored = tenants.iter().filter_map(|(_, it)| Some(it.encoding.borrow_mut().checkpoints()?.resumes_at()));
+        let seq = restored.fold(roster.encodings.resume_at(), u64::min);
+        let start = Position { seq, lines: setup.assembler.clone().into() };
+        DestinationLoop {
+            tracker: CursorTracker::new(start.seq),
+            main: read::MainReader::new(&setup.log, start),
+            batch_size: BatchSize::new(roster.options.lead_bytes),
+            rereads: Default::default(),
+            rejected: Default::default(),
+            metadata: Default::default(),
+            outages: Default::default(),
+            disk_shares: Default::default(),
+            reports: Default::default(),
             idle_lines: IdleLineTimer::default(),
-            is_caught_up: false,
-            read_at: None,
-            reported_at: None,
+            portions_made: 0,
+            review_at: telemetry::now() + REVIEW_EVERY,
+            setup,
+            roster,
+            saved,
+            memory,
+            reading,
+            slicer,
+            tenants,
         }
     }
 
     /// Runs until `stop` is cancelled. Unfinished records are read again after a restart.
     pub(crate) async fn run(mut self) {
-        let cursor = self.tenants.read_upto();
-        let known = self.setup.tenants.iter().flat_map(|tenants| tenants.known.clone());
-        for name in [self.setup.default_tenant().to_owned()].into_iter().chain(known).collect::<Vec<_>>() {
-            self.add_tenant(&name);
-        }
-        self.resume(cursor);
-        let mut reader = self.setup.log.reader(cursor);
         let mut work = Work::new();
-        while !self.setup.stop.is_cancelled() {
-            self.fill(&mut reader);
-            self.read_deferred();
-            self.apply_operators_rules();
-            let send_at = self.send(&mut work);
-            let describe_at = self.send_metadata(&mut work);
-            let report_at = self.report(send_at, work.is_empty());
-            self.write_quarantine(&mut work);
+        self.charge_memory();
+        while !self.setup.stop.is_cancelled() && self.reading.is_current() {
+            self.tenants.wake(telemetry::now());
+            self.encode();
+            self.read_new();
+            self.encode();
+            self.read_again();
+            self.encode();
+            self.send(&mut work);
+            self.evict();
+            self.charge_memory();
             self.step();
-            self.wait(&reader, &mut work, [send_at, describe_at, report_at]).await;
+            self.review(&mut work);
+            self.send_metadata(&mut work);
+            self.write_quarantine(&mut work);
+            self.wait(&mut work).await;
         }
-        self.shut_down(&mut work).await;
+        // A loop that has hung and was replaced must send nothing more.
+        if self.reading.is_current() {
+            self.shut_down(&mut work).await;
+        }
+    }
+
+    fn charge_memory(&mut self) {
+        let held = self.tenants.held_bytes() + self.rejected.unowned_bytes();
+        let limit = self.memory.update(held, self.outages.was_read || self.tenants.any_works());
+        self.tenants.set_memory(limit);
+    }
+
+    fn step(&mut self) {
+        let given_upto = self.tenants.first_omitted().unwrap_or(u64::MAX);
+        self.find_unaccounted(given_upto);
+        if let Some(step) = self.tracker.step(given_upto) {
+            self.reading.pass(&step, self.main.position.seq);
+        }
+    }
+
+    /// Reports a new failure or its end immediately, and does the work that concerns all tenants when it is due.
+    fn review(&mut self, work: &mut Work) {
+        let now = telemetry::now();
+        let has_failed = self.report_failure();
+        let is_finished = self.tenants.are_finished() && work.is_empty();
+        if is_finished {
+            self.setup.ledger.idle();
+        }
+        if now < self.review_at {
+            let is_over = is_finished && self.disk_shares.refused.is_empty();
+            let has_changed = if self.reports.has_problems { is_over } else { has_failed };
+            if has_changed {
+                self.tidy_tenants(now);
+                self.report_problems(now);
+            }
+            self.review_at = self.review_at.min(now + REVIEW_EVERY);
+            return;
+        }
+        if self.tracker.read_at(0).is_some_and(|at| now >= at + REVIEW_EVERY) {
+            self.save_progress();
+        }
+        self.pass_segment();
+        self.apply_operators_rules();
+        self.tidy_tenants(now);
+        self.check_disk_shares(work, now);
+        self.report_problems(now);
+        let describe_at = self.collect_metadata(now);
+        let is_idle = is_finished && self.tracker.is_empty() && !self.reports.has_problems;
+        let idle_until = describe_at.unwrap_or(now + IDLE_REVIEW_EVERY).min(now + IDLE_REVIEW_EVERY);
+        self.review_at = if is_idle { idle_until.max(now + REVIEW_EVERY) } else { now + REVIEW_EVERY };
+    }
+
+    /// Frees what the tenants no longer need.
+    fn tidy_tenants(&mut self, now: Instant) {
+        let is_shared = self.roster.has_tenants();
+        let is_quiet = |tenant: &tenant::Tenant| is_shared && now >= tenant.active_at + SLOW_AFTER;
+        for name in self.tenants.names_where(|it| !it.limited.is_empty() || is_quiet(it) && it.engine.can_shrink()) {
+            let Some(tenant) = self.tenants.get_mut(&name) else { continue };
+            tenant.end_limits();
+            if is_quiet(tenant) {
+                tenant.engine.shrink();
+            }
+        }
+        for (_, tenant) in self.tenants.iter().filter(|_| self.slicer.is_stateful) {
+            if let Some(checkpoints) = tenant.encoding.borrow_mut().checkpoints() {
+                checkpoints.remove_obsolete();
+            }
+        }
+        self.roster.retire(&mut self.tenants, now);
+    }
+
+    /// Waits for a finished operation, for new records, or for the next timer.
+    async fn wait(&mut self, work: &mut Work) {
+        let now = telemetry::now();
+        let has_work = self.tenants.next_to_encode().is_some() || self.tenants.has_turn();
+        let timers =
+            [self.next_read_at(now), self.next_reread_at(now), self.tenants.wake_at(), has_work.then_some(now)];
+        let due = timers.into_iter().flatten().fold(self.review_at, Instant::min);
+        let idle_lines = self.idle_lines.due(&self.main.position.lines).filter(|_| self.main.is_caught_up);
+        let timer = async |at: Option<Instant>| match at {
+            Some(at) if at <= now => tokio::task::yield_now().await,
+            Some(at) => tokio::time::sleep_until(at.into()).await,
+            None => std::future::pending().await,
+        };
+        let waits_for_more = self.main.is_caught_up && self.main.read_at.is_none_or(|at| at > now);
+        let setup = &mut self.setup;
+        tokio::select! {
+            biased;
+            () = setup.stop.cancelled() => {}
+            _ = setup.rounds.changed(), if waits_for_more => self.schedule_read(),
+            () = timer(idle_lines) => {
+                setup.ledger.acts_in(Duration::ZERO);
+                self.idle_lines.append(&setup.log, now_ns());
+            }
+            Some(done) = work.next(), if !work.is_empty() => self.done(done),
+            () = timer(Some(due)) => {}
+        }
+        while let Some(Some(done)) = work.next().now_or_never() {
+            self.done(done);
+        }
+    }
+
+    fn done(&mut self, done: Done) {
+        match done {
+            Done::Nothing => {}
+            Done::Responded(exchange) => self.responded(*exchange),
+            Done::Quarantined(items) => self.quarantined(&items),
+            Done::Described => self.metadata.in_flight -= 1,
+            Done::Sampled(name, response) => self.sampled(&name, &response),
+        }
     }
 
     async fn shut_down(&mut self, work: &mut Work) {
-        // Records that are proven to fail hold the cursor, so a restart would resend everything after them.
-        for (name, settled) in self.withdraw(|tenant| tenant.engine.withdraw_proven(Instant::now())) {
-            let text = "the destination accepted other records but kept failing on these until the gateway stopped or \
-                reloaded";
-            self.reject(&name, &settled.request, "unsettled", text, settled.request.items);
-            self.finish(&settled);
-        }
-        // Partly sent batches are completed, because a restart would resend them in full.
-        // Later batches stay unfinished in the tracker, so the cursor stops before them.
-        for (_, tenant) in self.tenants.iter_mut() {
-            let begun = tenant.state.last_begun;
-            let unsent = tenant.engine.withdraw(|push| push.batch > begun).into_iter().map(|it| it.request.seqs.start);
-            let unencoded =
-                tenant.state.open.take_if(|open| open.batch > begun).and_then(|open| open.first_unencoded());
-            if let Some(position) = unsent.chain(unencoded).min() {
-                tenant.stop_at(position);
+        for name in self.tenants.names_where(|tenant| !tenant.portions.is_empty()) {
+            // Records that are proven to fail hold the cursor, so a restart would resend everything after them.
+            for settled in self.withdraw(&name, |engine| engine.withdraw_proven(telemetry::now())) {
+                let text = "the destination accepted other records but kept failing on these until the gateway stopped \
+                    or reloaded";
+                self.reject(&name, &settled.request, "unsettled", text, settled.request.items);
+                self.finish(&name, &settled);
             }
+            // Partly sent portions are completed, because a restart would resend them in full. The later ones stay
+            // unfinished, so the cursor and the progress stop before them.
+            let Some(tenant) = self.tenants.get_mut(&name) else { continue };
+            let mut begun = tenant.portions.iter().filter(|(_, portion)| portion.attempts > Attempts::None);
+            let last_begun = begun.next_back().map_or(0, |(id, _)| *id).max(tenant.last_finished_portion);
+            tenant.engine.withdraw(|push| push.portion > last_begun);
+            tenant.open.take_if(|open| open.id > last_begun);
         }
-        let until = Instant::now() + DRAIN_TIMEOUT;
+        let until = telemetry::now() + DRAIN_TIMEOUT;
         loop {
-            let is_up = self.failure.is_none() && self.tenants.iter().any(|(_, tenant)| !tenant.engine.is_down());
-            if Instant::now() < until && is_up {
+            let is_up = self.reports.failure.is_none() && self.tenants.iter().any(|(_, it)| !it.engine.is_down());
+            if telemetry::now() < until && is_up {
                 self.encode();
                 self.send(work);
             }
@@ -266,137 +348,10 @@ impl DestinationLoop {
         }
         self.step();
         self.save_progress();
-        if self.tenants.iter().any(|(_, tenant)| !tenant.engine.is_empty() || tenant.state.open.is_some()) {
+        if self.tenants.iter().any(|(_, tenant)| !tenant.engine.is_empty() || tenant.open.is_some()) {
             let destination = &self.setup.id;
             let signal = self.setup.signal;
             tracing::info!(%destination, %signal, "stopped during a batch; it will be resent after the restart");
-        }
-    }
-
-    /// Saves how far each tenant has got. Records that wait for the quarantine are in no engine, so none may wait.
-    fn save_progress(&mut self) {
-        let is_known = self.rejected.is_empty() && !self.is_writing_quarantine;
-        if let Some(tenants) = self.setup.tenants.as_mut().filter(|_| is_known) {
-            tenants.progress.save(self.tenants.progress());
-        }
-    }
-
-    /// Starts the requests that the engines choose, and returns when to poll them again.
-    fn send(&mut self, work: &mut Work) -> Option<Instant> {
-        loop {
-            let (name, ticket) = match self.tenants.next(Instant::now()) {
-                Ok(next) => next,
-                Err(until) => return until,
-            };
-            if let Some(tenant) = self.tenants.get_mut(&name) {
-                tenant.state.last_begun = tenant.state.last_begun.max(ticket.request().batch);
-            }
-            work.push(Box::pin(self.exchange(name, ticket)));
-        }
-    }
-
-    fn exchange(&self, tenant: TenantName, ticket: Ticket<Push>) -> impl Future<Output = Done> + use<> {
-        let sender = self.setup.sender.clone();
-        let ledger = self.setup.ledger.clone();
-        let stop = self.setup.stop.clone();
-        async move {
-            let push = ticket.request();
-            let begun = Instant::now();
-            // A retry is compressed here, in case the backend cannot read the sender's compression.
-            let original = push.original.clone().filter(|_| ticket.retries() == 0);
-            let body = original.map_or_else(|| push.body().into(), Body::Compressed);
-            let sending = sender.send(body, &tenant, Attempt { items: push.items, retries: ticket.retries() });
-            let Some((response, bytes)) = unless_stopped(&stop, sending).await else { return Done::Nothing };
-            let took = begun.elapsed();
-            let oldest_ns = push.target_parts().iter().map(|part| part.received_at_ns).min();
-            ledger.requested(Request {
-                signal: ledger.signal,
-                status: response.status_number(),
-                seconds: took.as_secs_f64(),
-                bytes,
-                items: push.items,
-                age_s: oldest_ns.map(|at| Duration::from_nanos(now_ns().saturating_sub(at)).as_secs_f64()),
-                shard: ledger.shard,
-                last_seq: push.seqs.end - 1,
-            });
-            Done::Responded(Box::new(Exchange { tenant, ticket, response, took }))
-        }
-    }
-
-    /// Sends metric metadata, and returns when more is due. It is not retried, because it is sent again every minute.
-    fn send_metadata(&mut self, work: &mut Work) -> Option<Instant> {
-        let Encoding::Series(_) = self.setup.encoding else { return None };
-        let mut parts = Vec::new();
-        let mut due = None;
-        for (name, tenant) in self.tenants.iter_mut().filter(|(_, tenant)| !tenant.engine.is_down()) {
-            let Encoding::Series(encoder) = tenant.state.encoding(&mut self.setup) else { continue };
-            let (own, at) = encoder.metadata(Instant::now());
-            parts.extend(own.into_iter().map(|part| (name.clone(), part)));
-            due = due.into_iter().chain(at).min();
-        }
-        for (tenant, part) in parts {
-            let sender = self.setup.sender.clone();
-            let ledger = self.setup.ledger.clone();
-            let stop = self.setup.stop.clone();
-            work.push(Box::pin(async move {
-                let body = metrics::remote_write::body([&part].into_iter());
-                let remote = &ledger.account().remote;
-                remote.entered(part.tally);
-                match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, Attempt::default())).await {
-                    Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
-                    Some((response, _)) => {
-                        tracing::debug!(
-                            destination = %ledger.id, error = response.text, "receiver did not accept metric metadata"
-                        );
-                        remote.failed(part.tally);
-                    }
-                    None => {}
-                }
-                Done::Nothing
-            }));
-        }
-        due
-    }
-
-    /// Waits for a finished operation, for new records, or for the first of the `timers`.
-    async fn wait(&mut self, reader: &wal::Reader, work: &mut Work, timers: [Option<Instant>; 3]) {
-        let now = Instant::now();
-        let idle_lines = self.idle_lines.due(&self.setup.assembler).filter(|_| self.is_caught_up);
-        // Requests that were dropped or moved to the quarantine may have freed capacity since the last read.
-        let read_at = self.read_at.or((!self.is_caught_up).then_some(now)).filter(|_| self.can_read(now));
-        let due =
-            timers.into_iter().chain([read_at, self.reread_at, self.has_work(now).then_some(now)]).flatten().min();
-        let timer = async |at: Option<Instant>| match at {
-            Some(at) => tokio::time::sleep_until(at.into()).await,
-            None => std::future::pending().await,
-        };
-        let waits_for_more = self.is_caught_up && self.read_at.is_none_or(|at| at > now);
-        let setup = &mut self.setup;
-        tokio::select! {
-            () = setup.stop.cancelled() => {}
-            Some(done) = work.next(), if !work.is_empty() => self.done(done),
-            () = timer(due) => {}
-            () = timer(idle_lines) => self.idle_lines.append(&setup.log, now_ns()),
-            _ = setup.rounds.changed(), if waits_for_more => self.schedule_read(reader),
-        }
-    }
-
-    fn done(&mut self, done: Done) {
-        match done {
-            Done::Nothing => {}
-            Done::Responded(exchange) => self.responded(*exchange),
-            Done::Quarantined(counts) => self.quarantined(counts),
-        }
-    }
-
-    fn step(&mut self) {
-        self.tracker.set_omitted_from(self.tenants.first_omitted());
-        let Some(step) = self.tracker.step() else { return };
-        self.setup.ledger.pass(&self.setup.log, &step);
-        for (_, tenant) in self.tenants.iter_mut().filter(|_| step.seq > 0) {
-            if let Some(checkpoints) = tenant.state.encoding(&mut self.setup).checkpoints() {
-                checkpoints.cursor_moved();
-            }
         }
     }
 }

@@ -1,424 +1,329 @@
-//! Reads batches from the WAL, gives each tenant its frames, and encodes them as pushes.
-//!
-//! A destination without a route has one tenant with an empty name, which gets the frames as they are stored.
+//! Reads new batches from the WAL, and gives each tenant its part or leaves it behind.
 
 use super::batch_size::FEW_TENANTS;
-use super::{DestinationLoop, OpenBatch, READ_RETRY_DELAY, TRACKER_MAX, TenantState};
-use crate::push::{Form, Push, source_of};
-use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
+use super::quarantine::Owner;
+use super::roster::Roster;
+use super::slice::{Position, Slice};
+use super::tenant::{Amount, TenantName};
+use super::tenants::Tenants;
+use super::{DestinationLoop, READ_RETRY_DELAY};
 use logs::chunk::join::LineAssembler;
-use model::signal::Signal;
-use process::route::Target;
-use retry::{CatchUp, TENANTS_MAX, TenantName};
-use std::collections::{BTreeSet, VecDeque};
+use process::route::{Recipients, Target};
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use store::reader::cursor_tracker::{BATCH_BYTES, Counts};
-use store::{INTAKE_OFF, QuarantineItem, frame_codec};
-use wal::{Frame, Reader, Skipped};
+use store::{Outcome, QuarantineItem, frame_codec};
+use wal::{Frame, ReadBatch, Skipped};
 
 /// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes.
 const LINGER: Duration = Duration::from_millis(200);
 const LINGER_MAX: Duration = Duration::from_secs(1);
 /// The wait grows by one [`LINGER`] per this many bytes of the last batch.
 const LINGER_BYTES: u64 = 64 << 10;
-/// The maximum number of reads before responses are handled again. It matters if most records are not sent.
-const READS_MAX: usize = 8;
+/// The reader is late once it has had records to read for this long. It then waits for no tenant.
+const LATE_AFTER: Duration = Duration::from_secs(1);
 /// The reasons of records that are quarantined without being sent.
 const INVALID_TENANT: &str = "invalid_tenant";
 const TOO_MANY_TENANTS: &str = "too_many_tenants";
 
-/// The reader for tenants that are behind.
-pub(super) struct Rereader {
-    /// The position of the next portion.
-    at: u64,
-    reader: Reader,
-    frames: VecDeque<Frame>,
+/// The reader that follows the end of the WAL.
+pub(super) struct MainReader {
+    reader: wal::Reader,
+    pub(super) position: Position,
+    /// Whether the last read has left nothing to read now.
+    pub(super) is_caught_up: bool,
+    /// The time of the next read, if it is planned.
+    pub(super) read_at: Option<Instant>,
+    /// The time since which records have been due to be read.
+    due_since: Option<Instant>,
+    /// The start of the segment of its position, if the encodings have state.
+    segment: u64,
 }
 
-pub(super) fn items(frames: &[Frame]) -> u64 {
-    frames.iter().map(|frame| u64::from(frame.items)).sum()
+impl MainReader {
+    pub(super) fn new(log: &wal::Log, position: Position) -> MainReader {
+        let reader = log.reader(position.seq);
+        MainReader { reader, position, is_caught_up: false, read_at: None, due_since: None, segment: 0 }
+    }
+
+    fn is_late(&self, now: Instant) -> bool {
+        self.due_since.is_some_and(|since| now >= since + LATE_AFTER)
+    }
 }
 
-/// Returns the first frame that is needed for the lines which end in `frames`, given the lines that are open before.
-fn first_needed(frames: &[Frame], open: &LineAssembler) -> u64 {
-    frames.first().map(|first| first.seq).into_iter().chain(open.first_needed_frame()).min().unwrap_or_default()
+/// The bytes that the parts of one read may still copy. Parts repeat the labels that their records share.
+pub(super) struct CopyLimit(usize);
+
+impl CopyLimit {
+    pub(super) fn new(frames: &[Frame], window_bytes: usize) -> CopyLimit {
+        CopyLimit(2 * frames.iter().map(|frame| frame.raw_len as usize).sum::<usize>() + window_bytes)
+    }
+
+    pub(super) fn note_copy(&mut self, bytes: usize) {
+        self.0 = self.0.saturating_sub(bytes);
+    }
+
+    pub(super) fn is_reached(&self) -> bool {
+        self.0 == 0
+    }
+}
+
+/// Decides which tenants get the records of a new batch.
+struct Admission<'a> {
+    tenants: &'a mut Tenants,
+    roster: &'a Roster,
+    is_late: bool,
+    copies: CopyLimit,
+    /// Whether each tenant of the batch gets its records now.
+    admitted: BTreeMap<TenantName, bool>,
+    /// The records that go to the quarantine share one part for each reason.
+    first_invalid: Option<Target>,
+    first_excess: Option<Target>,
+    /// No tenant may be removed for another, because each has records in this batch.
+    is_full: bool,
+}
+
+impl Recipients for Admission<'_> {
+    fn redirect(&mut self, target: Target) -> Target {
+        match target {
+            Target::Tenant(name) if !self.admitted.contains_key(name.as_str()) => {
+                let shared_name = TenantName::from(name.as_str());
+                let is_known = self.tenants.get(&name).is_some();
+                if !is_known && (self.is_full || !self.roster.add(self.tenants, &shared_name)) {
+                    self.is_full = true;
+                    return self.first_excess.get_or_insert(Target::ExcessTenant(name)).clone();
+                }
+                let is_admitted = self.tenants.admits(&name, self.is_late);
+                if let Some(tenant) = self.tenants.get_mut(&shared_name) {
+                    tenant.active_at = telemetry::now();
+                    tenant.is_being_read = true;
+                }
+                self.admitted.insert(shared_name, is_admitted);
+                Target::Tenant(name)
+            }
+            Target::InvalidTenant(_) => self.first_invalid.get_or_insert(target).clone(),
+            _ => target,
+        }
+    }
+
+    fn wants(&mut self, target: &Target) -> bool {
+        let Target::Tenant(name) = target else { return *target != Target::Unwanted };
+        let Some(is_admitted) = self.admitted.get_mut(name.as_str()) else { return false };
+        *is_admitted &= !(self.roster.has_tenants() && self.copies.is_reached());
+        *is_admitted
+    }
+
+    fn note_copy(&mut self, bytes: usize) {
+        self.copies.note_copy(bytes);
+    }
+}
+
+pub(super) fn stored_bytes(frames: &[Frame]) -> usize {
+    frames.iter().map(|frame| frame.payload.len()).sum()
 }
 
 impl DestinationLoop {
-    /// Restores the state of the encodings as it was at `cursor`.
-    pub(super) fn resume(&mut self, cursor: u64) {
-        let Some(checkpoints) = self.setup.encoding.checkpoints() else { return };
-        let mut from = checkpoints.resumes_at();
-        for (_, tenant) in self.tenants.iter_mut() {
-            let checkpoints = tenant.state.encoding.as_mut().and_then(|encoding| encoding.checkpoints());
-            from = checkpoints.map_or(from, |checkpoints| from.min(checkpoints.resumes_at()));
+    /// Returns the time at which the main reader can continue without another event, if there is one.
+    pub(super) fn next_read_at(&mut self, now: Instant) -> Option<Instant> {
+        let due_at = self.main.read_at.or((!self.main.is_caught_up).then_some(now))?;
+        if due_at > now {
+            return Some(due_at);
         }
-        let mut reader = self.setup.log.reader(from);
-        while reader.position() < cursor && !self.setup.stop.is_cancelled() {
-            let Ok(mut batch) = reader.read(BATCH_BYTES) else { return };
-            if batch.frames.is_empty() && batch.skipped.is_empty() {
-                return;
-            }
-            batch.frames.retain(|frame| frame.seq < cursor);
-            let split = match &self.setup.router {
-                Some(router) => router.split(&batch.frames, &mut self.setup.assembler),
-                None => [(Target::Tenant(String::new()), batch.frames)].into(),
-            };
-            for (target, frames) in split {
-                let Target::Tenant(name) = target else { continue };
-                self.add_tenant(&name);
-                let Some(tenant) = self.tenants.get_mut(&name) else { continue };
-                let encoding = tenant.state.encoding(&mut self.setup);
-                let from = encoding.checkpoints().map_or(0, |checkpoints| checkpoints.resumes_at());
-                encoding.skip(&frames[frames.partition_point(|frame| frame.seq < from)..]);
-            }
+        let late_at = *self.main.due_since.get_or_insert(now) + LATE_AFTER;
+        // The records that no tenant has can only wait in memory.
+        if self.rejected.unowned_bytes() >= self.tenants.window_bytes() {
+            return None;
         }
+        if self.tenants.can_read(late_at <= now) { Some(now) } else { Some(late_at).filter(|at| *at > now) }
     }
 
-    /// Returns `None` if there are too many tenants.
-    pub(super) fn add_tenant(&mut self, name: &str) -> Option<TenantName> {
-        let setup = &self.setup;
-        let mut is_new = false;
-        let state = || {
-            is_new = true;
-            let own = setup.tenants.as_ref().filter(|_| name != setup.default_tenant());
-            let encoding = own.and_then(|tenants| (tenants.encoding_of)(name));
-            TenantState { encoding, concurrency: setup.concurrency.clone(), ..TenantState::default() }
+    /// Reads the next batch, if that is due.
+    pub(super) fn read_new(&mut self) {
+        let now = telemetry::now();
+        if self.next_read_at(now) != Some(now) {
+            return;
+        }
+        let bytes = self.batch_size.to_read(self.main.reader.unread_bytes()).min(self.tenants.window_bytes());
+        let mut batch = match self.main.reader.read(bytes) {
+            Ok(batch) => batch,
+            Err(error) => return self.main.read_at = Some(self.read_failed(&error)),
         };
-        let name = self.tenants.add(name, state, Instant::now())?;
-        if let Some(tenant) = self.tenants.get_mut(&name).filter(|_| is_new)
-            && let Some(limit) = &tenant.state.concurrency
-        {
-            tenant.engine.set_concurrency(limit.limit());
-        }
-        Some(name)
-    }
-
-    /// Whether [`DestinationLoop::fill`] has work that does not depend on new frames.
-    pub(super) fn has_work(&self, now: Instant) -> bool {
-        let can_catch_up = || self.reread_at.is_none_or(|at| at <= now) && self.tenants.catch_up(now).is_some();
-        self.rejected.is_empty() && (self.encodable().next().is_some() || can_catch_up())
-    }
-
-    pub(super) fn can_read(&self, now: Instant) -> bool {
-        self.rejected.is_empty() && self.tracker.len() < TRACKER_MAX && self.tenants.can_read(now)
-    }
-
-    fn encodable(&self) -> impl Iterator<Item = &TenantName> {
-        let open =
-            self.tenants.iter().filter(|(_, tenant)| tenant.state.open.is_some() && tenant.engine.has_capacity());
-        open.map(|(name, _)| name)
-    }
-
-    /// Encodes the open batches as far as their tenants have capacity.
-    pub(super) fn encode(&mut self) {
-        for name in self.encodable().cloned().collect::<Vec<_>>() {
-            while self.rejected.is_empty() && self.encode_next(&name) {}
-        }
-    }
-
-    /// Reads and encodes as far as there is capacity. After an error the position in the WAL is unchanged.
-    pub(super) fn fill(&mut self, reader: &mut Reader) {
-        self.encode();
-        for _ in 0..READS_MAX {
-            // Two portions for each new batch let a tenant catch up although records keep coming.
-            let progress = [self.read_new(reader), self.catch_up(), self.catch_up()];
-            if !progress.contains(&true) {
-                return;
+        self.main.read_at = None;
+        self.main.is_caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
+        if self.main.position.seq < self.slicer.cursor {
+            self.restore_state(batch, now);
+        } else {
+            for gap in batch.skipped.drain(..) {
+                self.skip_gap(&gap, now);
+            }
+            self.distribute(batch.frames, now);
+            // A small remainder waits for the next batch, like records that arrive from now on.
+            if self.main.reader.unread_bytes().is_some() && !self.main.is_caught_up {
+                self.schedule_read();
             }
         }
+        if self.main.is_caught_up {
+            self.main.due_since = None;
+        }
     }
 
-    fn read_failed(&self, error: &wal::ReadError) -> Option<Instant> {
+    /// Gives the encodings the frames before the cursor, from which they rebuild their state.
+    fn restore_state(&mut self, mut batch: ReadBatch, now: Instant) {
+        let cursor = self.slicer.cursor;
+        let is_complete = self.main.is_caught_up || self.main.reader.position() >= cursor;
+        batch.frames.retain(|frame| frame.seq < cursor);
+        self.distribute(batch.frames, now);
+        if is_complete {
+            // Only a reader that begins at a cursor knows how many records a gap there has.
+            self.main = MainReader::new(&self.setup.log, Position { seq: cursor, ..self.main.position.clone() });
+            self.pass_segment();
+        }
+    }
+
+    /// Reports the error, and returns when to read again.
+    pub(super) fn read_failed(&self, error: &wal::ReadError) -> Instant {
         let destination = &self.setup.id;
         let signal = self.setup.signal;
         tracing::error!(%destination, %signal, %error, "failed to read the WAL, will retry");
         self.setup.ledger.failed(format!("cannot read the WAL: {error}"), READ_RETRY_DELAY);
-        Some(Instant::now() + READ_RETRY_DELAY)
+        telemetry::now() + READ_RETRY_DELAY
     }
 
-    fn damaged(&self, gap: &Skipped) -> Counts {
+    pub(super) fn report_gap(&self, gap: &Skipped) {
         let destination = &self.setup.id;
         let signal = self.setup.signal;
         tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "skipped unreadable records in the WAL");
-        Counts::damaged(gap.items)
     }
 
-    /// Reads the next batch. Returns whether there was one.
-    fn read_new(&mut self, reader: &mut Reader) -> bool {
-        let now = Instant::now();
-        if !self.can_read(now) {
-            return false;
+    fn skip_gap(&mut self, gap: &Skipped, now: Instant) {
+        self.report_gap(gap);
+        self.tracker.add(gap.to, gap.items, 0, now);
+        self.tracker.finish(gap.to - 1, Outcome::Damaged, gap.items);
+        self.main.position.seq = gap.to;
+        self.hold_open_lines(gap.to - 1);
+    }
+
+    /// Keeps the cursor before the lines that are unfinished after the batch of `frame`.
+    pub(super) fn hold_open_lines(&mut self, frame: u64) {
+        if let Some(needed) = self.main.position.lines.first_needed_frame() {
+            self.tracker.hold_cursor_at(frame, needed);
         }
-        self.end_deferrals();
-        if self.read_at.is_some_and(|at| at > now) {
-            return false;
-        }
-        let batch = match reader.read(self.batch_size.to_read(reader.unread_bytes())) {
-            Ok(batch) => batch,
-            Err(error) => {
-                self.read_at = self.read_failed(&error);
-                self.is_caught_up = false;
-                return false;
-            }
-        };
-        self.read_at = None;
-        self.is_caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
-        for gap in &batch.skipped {
-            let id = self.tracker.add_batch(gap.to, gap.items);
-            self.tracker.finish(id, self.damaged(gap));
-            self.tenants.advance(gap.to);
-        }
-        if let Some(end) = batch.frames.last().map(|frame| frame.seq + 1) {
-            self.batch_size.note_batch(&batch.frames);
-            let id = self.tracker.add_batch(end, items(&batch.frames));
-            let mut frames = batch.frames;
-            let foreign: Vec<Frame> = frames.extract_if(.., |frame| self.setup.recipient.is_foreign(frame)).collect();
-            self.distribute(frames, id, now);
-            self.tenants.advance(end);
-            self.tracker.finish(id, Counts::unwanted(items(&foreign)));
-            self.encode();
-            // A small remainder waits for the next batch, like records that arrive from now on.
-            if reader.unread_bytes().is_some_and(|bytes| bytes > 0) {
-                self.schedule_read(reader);
-                self.is_caught_up = self.read_at.is_some_and(|at| at > Instant::now());
-            }
-        }
-        !self.is_caught_up
     }
 
     /// Sets the time at which new records are read: now if they fill a batch, and otherwise after a wait for more.
-    pub(super) fn schedule_read(&mut self, reader: &Reader) {
+    pub(super) fn schedule_read(&mut self) {
         // While requests are queued for the backend, more small ones would only queue behind them.
-        let has_queue = self.tenants.iter().any(|(_, tenant)| tenant.engine.has_queue() && !tenant.engine.is_down());
+        let has_queue = self.tenants.has_queue();
         let linger = if has_queue || self.batch_size.last_tenants > FEW_TENANTS {
             LINGER_MAX
         } else {
             LINGER.mul_f64(1.0 + self.batch_size.last_bytes as f64 / LINGER_BYTES as f64).min(LINGER_MAX)
         };
-        let is_enough = reader.unread_bytes().is_none_or(|bytes| bytes >= self.batch_size.enough(has_queue) as u64);
-        let now = Instant::now();
-        self.read_at = Some(if is_enough { now } else { self.read_at.unwrap_or(now + linger) });
+        let enough = self.batch_size.enough(has_queue).min(self.tenants.window_bytes()) as u64;
+        let now = telemetry::now();
+        let main = &mut self.main;
+        let unread = main.reader.unread_bytes();
+        main.is_caught_up = unread.is_some_and(|bytes| bytes < enough);
+        main.read_at = match unread {
+            Some(0) => None,
+            Some(_) if main.is_caught_up => main.read_at.or(Some(now + linger)),
+            _ => Some(now),
+        };
     }
 
     /// Gives the frames of a new batch to the tenants that can take them.
-    fn distribute(&mut self, frames: Vec<Frame>, batch: u64, now: Instant) {
-        let before = self.setup.assembler.clone();
-        let last = frames.last().map_or(0, |frame| frame.seq);
-        let lead = first_needed(&frames, &before);
-        let Some(router) = &self.setup.router else {
-            // Without frames nothing is encoded, so the lines that are open stay open.
-            if let Some(seq) = before.first_needed_frame().filter(|_| frames.is_empty()) {
-                self.tracker.hold_cursor_at(batch, seq);
-            }
-            return self.begin("", frames, batch, lead);
+    fn distribute(&mut self, frames: Vec<Frame>, now: Instant) {
+        let Some(last) = frames.last().map(|frame| frame.seq) else { return };
+        self.setup.ledger.acts_in(Duration::ZERO);
+        self.batch_size.note_batch(&frames);
+        let counted = frames.iter().filter(|frame| frame.seq >= self.slicer.cursor);
+        self.tracker.add(last + 1, counted.map(|frame| u64::from(frame.items)).sum(), stored_bytes(&frames), now);
+        let start = self.main.position.clone();
+        let mut lines = LineAssembler::clone(&start.lines);
+        let mut admission = Admission {
+            is_late: self.main.is_late(now),
+            copies: CopyLimit::new(&frames, self.tenants.window_bytes()),
+            tenants: &mut self.tenants,
+            roster: &self.roster,
+            admitted: BTreeMap::new(),
+            first_invalid: None,
+            first_excess: None,
+            is_full: false,
         };
-        let split = router.split(&frames, &mut self.setup.assembler);
-        if let Some(seq) = self.setup.assembler.first_needed_frame() {
-            self.tracker.hold_cursor_at(batch, seq);
+        let Slice { mut parts, finished, surplus } = self.slicer.slice(frames, &mut lines, &mut admission);
+        let admitted = admission.admitted;
+        self.main.position = Position { seq: last + 1, lines: Rc::new(lines) };
+        self.tracker.expect(last, surplus);
+        for (outcome, records) in finished {
+            self.tracker.finish(last, outcome, records);
         }
-        self.batch_size.last_tenants = split.len();
-        for mut encoding in
-            self.tenants.retire(router.default_tenant(), now).into_iter().filter_map(|state| state.encoding)
-        {
-            if let Some(checkpoints) = encoding.checkpoints() {
-                checkpoints.remove_all();
+        // Without a router the encoder assembles the lines, and knows only later which of them stay open.
+        if self.slicer.router.is_some() || parts.is_empty() {
+            self.hold_open_lines(last);
+        }
+        self.batch_size.last_tenants = parts.len();
+        for (name, is_admitted) in admitted {
+            let frames = parts.remove(&Target::Tenant(name.to_string())).unwrap_or_default();
+            if is_admitted {
+                self.give(&name, frames, start.clone(), self.main.position.clone());
+            } else {
+                self.leave_behind(&name, &frames, &start);
+            }
+            if let Some(tenant) = self.tenants.get_mut(&name) {
+                tenant.is_being_read = false;
             }
         }
-        for (target, frames) in split {
-            match target {
-                Target::Unwanted => self.tracker.count(batch, Counts::unwanted(items(&frames))),
-                Target::InvalidTenant(name) => {
-                    let text = format!("the tenant {name:?} is not {}; add a rule for it", model::tenant::SYNTAX);
-                    self.quarantine_frames(&frames, batch, INVALID_TENANT, &text);
-                }
-                Target::Tenant(name) if self.add_tenant(&name).is_none() => {
-                    let text = format!("the tenant {name} exceeds the maximum of {TENANTS_MAX} active tenants");
-                    self.quarantine_frames(&frames, batch, TOO_MANY_TENANTS, &text);
-                }
-                Target::Tenant(name) if self.tenants.admit(&name, now) => self.begin(&name, frames, batch, lead),
-                Target::Tenant(name) => {
-                    self.tracker.omit(batch, items(&frames));
-                    let Some(tenant) = self.tenants.get_mut(&name) else { continue };
-                    tenant.state.omitted += items(&frames);
-                    tenant.state.assembler.get_or_insert_with(|| before.clone());
-                }
-            }
+        for (target, frames) in parts {
+            self.quarantine_unroutable(&target, &frames, last);
         }
-        let idle = self.tenants.iter_mut().filter(|(_, tenant)| !tenant.is_behind() && tenant.state.open.is_none());
-        for (_, tenant) in idle {
-            tenant.state.encoding(&mut self.setup).pass(last);
+        self.pass_segment();
+    }
+
+    pub(super) fn amount(&self, frames: &[Frame]) -> Amount {
+        Amount { records: self.slicer.records(frames), bytes: stored_bytes(frames) as u64 }
+    }
+
+    fn leave_behind(&mut self, name: &TenantName, frames: &[Frame], start: &Position) {
+        let amount = self.amount(frames);
+        if let Some(tenant) = self.tenants.get_mut(name) {
+            tenant.behind.get_or_insert_with(|| start.clone());
+            tenant.omitted.add(amount);
         }
     }
 
     /// Quarantines frames as they are, so that a replay routes them again.
-    fn quarantine_frames(&mut self, frames: &[Frame], batch: u64, reason: &'static str, text: &str) {
-        let settled_upto = self.sent_upto.max(self.tenants.restored_upto());
-        for frame in frames.iter().filter(|frame| frame.seq >= settled_upto) {
-            if frame.is_done(&self.setup.id) {
-                self.tracker.count(
-                    batch,
-                    Counts::dropped(INTAKE_OFF, self.filter().count_excluded(std::slice::from_ref(frame))),
-                );
-                continue;
+    fn quarantine_unroutable(&mut self, target: &Target, frames: &[Frame], batch: u64) {
+        let (reason, text) = match target {
+            Target::InvalidTenant(name) => {
+                (INVALID_TENANT, format!("the tenant {name:?} is not {}; add a rule for it", model::tenant::SYNTAX))
             }
-            let item = QuarantineItem::new(&self.setup.id, self.setup.signal, frame.seq, reason, text, "frame");
-            self.quarantine(item.with_payload(frame_codec::raw_payload(frame), frame.items.into()), batch, frame.seq);
-        }
-    }
-
-    /// Reads the next portion for the tenants that are furthest behind. Returns whether there was one.
-    fn catch_up(&mut self) -> bool {
-        let now = Instant::now();
-        self.reread_at.take_if(|at| *at <= now);
-        let Some(CatchUp { positions, tenants }) = self.tenants.catch_up(now) else { return false };
-        // A portion stays within one batch, because its pushes are counted for that batch.
-        let batch =
-            self.tracker.batch_of(positions.start).filter(|_| self.rejected.is_empty() && self.reread_at.is_none());
-        let Some((batch, batch_end)) = batch else { return false };
-        let Some((frames, next)) = self.reread(positions.start, positions.end.min(batch_end), batch) else {
-            return false;
+            Target::ExcessTenant(name) => {
+                let max = self.roster.max();
+                (TOO_MANY_TENANTS, format!("the tenant {name} exceeds the maximum of {max} tenants with a backlog"))
+            }
+            Target::Tenant(_) | Target::Unwanted => return,
         };
-        let known = tenants.first().and_then(|name| self.tenants.get_mut(name)?.state.assembler.take());
-        let mut after = known.unwrap_or_else(|| self.setup.assembler.new_empty());
-        let lead = first_needed(&frames, &after);
-        let mut split = self.setup.router.as_ref().map(|router| router.split(&frames, &mut after)).unwrap_or_default();
-        for name in tenants {
-            let own = split.remove(&Target::Tenant(name.to_string())).unwrap_or_default();
-            let records = items(&own);
-            self.tracker.include(batch, records);
-            self.begin(&name, own, batch, lead);
-            self.tenants.caught_up(&name, next);
-            let Some(tenant) = self.tenants.get_mut(&name) else { continue };
-            tenant.state.assembler = tenant.is_behind().then(|| after.clone());
-            tenant.state.omitted = if tenant.is_behind() { tenant.state.omitted.saturating_sub(records) } else { 0 };
-            if tenant.state.open.is_none() {
-                tenant.state.encoding(&mut self.setup).pass(next - 1);
+        for frame in frames {
+            if !self.slicer.is_done(frame) {
+                let item = self.frame_item(frame, reason, &text);
+                self.quarantine(item, frame.seq, Owner::Batch { frame: batch, items: frame.items.into() });
             }
         }
-        if self.tenants.first_omitted().is_none() {
-            self.rereader = None;
-        }
-        self.encode();
-        true
     }
 
-    /// Returns frames from `from` on and below `upto`, and the position after them.
-    fn reread(&mut self, from: u64, upto: u64, batch: u64) -> Option<(Vec<Frame>, u64)> {
-        let new = || Rereader { at: from, reader: self.setup.log.reader(from), frames: VecDeque::new() };
-        let mut again = self.rereader.take().filter(|again| again.at == from).unwrap_or_else(new);
-        if again.frames.is_empty() {
-            let read = again
-                .reader
-                .read(self.batch_size.to_read(None))
-                .inspect_err(|error| self.reread_at = self.read_failed(error))
-                .ok()?;
-            for gap in &read.skipped {
-                self.tracker.count(batch, self.damaged(gap));
+    pub(super) fn frame_item(&self, frame: &Frame, reason: &'static str, text: &str) -> QuarantineItem {
+        let item = QuarantineItem::new(&self.setup.id, self.setup.signal, frame.seq, reason, text, "frame");
+        item.with_payload(frame_codec::raw_payload(frame), frame.items.into())
+    }
+
+    /// Lets the encodings of quiet tenants write their checkpoints before the cursor can leave a segment.
+    pub(super) fn pass_segment(&mut self) {
+        let position = self.main.position.seq;
+        let segment = if self.slicer.is_stateful { self.setup.log.segment_of(position) } else { 0 };
+        if std::mem::replace(&mut self.main.segment, segment) != segment {
+            for (_, tenant) in self.tenants.iter() {
+                tenant.pass(position);
             }
-            again.frames = read.frames.into_iter().filter(|frame| !self.setup.recipient.is_foreign(frame)).collect();
-        }
-        let frames = again.frames.drain(..again.frames.partition_point(|frame| frame.seq < upto)).collect();
-        again.at = again.frames.front().map_or(again.reader.position(), |frame| frame.seq).min(upto);
-        let next = again.at;
-        self.rereader = Some(again);
-        Some((frames, next))
-    }
-
-    /// Opens a tenant's part of a batch, which stays unfinished until all of it is encoded. None of its lines begins
-    /// before frame `lead`.
-    fn begin(&mut self, name: &str, frames: Vec<Frame>, batch: u64, lead: u64) {
-        let Some(tenant) = self.tenants.get_mut(name).filter(|_| !frames.is_empty()) else { return };
-        let setup = &mut self.setup;
-        let state = &mut tenant.state;
-        let filter = RecipientFilter { id: &setup.id, signal: setup.signal, files: &setup.files };
-        self.tracker.hold(batch);
-        let mut dropped = 0;
-        for (frame, rule) in frames.iter().map_while(|frame| Some((frame, setup.ledger.drop_rule(frame.seq)?))) {
-            self.tracker.count(batch, Counts::dropped(rule, frame.items.into()));
-            dropped += 1;
-        }
-        self.tracker.count(batch, Counts::dropped(INTAKE_OFF, filter.count_excluded(&frames[dropped..])));
-        let settled_upto = self.sent_upto.max(tenant.settled_upto);
-        let begin = frames.partition_point(|frame| frame.seq < settled_upto).max(dropped);
-        state.encoding.as_mut().unwrap_or(&mut setup.encoding).skip(&frames[..begin]);
-        let mut assembler = if setup.router.is_some() { setup.assembler.new_empty() } else { setup.assembler.clone() };
-        if setup.signal == Signal::Logs && setup.router.is_none() {
-            filter.skim(&mut assembler, &frames[..begin]);
-        }
-        for deferred in &mut state.deferred {
-            deferred.begin_batch(lead, frames[begin.min(frames.len() - 1)].seq);
-        }
-        let position = EncodePosition::new(Part { frames: begin..frames.len(), streams: None }, assembler);
-        let deferred = state.deferred.iter().flat_map(|deferred| deferred.streams.iter().cloned()).collect();
-        state.open = Some(OpenBatch { batch, position, deferred, frames });
-    }
-
-    /// Encodes the next round of a tenant's open batch. Returns whether another round can follow now.
-    fn encode_next(&mut self, name: &TenantName) -> bool {
-        let open = self.tenants.get_mut(name).filter(|tenant| tenant.engine.has_capacity());
-        let Some(mut open) = open.and_then(|tenant| tenant.state.open.take()) else { return false };
-        let batch = open.batch;
-        let end = open.frames.last().map_or(0, |frame| frame.seq + 1);
-        let round = self.round(name, &open.frames, &mut open.position, &open.deferred);
-        let Some(state) = self.tenants.get_mut(name).map(|tenant| &mut tenant.state) else { return false };
-        let Some(round) = round else {
-            for deferred in &mut state.deferred {
-                if deferred.end_batch(end, batch) {
-                    self.tracker.hold(batch);
-                }
-            }
-            if self.setup.router.is_none() {
-                self.setup.assembler = open.position.into_assembler();
-                if let Some(seq) = self.setup.assembler.first_needed_frame() {
-                    self.tracker.hold_cursor_at(batch, seq);
-                }
-            }
-            self.tracker.finish(batch, Counts::default());
-            return false;
-        };
-        for deferred in &mut state.deferred {
-            deferred.note_skipped(&round.skipped_deferred);
-        }
-        state.open = Some(open);
-        self.tracker.count(batch, Counts { cut: round.cut, dropped: round.dropped, ..Counts::default() });
-        for item in round.rejected {
-            self.quarantine(item.with_tenant(name), batch, end - 1);
-        }
-        let to_loki = round.pushes.iter().filter(|push| matches!(push.form, Form::Loki { .. }));
-        for push in to_loki {
-            self.batch_size.note_loki_push(push.bytes);
-        }
-        let now = Instant::now();
-        for push in round.pushes {
-            self.queue(name, push, batch, now);
-        }
-        true
-    }
-
-    pub(super) fn filter(&self) -> RecipientFilter<'_> {
-        RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files }
-    }
-
-    pub(super) fn round(
-        &mut self,
-        name: &str,
-        frames: &[Frame],
-        position: &mut EncodePosition,
-        deferred: &BTreeSet<String>,
-    ) -> Option<PushBatch> {
-        let filter = RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files };
-        let tenant = self.tenants.get_mut(name)?;
-        let is_isolated = |labels: &str| tenant.engine.is_isolated(source_of(labels));
-        let encoding = tenant.state.encoding.as_mut().unwrap_or(&mut self.setup.encoding);
-        encoding.round(filter, frames, position, SpecialStreams { tenant: name, deferred, is_isolated: &is_isolated })
-    }
-
-    pub(super) fn queue(&mut self, name: &str, mut push: Push, batch: u64, waiting_since: Instant) {
-        push.batch = batch;
-        self.tracker.hold(batch);
-        if let Some(tenant) = self.tenants.get_mut(name) {
-            tenant.engine.push(push, waiting_since);
         }
     }
 }

@@ -1,14 +1,9 @@
-//! Reports to the ledger the records and tenants that the destination fails on, and the settled records of unfinished
-//! batches.
+//! Tells the ledger about the records and tenants that the destination fails on.
 
-use super::{Deferred, DestinationLoop, TenantState};
-use crate::push::Push;
-use retry::Tenant;
-use std::collections::BTreeMap;
+use super::DestinationLoop;
+use super::tenant::Tenant;
 use std::time::{Duration, Instant};
 use telemetry::{FailingTenant, Suspects, unix_ms};
-
-const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// A failure that is not in the ledger yet, with its text.
 pub(super) enum Unreported {
@@ -17,50 +12,47 @@ pub(super) enum Unreported {
     Refused(String),
 }
 
+#[derive(Default)]
+pub(super) struct Reports {
+    pub(super) failure: Option<Unreported>,
+    /// Whether the last report had anything that a later one must take back.
+    pub(super) has_problems: bool,
+}
+
 impl DestinationLoop {
-    /// Returns when to report again. `send_at` is the time of the next attempt, if the engine waits for one.
-    pub(super) fn report(&mut self, send_at: Option<Instant>, is_idle: bool) -> Option<Instant> {
-        let now = Instant::now();
-        let ledger = self.setup.ledger.clone();
-        let has_failed = self.failure.is_some();
-        if let Some(failure) = self.failure.take() {
-            let pause = send_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
-            match failure {
-                Unreported::Failed(text) => ledger.failed(text, pause),
-                Unreported::Refused(text) => ledger.refused(text, pause),
-            }
+    /// Reports the last failure and the next attempt. Returns whether there was a failure.
+    pub(super) fn report_failure(&mut self) -> bool {
+        let ledger = &self.setup.ledger;
+        let pause = self.tenants.wake_at().map_or(Duration::ZERO, |at| at.saturating_duration_since(telemetry::now()));
+        if !pause.is_zero() {
+            ledger.acts_in(pause);
         }
-        let has_deferred = self.deferred().next().is_some();
-        let is_done = |tenant: &Tenant<Push, TenantState>| {
-            tenant.engine.is_empty() && tenant.state.open.is_none() && !tenant.is_behind()
-        };
-        let is_settled = is_idle && !has_deferred && self.tenants.iter().all(|(_, tenant)| is_done(tenant));
-        if is_settled {
-            ledger.idle();
+        let Some(failure) = self.reports.failure.take() else { return false };
+        match failure {
+            Unreported::Failed(text) => ledger.failed(text, pause),
+            Unreported::Refused(text) => ledger.refused(text, pause),
         }
-        let is_delayed = has_deferred || self.tenants.first_omitted().is_some();
-        match self.reported_at {
-            None if !has_failed && !is_delayed => return None,
-            Some(at) if now < at + REPORT_EVERY && !is_settled => return Some(at + REPORT_EVERY),
-            _ => {}
-        }
+        true
+    }
+
+    pub(super) fn report_problems(&mut self, now: Instant) {
         let since_ms = |since: Instant| unix_ms().saturating_sub(now.duration_since(since).as_millis() as u64);
         let mut failing_tenants = Vec::new();
-        let mut suspects = Vec::new();
-        for (name, tenant) in self.tenants.iter() {
-            let text = &tenant.state.last_error;
-            if let Some(since) = tenant.failing_since().filter(|_| !is_done(tenant) && self.tenants.others_work(name)) {
-                let records = tenant.state.omitted + tenant.engine.requests().map(|push| push.items).sum::<u64>();
+        for name in self.tenants.names_where(|tenant| tenant.health.failing_since.is_some()) {
+            let fails_alone = self.tenants.others_work(&name);
+            let Some(tenant @ Tenant { health, engine, omitted, .. }) = self.tenants.get(&name) else { continue };
+            if fails_alone && (!tenant.is_finished() || self.disk_shares.refused.contains(&*name)) {
                 failing_tenants.push(FailingTenant {
                     name: name.to_string(),
-                    records,
-                    text: text.clone(),
-                    since_ms: since_ms(since),
+                    records: omitted.records + engine.requests().map(|push| push.items).sum::<u64>(),
+                    text: health.last_error.clone(),
+                    since_ms: since_ms(health.failing_since.unwrap_or(now)),
                 });
             }
-            suspects.extend(tenant.engine.suspect(now));
         }
-        let suspect = suspects.into_iter().min_by_key(|suspect| (!suspect.others_accepted, suspect.since));
+        let ledger = &self.setup.ledger;
+        let suspects = self.tenants.iter().filter_map(|(_, tenant)| tenant.engine.suspect(now));
+        let suspect = suspects.min_by_key(|suspect| (!suspect.others_accepted, suspect.since));
         let suspects = suspect.map(|suspect| Suspects {
             records: suspect.request.items,
             from: suspect.request.source(),
@@ -68,32 +60,11 @@ impl DestinationLoop {
             since_ms: since_ms(suspect.since),
             others_accepted: suspect.others_accepted,
         });
-        self.reported_at = (suspects.is_some() || is_delayed || !failing_tenants.is_empty()).then_some(now);
+        let limited = self.tenants.iter().flat_map(|(_, tenant)| &tenant.limited);
+        let limited: Vec<String> = limited.flat_map(|limited| limited.streams.iter().cloned()).collect();
+        self.reports.has_problems = suspects.is_some() || !failing_tenants.is_empty() || !limited.is_empty();
         ledger.suspects(suspects);
         ledger.failing_tenants(failing_tenants);
-        ledger.limited(self.deferred().flat_map(|deferred| deferred.streams.iter().cloned()).collect());
-        self.count_settled();
-        self.save_progress();
-        self.reported_at.map(|at| at + REPORT_EVERY)
-    }
-
-    fn deferred(&self) -> impl Iterator<Item = &Deferred> {
-        self.tenants.iter().flat_map(|(_, tenant)| &tenant.state.deferred)
-    }
-
-    /// Counts the settled records of unfinished batches, so that one failing record does not keep the others of its
-    /// batch from counting as sent.
-    fn count_settled(&mut self) {
-        // The engine does not hold all unfinished records of these batches.
-        let open = self.tenants.iter().filter_map(|(_, tenant)| Some(tenant.state.open.as_ref()?.batch));
-        let unknown_from = self.deferred().filter_map(Deferred::first_batch).chain(open).min().unwrap_or(u64::MAX);
-        let mut unfinished: BTreeMap<u64, u64> = BTreeMap::new();
-        let held = self.tenants.iter().flat_map(|(_, tenant)| tenant.engine.requests());
-        for push in held.filter(|push| push.batch < unknown_from) {
-            *unfinished.entry(push.batch).or_default() += push.items;
-        }
-        for (batch, records) in unfinished {
-            self.tracker.set_unfinished(batch, records + self.quarantining.get(&batch).copied().unwrap_or_default());
-        }
+        ledger.limited(limited);
     }
 }

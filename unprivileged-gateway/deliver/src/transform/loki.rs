@@ -10,10 +10,8 @@ use logs::chunk::otlp::Requests;
 use logs::loki::{self, Encoder, LineAdded, Packing};
 use logs::record::Line;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::thread;
-use std::time::Instant;
 use store::QuarantineItem;
 use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
 use telemetry::now_ns;
@@ -95,16 +93,12 @@ impl RecipientFilter<'_> {
         let encoder = &mut encoders.main;
         self.encode_frames(encoder, frames, position, PUSH_BYTES, &mut out);
         let last = frames[position.at - usize::from(!position.is_within_frame)].seq;
-        let skipped = RefCell::new(BTreeSet::new());
         let keep = |labels: &str| match (deferred.contains(labels), &position.part.streams) {
-            (true, _) => {
-                skipped.borrow_mut().insert(labels.to_owned());
-                false
-            }
+            (true, _) => false,
             (false, Some(only)) => only.contains(labels),
             (false, None) => true,
         };
-        let round = RefCell::new(rates.round(tenant, Instant::now(), now_ns()));
+        let round = RefCell::new(rates.round(tenant, telemetry::now(), now_ns()));
         let alone = |stream: loki::Part<'_>| {
             round.borrow_mut().is_alone(stream.labels(), stream.amount) || is_isolated(stream.labels())
         };
@@ -114,7 +108,6 @@ impl RecipientFilter<'_> {
             push.unconfirmed = round.borrow_mut().unconfirmed(&push.streams).into();
             out.pushes.push(push);
         }
-        out.skipped_deferred = skipped.into_inner();
         Some(out)
     }
 
@@ -163,6 +156,7 @@ impl RecipientFilter<'_> {
             main.append(helper);
             out.rejected.extend(section.rejected);
             out.cut += section.cut;
+            out.surplus += section.surplus;
             let is_finished = reached.at == reached.part.frames.end;
             *position = EncodePosition { part: position.part.clone(), ..reached };
             if !is_finished {
@@ -209,8 +203,9 @@ impl RecipientFilter<'_> {
                 return false;
             }
         };
-        let PushBatch { rejected, cut, .. } = &mut *out;
+        let PushBatch { rejected, cut, surplus, .. } = &mut *out;
         let mut take = |line: Line<'_>| {
+            *surplus += 1;
             match encoder.add_line(&line) {
                 LineAdded::Entry { cut: was } => *cut += u64::from(was),
                 LineAdded::Refused(why) => rejected.push(self.refused(frame, &line, &why)),
@@ -219,6 +214,9 @@ impl RecipientFilter<'_> {
         };
         if chunk.walk(&mut position.assembler, &mut position.lines, &mut take) {
             return true;
+        }
+        if chunk.has_lines() {
+            out.surplus -= i64::from(frame.items);
         }
         let Some(raw) = chunk.otlp() else { return false };
         let added = encoder.add_from(frame.seq, &chunk.decoded.intake_meta, raw, position.place, until_bytes);

@@ -19,6 +19,7 @@ use logs::chunk::join::LineAssembler;
 use logs::chunk::otlp::Requests;
 use logs::loki::ResumePoint;
 use logs::record::Line;
+use metrics::translate::to_otlp::samples_in;
 use model::attributes::{self, splice};
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::Labels;
@@ -52,8 +53,10 @@ pub(super) struct PushBatch {
     pub(super) pushes: Vec<Push>,
     /// Records that can never be sent as they are.
     pub(super) rejected: Vec<QuarantineItem>,
-    /// The deferred streams that had entries in this round, which were omitted.
-    pub(super) skipped_deferred: BTreeSet<String>,
+    /// By how many the items that were read exceed the records of their frames. The pieces of a line are one item, and
+    /// a data point may be several. It is counted where the frames are read, not from the pushes, so that an item which
+    /// is lost in between shows.
+    pub(super) surplus: i64,
     /// The number of truncated lines.
     pub(super) cut: u64,
     /// The numbers of records that the protocol cannot carry or that a rule drops, by rule.
@@ -98,9 +101,8 @@ impl EncodePosition {
         self.assembler
     }
 
-    /// Returns the index of the next frame.
-    pub(super) fn next_frame(&self) -> usize {
-        self.at
+    pub(super) fn is_at_end(&self) -> bool {
+        self.at >= self.part.frames.end
     }
 
     /// Returns the frames that are left, if there are any, and advances past them.
@@ -144,12 +146,6 @@ pub(super) struct RecipientFilter<'a> {
 }
 
 impl RecipientFilter<'_> {
-    /// Counts the records excluded from this destination, except those that another gateway has delivered to it.
-    pub(super) fn count_excluded(self, frames: &[Frame]) -> u64 {
-        let is_excluded = |f: &&Frame| f.is_done(self.id) && !f.was_delivered(self.id);
-        frames.iter().filter(is_excluded).map(|f| u64::from(f.items)).sum()
-    }
-
     pub(super) fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
         QuarantineItem::new(self.id, self.signal, frame.seq, "malformed", why, "frame")
             .with_payload(frame_codec::raw_payload(frame), u64::from(frame.items))
@@ -202,9 +198,12 @@ impl RecipientFilter<'_> {
                 (Some(decoded), _) => (self.requests(frame, decoded, position, &mut parts, &mut out), records),
             };
             // A frame that `process` has emptied has nothing to send.
-            for (body, items) in parts.into_iter().filter(|(body, _)| !body.is_empty()) {
+            parts.retain(|(body, _)| !body.is_empty());
+            // The lines that the frame's time has closed come first. Only the last part is the sender's request.
+            let own = parts.len().checked_sub(1).filter(|_| !more);
+            for (at, (body, items)) in parts.into_iter().enumerate() {
                 round_bytes += body.len();
-                match original.clone() {
+                match original.clone().filter(|_| own == Some(at)) {
                     Some(original) => out.pushes.extend(joined.add_alone(body, original, items, frame.seq)),
                     None => out.pushes.extend(joined.add(body, items, frame.seq)),
                 }
@@ -225,10 +224,16 @@ impl RecipientFilter<'_> {
         parts: &mut Vec<(Bytes, u64)>,
         out: &mut PushBatch,
     ) -> bool {
-        let round = series.round(&decoded.intake_meta, &decoded.raw, position.point).unwrap_or_else(|e| {
-            out.rejected.push(self.malformed(frame, &e.to_string()));
-            Default::default()
-        });
+        let round = match series.round(&decoded.intake_meta, &decoded.raw, position.point) {
+            Ok(round) => round,
+            Err(error) => {
+                out.rejected.push(self.malformed(frame, &error.to_string()));
+                return false;
+            }
+        };
+        // `target_info` becomes attributes, and a histogram may gain a bucket.
+        out.surplus += (samples_in(&round.request) + u64::from(round.unfit)) as i64;
+        out.surplus -= if round.next.is_none() { frame.items.into() } else { 0 };
         if round.unfit > 0 {
             *out.dropped.entry(NO_OTLP_FORM).or_default() += u64::from(round.unfit);
         }
@@ -272,7 +277,9 @@ impl RecipientFilter<'_> {
         let mut builder = Requests::default();
         let mut bytes = 0;
         let mut cut = 0;
+        let mut lines = 0;
         let mut take = |line: Line<'_>| {
+            lines += 1;
             cut += u64::from(line.cut || line.text.len() > OTLP_LINE_BYTES);
             let full = builder.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES);
             bytes += line.text.len() + line.metadata.as_bytes().len() + LINE_OVERHEAD_BYTES;
@@ -282,6 +289,7 @@ impl RecipientFilter<'_> {
         let more = chunk.walk(&mut position.assembler, &mut position.lines, &mut take);
         parts.extend(builder.finish(self.files).map(|r| (r.body.into(), u64::from(r.items))));
         out.cut += cut;
+        out.surplus += lines - if chunk.has_lines() && !more { frame.items.into() } else { 0 };
         match chunk.otlp().filter(|_| !more) {
             Some(raw) => self.with_pod_attributes(frame, &chunk.decoded.intake_meta, raw, position, parts, out),
             None => more,

@@ -3,6 +3,7 @@
 use super::*;
 use crate::loki::StreamRates;
 use model::envelope::{self, FileRef, FrameKind, IntakeMetadata};
+use model::wire::put_bytes;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
@@ -73,7 +74,7 @@ fn a_request_that_expands_is_sent_in_rounds_with_every_record_once() {
     while let Some(round) =
         filter.loki(&mut to, &mut StreamRates::default(), &frames, &mut position, SpecialStreams::NONE)
     {
-        assert!(round.rejected.is_empty() && round.skipped_deferred.is_empty());
+        assert!(round.rejected.is_empty() && round.surplus == 0);
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
     }
@@ -82,7 +83,7 @@ fn a_request_that_expands_is_sent_in_rounds_with_every_record_once() {
 }
 
 #[test]
-fn a_deferred_stream_is_omitted_and_reported() {
+fn a_deferred_stream_is_omitted() {
     let mut to = loki();
     let frames = [frame(1, 3, 10)];
     let id = DestinationId::new("loki", "test");
@@ -107,7 +108,7 @@ fn a_deferred_stream_is_omitted_and_reported() {
             SpecialStreams { deferred: &streams, ..SpecialStreams::NONE },
         )
         .expect("there should be a round");
-    assert!(round.skipped_deferred == streams && round.pushes.iter().all(|p| p.items == 0), "{round:?}");
+    assert!(round.pushes.iter().all(|p| p.items == 0), "{round:?}");
 }
 
 #[test]
@@ -118,7 +119,6 @@ fn frames_done_for_a_destination_are_not_sent_again() {
     done.done.push(id.to_string());
     let frames = [done, frame(2, 4, 10)];
     let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
-    assert_eq!(filter.count_excluded(&frames), 3);
     let round = filter
         .otlp(
             None,
@@ -324,6 +324,48 @@ fn a_line_that_stays_open_is_closed_by_any_later_frame_after_five_seconds() {
 
 /// Returns a frame of `resources` resources, each with one span whose name has `padding` bytes. Every other resource
 /// belongs to a known pod.
+#[test]
+fn a_line_that_a_compressed_request_closes_is_not_replaced_by_that_request() {
+    let id = DestinationId::new("otlp", "test");
+    let labels = FileLabels::default();
+    let filter = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let mut request = frame(2, 3, 10);
+    let decoded = frame_codec::open(&request).unwrap();
+    let late = IntakeMetadata { received_at: u64::MAX, ..decoded.intake_meta };
+    request.payload = [&model::envelope::header(decoded.kind, &late), &decoded.raw[..]].concat().into();
+    request.original = Some(Bytes::from_static(b"\x1f\x8b"));
+    let frames = [chunk(1, 0, 0, &record("P", "open")), request];
+    let mut position = EncodePosition::new(Part { frames: 0..2, streams: None }, new_assembler());
+    let round = filter.otlp(None, Compression::Gzip, &frames, &mut position).unwrap();
+    let pushes: Vec<_> = round.pushes.iter().map(|push| (push.items, push.original.is_some())).collect();
+    assert_eq!(pushes, [(1, false), (3, true)]);
+}
+
+#[test]
+fn a_request_that_keeps_its_compression_does_not_overtake_earlier_ones() {
+    let mut joined = Joined::new(otlp::RequestKind::Metrics, Content::Records);
+    assert!(joined.add(Bytes::new(), 1, 7).is_none());
+    assert!(joined.add_alone(Bytes::new(), Bytes::new(), 1, 8).map(|push| push.seqs.start).eq([7, 8]));
+}
+
+#[test]
+fn the_items_of_translated_series_are_their_records_and_the_surplus() {
+    let mut scrape = Vec::new();
+    for name in ["up", "target_info"] {
+        let mut series = Vec::new();
+        put_bytes(&mut series, 1, &[b"\x0a\x08__name__\x12", &[name.len() as u8][..], name.as_bytes()].concat());
+        put_bytes(&mut series, 2, &[&[0x09][..], &1_f64.to_le_bytes(), &[0x10, 1]].concat());
+        put_bytes(&mut scrape, 1, &series);
+    }
+    let payload = [model::envelope::header(FrameKind::Series, &IntakeMetadata::default()), scrape].concat();
+    let frames = [Frame::unstored(payload.into(), 2)];
+    let id = DestinationId::new("otlp", "test");
+    let filter = RecipientFilter { id: &id, signal: Signal::Metrics, files: &FileLabels::default() };
+    let mut position = EncodePosition::new(Part { frames: 0..1, streams: None }, new_assembler());
+    let round = filter.otlp(Some(&mut SeriesAsOtlp::default()), Compression::None, &frames, &mut position).unwrap();
+    assert_eq!((round.pushes[0].items, round.surplus), (1, -1), "`target_info` becomes attributes");
+}
+
 fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};

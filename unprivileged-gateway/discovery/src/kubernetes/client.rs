@@ -74,7 +74,7 @@ pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation,
 
 /// The cluster's `proxy-url` takes precedence over the environment, and `NO_PROXY` does not apply to it, as in kubectl.
 async fn read_kubeconfig(path: &Path) -> Result<Config, BoxError> {
-    let file = Kubeconfig::read_from(path)?;
+    let file = config::slow_file::access(path, |path| Ok(Kubeconfig::read_from(path)))??;
     let context = file.contexts.iter().find(|context| Some(&context.name) == file.current_context.as_ref());
     let name = context.and_then(|context| Some(&context.context.as_ref()?.cluster));
     let cluster = file.clusters.iter().find(|cluster| Some(&cluster.name) == name);

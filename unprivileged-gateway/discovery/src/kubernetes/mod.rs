@@ -14,6 +14,7 @@ mod pod_feed;
 mod pod_metadata;
 pub mod replicas;
 mod secrets;
+mod settings;
 mod transport;
 mod watch;
 mod watch_set;
@@ -23,13 +24,14 @@ pub use client::{ApiUnused, ClientError, plain_client};
 pub use identity::IdentityError;
 pub use job_publisher::PROVIDER;
 pub use replicas::{ReplicaInfo, ReplicaQueryError, fetch_replica_info, ordinal};
+pub use settings::WatchSettings;
 pub use status::Status;
 pub use transport::TransportError;
 pub use watch::RetryDelays;
 
 use crate::{JobRegistry, LookupClients, enabled_providers, wire};
 use client::ApiLocation;
-use config::{Config, KubernetesJob, Role};
+use config::{KubernetesJob, Role};
 use job_publisher::{JobBuilder, JobPublisher};
 use kube::Client;
 use pod_feed::PodFeed;
@@ -69,10 +71,9 @@ impl WatchOutputs {
 }
 
 /// Watches until it is dropped; returns immediately if there is nothing to watch.
-pub async fn run(config: &Config, outputs: WatchOutputs, clients: LookupClients, delays: RetryDelays) {
-    let scrape = config.scrape.clone().unwrap_or_default();
-    let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
-    let providers = enabled_providers::configured(&scrape, pull).unwrap_or_else(|e| {
+pub async fn run(config: &WatchSettings, outputs: WatchOutputs, clients: LookupClients, delays: RetryDelays) {
+    let scrape = &config.scrape;
+    let providers = enabled_providers::configured(scrape, config.pull.as_ref()).unwrap_or_else(|e| {
         tracing::error!("no Kubernetes targets are scraped, because a rule below `scrape.kubernetes` is invalid: {e}");
         Vec::new()
     });
@@ -109,7 +110,12 @@ pub async fn run(config: &Config, outputs: WatchOutputs, clients: LookupClients,
 }
 
 /// Returns a client as soon as the API's settings can be read, or `None` if the API is absent or disabled.
-async fn connect(config: &Config, outputs: &WatchOutputs, feed: &PodFeed, delays: RetryDelays) -> Option<Client> {
+async fn connect(
+    config: &WatchSettings,
+    outputs: &WatchOutputs,
+    feed: &PodFeed,
+    delays: RetryDelays,
+) -> Option<Client> {
     let kubernetes = config.kubernetes.as_ref()?;
     let mut reported = String::new();
     loop {

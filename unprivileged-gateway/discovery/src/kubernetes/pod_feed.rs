@@ -2,11 +2,11 @@
 //!
 //! It runs in the watches' own tasks, so that a record never waits for scrape jobs to be built.
 
+use super::settings::WatchSettings;
 use super::watch::WatchEvent;
 use crate::object_cache::Resource;
 use crate::object_cache::{ObjectCache, Store};
 use crate::provider::{Needs, Scope};
-use config::Config;
 use parking_lot::Mutex;
 use pods::PodIndex;
 use pods::object::Pod;
@@ -27,12 +27,12 @@ struct Merged {
 }
 
 impl PodFeed {
-    pub(super) fn new(config: &Config, index: PodIndex) -> PodFeed {
+    pub(super) fn new(config: &WatchSettings, index: PodIndex) -> PodFeed {
         let kubernetes = config.kubernetes.clone().unwrap_or_default();
-        let pulls = config.profiles.as_ref().is_some_and(|profiles| profiles.pull.is_some());
-        let scrapes_pods = config.scrape.as_ref().is_some_and(|scrape| {
-            scrape.servicemonitors.is_some() || scrape.podmonitors.is_some() || scrape.annotated_pods.is_some()
-        });
+        let pulls = config.pull.is_some();
+        let scrape = &config.scrape;
+        let scrapes_pods =
+            scrape.servicemonitors.is_some() || scrape.podmonitors.is_some() || scrape.annotated_pods.is_some();
         let fields = match kubernetes.node.as_str() {
             node if node.is_empty() || pulls || scrapes_pods => String::new(),
             node => format!("spec.nodeName={node}"),

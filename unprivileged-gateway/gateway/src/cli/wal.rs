@@ -41,6 +41,9 @@ pub enum WalCommand {
         /// Destination as shown by `gateway wal stats`, such as loki/logs.
         #[arg(value_name = "KIND/NAME", value_parser = kind_and_name)]
         destination: String,
+        /// Also do it on the other members of the cluster, on the collectors, and on their edges.
+        #[arg(long, env = "BULKHEAD_ALL_NODES", hide_env_values = true)]
+        all_nodes: bool,
     },
     /// Quarantine the records that a destination keeps failing on.
     ///

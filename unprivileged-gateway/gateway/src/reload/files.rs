@@ -3,9 +3,9 @@
 //! The files are polled every two seconds and symlinks are followed, which works with editors, ConfigMaps and network
 //! file systems. A change takes effect when the next poll finds the same version, so half-written files are skipped.
 
+use config::FileVersion;
 use config::Request;
 use model::sort::CompactSort;
-use net::tls::FileVersion;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,13 +17,11 @@ pub(super) type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
 /// Returns the versions of the files that `request` would read, and of `others`.
 pub(super) fn versions(request: &Request, others: &[PathBuf]) -> FileVersions {
     let yaml_files_in = |path: &Path| {
-        let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-        let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| is_yaml(path)).collect();
+        let mut files = config::slow_file::list(path, usize::MAX, is_yaml).ok()?;
         files.compact_sort_by(Ord::cmp);
-        files
+        Some(files)
     };
-    let named =
-        request.files.iter().flat_map(|path| if path.is_dir() { yaml_files_in(path) } else { vec![path.clone()] });
+    let named = request.files.iter().flat_map(|path| yaml_files_in(path).unwrap_or_else(|| vec![path.clone()]));
     named.chain(others.iter().cloned()).map(|path| (path.clone(), FileVersion::of(&path))).collect()
 }
 

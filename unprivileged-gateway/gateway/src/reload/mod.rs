@@ -1,17 +1,16 @@
 //! Reloads the configuration on SIGHUP, POST `/-/reload` or a file change ([`files`]), one reload at a time.
 //!
-//! An invalid configuration changes nothing. Otherwise the [`supervisor`] restarts the components whose settings
-//! changed. Settings in `config::restart_only` keep their values and are reported.
+//! A configuration that is invalid or cannot be applied changes nothing. Otherwise the [`parts`] whose settings have
+//! changed are restarted. Settings in `config::restart_only` keep their values and are reported. Between reloads, the
+//! same task supervises the components.
 
-mod component;
 mod files;
-mod listeners;
+mod parts;
 mod span_metrics;
-mod supervisor;
 
 use admin::reloads::{ReloadError, ReloadHandle, ReloadRequests, ReloadResult};
-pub use listeners::BoundListeners;
-pub use supervisor::{SharedServices, Supervisor};
+pub use parts::{Parts, Plan, PlanError, SharedServices};
+use std::time::Duration;
 
 use crate::systemd::Systemd;
 use admin::Admin;
@@ -25,12 +24,14 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 const FILE_CHANGE: &str = "a changed file";
+/// A reload fails if its files cannot be read within this time.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Reloader {
     pub request: Request,
     /// The active configuration, which the WAL service also reads.
     pub config: Arc<ArcSwap<Config>>,
-    pub supervisor: Supervisor,
+    pub parts: Parts,
     pub admin: Admin,
     pub telemetry: Telemetry,
     pub systemd: Systemd,
@@ -38,24 +39,37 @@ pub struct Reloader {
 }
 
 impl Reloader {
-    /// Handles reloads until the gateway shuts down, then stops all components.
+    /// Handles reloads until the gateway shuts down, then stops all components. It blocks on the disk, so it must have
+    /// a thread of its own.
     pub async fn run(mut self, mut requested: ReloadRequests, mut hang_up: Signal, stopped: CancellationToken) {
-        let mut watch = Watch::new(self.file_versions().await);
-        let mut polls = tokio::time::interval(files::POLL_INTERVAL);
-        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut watch = Watch::new(self.file_versions());
+        let [mut polls, mut checks] = [files::POLL_INTERVAL, component::CHECK_EVERY].map(|period| {
+            let mut interval = tokio::time::interval(period);
+            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            interval
+        });
         loop {
             let (trigger, reply) = tokio::select! {
+                biased;
                 () = stopped.cancelled() => break,
+                _ = checks.tick() => {
+                    self.parts.supervisor.check();
+                    continue;
+                }
                 _ = hang_up.recv() => ("SIGHUP", None),
                 Some(reply) = requested.recv() => ("/-/reload", Some(reply)),
                 _ = polls.tick() => (FILE_CHANGE, None),
             };
-            if trigger == FILE_CHANGE && !watch.is_due(self.file_versions().await) {
+            if trigger == FILE_CHANGE && !watch.is_due(self.file_versions()) {
                 continue;
             }
             self.systemd.reloading();
-            watch.read(self.file_versions().await);
-            let result = self.reload(trigger).await;
+            watch.read(self.file_versions());
+            let Some(loaded) = stopped.run_until_cancelled(load(self.request.clone())).await else { break };
+            let result = match loaded {
+                Ok(loaded) => self.apply(&loaded, trigger).await,
+                Err(error) => Err(self.refuse(trigger, error)),
+            };
             let state = match &result {
                 Ok(_) => "serving".to_owned(),
                 Err(_) => "serving; reload failed, keeping the previous configuration".to_owned(),
@@ -66,37 +80,26 @@ impl Reloader {
                 let _ = reply.send(result);
             }
         }
-        self.supervisor.end().await;
+        self.parts.end().await;
     }
 
-    async fn file_versions(&self) -> files::FileVersions {
-        let request = self.request.clone();
-        let others = self.supervisor.certificates();
-        // File access can block, for example on a network file system.
-        tokio::task::spawn_blocking(move || files::versions(&request, &others)).await.unwrap_or_default()
+    fn file_versions(&self) -> files::FileVersions {
+        files::versions(&self.request, &self.parts.secrets())
     }
 
-    async fn reload(&mut self, trigger: &str) -> ReloadResult {
-        let request = self.request.clone();
-        let loaded = tokio::task::spawn_blocking(move || config::load(&request, &SystemEnvironment)).await;
-        let loaded = match loaded {
-            Ok(Ok(loaded)) => loaded,
-            Ok(Err(findings)) => return Err(self.refuse(trigger, ReloadError::Invalid(findings))),
-            Err(e) => return Err(self.refuse(trigger, ReloadError::Panicked(e))),
-        };
+    async fn apply(&mut self, loaded: &Loaded, trigger: &str) -> ReloadResult {
         let (config, needs_restart) = config::restart_only::retain_fixed(&self.config.load(), loaded.config.clone());
-        let change = match self.supervisor.apply(&config).await {
-            Ok(change) => change,
-            Err(error) => return Err(self.refuse(trigger, ReloadError::NotApplied(error.into()))),
-        };
+        let plan = self.parts.plan(&config);
+        let plan = plan.map_err(|error| self.refuse(trigger, ReloadError::NotApplied(error.into())))?;
+        let changed = self.parts.apply(plan, &config).await;
         self.admin.set_authorization(&config.http);
         self.config.store(Arc::new(config));
-        self.telemetry.config_loaded(&fingerprint(&loaded));
+        self.telemetry.config_loaded(&fingerprint(loaded));
         self.reloads.change(|status| {
-            status.set_loaded(&loaded, &change.addresses);
+            status.set_loaded(loaded);
             status.needs_restart = needs_restart.clone();
         });
-        let text = describe_change(&loaded, &change, &needs_restart);
+        let text = describe_change(loaded, &changed, &needs_restart);
         for line in text.lines() {
             tracing::info!(asked_by = trigger, "configuration: {line}");
         }
@@ -113,16 +116,22 @@ impl Reloader {
     }
 }
 
+async fn load(request: Request) -> Result<Loaded, ReloadError> {
+    let loading = tokio::task::spawn_blocking(move || config::load(&request, &SystemEnvironment));
+    let loaded = tokio::time::timeout(LOAD_TIMEOUT, loading).await;
+    let loaded = loaded.map_err(|_| ReloadError::TimedOut(LOAD_TIMEOUT.as_secs()))?;
+    loaded.map_err(ReloadError::Panicked)?.map_err(ReloadError::Invalid)
+}
+
 /// Describes the result of a reload, one line per change.
-fn describe_change(loaded: &Loaded, change: &supervisor::Change, needs_restart: &[&str]) -> String {
-    let mut lines = vec![match change.parts.as_slice() {
+fn describe_change(loaded: &Loaded, changed: &[String], needs_restart: &[&str]) -> String {
+    let mut lines = vec![match changed {
         [] => "loaded; no component changed".to_owned(),
         parts => format!("loaded; changed: {}", parts.join(", ")),
     }];
     if !needs_restart.is_empty() {
         lines.push(format!("needs a restart: {}", needs_restart.join(", ")));
     }
-    lines.extend(change.failed.iter().map(|why| format!("failed to start: {why}")));
     let warnings = loaded.findings.render();
     if !warnings.is_empty() {
         lines.push(warnings);

@@ -1,23 +1,30 @@
 //! The task that pairs calls across the cluster and writes span metrics. It runs through all reloads, because the store
 //! holds the series and their settings.
 
-use super::SharedServices;
-use peers::cluster::CallForwarder;
+use peers::cluster::{CallForwarder, Cluster};
 use std::time::Duration;
+use store::Store;
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How long a half stays on a member that does not own it, and how late an export can be.
 const TICK: Duration = Duration::from_millis(500);
 
 /// The handle of the task, which stops when the handle is dropped.
-pub(super) struct SpanMetricsTask(mpsc::Sender<oneshot::Sender<()>>);
+pub(super) struct SpanMetricsTask {
+    /// It comes first, so that the task knows that it was stopped when its channel closes.
+    _stop: DropGuard,
+    flushes: mpsc::Sender<oneshot::Sender<()>>,
+}
 
 impl SpanMetricsTask {
-    pub(super) fn start(SharedServices { store, cluster, telemetry, .. }: &SharedServices) -> SpanMetricsTask {
+    pub(super) fn start(store: &Store, cluster: &Cluster) -> SpanMetricsTask {
+        let telemetry = store.telemetry().clone();
+        let stop = CancellationToken::new();
         let store = store.clone();
         let (sender, mut flushes) = mpsc::channel::<oneshot::Sender<()>>(1);
         let mut forwarder = CallForwarder::new(cluster.clone(), store.clone(), telemetry.clone());
-        tokio::spawn(async move {
+        tokio::spawn(component::watched("span metrics", telemetry, stop.clone(), async move {
             loop {
                 let flush = match tokio::time::timeout(TICK, flushes.recv()).await {
                     Ok(None) => return,
@@ -27,14 +34,14 @@ impl SpanMetricsTask {
                 store.export_span_metrics(flush.is_some()).await;
                 // Dropping `flush` tells its sender that the export is synced.
             }
-        });
-        SpanMetricsTask(sender)
+        }));
+        SpanMetricsTask { _stop: stop.drop_guard(), flushes: sender }
     }
 
     /// Passes on or resolves all waiting halves, and writes the metrics if they have changed.
     pub(super) async fn flush(&self) {
         let (flush, finished) = oneshot::channel();
-        if self.0.send(flush).await.is_ok() {
+        if self.flushes.send(flush).await.is_ok() {
             let _ = finished.await;
         }
     }

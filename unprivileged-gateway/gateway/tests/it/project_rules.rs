@@ -10,7 +10,7 @@ const LAYERS: [&[&str]; 10] = [
     &["admin"],
     &["receive", "scrape", "deliver", "view", "peers"],
     &["store", "render", "discovery"],
-    &["net", "convert"],
+    &["net", "component", "convert"],
     &["config", "telemetry", "pods", "frames"],
     &["process"],
     &["logs", "metrics", "pprof"],

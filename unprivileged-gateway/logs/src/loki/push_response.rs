@@ -80,10 +80,15 @@ const PHRASES: [(&str, &str, Selector); 16] = [
     ("out of order", "out_of_order", Selector::Oldest),
 ];
 
+/// The words with which Loki's messages name a stream.
+const INTRODUCTIONS: [&str; 5] = ["stream '{", "stream {", "stream: {", "stream: '{", "labels '{"];
+
 /// Returns the entries that Loki reports it did not store, by reason. If there are any, the others are stored.
 pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
     let reported = bounded(reported);
-    let named = streams(reported);
+    // A proxy that repeats the request has its label sets too, but does not introduce them as Loki does.
+    let is_introduced = INTRODUCTIONS.iter().any(|words| reported.contains(words));
+    let named = if is_introduced { streams(reported) } else { Vec::new() };
     let names_stream = push.streams().any(|(labels, ..)| named.iter().any(|name| name == labels));
     if !names_stream && !PHRASES.iter().any(|(phrase, ..)| reported.contains(phrase)) {
         return Vec::new();
@@ -349,7 +354,8 @@ mod tests {
         assert_eq!(classify(labels), [("max_label_names_per_series", vec![5, 6])]);
         assert_eq!(classify("unsupported path requested"), []);
         assert_eq!(classify("ingestion rate limit exceeded for user {a=\"b\"}"), []);
-        assert_eq!(classify("something new about {app=\"b\"}"), [("refused", vec![5, 6])]);
+        assert_eq!(classify("something new about stream '{app=\"b\"}'"), [("refused", vec![5, 6])]);
+        assert_eq!(classify("cannot handle the request labels:{app=\"b\"} line:one"), [], "a proxy repeats the push");
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub enum Choice {
     Field(String),
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings {
     pub format: Format,
     /// An expression whose named groups are the fields. It replaces the format.
@@ -80,7 +80,7 @@ pub struct Settings {
     pub keeps_all: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct MultilineSettings {
     pub first_line: Option<String>,
     pub continuation: Option<String>,

@@ -9,8 +9,9 @@
 //! backend's responses or randomness. A reader of the WAL follows three rules:
 //! 1. Each record goes through [`Translator::request`] once, in WAL order, even if it is not sent. A retry reuses the
 //!    same bytes.
-//! 2. Before the cursor enters a segment, [`Translator::checkpoint`] is written to disk with the number of the first
-//!    record of that segment. Older checkpoints are deleted once the synced cursor has passed that number.
+//! 2. Before the cursor enters a segment, [`Translator::checkpoint`] is written to disk if the state has changed, with
+//!    the number of the record after the last change. Older checkpoints are deleted once the synced cursor has passed
+//!    that number.
 //! 3. At startup, the newest checkpoint that is not beyond the cursor is restored, and the records up to the cursor are
 //!    replayed without being sent.
 //!
@@ -66,7 +67,8 @@ pub struct TranslateCounts {
     /// The number of data points translated.
     pub points: u32,
     pub exemplars: u32,
-    /// The number of skipped duplicates, including deltas of a request that the sender retried.
+    /// The number of skipped duplicates, including deltas of a request that the sender retried, and of deltas that only
+    /// a later sample of their sum will include.
     pub repeated: u32,
     /// The number of points that were skipped because they are more than ten minutes ahead of their receive time.
     pub too_far_ahead: u32,

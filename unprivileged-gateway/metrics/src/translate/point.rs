@@ -142,7 +142,7 @@ impl Walk<'_, '_> {
         let restarted = &mut self.writer.counts.restarted;
         *restarted = restarted.saturating_add(evicted).saturating_add(u32::from(begins && was_running));
         self.state.note_writer(before, own_ms);
-        self.writer.counts.points += u32::from(!is_written);
+        self.writer.counts.repeated += u32::from(!is_written);
         let zero = StartZero::of_delta(self.options.start_zeros, family, point, before).filter(|_| begins);
         is_written.then_some(Recorded { begins, zero })
     }

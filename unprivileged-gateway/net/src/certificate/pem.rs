@@ -1,7 +1,7 @@
 //! Reads certificates and private keys in PEM form. Encrypted keys are not supported.
 
 use super::TlsError;
-use crate::file_version::FileVersion;
+use config::FileVersion;
 use config::Secret;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

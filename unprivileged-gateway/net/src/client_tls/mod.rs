@@ -15,8 +15,8 @@ pub use explain::explain;
 pub use settings::{ClientTlsError, TlsSettings};
 
 use crate::certificate::{ServerVerifier, Trust, certified_key, provider};
-use crate::file_version::FileVersion;
 use crate::tls::CHECK_EVERY;
+use config::FileVersion;
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslVerifyMode};
 use openssl::x509::{X509StoreContext, X509StoreContextRef};

@@ -1,7 +1,7 @@
 //! The TLS settings of an outgoing connection, and the certificates that they name.
 
 use crate::certificate::{Pem, TlsError, Trust, system_roots};
-use crate::file_version::FileVersion;
+use config::FileVersion;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::sync::{Arc, Weak};

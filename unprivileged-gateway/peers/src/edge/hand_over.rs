@@ -1,7 +1,7 @@
 //! Transfers a leaving gateway's undelivered records to another member.
 //!
-//! [`wal::HandOverReader`] reads the frames and tracks acknowledgements. The successor authenticates and reports which
-//! frames it already has. Its side is in `receive/`, and `leave/` chooses it. One connection carries all signals of a
+//! [`store::hand_over`] decides what is sent. The successor authenticates, and reports its destinations and the frames
+//! that it already has. Its side is in `receive/`, and `leave/` chooses it. One connection carries all signals of a
 //! shard.
 
 use super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
@@ -19,18 +19,19 @@ use net::client_tls::ClientTlsError;
 use quinn::crypto::rustls::NoInitialCipherSuite;
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
-use store::reader::cursor_tracker::{Counts, CursorStep};
-use store::{INTAKE_OFF, SignalLog, Store, VIEW};
+use store::hand_over::{Agreement, Offer, Outgoing};
+use store::{SignalLog, Store};
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOverReader, Log, NodeId, ReadError};
+use wal::{DESTINATIONS_MAX, HandOverItem, NodeId, ReadError};
 
 /// The timeout for a member to accept the connection.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first connection finds out the offers. More than two are needed only if the successor reloads meanwhile.
+const AGREEMENT_ATTEMPTS: usize = 3;
 const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// Why a member cannot become the successor.
@@ -64,6 +65,10 @@ pub enum HandshakeError {
     Mismatch(#[from] PeerMismatch),
     #[error("the peer did not report its stored positions")]
     NoPositions,
+    #[error("the peer did not report its destinations")]
+    NoOffers,
+    #[error("the destinations of the peer keep changing")]
+    OffersChanged,
     #[error("the peer closed the connection")]
     Closed,
 }
@@ -71,12 +76,12 @@ pub enum HandshakeError {
 /// An authenticated member that is ready to take over.
 pub struct SuccessorConnection {
     shards: Vec<ShardConnection>,
+    agreement: Agreement,
     /// The successor's node name.
     pub name: String,
 }
 
 struct ShardConnection {
-    shard: usize,
     endpoint: Endpoint,
     connection: Connection,
     control: SendStream,
@@ -85,12 +90,8 @@ struct ShardConnection {
     /// For each signal, the number below which the successor has all frames of our WAL.
     held: [u64; Signal::ALL.len() + 1],
     successor: String,
-}
-
-/// Returns the node ID under which a successor stores our frames. It differs from our own ID, which a `send.edge` to
-/// the same member may use with sequence numbers that prove nothing about other destinations.
-fn hand_over_id(node: NodeId) -> NodeId {
-    NodeId(xxhash_rust::xxh3::xxh3_128(&[&node.0[..], b" hands over"].concat()).to_le_bytes())
+    /// An earlier version makes no offers. It has the same destinations, or it would have refused the connection.
+    offers: Option<Vec<Offer>>,
 }
 
 impl SuccessorConnection {
@@ -100,39 +101,54 @@ impl SuccessorConnection {
         store: &Store,
         name: &str,
     ) -> Result<SuccessorConnection, HandshakeError> {
-        let connect = |shard| ShardConnection::connect(at, cluster_auth, store, shard, name);
-        let shards = try_join_all((0..store.shard_count()).map(connect)).await?;
-        Ok(SuccessorConnection { name: shards[0].successor.clone(), shards })
+        // The node ID of a connection depends on the agreement, and that on the offers, which come over a connection.
+        let mut agreement = Agreement::default();
+        for _ in 0..AGREEMENT_ATTEMPTS {
+            let node = |shard| agreement.sender(store.directory().node().of_shard(shard));
+            let connect = |shard| ShardConnection::connect(at, cluster_auth, store, node(shard), name);
+            let shards = try_join_all((0..store.shard_count()).map(connect)).await?;
+            let offered = shards[0].offers.as_ref().map(|offers| Agreement::new(store, offers)).unwrap_or_default();
+            let is_agreed = offered.sender(store.directory().node()) == agreement.sender(store.directory().node());
+            agreement = offered;
+            let connection =
+                SuccessorConnection { name: shards[0].successor.clone(), shards, agreement: agreement.clone() };
+            if is_agreed {
+                return Ok(connection);
+            }
+            connection.finish(None).await;
+        }
+        Err(HandshakeError::OffersChanged)
     }
 
     /// Marks the frames that the successor already has as delivered, and returns their number of records. It must be
     /// called before any of them is sent elsewhere.
     pub fn apply_known(&self, store: &Store, scope: HandOverScope) -> Result<u64, ReadError> {
-        let apply = |(source, to): (LogSource<'_>, &ShardConnection)| {
-            let advances = source.transfer().skip_to(to.held[usize::from(source.number())])?;
-            Ok(source.advance_cursors(advances))
+        let apply = |(mut outgoing, to): (Outgoing<'_>, &ShardConnection)| {
+            let held = to.held[usize::from(number_of(&outgoing))];
+            outgoing.skip_to(held)
         };
-        self.log_sources(store, scope).into_iter().map(apply).sum()
+        self.outgoing(store, scope).into_iter().map(apply).sum()
     }
 
     /// Hands over the backlog of each WAL. It is cancel safe, because acknowledged frames are marked as delivered.
     /// Returns the outcome and, if data remains, the reason.
     pub async fn transfer(&self, store: &Store, scope: HandOverScope) -> (HandOverOutcome, String) {
-        let log_sources = self.log_sources(store, scope);
-        let results =
-            join_all(log_sources.iter().map(|(log_source, to)| transfer_wal(log_source, &to.connection))).await;
-        let mut outcome = HandOverOutcome::All;
-        let mut why = Vec::new();
-        for ((log_source, _), result) in log_sources.iter().zip(results) {
-            let Err(TransferError { broken, text }) = result else { continue };
-            why.push(format!("{}: {text}", log_source.log().name()));
-            outcome = if broken || outcome == HandOverOutcome::Broken {
-                HandOverOutcome::Broken
-            } else {
-                HandOverOutcome::Refused
-            };
-        }
-        (outcome, why.join("; "))
+        let transfer = async |(outgoing, to): (Outgoing<'_>, &ShardConnection)| {
+            let name = outgoing.name().to_owned();
+            let result = transfer_wal(outgoing, &to.connection).await;
+            result.map_err(|error| TransferError { text: format!("{name}: {}", error.text), ..error })
+        };
+        let results = join_all(self.outgoing(store, scope).into_iter().map(transfer)).await;
+        let mut errors: Vec<TransferError> = results.into_iter().filter_map(Result::err).collect();
+        let left_behind = self.agreement.left_behind(store).into_iter();
+        errors
+            .extend(left_behind.map(|id| refused(format!("it has no destination {id}, or none for all its signals"))));
+        let outcome = match &errors[..] {
+            [] => HandOverOutcome::All,
+            errors if errors.iter().any(|error| error.broken) => HandOverOutcome::Broken,
+            _ => HandOverOutcome::Refused,
+        };
+        (outcome, errors.into_iter().map(|error| error.text).collect::<Vec<_>>().join("; "))
     }
 
     /// Reports the backlog that remains on this volume, and closes the connections.
@@ -141,15 +157,18 @@ impl SuccessorConnection {
     }
 
     /// Returns each WAL with its connection.
-    fn log_sources<'a>(&self, store: &'a Store, scope: HandOverScope) -> Vec<(LogSource<'a>, &ShardConnection)> {
-        let of_shard = |to: &'_ ShardConnection| {
-            let shard = to.shard;
-            let quarantine = LogSource::Quarantine(store.quarantine().log());
-            let quarantine = (scope == HandOverScope::Quarantine && shard == 0).then_some(quarantine);
-            store.logs().filter(move |log| log.shard == shard).map(LogSource::Of).chain(quarantine)
+    fn outgoing<'a>(&self, store: &'a Store, scope: HandOverScope) -> Vec<(Outgoing<'a>, &ShardConnection)> {
+        let of_signal = |shard: &'a SignalLog| {
+            Some((Outgoing::of_signal(store, shard, &self.agreement), self.shards.get(shard.shard)?))
         };
-        self.shards.iter().flat_map(|to| of_shard(to).map(move |source| (source, to))).collect()
+        let quarantine =
+            (scope == HandOverScope::Quarantine).then(|| (Outgoing::of_quarantine(store), &self.shards[0]));
+        store.logs().filter_map(of_signal).chain(quarantine).collect()
     }
+}
+
+fn number_of(outgoing: &Outgoing<'_>) -> u8 {
+    outgoing.signal().map_or(QUARANTINE, |signal| signal as u8)
 }
 
 impl ShardConnection {
@@ -157,7 +176,7 @@ impl ShardConnection {
         at: SocketAddr,
         cluster_auth: &ClusterAuth,
         store: &Store,
-        shard: usize,
+        node: NodeId,
         name: &str,
     ) -> Result<ShardConnection, HandshakeError> {
         let config = transport::client(cluster_auth::client(HAND_OVER_ALPN)?, Congestion::default())?;
@@ -165,7 +184,7 @@ impl ShardConnection {
         let handshake = async {
             let connection = endpoint.connect_with(config, at, ANY_NAME)?;
             let connection = connection.await?;
-            ShardConnection::introduce(endpoint, connection, cluster_auth, store, shard, name).await
+            ShardConnection::introduce(endpoint, connection, cluster_auth, store, node, name).await
         };
         timeout(WELCOME_MAX, handshake).await.map_err(|_| HandshakeError::TimedOut)?
     }
@@ -175,10 +194,9 @@ impl ShardConnection {
         connection: Connection,
         cluster_auth: &ClusterAuth,
         store: &Store,
-        shard: usize,
+        node: NodeId,
         name: &str,
     ) -> Result<ShardConnection, HandshakeError> {
-        let node = hand_over_id(store.directory().node().of_shard(shard));
         let (mut control, from) = connection.open_bi().await?;
         let key_proof =
             cluster_auth.prove_key(&connection, Role::LeavingNode, node).ok_or(HandshakeError::NoKeyingMaterial)?;
@@ -205,8 +223,13 @@ impl ShardConnection {
                 *held = reported.upto;
             }
         }
+        let mut offers = Vec::new();
+        for _ in 0..welcome.offers.unwrap_or_default() {
+            let Message::Offer(offer) = next(&mut responses).await? else { return Err(HandshakeError::NoOffers) };
+            offers.push(offer);
+        }
         Ok(ShardConnection {
-            shard,
+            offers: welcome.offers.map(|_| offers),
             endpoint,
             connection,
             control,
@@ -260,75 +283,29 @@ pub enum HandOverScope {
     Quarantine,
 }
 
-/// A WAL that is being handed over.
-enum LogSource<'a> {
-    Of(&'a SignalLog),
-    Quarantine(&'a Log),
-}
-
-impl LogSource<'_> {
-    fn log(&self) -> &Log {
-        match self {
-            LogSource::Of(of) => &of.log,
-            LogSource::Quarantine(log) => log,
-        }
-    }
-
-    fn number(&self) -> u8 {
-        match self {
-            LogSource::Of(of) => of.signal as u8,
-            LogSource::Quarantine(_) => QUARANTINE,
-        }
-    }
-
-    fn transfer(&self) -> HandOverReader {
-        // The local view is not handed over.
-        HandOverReader::of(self.log(), |id| id.kind() != VIEW.0)
-    }
-
-    /// Moves cursors and their ledgers. Returns the records of the destination that was furthest behind.
-    fn advance_cursors(&self, advances: Vec<CursorAdvance>) -> u64 {
-        let mut got = BTreeMap::<DestinationId, u64>::new();
-        for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in advances {
-            *got.entry(id.clone()).or_default() += items;
-            let ledger = if let LogSource::Of(of) = self { of.ledger(&id) } else { None };
-            let Some(ledger) = ledger else {
-                self.log().advance(&id, upto, items, upto);
-                continue;
-            };
-            let mut counts = Counts { sent, ..Counts::sent(bytes) };
-            counts += Counts::damaged(damaged);
-            counts += Counts::dropped(INTAKE_OFF, excluded);
-            ledger.pass(self.log(), &CursorStep { seq: upto, sent_upto: upto, items, counts, ahead: 0 });
-        }
-        got.into_values().max().unwrap_or_default()
-    }
-}
-
 /// State shared by the writing and the reading half of one stream.
 struct HandOverStream<'a> {
-    log_source: &'a LogSource<'a>,
-    transfer: RefCell<HandOverReader>,
+    transfer: RefCell<Outgoing<'a>>,
     /// Signals a new acknowledgement.
     acked: Notify,
 }
 
 /// Transfers the whole backlog of a WAL, with one stream for each epoch as in the edge protocol.
-async fn transfer_wal(log_source: &LogSource<'_>, connection: &Connection) -> Result<(), TransferError> {
-    let transfer = log_source.transfer();
-    let waiting: Vec<String> = transfer.destinations().map(ToString::to_string).collect();
+async fn transfer_wal(transfer: Outgoing<'_>, connection: &Connection) -> Result<(), TransferError> {
+    let signal = number_of(&transfer);
+    let waiting: Vec<String> = transfer.destinations().iter().map(ToString::to_string).collect();
     if waiting.len() > DESTINATIONS_MAX {
         return Err(refused(format!(
             "the WAL has {} destinations, but at most {DESTINATIONS_MAX} can be handed over",
             waiting.len()
         )));
     }
-    let in_flight = HandOverStream { log_source, transfer: RefCell::new(transfer), acked: Notify::new() };
+    let in_flight = HandOverStream { transfer: RefCell::new(transfer), acked: Notify::new() };
     loop {
         let opening = in_flight.transfer.borrow_mut().open().map_err(refused)?;
         let Some(wal::EpochRange { epoch, first, next, last }) = opening else { return Ok(()) };
         let (out, from) = connection.open_bi().await.map_err(broken)?;
-        let mut reported = Message::Begin(Begin { signal: log_source.number(), epoch, first, next, last }).bytes(0);
+        let mut reported = Message::Begin(Begin { signal, epoch, first, next, last }).bytes(0);
         for (at, id) in waiting.iter().enumerate() {
             let last = at + 1 == waiting.len();
             reported.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
@@ -337,7 +314,7 @@ async fn transfer_wal(log_source: &LogSource<'_>, connection: &Connection) -> Re
             tokio::join!(in_flight.write(out, reported), in_flight.read(MessageReader::new(from, None)));
         // The peer's reason is more useful than the stream's error.
         read_result.and(written)?;
-        if in_flight.transfer.borrow().unacked_count() > 0 {
+        if !in_flight.transfer.borrow().is_acknowledged() {
             return Err(broken("the stream ended before all frames were acknowledged"));
         }
     }
@@ -379,8 +356,7 @@ impl HandOverStream<'_> {
         loop {
             match inbox.next().await {
                 Ok(Some(ReceivedMessage { message: Message::Durable(Ack { upto }), .. })) => {
-                    let advances = self.transfer.borrow_mut().ack(upto).map_err(broken)?;
-                    self.log_source.advance_cursors(advances);
+                    self.transfer.borrow_mut().ack(upto).map_err(broken)?;
                     self.acked.notify_one();
                 }
                 Ok(Some(ReceivedMessage { message: Message::Refused(Refused { why, .. }), .. })) => {

@@ -189,7 +189,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_payload_waits_for_memory_and_one_that_never_fits_is_reported() {
         let budget = Budget::new(1 << 20);
-        let held = budget.take(BudgetShare::ReadAhead, 1 << 20, SPACE_TIMEOUT).await.expect("the budget is unused");
+        let held = budget.take(BudgetShare::Scrape, 1 << 20, SPACE_TIMEOUT).await.expect("the budget is unused");
         let (mut there, here) = tokio::io::duplex(1 << 22);
         let mut inbox = MessageReader::new(here, Some(budget.clone()));
         there.write_all(&frame(&[7; 1000])).await.expect("the write succeeds");

@@ -10,7 +10,9 @@ use super::message::{
 };
 use api::NodeReport;
 use model::Malformed;
-use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};
+use model::signal::Signal;
+use store::hand_over::Offer;
+use wal::{Codec, DestinationId, Epoch, NodeId, PAYLOAD_BYTES_MAX};
 
 /// The size of the header before every message.
 pub const HEAD_BYTES: usize = 8;
@@ -31,6 +33,7 @@ pub struct MessageHeader {
 const FRAME: u8 = 6;
 const BUNDLE: u8 = 13;
 const REPORT: u8 = 14;
+const OFFER: u8 = 15;
 
 fn bad<T>(what: &'static str, at: usize) -> Result<T, Malformed> {
     Err(Malformed { part: "message of the edge protocol", what, at })
@@ -45,7 +48,7 @@ impl MessageHeader {
             body: u16::from_le_bytes([low, high]).into(),
             bulk: u32::from_le_bytes(bulk) as usize,
         };
-        if !(1..=REPORT).contains(&kind) || zero != 0 {
+        if !(1..=OFFER).contains(&kind) || zero != 0 {
             return bad("unknown message kind", 0);
         }
         if head.body > BODY_BYTES_MAX {
@@ -91,6 +94,7 @@ impl Message {
                 text(&mut out, &welcome.name);
                 out.extend(welcome.bundles.to_le_bytes());
                 out.push(welcome.takes_reports.into());
+                out.extend(welcome.offers.into_iter().flat_map(u16::to_le_bytes));
                 2
             }
             Message::Leaving(leaving) => {
@@ -141,6 +145,13 @@ impl Message {
                 out.push(waiting.last.into());
                 text(&mut out, &waiting.id);
                 10
+            }
+            Message::Offer(offer) => {
+                out.push(offer.signal as u8);
+                text(&mut out, offer.id.kind());
+                text(&mut out, offer.id.name());
+                text(&mut out, &offer.was);
+                OFFER
             }
             Message::Held(held) => {
                 out.push(held.signal);
@@ -261,6 +272,7 @@ impl Fields<'_> {
                 // Earlier versions end before one of these fields.
                 bundles: if self.0.is_empty() { 0 } else { self.u32()? },
                 takes_reports: self.u8() == Some(1),
+                offers: if self.0.is_empty() { None } else { Some(u16::from_le_bytes(self.take()?)) },
             }),
             3 => Message::Leaving(match self.u8()? {
                 0 => GoAway::Aged,
@@ -311,6 +323,11 @@ impl Fields<'_> {
             10 => Message::Waiting(PendingDestination { last: self.u8()? == 1, id: self.text()? }),
             11 => Message::Held(StoredUpTo { signal: self.u8()?, upto: self.u64()? }),
             12 => Message::Remains(UndeliveredRest { records: self.u64()?, bytes: self.u64()?, life: self.u64()? }),
+            OFFER => Message::Offer(Offer {
+                signal: *Signal::ALL.get(usize::from(self.u8()?))?,
+                id: DestinationId::new(&self.text()?, &self.text()?),
+                was: self.text()?,
+            }),
             BUNDLE => Message::Bundle(Some(Bundle { content: self.u32()? }).filter(|b| b.is_likely(head.bulk))?),
             REPORT => Message::Report(NodeReport {
                 lag_ms: self.u64()?,
@@ -338,7 +355,15 @@ mod tests {
         let queries = Some(QueryOffer { permission: Permission::Allowed, forwards: Signals(5) });
         vec![
             Message::Hello(Hello { version: VERSION, node, epoch, name: "édge-1".into(), queries }),
-            Message::Welcome(Welcome { version: VERSION, node, name: String::new(), bundles: 9, takes_reports: true }),
+            Message::Welcome(Welcome {
+                version: VERSION,
+                node,
+                name: String::new(),
+                bundles: 9,
+                takes_reports: true,
+                offers: Some(2),
+            }),
+            Message::Offer(Offer { signal: Signal::Traces, id: DestinationId::new("otlp", "a"), was: "b".into() }),
             Message::Leaving(GoAway::Aged),
             Message::Leaving(GoAway::Draining),
             Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
@@ -380,9 +405,12 @@ mod tests {
             for cut in HEAD_BYTES..bytes.len() {
                 let mut short = bytes[..cut].to_vec();
                 short[2..4].copy_from_slice(&((cut - HEAD_BYTES) as u16).to_le_bytes());
-                // An older core's Welcome ends after its name, or after `bundles`, and an older Hello after its name.
-                let is_older =
-                    matches!((&message, bytes.len() - cut), (Message::Welcome(_), 1 | 5) | (Message::Hello(_), 1 | 2));
+                // An older core's Welcome ends after its name, or after a later field, and an older Hello after its
+                // name.
+                let is_older = matches!(
+                    (&message, bytes.len() - cut),
+                    (Message::Welcome(_), 2 | 3 | 7) | (Message::Hello(_), 1 | 2)
+                );
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
             }
             // A later version may append more.
@@ -422,14 +450,20 @@ mod tests {
         assert!(bundle(4 << 20, 4 << 20) && !bundle((4 << 20) + 1, 4 << 20));
         assert!(bundle(2_550, 10) && !bundle(2_551, 10), "the compression ratio is limited");
         assert!(head(1, BODY_BYTES_MAX as u16 + 1, 0).is_err());
-        assert!(head(0, 0, 0).is_err() && head(15, 0, 0).is_err());
+        assert!(head(0, 0, 0).is_err() && head(OFFER + 1, 0, 0).is_err());
     }
 
     #[test]
     fn text_is_truncated_and_control_characters_are_replaced() {
         let name = format!("\u{1b}[2J\n{}", "é".repeat(TEXT_BYTES_MAX));
-        let message =
-            Message::Welcome(Welcome { version: 1, node: NodeId([0; 16]), name, bundles: 0, takes_reports: false });
+        let message = Message::Welcome(Welcome {
+            version: 1,
+            node: NodeId([0; 16]),
+            name,
+            bundles: 0,
+            takes_reports: false,
+            offers: None,
+        });
         let Ok((Message::Welcome(read), 0)) = read(&message.bytes(0)) else { panic!("cannot decode the message") };
         assert!(read.name.len() <= TEXT_BYTES_MAX && read.name.starts_with(" [2J é"), "{}", read.name);
     }

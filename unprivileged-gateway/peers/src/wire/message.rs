@@ -4,6 +4,7 @@
 
 use super::Signals;
 use api::NodeReport;
+use store::hand_over::Offer;
 use wal::{Codec, Epoch, NodeId};
 
 /// The protocol version. Both sides send theirs first.
@@ -41,6 +42,8 @@ pub enum Message {
     Bundle(Bundle),
     /// The edge sends this on the first stream if [`Welcome::takes_reports`] is set.
     Report(NodeReport),
+    /// The successor names a destination whose backlog it takes.
+    Offer(Offer),
 }
 
 /// The edge's first message, which is sent once on the first stream.
@@ -81,6 +84,8 @@ pub struct Welcome {
     /// The maximum size of a bundle for this core in bytes, or 0 if it accepts none.
     pub bundles: u32,
     pub takes_reports: bool,
+    /// The number of [`Message::Offer`]s that follow the positions of a hand-over. Earlier versions make no offers.
+    pub offers: Option<u16>,
 }
 
 /// Announces that the core stops reading, acknowledges its synced frames and closes the connection.

@@ -8,6 +8,7 @@ use model::envelope::IntakeMetadata;
 use model::otlp::check;
 use model::signal::Signal;
 use process::Action;
+use process::route::AllTenants;
 use process::route::{FrameFields, Route, RouteSettings, Routed, Target};
 use proptest::prelude::*;
 
@@ -48,7 +49,7 @@ let intake_meta = enriched();
         };
         let items = check(kind, &request).unwrap().items;
 let wanted = count(&selector, &request, &intake_meta);
-        let parts = match route.otlp(signal, FRAME, &request, &intake_meta).unwrap() {
+        let parts = match route.otlp(signal, FRAME, &request, &intake_meta, &mut AllTenants::default()).unwrap() {
             Routed::Whole(target) => {
                 prop_assert_eq!(wanted, if target == Target::Unwanted { 0 } else { items });
                 return Ok(());
@@ -114,7 +115,9 @@ fn each_tenant_gets_its_series_and_only_their_metadata() {
         metrics::series::put_family(&mut request, name, metrics::series::Type::Counter, "", "");
     }
     let route = Route::new(&settings(&[("name", "a.*|b")], &["k8s.namespace.name"]), Signal::Metrics).unwrap();
-    let Routed::Parts(routed) = route.series(FRAME, &request) else { panic!("the request is not split") };
+    let Routed::Parts(routed) = route.series(FRAME, &request, &mut AllTenants::default()) else {
+        panic!("the request is not split")
+    };
     let shown = routed.iter().map(|(target, part)| {
         let families = parts(&part.body).filter_map(|part| match part.unwrap() {
             Part::Family(family) => Some(family.name.to_owned()),

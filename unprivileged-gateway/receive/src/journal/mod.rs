@@ -11,6 +11,7 @@ mod export;
 mod join;
 mod labels;
 
+use component::{Component, PrepareError, Prepared, Role, Task};
 use config::{Config, Journal, JournalSource};
 use entry::Entry;
 use export::{Fields, Wanted};
@@ -26,12 +27,12 @@ use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::intake::IncomingFrame;
-use store::{Store, SubmitResult};
+use store::{Store, SubmitResult, destinations_of};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use wal::{FrameOrigin, Stream};
 
@@ -51,36 +52,69 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of bytes of journalctl's standard error that are logged.
 const STDERR_BYTES_MAX: u64 = 2_048;
 
-/// Starts a reader for each journal source if logs have a WAL. Fails if a thread cannot be started.
-pub fn start(
-    config: &Config,
-    store: &Store,
-    telemetry: &Telemetry,
-    stop: &CancellationToken,
-) -> std::io::Result<Vec<JoinHandle<()>>> {
-    let Some(logs) = config.logs.as_ref().filter(|_| store.log(Signal::Logs).is_some()) else { return Ok(Vec::new()) };
-    let start_one = |source: JournalSource<'_>| {
+/// All journal sources, which are the keys `journal`, `journals` and `parse` of `logs`.
+#[derive(PartialEq)]
+pub(crate) struct JournalSettings(Vec<SourceSettings>);
+
+#[derive(PartialEq)]
+struct SourceSettings {
+    /// The key in `logs.journals`.
+    name: Option<String>,
+    journal: Journal,
+    parser: Option<logs::parse::Settings>,
+}
+
+impl JournalSettings {
+    pub(crate) fn of(config: &Config) -> Option<JournalSettings> {
+        let logs = config.logs.as_ref().filter(|_| !destinations_of(config, Signal::Logs).is_empty())?;
+        let settings = |JournalSource { name, settings }| SourceSettings {
+            name: name.map(str::to_owned),
+            journal: Journal::clone(settings),
+            parser: logs.journal_parser(settings),
+        };
+        let sources: Vec<SourceSettings> = logs.journal_sources().map(settings).collect();
+        (!sources.is_empty()).then_some(JournalSettings(sources))
+    }
+}
+
+impl Component for JournalSettings {
+    type Services = Store;
+    const ROLE: Role = Role::Source;
+
+    fn name(&self) -> String {
+        "logs.journal".to_owned()
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        vec![Source::Journal]
+    }
+
+    fn prepare(&self, store: &Store, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let tasks: Result<Vec<Task>, PrepareError> = self.0.iter().map(|source| source.task(store, stop)).collect();
+        Ok(tasks?.into())
+    }
+}
+
+impl SourceSettings {
+    fn task(&self, store: &Store, stop: &CancellationToken) -> Result<Task, PrepareError> {
+        let source = JournalSource { name: self.name.as_deref(), settings: &self.journal };
         let path = source.path();
-        let journal = source.settings.clone();
-        let labels = EntryLabels::new(&journal);
-        let labels = labels.map_err(|bad| std::io::Error::other(format!("`{path}.relabel`: {}", bad.why)))?;
-        let settings = logs.journal_parser(&journal);
-        let parser = settings.and_then(|settings| Parser::new("", &settings, &[], &mut Default::default()).ok());
+        let labels = EntryLabels::new(&self.journal).map_err(|bad| format!("`{path}.relabel`: {}", bad.why))?;
+        let parser = self.parser.as_ref().and_then(|it| Parser::new("", it, &[], &mut Default::default()).ok());
         let reader = JournalReader {
             multiline: parser.and_then(|parser| parser.multiline().cloned()),
             wanted: entry::wanted(&labels),
-            journal,
+            journal: self.journal.clone(),
             path,
             stored_name: source.stored_name(),
             stream: stream(source),
             store: store.clone(),
-            telemetry: telemetry.clone(),
+            telemetry: store.telemetry().clone(),
             stop: stop.clone(),
-            runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+            runtime: Handle::current(),
         };
-        std::thread::Builder::new().name("journal".into()).spawn(move || reader.run(labels))
-    };
-    logs.journal_sources().map(start_one).collect()
+        Ok(Task::Blocking { name: "journal".into(), work: Box::new(move || reader.run(labels)) })
+    }
 }
 
 /// Returns the ID under which the cursor is stored. It depends on the directory and the name, or for `logs.journal` on
@@ -104,7 +138,7 @@ struct JournalReader {
     store: Store,
     telemetry: Telemetry,
     stop: CancellationToken,
-    runtime: tokio::runtime::Runtime,
+    runtime: Handle,
 }
 
 impl JournalReader {

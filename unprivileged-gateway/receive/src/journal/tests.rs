@@ -5,6 +5,7 @@ use config::{FakeEnvironment, Request, load};
 use otlp_types::logs::LogsData;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
 use tokio_util::sync::DropGuard;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,10 +108,16 @@ impl Node {
         let stopped = CancellationToken::new();
         let stop = stopped.clone().drop_guard();
         let config = Node::config(self.dir.path(), more);
-        let thread = start(&config, &self.store, &self.telemetry, &stopped)
-            .expect("the thread starts")
-            .pop()
-            .expect("the journal is configured");
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let entered = runtime.enter();
+        let settings = JournalSettings::of(&config).expect("the journal is configured");
+        let task = settings.prepare(&self.store, &stopped).expect("the settings are valid").tasks.pop();
+        let Some(Task::Blocking { work, .. }) = task else { panic!("the reader should have a thread") };
+        drop(entered);
+        let thread = std::thread::spawn(move || {
+            work();
+            drop(runtime);
+        });
         (stop, thread)
     }
 

@@ -22,7 +22,7 @@ pub(super) const BRIEF_IDLE: Duration = Duration::from_secs(2);
 /// The timeout of a TLS handshake, and of the HTTP/2 preface.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(5);
 /// How long requests in flight may take to finish once their connection begins to close.
-pub const REPLACED_DRAIN: Duration = Duration::from_secs(30);
+pub(crate) const REPLACED_DRAIN: Duration = Duration::from_secs(30);
 /// How long requests in flight may take to finish at shutdown. The gateway must exit within 5 s.
 pub const DRAIN: Duration = Duration::from_secs(3);
 /// The maximum connection age varies by this percentage in both directions, so that senders do not all reconnect at

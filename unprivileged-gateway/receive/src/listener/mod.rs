@@ -19,15 +19,18 @@ pub(crate) mod http;
 mod http2_preface;
 mod limits;
 pub(crate) mod numbers;
+mod services;
 pub(crate) mod sockets;
 mod tenants;
 mod threads;
 
-pub use connection::{DRAIN, REPLACED_DRAIN};
+pub use connection::DRAIN;
 pub use http::KeepAlive;
 pub use numbers::ConnectionNumbers;
+pub use services::ListenerServices;
 pub use threads::start_threads;
 
+use component::Endpoint;
 use config::{Access, Auth};
 use connection::{Port, Service};
 use counters::Counters;
@@ -83,6 +86,10 @@ impl LocalAddress {
 
     pub fn url(&self) -> String {
         format!("{}://{}", if self.is_tls { "https" } else { "http" }, self.address)
+    }
+
+    pub(crate) fn endpoint(&self, url: String, label: &'static str) -> Endpoint {
+        Endpoint { source: self.source, address: self.address, url, label, remark: "" }
     }
 }
 
@@ -176,7 +183,11 @@ pub(crate) fn bind_tcp<S: Service>(
             }
             listeners.spawn(connection::serve(port, limits.clone(), service.clone(), shared.clone(), stopped.clone()));
         }
-        stopping.send_replace(Some(stop.await));
+        tokio::select! {
+            grace = stop => drop(stopping.send_replace(Some(grace))),
+            // The supervisor starts the section again if one of its ports has failed.
+            Some(_) = listeners.join_next() => return,
+        }
         while listeners.join_next().await.is_some() {}
     }))
 }

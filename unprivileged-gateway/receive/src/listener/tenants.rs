@@ -91,14 +91,13 @@ impl TenantTokens {
 
 fn read(directory: &Path) -> std::io::Result<Known> {
     let mut known = Known { read_at: Some(Instant::now()), ..Known::default() };
-    for entry in std::fs::read_dir(directory)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
+    for path in config::slow_file::list(directory, usize::MAX, |_| true)? {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         // Kubernetes keeps the versions of a Secret in hidden directories.
         if name.starts_with('.') {
             continue;
         }
-        match SecretSource::File(entry.path()).read() {
+        match SecretSource::File(path).read() {
             _ if !tenant::is_valid(&name) => known.ignored.push(format!("{name:?} is not {}", tenant::SYNTAX)),
             Ok(token) if token.expose().is_empty() => known.ignored.push(format!("{name} is empty")),
             Ok(token) => known.tokens.push((name, token)),

@@ -1,4 +1,5 @@
-//! The threads of the listeners: one per CPU for those on HTTP, and a thread of its own for each syslog address.
+//! The threads of the listeners: one per CPU for those on HTTP, and a thread of its own for each address that needs
+//! one.
 //!
 //! They are separate from the main runtime because they sleep in [`Store::pause_reading`], which must not delay
 //! scrapes, gossip or health checks.

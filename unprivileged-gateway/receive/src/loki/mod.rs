@@ -17,6 +17,7 @@ mod tests;
 
 pub use protocol::PATH;
 
+use crate::listener::ListenerServices;
 use crate::listener::auth::Authorizer;
 use crate::listener::body::{RequestMemory, read_whole};
 use crate::listener::call::Call;
@@ -25,6 +26,8 @@ use crate::listener::errors::RequestError;
 use crate::listener::http::{Handler, Http};
 use crate::listener::{self, Bound, ListenerContext};
 use bytes::Bytes;
+use component::{Component, PrepareError, Prepared, Role};
+use config::Config;
 use config::{LokiReceiver, TimeSource};
 use decode::Format;
 use http::{Request, Response};
@@ -43,6 +46,7 @@ use store::intake::Intake;
 use store::received::ReceivedLogs;
 use telemetry::now_ns;
 use telemetry::source::Source;
+use tokio_util::sync::CancellationToken;
 use writer::{Decoded, Writer};
 
 const SOURCE: Source = Source::Loki;
@@ -195,5 +199,33 @@ impl Receiver {
                 }
             }
         }
+    }
+}
+
+/// The section `receive.loki`.
+#[derive(PartialEq)]
+pub(crate) struct LokiSettings(LokiReceiver);
+
+impl LokiSettings {
+    pub(crate) fn of(config: &Config) -> Option<LokiSettings> {
+        config.receive.loki.clone().map(LokiSettings)
+    }
+}
+
+impl Component for LokiSettings {
+    type Services = ListenerServices;
+    const ROLE: Role = Role::Listener;
+
+    fn name(&self) -> String {
+        LokiReceiver::SECTION.to_owned()
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        vec![Source::Loki]
+    }
+
+    fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let bound = bind(&self.0, services.store.clone(), &services.context)?;
+        Ok(services.serve(bound, stop, |local| local.endpoint(local.url() + PATH, "Loki push")))
     }
 }

@@ -18,11 +18,14 @@ mod via;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use crate::listener::ListenerServices;
 use crate::listener::auth::Authorizer;
 use crate::listener::http::{Handler, Http};
 use crate::listener::{self, Bound, ListenerContext};
 use ::http::{Request, Response, Version};
 use bytes::Bytes;
+use component::{Component, PrepareError, Prepared, Role};
+use config::Config;
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use net::bind::BindError;
@@ -30,23 +33,10 @@ use pods::PodIndex;
 use request::ReceiverContext;
 use std::net::IpAddr;
 use std::sync::Arc;
-use store::Store;
 use store::enrich::Attributor;
 use store::intake::Intake;
 use telemetry::source::Source;
-
-/// Opens the listeners. `hosts` is `http.hosts`, which lists the allowed origins of browser requests.
-///
-/// It is not generic, so that HTTP is compiled with this crate and its optimisation level.
-pub fn bind(
-    config: &config::Otlp,
-    hosts: &[String],
-    pods: PodIndex,
-    store: Store,
-    shared: &ListenerContext,
-) -> Result<Bound, BindError> {
-    bind_to(config, hosts, pods, store, shared)
-}
+use tokio_util::sync::CancellationToken;
 
 fn bind_to(
     config: &config::Otlp,
@@ -86,5 +76,38 @@ impl<I: Intake> Handler for ReceiverContext<I> {
             // Boxing keeps this future from enlarging the task of every gRPC request.
             Box::pin(http::respond(self, peer, request)).await.map(Either::Left)
         }
+    }
+}
+
+/// The section `receive.otlp`.
+#[derive(PartialEq)]
+pub(crate) struct OtlpSettings {
+    receiver: config::Otlp,
+    /// The value of `http.hosts`.
+    hosts: Vec<String>,
+}
+
+impl OtlpSettings {
+    pub(crate) fn of(config: &Config) -> Option<OtlpSettings> {
+        Some(OtlpSettings { receiver: config.receive.otlp.clone()?, hosts: config.http.hosts.clone() })
+    }
+}
+
+impl Component for OtlpSettings {
+    type Services = ListenerServices;
+    const ROLE: Role = Role::Listener;
+
+    fn name(&self) -> String {
+        "receive.otlp".to_owned()
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        vec![Source::OtlpGrpc, Source::OtlpHttp]
+    }
+
+    fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let bound =
+            bind_to(&self.receiver, &self.hosts, services.pods.clone(), services.store.clone(), &services.context)?;
+        Ok(services.serve(bound, stop, |local| local.endpoint(local.url(), "OTLP")))
     }
 }

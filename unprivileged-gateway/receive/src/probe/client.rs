@@ -5,18 +5,19 @@ use super::containers::ContainerRules;
 use super::inbox::FrameReader;
 use super::session::{self, Disconnect, ProbeContext};
 use super::status::ProbeState;
+use crate::listener::ListenerServices;
+use component::{Component, PrepareError, Prepared, Role, Task};
 use config::Config;
 use model::file_roots::{DOCKER, PODS};
-use pods::PodIndex;
 use pprof::Limits;
 use retry::Backoff;
 use std::path::PathBuf;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::Store;
 use store::budget::Budget;
 use store::enrich::lines::{LogFileMetadata, TIMEOUT};
 use telemetry::Telemetry;
+use telemetry::source::Source;
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
@@ -44,52 +45,66 @@ pub struct Setup {
     pub stop: CancellationToken,
 }
 
-/// Starts the client if a probe is configured. It reports to `probe_state`. Fails if the thread cannot be started.
-pub fn start(
-    config: &Config,
-    probe_state: &ProbeState,
-    store: &Store,
-    budget: &Budget,
-    telemetry: &Telemetry,
-    pods: &PodIndex,
-    stop: &CancellationToken,
-) -> std::io::Result<Option<JoinHandle<()>>> {
-    let Some(probe) = &config.probe else { return Ok(None) };
-    let logs = config.logs.clone().unwrap_or_default();
-    let files = logs.files.iter().map(|(name, files)| (name.clone(), files.encoding()));
-    let roots = [logs.pods.map(|_| PODS), logs.docker.as_ref().map(|_| DOCKER)];
-    let sources = files.chain(roots.into_iter().flatten().map(|root| (root.to_owned(), None))).collect();
-    let containers = ContainerRules::new(&logs.docker.unwrap_or_default());
-    let containers = containers.map_err(|bad| std::io::Error::other(format!("`logs.docker.relabel`: {}", bad.why)))?;
-    Setup {
-        socket: probe.socket.clone(),
-        node: config.node.name.clone(),
-        sources,
-        containers,
-        window: config.profiles.as_ref().and_then(|p| p.cpu.as_ref()).map(|cpu| cpu.window),
-        store: store.clone(),
-        budget: budget.clone(),
-        telemetry: telemetry.clone(),
-        lines: LogFileMetadata::new(pods.clone(), TIMEOUT),
-        stop: stop.clone(),
+/// The client of the probe's socket.
+#[derive(PartialEq)]
+pub(crate) struct ProbeSettings {
+    socket: PathBuf,
+    node: String,
+    sources: super::files::Sources,
+    /// The section `logs.docker` without its parser, which is a part of the stages.
+    docker: Option<config::Docker>,
+    window: Option<Duration>,
+}
+
+impl ProbeSettings {
+    pub(crate) fn of(config: &Config) -> Option<ProbeSettings> {
+        let logs = config.logs.clone().unwrap_or_default();
+        let files = logs.files.iter().map(|(name, files)| (name.clone(), files.encoding()));
+        let roots = [logs.pods.map(|_| PODS), logs.docker.as_ref().map(|_| DOCKER)];
+        Some(ProbeSettings {
+            socket: config.probe.as_ref()?.socket.clone(),
+            node: config.node.name.clone(),
+            sources: files.chain(roots.into_iter().flatten().map(|root| (root.to_owned(), None))).collect(),
+            docker: logs.docker.map(|docker| config::Docker { parse: None, ..docker }),
+            window: config.profiles.as_ref().and_then(|profiles| profiles.cpu.as_ref()).map(|cpu| cpu.window),
+        })
     }
-    .start_on(probe_state.clone())
-    .map(Some)
+}
+
+impl Component for ProbeSettings {
+    type Services = (ListenerServices, ProbeState);
+    const ROLE: Role = Role::Source;
+
+    fn name(&self) -> String {
+        "logs and profiles of the probe".to_owned()
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        [Source::Probe].into_iter().chain(self.docker.as_ref().map(|_| Source::Docker)).collect()
+    }
+
+    fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let (ListenerServices { store, budget, pods, .. }, probe_state) = services.clone();
+        let containers = ContainerRules::new(&self.docker.clone().unwrap_or_default());
+        let setup = Setup {
+            socket: self.socket.clone(),
+            node: self.node.clone(),
+            sources: self.sources.clone(),
+            containers: containers.map_err(|bad| format!("`logs.docker.relabel`: {}", bad.why))?,
+            window: self.window,
+            telemetry: store.telemetry().clone(),
+            store,
+            budget,
+            lines: LogFileMetadata::new(pods, TIMEOUT),
+            stop: stop.clone(),
+        };
+        // It has a thread of its own, so that converting stacks to profiles never delays the other receivers.
+        Ok(Task::thread("probe".into(), || setup.run(probe_state)).into())
+    }
 }
 
 impl Setup {
-    pub fn start(self) -> std::io::Result<(ProbeState, JoinHandle<()>)> {
-        let probe_state = ProbeState::new(&self.socket, self.telemetry.clone());
-        Ok((probe_state.clone(), self.start_on(probe_state)?))
-    }
-
-    /// Starts a thread with its own runtime, so that converting stacks to profiles never delays the other receivers.
-    fn start_on(self, probe_state: ProbeState) -> std::io::Result<JoinHandle<()>> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        std::thread::Builder::new().name("probe".into()).spawn(move || runtime.block_on(self.run(probe_state)))
-    }
-
-    async fn run(self, probe_state: ProbeState) {
+    pub(super) async fn run(self, probe_state: ProbeState) {
         let Setup { socket, node, sources, containers, window, store, budget, telemetry, lines, stop } = self;
         let limits = Limits::default();
         let reported = Default::default();

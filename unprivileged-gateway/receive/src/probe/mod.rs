@@ -21,6 +21,7 @@ mod window_check;
 #[cfg(test)]
 mod tests;
 
-pub use client::{Setup, start};
+pub(crate) use client::ProbeSettings;
+pub use client::Setup;
 pub use containers::ContainerRules;
 pub use status::ProbeState;

@@ -15,6 +15,7 @@ mod tests;
 
 pub use protocol::PATH;
 
+use crate::listener::ListenerServices;
 use crate::listener::auth::Authorizer;
 use crate::listener::body::{RequestMemory, read_whole};
 use crate::listener::call::Call;
@@ -22,6 +23,8 @@ use crate::listener::errors::RequestError;
 use crate::listener::http::{Handler, Http};
 use crate::listener::{self, Bound, ListenerContext};
 use bytes::Bytes;
+use component::{Component, PrepareError, Prepared, Role};
+use config::Config;
 use config::RemoteWriteReceiver;
 use http::{Request, Response};
 use http_body_util::Full;
@@ -42,6 +45,7 @@ use store::Store;
 use store::intake::{IncomingFrame, Intake, Refusal, RefusalClass, RefusalReason};
 use telemetry::now_ns;
 use telemetry::source::Source;
+use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 const SOURCE: Source = Source::RemoteWrite;
@@ -70,16 +74,6 @@ impl RemoteWriteState {
             self.repeats.recover(&metrics.log);
         }
     }
-}
-
-/// Opens the listener. It is not generic, so that HTTP is compiled with this crate and its optimisation level.
-pub fn bind(
-    config: &RemoteWriteReceiver,
-    state: RemoteWriteState,
-    store: Store,
-    shared: &ListenerContext,
-) -> Result<Bound, BindError> {
-    bind_to(config, state, store, shared)
 }
 
 fn bind_to(
@@ -261,4 +255,36 @@ impl<I: Intake> Receiver<I> {
 fn try_later(reason: RefusalReason, message: &str, records: u32) -> RequestError {
     let refusal = Refusal { class: RefusalClass::Unavailable, reason, message: message.to_owned(), retry_after: None };
     RequestError::Refused(refusal, records)
+}
+
+/// The section `receive.remote_write`.
+#[derive(PartialEq)]
+pub(crate) struct RemoteWriteSettings(RemoteWriteReceiver);
+
+impl RemoteWriteSettings {
+    pub(crate) fn of(config: &Config) -> Option<RemoteWriteSettings> {
+        config.receive.remote_write.clone().map(RemoteWriteSettings)
+    }
+}
+
+impl Component for RemoteWriteSettings {
+    type Services = (ListenerServices, RemoteWriteState);
+    const ROLE: Role = Role::Listener;
+
+    fn name(&self) -> String {
+        "receive.remote_write".to_owned()
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        vec![Source::RemoteWrite]
+    }
+
+    fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let (services, state) = services;
+        let bound = bind_to(&self.0, state.clone(), services.store.clone(), &services.context)?;
+        Ok(services.serve(bound, stop, |local| component::Endpoint {
+            remark: " (remote write)",
+            ..local.endpoint(local.url() + PATH, "Prometheus")
+        }))
+    }
 }

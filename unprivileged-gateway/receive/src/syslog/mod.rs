@@ -20,10 +20,13 @@ mod udp;
 #[cfg(test)]
 mod tests;
 
+use crate::listener::ListenerServices;
 use crate::listener::{self, Bound, ListenerContext, LocalAddress, Stop};
 use append::Appender;
 use batch::Encoder;
 use collector::Collector;
+use component::{Component, PrepareError, Prepared, Role};
+use config::Config;
 use config::{Listener, SyslogReceiver};
 use futures_util::FutureExt;
 use futures_util::future::{OptionFuture, join};
@@ -87,7 +90,12 @@ pub fn bind(
         let stop = stop.shared();
         let is_read = CancellationToken::new();
         let serve = |bound: Option<Bound>| OptionFuture::from(bound.map(|bound| bound.serve(stop.clone().boxed())));
-        let reading = join(serve(udp), serve(tcp)).map(|_| is_read.cancel());
+        let read = |bound: Option<Bound>| {
+            let is_used = bound.is_some();
+            let stop = stop.clone();
+            serve(bound).map(move |_| assert!(!is_used || stop.peek().is_some(), "the thread of an address has ended"))
+        };
+        let reading = join(read(udp), read(tcp)).map(|_| is_read.cancel());
         let grace_over = stop.clone().then(tokio::time::sleep).shared();
         tokio::select! {
             _ = join(reading, appender.run(&is_read, grace_over.clone())) => {}
@@ -97,13 +105,43 @@ pub fn bind(
     }))
 }
 
-/// Returns the addresses of the syslog listeners among `listeners` for display, or `None` if there are none.
-pub fn urls(listeners: &[LocalAddress]) -> Option<String> {
-    let url = |local: &LocalAddress| match (local.is_udp, local.is_tls) {
-        (true, _) => format!("udp://{}", local.address),
-        (false, true) => format!("tls://{}", local.address),
-        (false, false) => format!("tcp://{}", local.address),
+/// One entry of `receive.syslog`.
+#[derive(PartialEq)]
+pub(crate) struct SyslogSettings {
+    name: String,
+    receiver: SyslogReceiver,
+}
+
+impl SyslogSettings {
+    pub(crate) fn of(config: &Config) -> impl Iterator<Item = SyslogSettings> {
+        config.receive.syslog.clone().into_iter().map(|(name, receiver)| SyslogSettings { name, receiver })
+    }
+}
+
+impl Component for SyslogSettings {
+    type Services = ListenerServices;
+    const ROLE: Role = Role::Listener;
+
+    fn name(&self) -> String {
+        format!("receive.syslog.{}", self.name)
+    }
+
+    fn sources(&self) -> Vec<Source> {
+        vec![SOURCE]
+    }
+
+    fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let store = &services.store;
+        let bound = bind(&self.name, &self.receiver, store.clone(), store.telemetry().clone(), &services.context)?;
+        Ok(services.serve(bound, stop, |local| local.endpoint(url(local), "syslog")))
+    }
+}
+
+fn url(local: &LocalAddress) -> String {
+    let scheme = match (local.is_udp, local.is_tls) {
+        (true, _) => "udp",
+        (false, true) => "tls",
+        (false, false) => "tcp",
     };
-    let urls: Vec<String> = listeners.iter().filter(|local| local.source == SOURCE).map(url).collect();
-    (!urls.is_empty()).then(|| urls.join(", "))
+    format!("{scheme}://{}", local.address)
 }

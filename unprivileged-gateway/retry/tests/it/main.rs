@@ -9,7 +9,6 @@ mod oracle;
 mod request;
 mod scenario;
 mod targeted;
-mod tenants;
 mod world;
 
 use scenario::Scenario;

@@ -14,15 +14,15 @@ use telemetry::Telemetry;
 use telemetry::source::Source;
 
 /// Fetches profiles into the WAL.
-pub(super) struct Puller<I> {
-    pub(super) client: Client,
-    pub(super) intake: I,
-    pub(super) telemetry: Telemetry,
+pub(crate) struct Puller<I> {
+    pub(crate) client: Client,
+    pub(crate) intake: I,
+    pub(crate) telemetry: Telemetry,
 }
 
 /// A target's state from one profile to the next.
 #[derive(Default)]
-pub(super) struct PullState {
+pub(crate) struct PullState {
     connection: TargetConnection,
     before: PreviousProfile,
 }

@@ -10,7 +10,7 @@ use metrics::relabel::Rules;
 use model::labels::Labels;
 use std::sync::Arc;
 
-pub(super) fn jobs(config: &Pull) -> Jobs {
+pub(crate) fn jobs(config: &Pull) -> Jobs {
     let mut jobs = Jobs::new();
     for profile in types(config) {
         for (name, program) in &config.listed {

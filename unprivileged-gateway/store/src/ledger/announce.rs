@@ -59,7 +59,7 @@ impl Ledger {
     }
 
     pub(super) fn announce_failure(&self, text: &str, is_refusal: bool) {
-        if !self.announced.lock().outages.failed(is_refusal, Instant::now()) {
+        if !self.announced.lock().outages.failed(is_refusal, telemetry::now()) {
             return;
         }
         let destination = &self.id;
@@ -76,7 +76,7 @@ impl Ledger {
     }
 
     pub(super) fn announce_success(&self) {
-        let line = self.announced.lock().outages.succeeded(Instant::now());
+        let line = self.announced.lock().outages.succeeded(telemetry::now());
         if let Some(line) = line {
             self.log_outage(line);
         }

@@ -2,26 +2,29 @@
 //!
 //! Invariant: accepted = sent + waiting + quarantined + dropped + damaged + unwanted in every snapshot, since the
 //! cursor and the counts move under one lock (`telemetry::Destination`) that a snapshot takes too. Counts are not kept
-//! across restarts: `accepted` begins with the recovered backlog.
+//! across restarts: `accepted` begins with the records of the recovered backlog that were not counted yet.
 
 mod announce;
+mod credit;
 mod log_schedule;
+mod reading;
 mod step;
 
-pub use step::{Counts, CursorStep};
+pub use reading::{Counted, Reading};
+pub use step::{Counts, CursorStep, Outcome};
 
 use crate::SignalLog;
 use announce::Announced;
 use model::signal::Signal;
 use model::sort::CompactSort;
 use parking_lot::Mutex;
+use reading::CurrentReader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use telemetry::{
-    BacklogTotals, DestinationState, FinishedRecords, LastError, LedgerSnapshot, RecordsAndBytes, Request, now_ns,
-    unix_ms,
+    BacklogTotals, DestinationState, LastError, LedgerSnapshot, RecordsAndBytes, Request, now_ns, unix_ms,
 };
 use telemetry::{FailingTenant, Refusal, Rejection, Suspects};
 use wal::{DestinationId, Log};
@@ -34,6 +37,8 @@ pub const MAX_AGE: &str = "max_age";
 pub const QUARANTINE_FULL: &str = "quarantine_full";
 /// The rule for records that a destination with `intake: false` does not get.
 pub const INTAKE_OFF: &str = "intake_off";
+/// The rule under which a destination that is no longer configured loses its oldest records when the WAL fills.
+pub const NOT_CONFIGURED: &str = "not_configured";
 
 /// The maximum stored length of a backend's error text or a sender's name.
 const TEXT_BYTES_MAX: usize = 2_048;
@@ -95,6 +100,8 @@ pub struct Ledger {
     log: Log,
     /// The WAL's cumulative record count when counting began, minus the backlog at that time.
     base: u64,
+    /// The records that were counted under a second outcome after a reload, and so are accepted twice.
+    recounted: AtomicU64,
     /// The records that each stage of `process` had dropped when counting began.
     processed: BTreeMap<String, u64>,
     account: Arc<telemetry::Destination>,
@@ -105,54 +112,42 @@ pub struct Ledger {
     floors: [AtomicU64; DropRule::ALL.len()],
     /// Records beyond the cursor that are already counted.
     ahead: AtomicU64,
+    reader: Mutex<CurrentReader>,
+    /// The last time at which the delivery loop did something, or the later one for which it has planned an attempt.
+    active_until: Mutex<Instant>,
 }
 
 impl Ledger {
-    /// Creates a ledger that starts with the current backlog of `id` in `log`.
+    /// Creates a ledger that starts with the current backlog of `id` in `log`, without the records that are `counted`.
     pub fn new(
         id: DestinationId,
         signal: Signal,
         log: &Log,
         account: Arc<telemetry::Destination>,
         processed: BTreeMap<String, u64>,
+        counted: Counted,
     ) -> Ledger {
         let stats = log.stats();
         let waiting = stats.destinations.iter().find(|d| d.id == id).map_or(0, |d| d.waiting.items);
-        let base = stats.items.saturating_sub(waiting);
+        let passed = stats.items.saturating_sub(waiting);
+        let ahead = counted.records.saturating_sub(passed).min(waiting);
         Ledger {
             id,
             signal,
             shard: wal::split_shard_name(log.name()).1,
             log: log.clone(),
-            base,
+            base: passed + ahead,
+            recounted: AtomicU64::default(),
             processed,
             account,
             health: Mutex::default(),
             announced: Mutex::default(),
             set_aside: AtomicBool::default(),
             floors: Default::default(),
-            ahead: AtomicU64::default(),
+            ahead: ahead.into(),
+            reader: Mutex::new(CurrentReader::after(counted.upto)),
+            active_until: Mutex::new(telemetry::now()),
         }
-    }
-
-    /// Advances the cursor and the counts together.
-    pub fn pass(&self, log: &Log, step: &CursorStep) {
-        let quarantined: Vec<(&str, RecordsAndBytes)> =
-            step.counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
-        let dropped: Vec<(&str, u64)> = step.counts.dropped.iter().map(|(rule, records)| (*rule, *records)).collect();
-        let settled = FinishedRecords {
-            sent: step.counts.sent,
-            sent_bytes: step.counts.bytes,
-            quarantined: &quarantined,
-            dropped: &dropped,
-            damaged: step.counts.damaged,
-            unwanted: step.counts.unwanted,
-            cut: step.counts.cut,
-        };
-        self.account.record_finished(self.signal, &settled, || {
-            self.ahead.store(step.ahead, Ordering::Relaxed);
-            log.advance(&self.id, step.seq, step.items, step.sent_upto);
-        });
     }
 
     /// Returns a consistent snapshot over all `shards` of this signal. `processed` has the records that each stage of
@@ -179,14 +174,14 @@ impl Ledger {
         let stats = log.stats();
         let Some(d) = stats.destinations.into_iter().find(|d| d.id == self.id) else { return };
         let age = d.waiting.oldest_appended_at.map_or(0, |at| now_ns().saturating_sub(at));
-        totals.accepted += stats.items.saturating_sub(self.base);
+        totals.accepted += stats.items.saturating_sub(self.base) + self.recounted.load(Ordering::Relaxed);
         totals.waiting.records += d.waiting.items.saturating_sub(self.ahead.load(Ordering::Relaxed));
         totals.waiting.bytes += d.waiting.bytes;
         totals.waiting.oldest_age_s = totals.waiting.oldest_age_s.max(Duration::from_nanos(age).as_secs_f64());
     }
 
     /// Returns the backlog of this shard.
-    fn backlog(&self) -> RecordsAndBytes {
+    pub(crate) fn backlog(&self) -> RecordsAndBytes {
         let waiting = self.log.waiting(&self.id);
         let records = waiting.items.saturating_sub(self.ahead.load(Ordering::Relaxed));
         RecordsAndBytes { records, bytes: waiting.bytes }
@@ -196,8 +191,19 @@ impl Ledger {
         &self.account
     }
 
+    /// Notes that the delivery loop makes an attempt now, or after a pause that it has chosen.
+    pub fn acts_in(&self, pause: Duration) {
+        let mut active_until = self.active_until.lock();
+        *active_until = (*active_until).max(telemetry::now() + pause);
+    }
+
+    pub(crate) fn active_until(&self) -> Instant {
+        *self.active_until.lock()
+    }
+
     /// Records a completed request, whatever its outcome.
     pub fn requested(&self, request: Request) {
+        self.acts_in(Duration::ZERO);
         self.account.request(request);
     }
 
@@ -215,6 +221,7 @@ impl Ledger {
     fn record_failure(&self, state: DestinationState, mut text: String, pause: Duration) {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         self.account.retried(self.signal);
+        self.acts_in(pause);
         let is_refusal = state == DestinationState::Refused;
         self.announce_failure(&text, is_refusal);
         let now_ms = unix_ms();
@@ -284,7 +291,7 @@ impl Ledger {
             known.from = truncated(from);
             health.last_error = Some(LastError { at_ms, text: truncated(text) });
         }
-        self.announce_rejections(&self.health(), Instant::now());
+        self.announce_rejections(&self.health(), telemetry::now());
     }
 
     /// Sets the records that the destination currently fails on.

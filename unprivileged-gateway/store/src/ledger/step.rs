@@ -1,80 +1,91 @@
-//! What a delivery loop reports to its ledger: a step of the cursor, with the outcomes of the finished records.
+//! What a reader of the WAL reports to its ledger: a step of the cursor, with the outcomes of the finished records.
 //!
-//! Invariant: each record is counted under exactly one outcome.
+//! Invariant: each record is counted under exactly one outcome, and no outcome is the remainder of the others.
 
 use std::collections::BTreeMap;
 use telemetry::RecordsAndBytes;
 
-/// The number of a batch's records with each outcome. `bytes` is the size on the wire.
+/// What has happened to a record. A later variant is worse than an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    /// The destination does not need the record.
+    Unwanted,
+    /// The record was finished before a reload or a restart.
+    Earlier,
+    /// The destination has confirmed the record.
+    Sent,
+    /// The record was dropped under this rule, such as `intake_off` or `max_age`.
+    Dropped(&'static str),
+    Damaged,
+    /// The record was quarantined for this reason.
+    Quarantined(&'static str),
+}
+
+/// The number of records with each outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// The batch's records minus those with another outcome. `CursorTracker::step` fills it in.
     pub sent: u64,
+    pub earlier: u64,
     pub quarantined: BTreeMap<&'static str, RecordsAndBytes>,
     pub damaged: u64,
-    /// The records that the destination's `where` does not select.
     pub unwanted: u64,
-    /// The dropped records by rule, such as `intake_off` or `max_age`.
     pub dropped: BTreeMap<&'static str, u64>,
     /// The number of truncated lines. They are also counted under their outcome.
     pub cut: u64,
+    /// The size of the confirmed requests.
     pub bytes: u64,
 }
 
 impl Counts {
-    pub(crate) fn records(&self) -> u64 {
+    pub fn of(outcome: Outcome, records: u64) -> Counts {
+        let mut counts = Counts::default();
+        counts.add(outcome, records, 0);
+        counts
+    }
+
+    /// `bytes` is the size in a request or in the quarantine. The other outcomes have none.
+    pub fn add(&mut self, outcome: Outcome, records: u64, bytes: u64) {
+        match outcome {
+            _ if records == 0 && bytes == 0 => {}
+            Outcome::Unwanted => self.unwanted += records,
+            Outcome::Earlier => self.earlier += records,
+            Outcome::Sent => {
+                self.sent += records;
+                self.bytes += bytes;
+            }
+            Outcome::Dropped(rule) => *self.dropped.entry(rule).or_default() += records,
+            Outcome::Damaged => self.damaged += records,
+            Outcome::Quarantined(reason) => {
+                let total = self.quarantined.entry(reason).or_default();
+                total.records += records;
+                total.bytes += bytes;
+            }
+        }
+    }
+
+    /// Returns the number of records with any outcome.
+    pub fn records(&self) -> u64 {
         let quarantined: u64 = self.quarantined.values().map(|loss| loss.records).sum();
-        self.sent + quarantined + self.dropped.values().sum::<u64>() + self.damaged + self.unwanted
-    }
-
-    pub fn sent(bytes: u64) -> Counts {
-        Counts { bytes, ..Counts::default() }
-    }
-
-    pub fn damaged(records: u64) -> Counts {
-        Counts { damaged: records, ..Counts::default() }
-    }
-
-    pub fn unwanted(records: u64) -> Counts {
-        Counts { unwanted: records, ..Counts::default() }
-    }
-
-    pub fn dropped(rule: &'static str, records: u64) -> Counts {
-        let dropped = if records > 0 { [(rule, records)].into() } else { BTreeMap::new() };
-        Counts { dropped, ..Counts::default() }
-    }
-
-    pub fn quarantined(reason: &'static str, records: u64, bytes: u64) -> Counts {
-        Counts { quarantined: [(reason, RecordsAndBytes { records, bytes })].into(), ..Counts::default() }
+        self.sent + self.earlier + quarantined + self.dropped.values().sum::<u64>() + self.damaged + self.unwanted
     }
 }
 
-impl std::ops::AddAssign for Counts {
-    fn add_assign(&mut self, other: Counts) {
-        self.sent += other.sent;
-        self.damaged += other.damaged;
-        self.unwanted += other.unwanted;
-        for (rule, records) in other.dropped {
-            *self.dropped.entry(rule).or_default() += records;
-        }
-        self.cut += other.cut;
-        self.bytes += other.bytes;
-        for (reason, loss) in other.quarantined {
-            let total = self.quarantined.entry(reason).or_default();
-            total.records += loss.records;
-            total.bytes += loss.bytes;
-        }
-    }
-}
-
-/// A step of the cursor: everything below `seq` is finished, everything below `sent_upto` has been sent.
+/// A step of the cursor: everything below `seq` is finished, and everything below `sent_upto` has been sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CursorStep {
     pub seq: u64,
     pub sent_upto: u64,
+    /// The number of records that the cursor passes.
     pub items: u64,
-    /// The outcomes of newly finished records, whether or not the cursor has passed them.
+    /// The outcomes of newly finished records, whether or not the cursor passes them.
     pub counts: Counts,
-    /// Records beyond the cursor that are already counted, and so are no longer part of the backlog.
-    pub ahead: u64,
+}
+
+impl CursorStep {
+    /// Extends the step over `items` records in the frames below `end`. The caller counts their outcomes.
+    pub fn extend(&mut self, end: u64, items: u64) {
+        self.seq = end;
+        self.sent_upto = end;
+        self.items += items;
+    }
 }

@@ -71,7 +71,7 @@ impl FileParsers {
         let settings = Settings { format: Format::None, unwrap: true, ..Settings::default() };
         let unwrapping = Parser::new("logs.docker", &settings, &[], &mut budget).ok().map(Arc::new);
         let edges = config.send.all().filter(|(_, to)| to.kind() == DestinationKind::Edge);
-        let mut routes = edges.filter_map(|(_, to)| Route::new(&to.route()?, Signal::Logs).ok());
+        let mut routes = edges.filter_map(|(_, to)| Route::new(&to.routing().route()?, Signal::Logs).ok());
         let settings = routes.any(|route| route.reads_lines()).then_some(Settings { unwrap: false, ..settings });
         let splitting = settings.and_then(|settings| Parser::new("send.edge", &settings, &[], &mut budget).ok());
         let splitting = splitting.map(Arc::new);

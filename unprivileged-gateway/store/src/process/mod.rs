@@ -24,6 +24,7 @@ use pods::PodIndex;
 use process::{Action, Exceeded, Hasher, LABEL_VALUES_MAX, Stage, StagePipeline, StageSignal, Tally};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use telemetry::Telemetry;
@@ -224,10 +225,12 @@ fn hasher(key: Option<&Path>) -> std::io::Result<Hasher> {
     let Some(path) = key else {
         return Ok(Hasher(Arc::new(move |text| number(ring::digest::digest(&ring::digest::SHA256, text).as_ref()))));
     };
-    let mut key = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| std::io::Read::read_to_end(&mut std::io::Read::take(file, KEY_BYTES_MAX), &mut key))
-        .map_err(|e| std::io::Error::new(e.kind(), format!("{}: {e}", path.display())))?;
+    let key = config::slow_file::access(path, |path| {
+        let mut key = Vec::new();
+        std::fs::File::open(path)?.take(KEY_BYTES_MAX).read_to_end(&mut key)?;
+        Ok(key)
+    });
+    let key = key.map_err(|e| std::io::Error::new(e.kind(), format!("{}: {e}", path.display())))?;
     if key.is_empty() {
         return Err(std::io::Error::other(format!("{} is empty; write 32 random bytes into it", path.display())));
     }

@@ -125,7 +125,7 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
         });
     };
     if let Some(text) = sample.parse {
-        *logs = std::mem::take(logs).without_parsers();
+        logs.remove_source_parsers();
         logs.parse = Some(Parse::read(text).map_err(|why| SampleError::Settings { why })?);
     }
     for proces in &mut config.process {

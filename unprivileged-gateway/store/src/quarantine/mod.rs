@@ -14,7 +14,7 @@ pub use frames::quarantine::{Header, Markers, Summary, open, quarantine_start};
 pub use purge::{PURGED, preview_purge};
 pub use resolve::{Resolver, Selection, StoredItem, unresolved};
 
-use crate::Committer;
+use crate::commit::{CommitSettings, Committer};
 use crate::intake::{Refusal, RefusalClass, RefusalReason};
 use bytes::Bytes;
 use config::Config;
@@ -134,7 +134,16 @@ pub struct QuarantineLog(Arc<Inner>);
 impl QuarantineLog {
     /// Starts the commit thread of `log`, in which [`QuarantineLog::retaining_destination`] must be registered.
     pub fn start(log: wal::Log, node: &str, window: Duration, telemetry: Telemetry) -> std::io::Result<QuarantineLog> {
-        let committer = Committer::start(QUARANTINE, log.clone(), window, telemetry.clone(), Arc::default())?;
+        QuarantineLog::with_commits(log, node, CommitSettings::new(window), telemetry)
+    }
+
+    pub(crate) fn with_commits(
+        log: wal::Log,
+        node: &str,
+        commits: CommitSettings,
+        telemetry: Telemetry,
+    ) -> std::io::Result<QuarantineLog> {
+        let committer = Committer::start(QUARANTINE, log.clone(), commits, telemetry.clone())?;
         Ok(QuarantineLog(Arc::new(Inner {
             log,
             summary: Mutex::default(),
@@ -152,6 +161,10 @@ impl QuarantineLog {
 
     pub fn log(&self) -> &wal::Log {
         &self.0.log
+    }
+
+    pub fn committer(&self) -> &Committer {
+        &self.0.committer
     }
 
     pub fn stop(&self) {

@@ -3,7 +3,6 @@
 //! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`]
 //! appends an empty one, so the result depends on the WAL alone.
 
-use crate::destinations_of;
 use crate::frame_codec::{self, DecodedFrame};
 use bytes::Bytes;
 use config::Config;
@@ -13,7 +12,6 @@ use logs::file::LogFileInfo;
 use logs::record::{Line, stored};
 use model::Malformed;
 use model::envelope::{self, FrameKind, IntakeMetadata};
-use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wal::{Codec, Frame, FrameOrigin, Log, NewFrame};
@@ -22,16 +20,19 @@ use wal::{Codec, Frame, FrameOrigin, Log, NewFrame};
 pub const OTLP_LINE_BYTES: usize = 1 << 20;
 /// Lines are assembled to slightly more than the destination's limit, so that the encoder can detect truncation.
 const BEYOND_LIMIT_BYTES: usize = 8;
-/// The unfinished lines of all destinations may use the memory budget divided by this number.
+/// The unfinished lines of one reader may use the memory budget divided by this number.
 const OPEN_BUDGET_DIVISOR: u64 = 8;
 /// The minimum memory for one destination's unfinished lines.
 const OPEN_BYTES_MIN: u64 = 256 << 10;
 
-/// Returns an assembler for a destination that limits lines to `line_bytes`.
-pub fn assembler(config: &Config, line_bytes: usize) -> LineAssembler {
-    let readers = destinations_of(config, Signal::Logs).len();
-    let space = (config.memory.budget / OPEN_BUDGET_DIVISOR / readers.max(1) as u64).max(OPEN_BYTES_MIN);
-    LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(space).unwrap_or(usize::MAX))
+/// Returns the memory for the unfinished lines of one reader.
+pub fn open_line_bytes(config: &Config) -> usize {
+    usize::try_from((config.memory.budget / OPEN_BUDGET_DIVISOR).max(OPEN_BYTES_MIN)).unwrap_or(usize::MAX)
+}
+
+/// Returns an assembler for a reader that limits lines to `line_bytes`.
+pub fn assembler(open_line_bytes: usize, line_bytes: usize) -> LineAssembler {
+    LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), open_line_bytes)
 }
 
 pub fn labels(config: &Config) -> Arc<FileLabels> {
@@ -78,6 +79,11 @@ impl<'a> Chunk<'a> {
     /// Returns the payload if it is an OTLP request.
     pub fn otlp(&self) -> Option<&Bytes> {
         (self.decoded.kind == FrameKind::OtlpLogs).then_some(&self.decoded.raw)
+    }
+
+    /// Whether its records are lines of a file, which are counted differently once they are assembled.
+    pub fn has_lines(&self) -> bool {
+        matches!(self.decoded.kind, FrameKind::LogChunk | FrameKind::LogRecords)
     }
 
     /// Passes lines to `take` until it returns `false`. Returns `true` if lines may remain; then call again with the
@@ -165,7 +171,7 @@ impl IdleLineTimer {
     pub fn due(&mut self, assembler: &LineAssembler) -> Option<Instant> {
         let oldest = assembler.oldest();
         if self.since.map(|(at, _)| at) != oldest {
-            self.since = oldest.map(|at| (at, Instant::now()));
+            self.since = oldest.map(|at| (at, telemetry::now()));
         }
         self.since.map(|(_, seen)| seen + Duration::from_nanos(OPEN_NS))
     }
@@ -189,6 +195,6 @@ impl IdleLineTimer {
         if let Err(e) = log.append(frame) {
             tracing::debug!(error = %e, "failed to append the idle marker for an unfinished line");
         }
-        self.since = Some((oldest, Instant::now()));
+        self.since = Some((oldest, telemetry::now()));
     }
 }

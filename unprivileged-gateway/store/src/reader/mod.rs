@@ -1,8 +1,9 @@
 //! Helpers for every delivery loop: cancelling work at shutdown, and quarantining records before a cursor passes them.
 
-pub mod cursor_tracker;
 pub mod file_lines;
+pub mod progress;
 pub mod router;
+pub mod stall;
 
 use crate::intake::RefusalReason;
 use crate::{Ledger, QuarantineItem, QuarantineLog};
@@ -10,6 +11,8 @@ use retry::Backoff;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
+/// The number of WAL bytes that are read per batch.
+pub const BATCH_BYTES: usize = 1 << 20;
 /// How long a push in flight may continue after the stop signal, so that its response still moves the cursor.
 const GRACE: Duration = Duration::from_secs(1);
 const CHECK_SPACE_EVERY: Duration = Duration::from_secs(1);
@@ -22,6 +25,7 @@ pub async fn unless_stopped<T>(stop: &CancellationToken, work: impl Future<Outpu
         tokio::time::sleep(GRACE).await;
     };
     tokio::select! {
+        biased;
         done = work => Some(done),
         () = too_long => None,
     }

@@ -4,12 +4,12 @@
 //! The lines of a file become whole records here, so none of the results depends on another frame. Released
 //! records are routed without the conditions of `release_ignores`.
 
-use super::file_lines::{self, Chunk};
+use super::file_lines::Chunk;
 use crate::enrich::profiles::labels_of_query;
 use crate::frame_codec::{self, DecodedFrame};
 use crate::recipient;
 use bytes::Bytes;
-use config::{Config, DestinationRef};
+use config::Routing;
 use logs::chunk::FileLabels;
 use logs::chunk::join::LineAssembler;
 use logs::file::{LogFileInfo, Pairs};
@@ -18,14 +18,28 @@ use model::envelope::{self, FrameKind, IntakeMetadata, QUERY};
 use model::file_roots;
 use model::signal::Signal;
 use process::StageSignal;
-use process::route::RouteError;
-use process::route::{FrameFields, Route, Routed, Target};
+use process::route::{AllTenants, FrameFields, Recipients, Route, RouteError, Routed, Target};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wal::{Codec, DestinationId, Frame};
 
-/// The frames of each target, in order. Those of [`Target::Unwanted`] are only good for their number of records.
-pub type Split = BTreeMap<Target, Vec<Frame>>;
+/// The frames of each target, in order. Those that were not wanted are only good for their number of records.
+pub type Parts = BTreeMap<Target, Vec<Frame>>;
+
+/// The result of routing frames.
+#[derive(Default)]
+pub struct Split {
+    pub parts: Parts,
+    /// By how many the records of the parts exceed those of the frames. A line may have several pieces in the WAL, and
+    /// may end in a later frame.
+    pub surplus: i64,
+}
+
+impl Split {
+    fn add(&mut self, target: Target, frame: Frame) {
+        self.parts.entry(target).or_default().push(frame);
+    }
+}
 
 /// The invalid keys among a destination's conditions and tenants. The message is phrased as a clause.
 #[derive(Debug, thiserror::Error)]
@@ -52,18 +66,18 @@ pub struct Router {
 impl Router {
     /// Returns `None` if the destination gets all records under one tenant.
     pub fn new(
-        config: &Config,
         id: &DestinationId,
-        to: DestinationRef<'_>,
+        routing: &Routing,
+        files: &FileLabels,
         signal: Signal,
     ) -> Result<Option<Router>, InvalidRoute> {
-        let Some(settings) = to.route() else { return Ok(None) };
+        let Some(settings) = routing.route() else { return Ok(None) };
         let compile = |settings| Route::new(settings, signal).map_err(|errors| InvalidRoute { errors });
-        let release_settings = to.release_route();
+        let release_settings = routing.release_route();
         let route = compile(&settings)?;
         let release_route = release_settings.as_ref().map(compile).transpose()?;
         let default_tenant = settings.default_tenant;
-        let files = labels_for_conditions(config);
+        let files = labels_for_conditions(files);
         Ok(Some(Router { id: id.clone(), signal, route, release_route, default_tenant, files }))
     }
 
@@ -77,23 +91,35 @@ impl Router {
     }
 
     /// `assembler` holds the lines that are unfinished before the first frame.
-    pub fn split(&self, frames: &[Frame], assembler: &mut LineAssembler) -> Split {
-        let mut split = Split::new();
+    pub fn split(&self, frames: &[Frame], assembler: &mut LineAssembler) -> Parts {
+        let mut split = Split::default();
         for frame in frames {
-            let routed = match self.signal {
-                Signal::Logs if frame.is_done(&self.id) => None,
-                // A released frame closes no line of another frame, which would be routed as released too.
-                Signal::Logs if recipient::mark(frame.codec, &frame.payload).is_some() => Chunk::open(frame)
-                    .and_then(|chunk| self.logs(frame, &chunk, &mut assembler.new_empty(), &mut split)),
-                Signal::Logs => Chunk::open(frame).and_then(|chunk| self.logs(frame, &chunk, assembler, &mut split)),
-                _ => frame_codec::open(frame).ok().and_then(|decoded| self.request(frame, &decoded, &mut split)),
-            };
-            if routed.is_none() {
-                // The encoder skips this frame, or quarantines it with the reason why it cannot be read.
-                split.entry(Target::Tenant(self.default_tenant.clone())).or_default().push(frame.clone());
-            }
+            self.route(frame, assembler, &mut AllTenants::default(), &mut split);
         }
-        split
+        split.parts
+    }
+
+    /// Adds the parts of one frame to `split`.
+    pub fn route(
+        &self,
+        frame: &Frame,
+        assembler: &mut LineAssembler,
+        recipients: &mut dyn Recipients,
+        split: &mut Split,
+    ) {
+        let routed = match self.signal {
+            Signal::Logs if frame.is_done(&self.id) => None,
+            Signal::Logs => Chunk::open(frame).and_then(|chunk| {
+                // A released frame closes no line of another frame, which would be routed as released too.
+                let mut own = recipient::mark(frame.codec, &frame.payload).map(|_| assembler.new_empty());
+                self.logs(frame, &chunk, own.as_mut().unwrap_or(assembler), recipients, split)
+            }),
+            _ => frame_codec::open(frame).ok().and_then(|decoded| self.request(frame, &decoded, recipients, split)),
+        };
+        if routed.is_none() {
+            // The encoder skips this frame, or quarantines it with the reason why it cannot be read.
+            split.add(recipients.redirect(Target::Tenant(self.default_tenant.clone())), frame.clone());
+        }
     }
 
     /// Returns the wanted records of a frame for another gateway, which needs one frame for each sequence number.
@@ -122,7 +148,14 @@ impl Router {
         Some((intake_meta.source_name(FrameKind::LogChunk).into_owned(), labels_of(&self.files, &info)))
     }
 
-    fn logs(&self, frame: &Frame, chunk: &Chunk<'_>, assembler: &mut LineAssembler, split: &mut Split) -> Option<()> {
+    fn logs(
+        &self,
+        frame: &Frame,
+        chunk: &Chunk<'_>,
+        assembler: &mut LineAssembler,
+        recipients: &mut dyn Recipients,
+        split: &mut Split,
+    ) -> Option<()> {
         let DecodedFrame { kind, intake_meta, raw } = &chunk.decoded;
         let route = self.route_of(intake_meta);
         let whole = self.file_of(intake_meta).and_then(|(source, labels)| {
@@ -137,7 +170,7 @@ impl Router {
             };
             is_whole.then(|| if *kind == FrameKind::LogRecords { target } else { Target::Unwanted })
         });
-        let mut lines = Lines { router: self, frame, intake_meta, split, file: None };
+        let mut lines = Lines { router: self, frame, intake_meta, recipients, split, file: None };
         let mut take = |line: Line<'_>| {
             lines.add(&line);
             true
@@ -149,40 +182,51 @@ impl Router {
         };
         lines.finish();
         match whole {
-            Some(target) => split.entry(target).or_default().push(frame.clone()),
-            None if matches!(kind, FrameKind::LogChunk | FrameKind::LogRecords) => {}
-            None => return self.request(frame, &chunk.decoded, split),
+            Some(target) => split.add(recipients.redirect(target), frame.clone()),
+            None if chunk.has_lines() => split.surplus -= i64::from(frame.items),
+            None => return self.request(frame, &chunk.decoded, recipients, split),
         }
         Some(())
     }
 
     /// Routes a frame that holds a request or a profile. Returns `None` if it cannot be read.
-    fn request(&self, frame: &Frame, decoded: &DecodedFrame, split: &mut Split) -> Option<()> {
+    fn request(
+        &self,
+        frame: &Frame,
+        decoded: &DecodedFrame,
+        recipients: &mut dyn Recipients,
+        split: &mut Split,
+    ) -> Option<()> {
         let DecodedFrame { kind, intake_meta, raw } = decoded;
         let route = self.route_of(intake_meta);
         let fields = FrameFields { source: &intake_meta.source_name(*kind), sender_tenant: &intake_meta.tenant };
-        let otlp = |signal| route.otlp(signal, fields, raw, intake_meta).ok();
+        let mut otlp = |signal| route.otlp(signal, fields, raw, intake_meta, recipients).ok();
         let routed = match (route.of_frame(fields), kind) {
-            (Some(target), _) => Routed::Whole(target),
+            (Some(target), _) => Routed::Whole(recipients.redirect(target)),
             (_, FrameKind::OtlpLogs) => otlp(StageSignal::Logs)?,
             (_, FrameKind::OtlpTraces) => otlp(StageSignal::Traces)?,
             (_, FrameKind::OtlpMetrics) => otlp(StageSignal::Metrics)?,
-            (_, FrameKind::Series) => route.series(fields, raw),
-            (_, FrameKind::Pprof) => Routed::Whole(route.of_labels(fields, &intake_meta.enrichment)),
+            (_, FrameKind::Series) => route.series(fields, raw, recipients),
+            (_, FrameKind::Pprof) => {
+                Routed::Whole(recipients.redirect(route.of_labels(fields, &intake_meta.enrichment)))
+            }
             (_, FrameKind::PyroscopeIngest) => {
                 let (_, query) = intake_meta.enrichment.iter().find(|(key, _)| key == QUERY)?;
-                Routed::Whole(route.of_labels(fields, &labels_of_query(query)))
+                Routed::Whole(recipients.redirect(route.of_labels(fields, &labels_of_query(query))))
             }
             (_, FrameKind::LogChunk | FrameKind::LogRecords | FrameKind::Quarantined) => return None,
         };
         match routed {
-            Routed::Whole(target) => split.entry(target).or_default().push(frame.clone()),
+            Routed::Whole(target) => split.add(target, frame.clone()),
             Routed::Parts(parts) => {
                 let mut own = IntakeMetadata { resources: Default::default(), ..intake_meta.clone() };
                 for (target, part) in parts {
                     own.resources = part.resources;
-                    let payload = [envelope::header(*kind, &own), part.body].concat();
-                    split.entry(target).or_default().push(part_of(frame, payload, part.items));
+                    let mut payload = part.body;
+                    if !payload.is_empty() {
+                        payload = [envelope::header(*kind, &own), payload].concat();
+                    }
+                    split.add(target, part_of(frame, payload, part.items));
                 }
             }
         }
@@ -191,8 +235,8 @@ impl Router {
 }
 
 /// Conditions can match every label of a file, whichever of them its streams carry.
-pub(crate) fn labels_for_conditions(config: &Config) -> FileLabels {
-    FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() }
+pub(crate) fn labels_for_conditions(files: &FileLabels) -> FileLabels {
+    FileLabels { pods: Vec::new(), ..files.clone() }
 }
 
 /// Returns the labels and the metadata that all lines of a file share.
@@ -233,6 +277,7 @@ struct Lines<'a> {
     router: &'a Router,
     frame: &'a Frame,
     intake_meta: &'a IntakeMetadata,
+    recipients: &'a mut dyn Recipients,
     split: &'a mut Split,
     file: Option<FileLines>,
 }
@@ -243,9 +288,9 @@ struct FileLines {
     /// The metadata of the resulting frames, and the values of the fields that the lines share.
     intake_meta: IntakeMetadata,
     labels: Pairs,
-    /// The target of the lines that have none of their own.
-    target: Target,
-    /// The payload and the number of records of each target.
+    /// The target of the lines that have none of their own, once there is such a line.
+    target: Option<Target>,
+    /// The payload and the number of records of each target. The payload is empty if it is not wanted.
     parts: BTreeMap<Target, (Vec<u8>, u32)>,
 }
 
@@ -256,22 +301,32 @@ impl Lines<'_> {
         }
         let FileLines { intake_meta, labels, target, parts, .. } =
             self.file.get_or_insert_with(|| FileLines::new(self.router, self.intake_meta, &line.source));
+        let route = self.router.route_of(intake_meta);
         let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
-        let own = self.router.route_of(intake_meta).of_record(fields, labels, &line.record);
-        let target = own.as_ref().unwrap_or(target);
+        let own = route.of_record(fields, labels, &line.record).map(|own| self.recipients.redirect(own));
+        let target = match &own {
+            Some(own) => own,
+            None => target.get_or_insert_with(|| self.recipients.redirect(route.of_labels(fields, labels))),
+        };
         let (payload, items) = match parts.get_mut(target) {
             Some(part) => part,
-            None => parts.entry(target.clone()).or_insert((envelope::header(FrameKind::LogRecords, intake_meta), 0)),
+            None => {
+                let is_wanted = self.recipients.wants(target);
+                let header = if is_wanted { envelope::header(FrameKind::LogRecords, intake_meta) } else { Vec::new() };
+                self.recipients.note_copy(header.len());
+                parts.entry(target.clone()).or_insert((header, 0))
+            }
         };
         *items += 1;
-        if *target != Target::Unwanted {
+        self.split.surplus += 1;
+        if !payload.is_empty() {
             stored::write(payload, &line.record);
         }
     }
 
     fn finish(&mut self) {
         for (target, (payload, items)) in self.file.take().into_iter().flat_map(|file| file.parts) {
-            self.split.entry(target).or_default().push(part_of(self.frame, payload, items));
+            self.split.add(target, part_of(self.frame, payload, items));
         }
     }
 }
@@ -280,8 +335,6 @@ impl FileLines {
     fn new(router: &Router, closing: &IntakeMetadata, source: &Arc<LogFileInfo>) -> FileLines {
         let intake_meta = metadata_of_lines(closing, source);
         let labels = labels_of(&router.files, source);
-        let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
-        let target = router.route_of(&intake_meta).of_labels(fields, &labels);
-        FileLines { source: source.clone(), intake_meta, labels, target, parts: BTreeMap::new() }
+        FileLines { source: source.clone(), intake_meta, labels, target: None, parts: BTreeMap::new() }
     }
 }

@@ -19,7 +19,6 @@ use config::Config;
 use notes::Notes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
@@ -50,7 +49,7 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
-    pub(crate) fn open(storage: &Path) -> Releases {
+    pub(crate) fn open(storage: &wal::Directory) -> Releases {
         let (jobs, turn, is_closed) = Default::default();
         Releases { notes: Notes::open(storage), jobs, turn, is_closed }
     }

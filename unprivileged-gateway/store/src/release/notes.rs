@@ -9,17 +9,17 @@
 
 use super::{Recipient, is_copy};
 use crate::Store;
-use crate::reader::cursor_tracker::BATCH_BYTES;
+use crate::reader::BATCH_BYTES;
 use config::{Condition, Config};
 use model::signal::Signal;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
-use wal::{DestinationStats, Log, ReadError};
+use std::path::PathBuf;
+use std::sync::Arc;
+use wal::{DestinationStats, Directory, Disk, Durability, Log, ReadError};
 
 const FILE: &str = "releases.json";
 /// Copies with at most this many other frames between them share a range.
@@ -86,14 +86,16 @@ struct NotesFile {
 }
 
 pub(crate) struct Notes {
+    disk: Arc<dyn Disk>,
     path: PathBuf,
     state: Mutex<NotesFile>,
 }
 
 impl Notes {
-    pub(super) fn open(storage: &Path) -> Notes {
-        let path = storage.join(FILE);
-        let state = match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+    pub(super) fn open(storage: &Directory) -> Notes {
+        let path = storage.path().join(FILE);
+        let disk = storage.volume().disk("");
+        let state = match disk.read_file(FILE).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Ok(wals) => NotesFile { wals, ..NotesFile::default() },
             Err(error) if error.kind() == io::ErrorKind::NotFound => NotesFile::default(),
             Err(error) => {
@@ -104,19 +106,14 @@ impl Notes {
                 NotesFile { is_damaged: true, ..NotesFile::default() }
             }
         };
-        Notes { path, state: Mutex::new(state) }
+        Notes { disk, path, state: Mutex::new(state) }
     }
 
     fn save(&self, state: &mut NotesFile) -> io::Result<()> {
         if !state.is_unsaved {
             return Ok(());
         }
-        let new = self.path.with_added_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(&state.wals)?)?;
-        file.sync_all()?;
-        fs::rename(new, &self.path)?;
-        self.path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())?;
+        self.disk.replace_file(FILE, &serde_json::to_vec(&state.wals)?, Durability::Synced)?;
         state.is_unsaved = false;
         Ok(())
     }

@@ -8,7 +8,7 @@
 
 use super::ReleaseRequest;
 use crate::append::PUSH_REFUSED_FROM;
-use crate::reader::cursor_tracker::BATCH_BYTES;
+use crate::reader::BATCH_BYTES;
 use crate::reader::file_lines::{self, Chunk, OTLP_LINE_BYTES};
 use crate::reader::router::{labels_for_conditions, labels_of, metadata_of_lines};
 use crate::recipient::{addressee, mark};
@@ -96,7 +96,7 @@ pub(super) fn run(
     let row = |(id, _): &(DestinationId, _)| DestinationRelease { destination: id.to_string(), ..Default::default() };
     progress.send_modify(|response| response.destinations = destinations.iter().map(row).collect());
     let matcher = Matcher::new(&request.selection);
-    let files = labels_for_conditions(config);
+    let files = labels_for_conditions(&file_lines::labels(config));
     let finder = RecordFinder { matcher: &matcher, files: &files };
     let deadline = Instant::now() + TIME_MAX;
     for signal in [Signal::Traces, Signal::Logs] {
@@ -117,7 +117,7 @@ pub(super) fn run(
             let unsynced = (!request.is_dry_run).then(Vec::new);
             let writer = CopyWriter { store, runtime, shard, progress, unsynced, unsynced_bytes: 0 };
             let mut search = ShardSearch { finder, targets, writer, allowance, deadline };
-            search.run(file_lines::assembler(config, OTLP_LINE_BYTES))?;
+            search.run(file_lines::assembler(file_lines::open_line_bytes(config), OTLP_LINE_BYTES))?;
             allowance = search.allowance;
         }
     }
@@ -151,7 +151,7 @@ impl Target {
     ) -> Option<Target> {
         let signal = shard.signal;
         let has_ignored_field = to.common().release_ignores.iter().any(|field| route::has_field(signal, field));
-        let binding = to.release_route().filter(|_| has_ignored_field && to.signals().contains(&signal))?;
+        let binding = to.routing().release_route().filter(|_| has_ignored_field && to.signals().contains(&signal))?;
         let history = store.0.releases.notes.history(&shard.log, id.as_str());
         // A `where` of another version that cannot be compiled counts as one that has held nothing back.
         let compile = |settings| Route::new(&settings, signal).or(Route::new(&RouteSettings::default(), signal)).ok();

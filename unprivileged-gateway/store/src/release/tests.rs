@@ -8,6 +8,7 @@ use logs::chunk::join::LineAssembler;
 use model::envelope::{FileRef, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use process::route::Target;
+use std::path::Path;
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use wal::{DestinationId, Epoch, Frame, Log, NodeId};
@@ -91,7 +92,14 @@ impl Node {
     fn released(&self) -> Vec<String> {
         let to = self.config.send.find(self.id.as_str());
         let recipient = Recipient::new(&self.config, &self.id);
-        let router = Router::new(&self.config, &self.id, to.unwrap(), Signal::Logs).unwrap().unwrap();
+        let router = Router::new(
+            &self.id,
+            &to.unwrap().routing(),
+            &crate::reader::file_lines::labels(&self.config),
+            Signal::Logs,
+        )
+        .unwrap()
+        .unwrap();
         let mut frames = self.frames();
         let mut assembler = LineAssembler::new(0, 0);
         let mut lines = Vec::new();

@@ -22,6 +22,7 @@ pub(super) struct Marker {
 struct BackendState {
     markers: Vec<Marker>,
     statuses: HashMap<String, u16>,
+    connections: usize,
 }
 
 pub(super) struct Backend {
@@ -36,6 +37,7 @@ impl Backend {
         let state = backend.state.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
+                state.lock().connections += 1;
                 let state = state.clone();
                 std::thread::spawn(move || serve(stream, &state));
             }
@@ -50,6 +52,11 @@ impl Backend {
 
     pub(super) fn markers(&self) -> Vec<Marker> {
         self.state.lock().markers.clone()
+    }
+
+    /// Returns the number of connections that were ever opened.
+    pub(super) fn connections(&self) -> usize {
+        self.state.lock().connections
     }
 
     pub(super) fn count(&self) -> usize {

@@ -2,6 +2,7 @@
 //! other.
 
 mod backend;
+mod isolation;
 mod release;
 
 use crate::edge::Certificates;

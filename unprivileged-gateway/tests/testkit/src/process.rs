@@ -8,6 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 const LOG_TAIL_BYTES: usize = 4_000;
+/// The words with which a gateway logs that it has lost the outcome of records.
+const UNACCOUNTED: &str = "records have no outcome";
 
 /// A child process that is killed when dropped. If the test fails, the end of its log is printed.
 pub struct Process {
@@ -50,10 +52,16 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        if let Some(log) = self.log.as_ref().filter(|_| std::thread::panicking()) {
-            let bytes = fs::read(log).unwrap_or_default();
+        let Some(log) = &self.log else { return };
+        let bytes = fs::read(log).unwrap_or_default();
+        if std::thread::panicking() {
             let tail = String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(LOG_TAIL_BYTES)..]);
-            eprintln!("--- the end of {}:\n{tail}", log.display());
+            return eprintln!("--- the end of {}:\n{tail}", log.display());
+        }
+        // Every test that runs a gateway fails if its counter `unaccounted` has risen, even if it was killed later.
+        let text = String::from_utf8_lossy(&bytes);
+        if let Some(line) = text.lines().find(|line| line.contains(UNACCOUNTED)) {
+            panic!("{}: {line}", log.display());
         }
     }
 }

@@ -269,6 +269,24 @@ export interface Difference {
   search: string;
   value: string;
 }
+/** A part of the gateway that is started and restarted on its own. */
+export interface ComponentStatus {
+  listeners: ListenerStatus[];
+  /** Its name, which is usually the path of its section in the configuration. */
+  name: string;
+  /** Its last failure. It is absent while the component is healthy. */
+  problem?: string;
+  /** The number of attempts to start it again after a failure. */
+  restarts: number;
+  /** The sources under which its records are counted. */
+  sources: string[];
+}
+/** An address on which a component listens. */
+export interface ListenerStatus {
+  source: string;
+  /** What a sender must be given. */
+  url: string;
+}
 /** The active configuration with secrets masked, and the changes that have not been applied. */
 export interface ConfigResponse {
   explain: ConfigValue[];
@@ -396,7 +414,9 @@ export interface DestinationStatus {
   /** One line about what the destination is doing, with the bottleneck first. */
   summary: string;
   suspects: Suspects | null;
-  /** The records that the destination's `where` does not select. */
+  /** The records for which delivery has lost the outcome. They are also quarantined. It should be 0. */
+  unaccounted: number;
+  /** The records that the destination's `where` does not select, or that it has got from another member. */
   unwanted: number;
   url: string;
   waiting: Waiting;
@@ -505,6 +525,7 @@ export interface ErrorResponse {
 /** The gateway's current state. Counters begin at its start. */
 export interface StatusResponse {
   addresses: Addresses;
+  components: ComponentStatus[];
   config: ReloadStatus;
   /** The damage that was found in the WALs, by kind. */
   damage: { [k: string]: number };
@@ -730,7 +751,10 @@ export interface FleetResponse {
 export interface ForgetResponse {
   bytes: number;
   destination: string;
+  /** The WALs from which the destination was removed. With several nodes, each WAL has their sum. */
   logs: DroppedBacklog[];
+  /** The nodes that were asked, if `scope` has others than this one. */
+  nodes?: NodeAnswer[];
   records: number;
 }
 export interface HistoryResponse {

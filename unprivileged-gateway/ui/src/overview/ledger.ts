@@ -18,8 +18,11 @@ const count = (n: number | null, style = ''): Cell => ({
   style: n ? style : 'z',
 });
 const isDelayed = (d: DestinationStatus) => isStalled(d) || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
-const balance = (off: number): Cell =>
-  off ? { text: `off by ${format.int(off)}`, style: 'bad' } : { text: 'yes', style: 'z' };
+function balance(d: DestinationStatus): Cell {
+  if (d.unaccounted) return { text: `${format.int(d.unaccounted)} unaccounted`, style: 'bad' };
+  const off = unexplained(d);
+  return off ? { text: `off by ${format.int(off)}`, style: 'bad' } : { text: 'yes', style: 'z' };
+}
 
 const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | null) => Cell }[] = [
   { title: 'Accepted', cell: (d) => count(d.accepted) },
@@ -29,7 +32,7 @@ const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | n
   { title: 'Dropped', cell: (d) => count(d.dropped, d.given_up ? 'bad' : '') },
   { title: 'Damaged', cell: (d) => count(d.damaged, 'bad') },
   { title: 'Unwanted', cell: (d) => count(d.unwanted) },
-  { title: 'Balanced', cell: (d) => balance(unexplained(d)) },
+  { title: 'Balanced', cell: balance },
   { title: 'Refused (kept by sender)', cell: (_, refused) => count(refused, 'bad') },
 ];
 

@@ -23,7 +23,7 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use store::frame_codec::DecodedFrame;
-use store::reader::cursor_tracker::BATCH_BYTES;
+use store::reader::BATCH_BYTES;
 use store::reader::file_lines::Chunk;
 use store::release::is_copy;
 use wal::{Frame, Log};

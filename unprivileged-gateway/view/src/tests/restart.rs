@@ -66,7 +66,8 @@ async fn requests_and_calls_in_the_window_are_counted_once_after_a_restart() {
     let view = view();
     let stop = CancellationToken::new();
     store_trace(&store, 0, vec![request(4, "after")]).await;
-    let readers = reader::start(&config, &store, &view, &stop).unwrap();
+    let readers: Vec<_> =
+        reader::tasks(&config, &store, &view, &stop).into_iter().map(component::Task::spawn_thread).collect();
     store_trace(&store, 0, vec![request(5, "last")]).await;
     let page = testkit::eventually("the last request is counted", Duration::from_secs(30), || {
         view.service("orders", "last", unix_ms()).ok()

@@ -185,6 +185,22 @@ fn a_new_destination_counts_a_refused_frame_that_is_recovered() {
 }
 
 #[test]
+fn a_reader_does_not_pass_a_refused_frame_that_is_recovered() {
+    let disk = SimulatedDisk::new(1);
+    let (log, _) = open(&disk, 1);
+    log.register(&[destination("a")], 1).unwrap();
+    let mut reader = log.reader(1);
+    append(&log).unwrap();
+    for after in [1, 2] {
+        disk.arm(after, simulated_disk::Fault::Fail);
+    }
+    assert!(log.commit(2).is_err());
+    assert!(reader.read(usize::MAX).unwrap().frames.is_empty());
+    log.reopen(3).unwrap();
+    assert_eq!(reader.read(usize::MAX).unwrap().frames.len(), 1);
+}
+
+#[test]
 fn retained_segments_are_deleted_when_the_disk_is_full() {
     let disk = with_backlog(1, &[destination("a")]);
     let mut rng = Prng(2);

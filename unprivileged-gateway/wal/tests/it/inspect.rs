@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use wal::inspect::{Entry, Found, InspectError, Inspection, LocatedRecord, LogView};
 use wal::*;
 
@@ -24,7 +23,7 @@ fn open(directory: &Directory, name: &str) -> Log {
         segment_bytes: 64 << 10,
         ..LogOptions::new(name, directory.node(), directory.epoch(), space, nonce)
     };
-    Log::open(Arc::new(directory.disk(name).unwrap()), options, 0).unwrap().0
+    Log::open(directory.disk(name).unwrap(), options, 0).unwrap().0
 }
 
 fn destination(name: &str) -> Destination {
@@ -230,7 +229,7 @@ fn a_walk_from_a_number_begins_near_it() {
     let directory = directory(dir.path());
     let space = Space::new(1 << 30, &["logs"]);
     let options = LogOptions::new("logs", directory.node(), directory.epoch(), space, Box::new(numbers(3)));
-    let log = Log::open(Arc::new(directory.disk("logs").unwrap()), options, 0).unwrap().0;
+    let log = Log::open(directory.disk("logs").unwrap(), options, 0).unwrap().0;
     log.register(&[destination("a")], 1).unwrap();
     let payload = vec![7; 64 << 10];
     for i in 1..=100 {

@@ -28,7 +28,7 @@ tokio::task_local! {
 /// Jobs must be published to the returned outputs, which pass them on to `outputs` with their labels. `has_all_pods`
 /// tells whether pods of other nodes than `kubernetes.node` are watched.
 pub(super) fn start(
-    config: &config::Config,
+    config: &super::settings::WatchSettings,
     client: &Client,
     mut outputs: WatchOutputs,
     delays: RetryDelays,

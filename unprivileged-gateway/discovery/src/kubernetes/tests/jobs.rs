@@ -29,9 +29,9 @@ impl Scenario {
     async fn run(&mut self, namespaces: &[&str], scrape: Value) {
         self.watches.shutdown().await;
         let config = json!({ "kubernetes": { "api": self.api.url(), "namespaces": namespaces }, "scrape": scrape });
-        let config: Config = serde_json::from_value(config).unwrap();
+        let config: config::Config = serde_json::from_value(config).unwrap();
         let outputs = self.outputs.clone();
-        self.watches.spawn(async move { run(&config, outputs, clients(), short_delays()).await });
+        self.watches.spawn(async move { run(&WatchSettings::of(&config), outputs, clients(), short_delays()).await });
     }
 
     fn put(&self, kind: &str, namespace: &str, name: &str, spec: Value) {

@@ -3,6 +3,7 @@
 mod jobs;
 
 use super::*;
+use config::Config;
 use config::Kubernetes;
 use loadgen::kube::{Api, Options, generate};
 use loadgen::sink::fault::Fault;
@@ -70,7 +71,7 @@ impl WatchSetup {
         let outputs = WatchOutputs::default();
         let task_outputs = outputs.clone();
         let mut watches = tokio::task::JoinSet::new();
-        watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
+        watches.spawn(async move { run(&WatchSettings::of(&config), task_outputs, clients(), short_delays()).await });
         WatchSetup { api, outputs, _watches: watches }
     }
 
@@ -211,7 +212,7 @@ async fn unreachable_server_is_watched_once_it_appears() {
     let outputs = WatchOutputs::default();
     let task_outputs = outputs.clone();
     let mut watches = tokio::task::JoinSet::new();
-    watches.spawn(async move { run(&config, task_outputs, clients(), short_delays()).await });
+    watches.spawn(async move { run(&WatchSettings::of(&config), task_outputs, clients(), short_delays()).await });
     eventually_async("the server is unreachable", TIMEOUT, || {
         matches!(outputs.status.snapshot().reach, ApiState::Unreachable(_))
     })
@@ -285,7 +286,7 @@ async fn a_stalled_watch_is_reported_and_replaced() {
     let mut watches = tokio::task::JoinSet::new();
     let task_outputs = outputs.clone();
     let delays = RetryDelays { watch_seconds: 2, ..short_delays() };
-    watches.spawn(async move { run(&config, task_outputs, clients(), delays).await });
+    watches.spawn(async move { run(&WatchSettings::of(&config), task_outputs, clients(), delays).await });
     eventually_async("a bookmark is sent", TIMEOUT, || api.bookmarks() > 0).await;
     api.silence_watches();
     with_pod_a(&api);

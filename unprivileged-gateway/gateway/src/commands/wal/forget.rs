@@ -14,15 +14,25 @@ use store::operations::{ForgetError, is_configured, listed};
 use telemetry::now_ns;
 use wal::{DestinationId, Directory, DirectoryOptions, Log, LogOptions, Space};
 
-pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Result<ForgetResponse, Failure> {
+pub(super) fn forget(
+    source: Source,
+    loaded: &Loaded,
+    destination: &str,
+    all_nodes: bool,
+) -> Result<ForgetResponse, Failure> {
     let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
     match source {
         Source::Gateway(client) => {
-            let path = format!("wal/forget/{}", destination_path(destination));
+            let query = if all_nodes { "?scope=cluster" } else { "" };
+            let path = format!("wal/forget/{}{query}", destination_path(destination));
             client.post(&path, SHORT_TIMEOUT).map_err(|e| match e {
                 ClientError::Refused { status: 404 | 409, message, .. } => Failure(Exit::Failed, message),
                 e => unavailable(e),
             })
+        }
+        Source::Directory(_) if all_nodes => {
+            let text = "no gateway is running here, and --all-nodes needs one to reach the other nodes";
+            Err(Failure(Exit::Usage, text.to_owned()))
         }
         Source::Directory(inspection) => {
             if loaded.built_in() {
@@ -89,7 +99,7 @@ impl StoppedStorage {
         let disk = self.directory.disk(name).map_err(Failure::storage)?;
         let nonce = Box::new(|| fastrand::u64(..));
         let options = LogOptions::new(name, self.directory.node(), self.directory.epoch(), self.space.clone(), nonce);
-        Log::open(Arc::new(disk), options, now_ns()).map(|(log, _)| log).map_err(Failure::storage)
+        Log::open(disk, options, now_ns()).map(|(log, _)| log).map_err(Failure::storage)
     }
 }
 

@@ -104,10 +104,12 @@ fn perform(loaded: &Loaded, command: &WalCommand, out: &mut dyn Write, err: &mut
             if response.body.ok { Exit::Success } else { Exit::Failed }
         }
         WalCommand::Export { signal, output } => export::logs(&source, signal.as_deref(), output.as_deref(), out, err)?,
-        WalCommand::Forget { destination } => {
-            let response = forget::forget(source, loaded, destination)?;
+        WalCommand::Forget { destination, all_nodes } => {
+            let response = forget::forget(source, loaded, destination, *all_nodes)?;
             output::forgotten(&response, out)?;
-            return Ok(Exit::Success);
+            let is_unknown = response.logs.is_empty();
+            let has_failed = response.nodes.iter().any(|node| node.error.is_some());
+            return Ok(if is_unknown || has_failed { Exit::Failed } else { Exit::Success });
         }
         WalCommand::SetAside { destination } => {
             let response = source.post(&format!("set-aside/{}", destination_path(destination)))?;

@@ -148,6 +148,13 @@ pub(super) fn forgotten(response: &ForgetResponse, out: &mut dyn Write) -> io::R
             size(log.bytes)
         )?;
     }
+    if response.logs.is_empty() {
+        writeln!(out, "no node has removed {}", printable(&response.destination, TEXT_CHARS_MAX))?;
+    }
+    for node in &response.nodes {
+        let result = node.error.as_ref().map_or("done".to_owned(), |error| format!("failed: {error}"));
+        writeln!(out, "{}: {}", printable(&node.name, TEXT_CHARS_MAX), printable(&result, TEXT_CHARS_MAX))?;
+    }
     Ok(())
 }
 

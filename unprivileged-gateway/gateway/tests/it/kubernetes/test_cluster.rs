@@ -75,7 +75,9 @@ impl TestCluster {
         let names = net::dns::DnsResolver::system();
         let http = std::sync::Arc::new(scrape::client::Client::new(store::budget::Budget::new(1 << 20), names.clone()));
         let clients = discovery::LookupClients { http, names };
-        cluster._discovery.spawn(async move { kubernetes::run(&config, outputs, clients, short_delays()).await });
+        cluster._discovery.spawn(async move {
+            kubernetes::run(&kubernetes::WatchSettings::of(&config), outputs, clients, short_delays()).await
+        });
         Some(cluster)
     }
 

@@ -1,7 +1,8 @@
 //! A gateway without listeners. Tests append records to its store, and its destination sends them.
 
+use component::{Component, Task};
 use config::{FakeEnvironment, Request, load};
-use deliver::start;
+use deliver::{DeliveryServices, DeliverySettings};
 use metrics::series::SeriesWriter;
 use model::envelope::{FrameKind, IntakeMetadata};
 use model::signal::Signal;
@@ -83,7 +84,9 @@ impl SeriesSource {
         let store = Store::open(&loaded.config, Telemetry::new()).expect("the store opens");
         let stopped = CancellationToken::new();
         let stop = stopped.clone().drop_guard();
-        let threads = start::start(&loaded.config, &store, &stopped).expect("the destination starts");
+        let services = DeliveryServices::new(store.clone(), store::budget::Budget::new(loaded.config.memory.budget));
+        let prepare = |settings: DeliverySettings| settings.prepare(&services, &stopped).unwrap().tasks;
+        let threads = DeliverySettings::all(&loaded.config).flat_map(prepare).map(Task::spawn_thread).collect();
         // Skip any round that an earlier process may have started.
         let next = synced(dir).iter().map(|(_, round)| round + 2).max().unwrap_or(0);
         SeriesSource { store, stop, threads, synced: dir.join("synced"), next: AtomicU32::new(next) }

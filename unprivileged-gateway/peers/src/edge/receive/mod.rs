@@ -11,7 +11,10 @@ mod node_connections;
 mod node_owners;
 mod quarantine;
 mod session;
+mod settings;
 mod signal_receiver;
+
+pub use settings::{EdgeListenerServices, EdgeListenerSettings};
 
 use crate::cluster_auth::{self, CertificateError, ClusterAuth};
 use crate::orphans::OrphanedLogs;
@@ -159,7 +162,8 @@ impl Binder {
     pub fn bind(&self, config: &EdgeReceiver, parts: &Parts<'_>) -> Result<Listener, ListenError> {
         let failed = |source| ListenError::Bind { address: config.listen, source };
         let tls = tls::Server::load(&config.tls, &[ALPN])?;
-        let secret = std::fs::read(&config.tls.key_file).map_err(|e| ListenError::Unusable(e.to_string()))?;
+        let secret = config::slow_file::access(&config.tls.key_file, |path| std::fs::read(path));
+        let secret = secret.map_err(|e| ListenError::Unusable(e.to_string()))?;
         let server = transport::server(tls.current()).map_err(|e| ListenError::Unusable(e.to_string()))?;
         let mut state = self.0.lock();
         state.endpoints.retain(|(_, endpoint)| endpoint.strong_count() > 0);

@@ -12,7 +12,9 @@ use crate::cluster_auth::{ClusterAuth, Role};
 use crate::query::links::Registration;
 use crate::query::members;
 use crate::query::{Channel, Signals};
-use crate::wire::{GoAway, Hello, Message, Permission, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome};
+use crate::wire::{
+    GoAway, Hello, KeyProof, Message, Permission, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome,
+};
 use model::signal::Signal;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -70,8 +72,8 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
         return connection.close(REFUSED, b"expected Hello");
     };
     let names = certificate(&connection);
-    let slot = match admit(&context, &connection, &mut control, &hello, &names).await {
-        Ok(slot) => slot,
+    let (slot, rules) = match admit(&context, &connection, &mut control, &hello, &names).await {
+        Ok(admitted) => admitted,
         Err(refused) => {
             tracing::warn!(%address, node = %hello.node, name = hello.name, why = refused.why, "refused a gateway");
             context.telemetry.edges().refused(refused.reason.name());
@@ -90,7 +92,7 @@ pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stoppe
     };
     context.telemetry.edges().arrived(node.clone(), peer);
     let _listed = list_for_queries(&context, &connection, &hello);
-    let why = serve(&context, &connection, &mut control, &hello, stopped).await;
+    let why = serve(&context, &connection, &mut control, &hello, rules, stopped).await;
     context.telemetry.edges().left(&node);
     tracing::info!(%address, node, name = hello.name, why, "an edge has disconnected");
     drop(slot);
@@ -125,14 +127,15 @@ fn certificate(connection: &Connection) -> Vec<String> {
     identity.as_ref().and_then(|chain| chain.first()).map(names_of).unwrap_or_default()
 }
 
-/// On failure, returns the refusal to send before the connection is closed.
+/// Returns the slot of the node, and the [`KeyProof::rules`] of a member. On failure, returns the refusal to send
+/// before the connection is closed.
 async fn admit(
     context: &Arc<SessionContext>,
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
     names: &[String],
-) -> Result<NodeSlot, Refused> {
+) -> Result<(NodeSlot, u64), Refused> {
     let refused = |reason, after_ms, why: String| Refused { reason, after_ms, at: 0, why };
     if hello.version != VERSION {
         let why = format!(
@@ -141,6 +144,7 @@ async fn admit(
         );
         return Err(refused(Reason::Version, 60_000, why));
     }
+    let mut rules = 0;
     match &context.listener {
         PeerAuth::Edges(_) if names.is_empty() => {
             let why = "the certificate has no name; it needs a DNS name or a URI as subjectAltName".to_owned();
@@ -160,11 +164,12 @@ async fn admit(
                 return Err(refused(Reason::Malformed, 60_000, "expected a key proof".into()));
             };
             let checked = cluster_auth.verify_peer(connection, Role::LeavingNode, hello.node, &key_proof);
-            checked.map_err(|mismatch| refused(mismatch.reason(), 60_000, mismatch.to_string()))?;
+            checked.map_err(|mismatch| refused(Reason::Key, 60_000, mismatch.to_string()))?;
+            rules = key_proof.rules;
         }
     }
     let slot = context.connections.take(hello.node, hello.epoch, connection).await;
-    slot.map_err(|taken| refused(Reason::InUse, 30_000, taken.to_string()))
+    slot.map(|slot| (slot, rules)).map_err(|taken| refused(Reason::InUse, 30_000, taken.to_string()))
 }
 
 /// Serves the connection until it ends, and returns the reason.
@@ -173,22 +178,29 @@ async fn serve(
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
+    rules: u64,
     stopped: CancellationToken,
 ) -> String {
+    let offers = matches!(context.listener, PeerAuth::Members { .. }).then(|| context.store.offers());
     let welcome = Message::Welcome(Welcome {
         version: VERSION,
         node: context.node,
         name: context.name.clone(),
         bundles: context.bundles(),
         takes_reports: matches!(context.listener, PeerAuth::Edges(_)),
+        offers: offers.as_ref().map(|offers| u16::try_from(offers.len()).unwrap_or(u16::MAX)),
     });
     if let Err(e) = control.out.write_all(&welcome.bytes(0)).await {
         return e.to_string();
     }
     if let PeerAuth::Members { cluster_auth, .. } = &context.listener
-        && let Err(why) = send_progress(context, cluster_auth, connection, control, hello).await
+        && let Err(why) = send_progress(context, cluster_auth, connection, control, hello, rules).await
     {
         return why;
+    }
+    let offers: Vec<u8> = offers.into_iter().flatten().flat_map(|offer| Message::Offer(offer).bytes(0)).collect();
+    if let Err(e) = control.out.write_all(&offers).await {
+        return e.to_string();
     }
     let origin = SendingNode { node: hello.node, turns: Arc::new(Signal::ALL.map(|_| Mutex::new(()))) };
     let leaving = CancellationToken::new();
@@ -257,11 +269,13 @@ async fn send_progress(
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
+    rules: u64,
 ) -> Result<(), String> {
     let key_proof = cluster_auth
         .prove_key(connection, Role::Successor, hello.node)
         .ok_or("the TLS session exports no keying material")?;
-    let mut reported = Message::KeyProof(key_proof).bytes(0);
+    // An earlier version hands over only to a member that reports the same `send` section as its own.
+    let mut reported = Message::KeyProof(KeyProof { rules, ..key_proof }).bytes(0);
     for signal in Signal::ALL {
         let upto = timeout(SETTLE_MAX, context.store.stored_up_to(signal, hello.node)).await;
         let upto = upto.map_err(|_| format!("timed out waiting for the disk of the {signal} WAL"))?;

@@ -17,6 +17,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use store::budget::Permit;
+use store::hand_over::Incoming;
 use store::intake::{Refusal, RefusalClass, RefusalReason};
 use store::{Relayed, frame_codec};
 use telemetry::source::Source;
@@ -75,8 +76,7 @@ struct SignalReceiver {
     source: Source,
     begin: Begin,
     node: NodeId,
-    /// During a hand-over, these are the destinations that may still need the frames.
-    waiting: Vec<DestinationId>,
+    waiting: Incoming,
     stream: Stream,
     inbox: MessageReader<RecvStream>,
     out: SendStream,
@@ -120,7 +120,7 @@ pub(super) async fn run(
         return session::send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
     };
     let waiting = match context.listener {
-        PeerAuth::Edges(_) => Vec::new(),
+        PeerAuth::Edges(_) => Incoming::default(),
         PeerAuth::Members { .. } => match waiting(&context, signal, &mut inbox).await {
             Ok(waiting) => waiting,
             Err(refused) => return session::send_final(&mut out, Message::Refused(refused)).await,
@@ -159,7 +159,7 @@ async fn waiting(
     context: &Arc<SessionContext>,
     signal: Signal,
     inbox: &mut MessageReader<RecvStream>,
-) -> Result<Vec<DestinationId>, Refused> {
+) -> Result<Incoming, Refused> {
     let mut ids = Vec::new();
     loop {
         match inbox.next().await {
@@ -174,10 +174,9 @@ async fn waiting(
         }
     }
     let store = context.store.clone();
-    let all = ids.clone();
-    let adopted = tokio::task::spawn_blocking(move || store.adopt(signal, &all).map_err(|refusal| refusal.message));
+    let adopted = tokio::task::spawn_blocking(move || store.admit(signal, &ids).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
-    adopted.map(|()| ids).map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
+    adopted.map_err(|why| refused(Reason::Unavailable, RETRY_AFTER, why))
 }
 
 pub(super) fn refused(reason: Reason, after: Duration, why: String) -> Refused {
@@ -299,8 +298,7 @@ impl SignalReceiver {
     }
 
     fn relay(&self, frame: &Frame, payload: &[u8]) -> Result<bool, Refusal> {
-        let has_it = |(bit, id): (usize, &DestinationId)| (frame.done >> bit & 1 == 1).then(|| id.delivered());
-        let done: Vec<DestinationId> = self.waiting.iter().enumerate().filter_map(has_it).collect();
+        let done = self.waiting.done(frame.done);
         let relayed = Relayed {
             node: self.node,
             epoch: self.begin.epoch,

@@ -11,7 +11,7 @@ use quinn::PathStats;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use store::frame_codec;
-use store::reader::cursor_tracker::{Counts, CursorStep, CursorTracker};
+use store::{CursorStep, Outcome};
 use telemetry::{Request, now_ns};
 use wal::{Epoch, Frame};
 
@@ -24,15 +24,41 @@ const NARROW: f64 = 12.5e6;
 /// After this many round trips with queued data, the congestion window has grown if it can.
 const ROUNDS: u32 = 8;
 
+/// The records of a frame or a gap, with the outcome that they have once the core acknowledges it.
+#[derive(Clone, Copy)]
+pub(super) struct Records {
+    pub(super) outcome: Outcome,
+    pub(super) items: u64,
+    /// Their size on the wire or in the quarantine.
+    pub(super) bytes: u64,
+    /// The number of further records that were removed from the frame.
+    pub(super) unwanted: u64,
+}
+
+impl Records {
+    pub(super) fn new(outcome: Outcome, items: u64) -> Records {
+        Records { outcome, items, bytes: 0, unwanted: 0 }
+    }
+
+    fn total(self) -> u64 {
+        self.items + self.unwanted
+    }
+
+    /// Extends a step over these records, which end before the frame `end`.
+    pub(super) fn add_to(self, step: &mut CursorStep, end: u64) {
+        step.extend(end, self.total());
+        step.counts.add(self.outcome, self.items, self.bytes);
+        step.counts.add(Outcome::Unwanted, self.unwanted, 0);
+    }
+}
+
 /// A frame or gap that is queued or sent, but not acknowledged.
 struct Sent {
-    batch: u64,
     /// The exclusive end of its sequence numbers.
     end: u64,
     /// The stream offset at which its bytes end.
     at: u64,
-    counts: Counts,
-    items: u64,
+    records: Records,
     appended_at: u64,
     since: Instant,
 }
@@ -50,7 +76,6 @@ pub(super) struct InFlight {
     /// The number of entries of `sent` that are completely written, and the exclusive end of their sequence numbers.
     written_frames: usize,
     pub(super) written_end: u64,
-    tracker: CursorTracker,
     /// The stream accepts no more frames, usually because the next ones belong to another epoch.
     pub(super) ends: bool,
     width: PathCapacity,
@@ -99,7 +124,6 @@ impl InFlight {
             sent: VecDeque::new(),
             written_frames: 0,
             written_end: begin.next,
-            tracker: CursorTracker::default(),
             ends: false,
             width: PathCapacity::default(),
             bundle_builder: None,
@@ -174,8 +198,9 @@ impl InFlight {
         for (frame, unwanted) in frames {
             self.bundled += u64::from(frame.items);
             // The bundle's bytes are counted with its first frame.
-            let counts = Counts { unwanted, ..Counts::sent(std::mem::take(&mut bytes)) };
-            self.sent(frame.seq + 1, u64::from(frame.items) + unwanted, frame.appended_at, counts);
+            let bytes = std::mem::take(&mut bytes);
+            let records = Records { outcome: Outcome::Sent, items: frame.items.into(), bytes, unwanted };
+            self.sent(frame.seq + 1, frame.appended_at, records);
         }
     }
 
@@ -184,31 +209,30 @@ impl InFlight {
         let bytes = frame.payload.len();
         self.put(Message::Frame(frame_header(&frame)).bytes(bytes).into());
         let end = frame.seq + 1;
-        let items = u64::from(frame.items) + unwanted;
+        let records = Records { outcome: Outcome::Sent, items: frame.items.into(), bytes: bytes as u64, unwanted };
         let appended_at = frame.appended_at;
         if bytes > 0 {
             self.put(frame.payload);
         }
-        self.sent(end, items, appended_at, Counts { unwanted, ..Counts::sent(bytes as u64) });
+        self.sent(end, appended_at, records);
     }
 
-    pub(super) fn gap(&mut self, to: u64, records: u64, cause: Cause, counts: Counts) {
+    pub(super) fn gap(&mut self, to: u64, cause: Cause, records: Records) {
         // A reader may report a hole that begins before the cursor.
         if to > self.next {
             self.flush();
             // Delivered and unwanted records count in our ledger, but are not missing at the core.
-            let missed = if cause == Cause::Delivered { 0 } else { records - counts.unwanted };
+            let missed = if records.outcome == Outcome::Unwanted { 0 } else { records.items };
             self.put(Message::Gap(Gap { from: self.next, to, records: missed, cause }).bytes(0).into());
             self.next = to;
-            self.sent(to, records, 0, counts);
+            self.sent(to, 0, records);
         }
     }
 
-    fn sent(&mut self, end: u64, items: u64, appended_at: u64, counts: Counts) {
-        let batch = self.tracker.add_batch(end, items);
+    fn sent(&mut self, end: u64, appended_at: u64, records: Records) {
         let at = self.queued;
         let since = Instant::now();
-        self.sent.push_back(Sent { batch, end, at, counts, items, appended_at, since });
+        self.sent.push_back(Sent { end, at, records, appended_at, since });
     }
 
     /// Records that the connection has consumed `chunks` whole chunks and `bytes` bytes. A partly written chunk is
@@ -231,23 +255,24 @@ impl InFlight {
 
     /// Returns the number of records that are sent but not acknowledged.
     pub(super) fn under_way(&self) -> u64 {
-        self.sent.iter().take(self.written_frames).map(|sent| sent.items).sum()
+        self.sent.iter().take(self.written_frames).map(|sent| sent.records.total()).sum()
     }
 
     /// Marks everything below `upto` as delivered, and adds it to `request`. Returns the cursor's next step, if any.
     pub(super) fn settle(&mut self, upto: u64, request: &mut Request) -> Option<CursorStep> {
+        let mut step = CursorStep::default();
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.end <= upto) {
             self.written_frames -= 1;
             self.acked = sent.at;
             request.seconds = request.seconds.max(sent.since.elapsed().as_secs_f64());
-            request.bytes += sent.counts.bytes;
-            request.items += sent.items;
             if request.age_s.is_none() && sent.appended_at > 0 {
                 request.age_s = Some(Duration::from_nanos(now_ns().saturating_sub(sent.appended_at)).as_secs_f64());
             }
-            self.tracker.finish(sent.batch, sent.counts);
+            sent.records.add_to(&mut step, sent.end);
         }
-        self.tracker.step()
+        request.bytes += step.counts.bytes;
+        request.items += step.items;
+        (step.seq > 0).then_some(step)
     }
 }
 

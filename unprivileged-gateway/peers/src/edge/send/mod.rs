@@ -13,22 +13,28 @@ use super::message_reader::MessageReader;
 use crate::query::{self, Queries, Signals};
 use crate::transport;
 use crate::wire::{ALPN, GoAway, Hello, Message, Permission, QueryOffer, Refused, VERSION, Welcome};
+use component::{Component, PrepareError, Prepared, Role, Task};
 use config::{Config, DestinationRef, EdgeDestination};
 use core_selection::CoreSelector;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use logs::chunk::FileLabels;
+use model::signal::Signal;
 use net::client_tls::quic_config;
 use net::http::SetupError;
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
 use retry::Backoff;
 use signal_sender::{SenderSettings, SignalSender};
 use std::net::SocketAddr;
-use std::thread::JoinHandle;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use store::Store;
 use store::destination_config::KIND;
+use store::reader::file_lines;
 use store::reader::router::Router;
+use store::reader::stall::StallWatch;
 use store::release::Recipient;
-use store::{SignalLog, Store};
 use telemetry::Telemetry;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +50,9 @@ const LEAVE_MAX: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The delay before reconnecting after an established connection. It is short because the core may already be back.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// A sender has stalled after this time without an acknowledgement or an error. A large frame needs long on a slow
+/// path.
+const STALLED_AFTER: Duration = Duration::from_secs(900);
 const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// The sender of one `send.edge` entry, for one shard.
@@ -65,69 +74,107 @@ struct EdgeSender {
     core: Option<NodeId>,
 }
 
-/// Starts every `send.edge`. Fails if a certificate is unusable or a thread cannot be started. `stop` also ends the
-/// threads that were already started.
-pub fn start(
-    config: &Config,
-    store: &Store,
-    telemetry: &Telemetry,
-    queries: &Queries,
-    stop: &CancellationToken,
-) -> Result<Vec<JoinHandle<()>>, SetupError> {
-    let mut threads = Vec::new();
-    for (name, to) in &config.send.edge {
-        let id = DestinationId::new(KIND, name);
-        let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
-        let (host, port) = to.endpoint.rsplit_once(':').ok_or_else(|| failed("endpoint has no port".into()))?;
-        let port = port.parse().map_err(|e| failed(format!("invalid port: {e}")))?;
-        tls(to).map_err(|source| SetupError::Tls { destination: id.to_string(), source })?;
-        telemetry.edges().sends(id.as_str(), &to.signals);
-        if let Some(signal) = to.signals.iter().find(|signal| store.log(**signal).is_none()) {
-            return Err(failed(format!("there is no WAL for {signal}")));
-        }
-        for shard in 0..store.shard_count() {
-            let logs = to.signals.iter().filter_map(|signal| store.shards(*signal).get(shard));
-            let sender = |log: &SignalLog| {
-                let router = Router::new(config, &id, DestinationRef::Edge(to), log.signal)
-                    .map_err(|error| failed(error.to_string()))?;
-                let settings = SenderSettings {
-                    on_quarantine_full: to.common.on_quarantine_full,
-                    recipient: Recipient::new(config, &id),
-                    router,
-                };
-                let sender = SignalSender::new(&id, log, store, telemetry, settings, stop);
-                sender.ok_or_else(|| failed("the destination is not registered in the WAL".into()))
-            };
-            let mut senders = logs.map(sender).collect::<Result<Vec<_>, _>>()?;
-            if senders.is_empty() {
-                break;
-            }
-            let node = store.directory().node().of_shard(shard);
-            let mut sender = EdgeSender {
-                host: host.trim_matches(['[', ']']).to_owned(),
-                port,
-                node,
-                sends_reports: shard == 0,
-                queries: queries.clone(),
-                epoch: store.directory().epoch(),
-                name: config.node.name.clone(),
-                telemetry: telemetry.clone(),
-                stop: stop.clone(),
-                cores: CoreSelector::new(node),
-                core: None,
+/// One entry of `send.edge`.
+#[derive(Clone, PartialEq)]
+pub struct EdgeSettings {
+    recipient: Recipient,
+    to: EdgeDestination,
+    /// The value of `node.name`.
+    node: String,
+    /// Another gateway gets the lines without labels, so these only decide whether it wants them.
+    files: Arc<FileLabels>,
+}
+
+impl EdgeSettings {
+    pub fn all(config: &Config) -> impl Iterator<Item = EdgeSettings> {
+        config.send.edge.iter().map(|(name, to)| {
+            let needs_labels = to.signals.contains(&Signal::Logs) && !to.common.selector.is_empty();
+            EdgeSettings {
+                recipient: Recipient::new(config, &DestinationId::new(KIND, name)),
                 to: to.clone(),
-                id: id.clone(),
-            };
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .map_err(|e| failed(format!("cannot create a runtime: {e}")))?;
-            let thread = std::thread::Builder::new().name(format!("edge/{name}"));
-            let work = move || runtime.block_on(sender.run_connections(&mut senders));
-            threads.push(thread.spawn(work).map_err(|e| failed(format!("cannot start a thread: {e}")))?);
-        }
+                node: config.node.name.clone(),
+                files: if needs_labels { file_lines::labels(config) } else { Arc::default() },
+            }
+        })
     }
-    Ok(threads)
+
+    /// Returns the task of one shard, or `None` if no signal of the destination has that shard.
+    fn task(
+        &self,
+        store: &Store,
+        queries: &Queries,
+        shard: usize,
+        stop: &CancellationToken,
+    ) -> Result<Option<Task>, String> {
+        let id = self.recipient.id();
+        let (host, port) = self.to.endpoint.rsplit_once(':').ok_or("endpoint has no port")?;
+        let mut signals = Vec::new();
+        for signal in self.to.signals.iter().filter(|signal| shard < store.shards(**signal).len()) {
+            let router = Router::new(id, &DestinationRef::Edge(&self.to).routing(), &self.files, *signal);
+            let settings = SenderSettings {
+                on_quarantine_full: self.to.common.on_quarantine_full,
+                recipient: self.recipient.clone(),
+                router: router.map_err(|error| error.to_string())?,
+            };
+            signals.push((*signal, settings));
+        }
+        if signals.is_empty() {
+            return Ok(None);
+        }
+        let node = store.directory().node().of_shard(shard);
+        let mut sender = EdgeSender {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: port.parse().map_err(|e| format!("invalid port: {e}"))?,
+            node,
+            sends_reports: shard == 0,
+            queries: queries.clone(),
+            epoch: store.directory().epoch(),
+            name: self.node.clone(),
+            telemetry: store.telemetry().clone(),
+            stop: stop.clone(),
+            cores: CoreSelector::new(node),
+            core: None,
+            to: self.to.clone(),
+            id: id.clone(),
+        };
+        let store = store.clone();
+        Ok(Some(Task::thread(id.to_string(), async move || {
+            let EdgeSender { id, telemetry, stop, to, .. } = &sender;
+            telemetry.edges().sends(id.as_str(), &to.signals);
+            let open = |(signal, settings)| {
+                SignalSender::new(id, &store.shards(signal)[shard], &store, telemetry, settings, stop)
+            };
+            if let Some(mut senders) = signals.into_iter().map(open).collect::<Option<Vec<_>>>() {
+                sender.run_connections(&mut senders).await;
+            }
+        })))
+    }
+}
+
+impl Component for EdgeSettings {
+    type Services = (Store, Queries);
+    const ROLE: Role = Role::Destination;
+
+    fn name(&self) -> String {
+        self.recipient.section()
+    }
+
+    fn secrets(&self) -> Vec<PathBuf> {
+        self.to.common.certificate_files()
+    }
+
+    fn prepare(&self, services: &Self::Services, stop: &CancellationToken) -> Result<Prepared, PrepareError> {
+        let (store, queries) = services;
+        let id = self.recipient.id();
+        tls(&self.to).map_err(|source| SetupError::Tls { destination: id.to_string(), source })?;
+        let mut tasks = Vec::new();
+        for shard in 0..store.shard_count() {
+            let task = self.task(store, queries, shard, stop);
+            tasks.extend(task.map_err(|why| SetupError::Other { destination: id.to_string(), why })?);
+        }
+        let mut watch = StallWatch::new(store.clone(), id.clone(), STALLED_AFTER);
+        Ok(Prepared { stall_check: Some(Box::new(move || watch.check())), ..tasks.into() })
+    }
 }
 
 fn tls(to: &EdgeDestination) -> Result<rustls::ClientConfig, net::client_tls::ClientTlsError> {

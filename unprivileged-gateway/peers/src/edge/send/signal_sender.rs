@@ -8,6 +8,7 @@
 use super::super::hop_limit_message;
 use super::super::message_reader::{MessageReader, ReadFailure};
 use super::in_flight::InFlight;
+use super::in_flight::Records;
 use crate::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
 use config::OnQuarantineFull;
 use model::signal::Signal;
@@ -15,10 +16,10 @@ use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
 use retry::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::reader::cursor_tracker::{Counts, CursorTracker};
 use store::reader::keep_all;
 use store::reader::router::Router;
 use store::release::{self, Recipient};
+use store::{CursorStep, Outcome};
 use store::{INTAKE_OFF, Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
@@ -177,17 +178,18 @@ impl SignalSender {
         let mut reader = self.log.reader(self.log.cursor(&self.id).unwrap_or_default().seq);
         while reader.position() < self.ledger.floor() && !self.stop.is_cancelled() {
             let Ok(batch) = self.read(&mut reader) else { return };
-            let holes = batch.skipped.iter().map(|hole| (hole.to, hole.items, self.damaged(hole)));
-            let frames = batch.frames.iter().map_while(|frame| {
-                self.skip_cause(frame).map(|(_, counts)| (frame.seq + 1, frame.items.into(), counts))
-            });
-            let mut tracker = CursorTracker::default();
-            for (end, items, counts) in holes.chain(frames) {
-                let id = tracker.add_batch(end, items);
-                tracker.finish(id, counts);
+            let mut step = CursorStep::default();
+            for hole in &batch.skipped {
+                self.damaged(hole).add_to(&mut step, hole.to);
             }
-            let Some(step) = tracker.step() else { return };
-            self.ledger.pass(&self.log, &step);
+            for frame in &batch.frames {
+                let Some((_, records)) = self.skip_cause(frame) else { break };
+                records.add_to(&mut step, frame.seq + 1);
+            }
+            if step.seq == 0 {
+                return;
+            }
+            self.ledger.pass(&step);
             if step.seq < reader.position() {
                 return;
             }
@@ -195,24 +197,24 @@ impl SignalSender {
         }
     }
 
-    fn damaged(&self, hole: &Skipped) -> Counts {
+    fn damaged(&self, hole: &Skipped) -> Records {
         let id = &self.id;
         let signal = self.signal;
         tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "skipping unreadable records");
-        Counts::damaged(hole.items)
+        Records::new(Outcome::Damaged, hole.items)
     }
 
     /// If a frame must be skipped, returns the cause and how it is counted.
-    fn skip_cause(&self, frame: &Frame) -> Option<(Cause, Counts)> {
+    fn skip_cause(&self, frame: &Frame) -> Option<(Cause, Records)> {
+        let records = |outcome| Records::new(outcome, frame.items.into());
         if frame.was_delivered(&self.id) {
-            // Another gateway delivered the frame before its hand-over, which counts as sent.
-            return Some((Cause::Delivered, Counts::default()));
+            return Some((Cause::Delivered, records(Outcome::Unwanted)));
         }
         if self.recipient.is_foreign(frame) {
-            return Some((Cause::Excluded, Counts::unwanted(frame.items.into())));
+            return Some((Cause::Excluded, records(Outcome::Unwanted)));
         }
         let rule = if frame.is_done(&self.id) { INTAKE_OFF } else { self.ledger.drop_rule(frame.seq)? };
-        Some((Cause::Excluded, Counts::dropped(rule, frame.items.into())))
+        Some((Cause::Excluded, records(Outcome::Dropped(rule))))
     }
 
     async fn stream(&mut self, connection: &Connection) -> StreamEnd {
@@ -374,7 +376,7 @@ impl SignalSender {
             in_flight.update_path(&connection.stats().path, more, self.bundles, Instant::now());
         }
         for hole in batch.skipped {
-            in_flight.gap(hole.to, hole.items, Cause::Damaged, self.damaged(&hole));
+            in_flight.gap(hole.to, Cause::Damaged, self.damaged(&hole));
         }
         for frame in batch.frames {
             if frame.epoch != in_flight.epoch {
@@ -383,10 +385,10 @@ impl SignalSender {
             }
             let items = u64::from(frame.items);
             if frame.seq > in_flight.next {
-                in_flight.gap(frame.seq, 0, Cause::Unused, Counts::default());
+                in_flight.gap(frame.seq, Cause::Unused, Records::new(Outcome::Unwanted, 0));
             }
-            if let Some((cause, counts)) = self.skip_cause(&frame) {
-                in_flight.gap(frame.seq + 1, items, cause, counts);
+            if let Some((cause, records)) = self.skip_cause(&frame) {
+                in_flight.gap(frame.seq + 1, cause, records);
             } else if let Some((reason, why)) = self.unfit(&frame) {
                 let item = QuarantineItem::new(&self.id, self.signal, frame.seq, reason, &why, "frame")
                     .with_payload(frame_codec::raw_payload(&frame), items);
@@ -395,12 +397,15 @@ impl SignalSender {
                 if !keep_all(&self.quarantine, &self.ledger, &self.stop, std::slice::from_ref(&item), may_drop).await {
                     return false;
                 }
-                let (cause, counts) = if item.is_kept() {
-                    (Cause::Quarantined, Counts::quarantined(reason, items, item.bytes()))
+                let (cause, records) = if item.is_kept() {
+                    (
+                        Cause::Quarantined,
+                        Records { bytes: item.bytes(), ..Records::new(Outcome::Quarantined(reason), items) },
+                    )
                 } else {
-                    (Cause::Excluded, Counts::dropped(rule().unwrap_or(store::QUARANTINE_FULL), items))
+                    (Cause::Excluded, Records::new(Outcome::Dropped(rule().unwrap_or(store::QUARANTINE_FULL)), items))
                 };
-                in_flight.gap(frame.seq + 1, items, cause, counts);
+                in_flight.gap(frame.seq + 1, cause, records);
             } else {
                 let end = frame.seq + 1;
                 let frame = release::forwarded(frame);
@@ -409,7 +414,7 @@ impl SignalSender {
                         let unwanted = items.saturating_sub(wanted.items.into());
                         in_flight.frame(wanted, unwanted);
                     }
-                    None => in_flight.gap(end, items, Cause::Excluded, Counts::unwanted(items)),
+                    None => in_flight.gap(end, Cause::Excluded, Records::new(Outcome::Unwanted, items)),
                 }
             }
         }
@@ -437,7 +442,7 @@ impl SignalSender {
             last_seq: durable.upto.saturating_sub(1),
         };
         if let Some(step) = in_flight.settle(durable.upto, &mut request) {
-            self.ledger.pass(&self.log, &step);
+            self.ledger.pass(&step);
             self.ledger.requested(request);
         }
         self.ledger.succeeded();

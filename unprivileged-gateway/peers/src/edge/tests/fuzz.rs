@@ -19,7 +19,14 @@ fn arbitrary_stream() {
     let epoch = Epoch { counter: 3, random: 0x0102_0304_0506_0708 };
     let reported = [
         Message::Hello(Hello { version: 1, node, epoch, name: "édge-1".into(), queries: None }),
-        Message::Welcome(Welcome { version: 1, node, name: String::new(), bundles: 9, takes_reports: true }),
+        Message::Welcome(Welcome {
+            version: 1,
+            node,
+            name: String::new(),
+            bundles: 9,
+            takes_reports: true,
+            offers: None,
+        }),
         Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 9 }),
         Message::Gap(Gap { from: 6, to: 7, records: 100, cause: Cause::Damaged }),
         Message::Durable(Ack { upto: 8 }),

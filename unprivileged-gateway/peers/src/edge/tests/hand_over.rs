@@ -175,25 +175,15 @@ async fn every_shard_is_handed_over_once_also_after_an_interruption() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_with_another_key_or_other_destinations_is_refused() {
+async fn a_peer_with_another_key_is_refused() {
     let scenario = TestSetup::new();
     let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, _, _listening) = successor.listen(&theirs);
-    let elsewhere = SENDS.replace("127.0.0.1:1'", "127.0.0.1:2'");
-    for (name, key, sends, word, reason) in [
-        ("stranger", "another key altogether", SENDS, "key of this cluster", "key"),
-        ("mover", "a key of all members", &*elsewhere, "`send` section differs", "rules"),
-    ] {
-        let (leaving_node, ours) = scenario.member(name, key, sends);
-        let refused = SuccessorConnection::connect(address, &ours, &leaving_node.store, name)
-            .await
-            .err()
-            .map(|e| e.to_string())
-            .unwrap_or_default();
-        assert!(refused.contains(word), "{name}: {refused}");
-        assert_eq!(successor.refused(reason), 1);
-        leaving_node.end(Vec::new()).await;
-    }
+    let (leaving_node, ours) = scenario.member("stranger", "another key altogether", SENDS);
+    let refused = SuccessorConnection::connect(address, &ours, &leaving_node.store, "stranger").await.err();
+    assert!(refused.is_some_and(|error| error.to_string().contains("key of this cluster")));
+    assert_eq!(successor.refused("key"), 1);
+    leaving_node.end(Vec::new()).await;
     successor.end(Vec::new()).await;
 }
 

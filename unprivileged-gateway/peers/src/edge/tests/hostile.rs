@@ -95,7 +95,14 @@ fn frame(seq: u64, hops: u8) -> Vec<u8> {
 /// Sends Welcome to an edge that a fake core has accepted. Keep the returned stream open.
 pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
     let (mut control, _hello) = edge.accept_bi().await.expect("the edge opens the control stream");
-    let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles, takes_reports: false };
+    let welcome = Welcome {
+        version: wire::VERSION,
+        node: NODE,
+        name: "played".into(),
+        bundles,
+        takes_reports: false,
+        offers: None,
+    };
     control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("the write succeeds");
     control
 }

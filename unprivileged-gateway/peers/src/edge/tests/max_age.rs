@@ -31,7 +31,8 @@ async fn a_restarted_edge_sends_only_the_records_within_max_age() {
     let threads = edge.send();
     eventually_async("the backlog is empty", TIMEOUT, || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let ledger = edge.ledger(Signal::Logs);
-    assert_eq!((ledger.accepted, ledger.sent, ledger.dropped.get(MAX_AGE)), (36, 30, Some(&6)));
+    assert_eq!((ledger.accepted, ledger.sent, ledger.dropped.get(MAX_AGE)), (36, 10, Some(&6)));
+    assert_eq!(ledger.unwanted, 20, "another member has delivered them");
     assert_eq!(core.frames(Signal::Logs).iter().map(|frame| frame.items).collect::<Vec<_>>(), [10]);
     edge.end(threads).await;
     core.end(Vec::new()).await;

@@ -139,8 +139,11 @@ impl TestSetup {
 impl Gateway {
     /// Starts the sender threads, which run until `stop` is set.
     fn send(&self) -> Vec<std::thread::JoinHandle<()>> {
-        super::send::start(&self.config, &self.store, &self.telemetry, &Default::default(), self.stop.token())
-            .unwrap_or_else(|e| panic!("{e}"))
+        use component::Component;
+        let services = (self.store.clone(), Default::default());
+        let prepare =
+            |settings: super::send::EdgeSettings| settings.prepare(&services, self.stop.token()).unwrap().tasks;
+        super::send::EdgeSettings::all(&self.config).flat_map(prepare).map(component::Task::spawn_thread).collect()
     }
 
     async fn offer(&self, signal: Signal, n: u32, body: Vec<u8>) {

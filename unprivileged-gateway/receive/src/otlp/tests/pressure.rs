@@ -110,7 +110,7 @@ async fn a_body_that_turns_out_too_large_is_refused_at_the_limit() -> Outcome {
 #[tokio::test]
 async fn without_memory_nothing_is_read_and_the_sender_is_refused() -> Outcome {
     let listeners = open_listeners();
-    let all = listeners.budget.take(BudgetShare::ReadAhead, listeners.budget.limit(), Duration::ZERO).await?;
+    let all = listeners.budget.take(BudgetShare::Scrape, listeners.budget.limit(), Duration::ZERO).await?;
     let body = logs(100, 100).encode_to_vec();
     let (status, headers, _) = send(listeners.http, post("/v1/logs", &[], body.clone())).await?;
     assert_eq!((status, headers[header::RETRY_AFTER].as_bytes()), (StatusCode::SERVICE_UNAVAILABLE, &b"1"[..]));
@@ -259,7 +259,7 @@ async fn decompressed_and_translated_bytes_are_charged_too() -> Outcome {
     ] {
         // There is enough memory for the compressed bytes, but not for the decompressed ones.
         let others = listeners.budget.limit() - compressed.len() as u64 - MIB;
-        let others = listeners.budget.take(BudgetShare::ReadAhead, others, Duration::ZERO).await?;
+        let others = listeners.budget.take(BudgetShare::Scrape, others, Duration::ZERO).await?;
         let request = || post("/v1/logs", &[("content-type", kind), ("content-encoding", name)], compressed.clone());
         assert_eq!(send(listeners.http, request()).await?.0, StatusCode::SERVICE_UNAVAILABLE, "{name}");
         drop(others);

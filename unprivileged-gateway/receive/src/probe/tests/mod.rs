@@ -89,7 +89,10 @@ impl TestStorage {
             lines: LogFileMetadata::new(pods.clone(), TIMEOUT),
             stop: stopped,
         };
-        let (probe_state, thread) = setup.start().expect("the thread starts");
+        let probe_state = super::ProbeState::new(&setup.socket, telemetry.clone());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let running = setup.run(probe_state.clone());
+        let thread = std::thread::spawn(move || runtime.block_on(running));
         Gateway { store, telemetry, probe_state, pods, stop, thread }
     }
 }

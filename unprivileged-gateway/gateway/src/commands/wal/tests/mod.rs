@@ -170,7 +170,7 @@ fn export() -> WalCommand {
 }
 
 fn forget_command(destination: &str) -> WalCommand {
-    WalCommand::Forget { destination: destination.to_owned() }
+    WalCommand::Forget { destination: destination.to_owned(), all_nodes: false }
 }
 
 fn list() -> WalCommand {

@@ -251,9 +251,9 @@ async fn items_follow_their_destination_through_renames_and_a_reuse_of_the_name(
     let mut fixture = TestGateway::new();
     let (store, _) = fixture.store(&loki("a", ""));
     store.quarantine().store(&item("loki/a")).await.unwrap();
-    store.reconfigure(&fixture.loaded(&loki("b", "was: a")).config).unwrap();
+    store.reconfigure(&fixture.loaded(&loki("b", "was: a")).config);
     store.quarantine().store(&item("loki/b")).await.unwrap();
-    store.reconfigure(&fixture.loaded(&loki("c", "was: b")).config).unwrap();
+    store.reconfigure(&fixture.loaded(&loki("c", "was: b")).config);
     // The old name is reused for another backend.
     store.quarantine().store(&item("loki/a")).await.unwrap();
     store.quarantine().store(&item("loki/flood").with_payload(vec![7; 100 << 10].into(), 1)).await.unwrap();

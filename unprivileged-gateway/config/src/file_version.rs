@@ -17,7 +17,7 @@ impl FileVersion {
     /// Returns the current version of a file, or `None` if its metadata cannot be read.
     pub fn of(path: &Path) -> Option<FileVersion> {
         use std::os::unix::fs::MetadataExt;
-        let data = std::fs::metadata(path).ok()?;
+        let data = crate::slow_file::access(path, |path| std::fs::metadata(path)).ok()?;
         Some(FileVersion { modified: data.modified().ok(), length: data.len(), inode: data.ino() })
     }
 }

@@ -1,0 +1,117 @@
+//! Chooses the tenants that have used up their share of the disk, so that their senders are refused (ADR 26).
+//!
+//! The tenants that fail or stay behind may together take as much space as is still free. Their backlog then still fits
+//! into the quarantine, which frees the WAL for the others.
+//!
+//! A refused tenant may have nothing left to send. One of its quarantined records is then sent from time to time, to
+//! learn when the destination accepts it again.
+
+use super::tenant::{Tenant, TenantName};
+use super::{DestinationLoop, Done, Work};
+use crate::loki;
+use crate::response::Response;
+use crate::sender::Attempt;
+use config::OnQuarantineFull;
+use retry::Meaning;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use store::reader::unless_stopped;
+
+/// The fill level of the WAL from which a tenant that fills it is refused, before all are.
+const REFUSED_FROM: f64 = 0.75;
+/// A tenant fills the WAL if those that lag like it have at least its size divided by this.
+const FILLING_DIVISOR: u64 = 4;
+/// A tenant that works is refused only if the destination has accepted one that is not behind within this time.
+const OTHERS_FLOW_WITHIN: Duration = Duration::from_secs(60);
+const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// The maximum number of refused tenants that are tried at a time.
+const SAMPLES_MAX: usize = 16;
+
+#[derive(Default)]
+pub(super) struct DiskShares {
+    pub(super) refused: BTreeSet<String>,
+    sampled_at: Option<Instant>,
+    /// The number of samples that were sent, which determines whose turn it is.
+    samples_sent: usize,
+    samples_in_flight: usize,
+}
+
+fn bytes_in_wal(tenant: &Tenant) -> u64 {
+    tenant.omitted.bytes + tenant.portions.values().map(|portion| portion.size.bytes).sum::<u64>()
+}
+
+impl DestinationLoop {
+    pub(super) fn check_disk_shares(&mut self, work: &mut Work, now: Instant) {
+        let Some(router) = self.slicer.router.clone().filter(|_| self.roster.has_tenants()) else { return };
+        let refused = self.tenants_over_their_share(now);
+        if refused != self.disk_shares.refused && self.reading.is_current() {
+            self.setup.shard().refuse_tenants(&self.setup.id, &router, refused.clone());
+            self.disk_shares.refused = refused;
+        }
+        // A refused tenant has no records, and must not be forgotten for that.
+        for name in self.disk_shares.refused.iter().map(|name| TenantName::from(name.as_str())) {
+            if let Some(tenant) = self.tenants.get_mut(&name) {
+                tenant.active_at = now;
+            }
+        }
+        self.send_samples(work, now);
+    }
+
+    fn tenants_over_their_share(&mut self, now: Instant) -> BTreeSet<String> {
+        let is_flowing = |tenant: &Tenant| {
+            let is_recent = tenant.health.accepted_at.is_some_and(|at| now < at + OTHERS_FLOW_WITHIN);
+            is_recent && !tenant.health.has_failed && tenant.behind.is_none()
+        };
+        let others_flow = self.tenants.iter().any(|(_, tenant)| is_flowing(tenant));
+        let mut lagging = self.tenants.names_where(|tenant| tenant.health.has_failed || tenant.behind.is_some());
+        lagging.retain(|name| self.tenants.others_work(name) || others_flow);
+        let space = self.setup.store.space();
+        let fill = space.pressure(self.setup.signal.name()).fraction;
+        let used = (space.capacity(self.setup.signal.name()) as f64 * fill) as u64;
+        let free = (space.capacity(wal::QUARANTINE) as f64 * (1.0 - space.pressure(wal::QUARANTINE).fraction)) as u64;
+        let may_drop = self.setup.on_quarantine_full == OnQuarantineFull::Drop;
+        let is_over = |name: &&TenantName| {
+            let Some(tenant) = self.tenants.get(name) else { return false };
+            let in_wal = bytes_in_wal(tenant) * lagging.len() as u64;
+            let given_up = tenant.health.given_up_bytes * lagging.len() as u64;
+            let has_no_space = tenant.health.has_failed && !may_drop && in_wal + given_up > free;
+            has_no_space || fill >= REFUSED_FROM && in_wal >= used / FILLING_DIVISOR
+        };
+        lagging.iter().filter(is_over).map(|name| name.to_string()).collect()
+    }
+
+    fn send_samples(&mut self, work: &mut Work, now: Instant) {
+        let shares = &mut self.disk_shares;
+        if shares.samples_in_flight > 0 || shares.sampled_at.is_some_and(|at| now < at + SAMPLE_EVERY) {
+            return;
+        }
+        shares.sampled_at = Some(now);
+        let refused = shares.refused.iter().filter_map(|name| Some((name, self.tenants.get(name)?)));
+        let idle = refused.filter(|(_, tenant)| tenant.is_finished());
+        let samples: Vec<_> = idle.filter_map(|(name, tenant)| Some((name, tenant.health.sample.as_ref()?))).collect();
+        let first = shares.samples_sent % samples.len().max(1);
+        for (name, push) in samples.iter().cycle().skip(first).take(samples.len().min(SAMPLES_MAX)) {
+            shares.samples_sent += 1;
+            shares.samples_in_flight += 1;
+            let name = TenantName::from(name.as_str());
+            let body = push.body();
+            let sender = self.setup.sender.clone();
+            let stop = self.setup.stop.clone();
+            work.push(Box::pin(async move {
+                let sent = unless_stopped(&stop, sender.send(body.into(), &name, Attempt::default())).await;
+                sent.map_or(Done::Nothing, |(response, _)| Done::Sampled(name, Box::new(response)))
+            }));
+        }
+    }
+
+    /// Handles the response to a sample. It changes no count, because its record stays in the quarantine.
+    pub(super) fn sampled(&mut self, name: &TenantName, response: &Response) {
+        self.disk_shares.samples_in_flight -= 1;
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        // A sample that has become too old also shows that the destination reads the tenant's requests again.
+        let named = tenant.health.sample.as_ref().and_then(|push| loki::named_entries(push, response, ""));
+        if named.is_some() || !matches!(response.meaning, Meaning::Failed(_)) {
+            tenant.note_success(telemetry::now());
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Ends the delivery of records that no response has settled: when a tenant's `patience` is over, when `at_most` or
+//! `max_age` applies, and when an operator sets them aside.
+//!
+//! Invariant: a tenant is given up only while the destination works for another one.
+
+use super::DestinationLoop;
+use super::tenant::{SLOW_AFTER, Tenant, TenantName};
+use crate::push::Push;
+use retry::{Engine, Request, Settled};
+use std::time::{Duration, Instant};
+use store::Outcome;
+use telemetry::THRESHOLDS;
+
+/// The reason of records whose tenant failed for too long.
+const TENANT_FAILED: &str = "tenant_failed";
+/// A recovery after this long without an accepted request ends an outage of the whole destination.
+const OUTAGE_FROM: Duration = Duration::from_secs(60);
+/// The patience once the WAL has reached its first warning level.
+const SHORT_PATIENCE: Duration = Duration::from_secs(60);
+
+/// What the responses of all tenants have shown. An outage does not count against any tenant's patience.
+#[derive(Default)]
+pub(super) struct Outages {
+    accepted_at: Option<Instant>,
+    recovered_at: Option<Instant>,
+    /// Whether the last request has reached a destination that reads it. Its records may then be why it has failed.
+    pub(super) was_read: bool,
+}
+
+impl DestinationLoop {
+    /// Updates a tenant's health after a response. `error` is the text of a failure.
+    pub(super) fn note_response(&mut self, name: &TenantName, error: Option<&str>, took: Duration) {
+        let now = telemetry::now();
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        let health = &mut tenant.health;
+        tenant.active_at = now;
+        health.in_flight -= 1;
+        health.was_slow = took >= SLOW_AFTER;
+        health.waiting_since = (health.in_flight > 0).then_some(now);
+        let Some(error) = error else {
+            if health.has_failed && self.outages.accepted_at.is_none_or(|at| now >= at + OUTAGE_FROM) {
+                self.outages.recovered_at = Some(now);
+            }
+            self.outages.accepted_at = Some(now);
+            return tenant.note_success(now);
+        };
+        health.has_failed = true;
+        error.clone_into(&mut health.last_error);
+        let since = *health.failing_since.get_or_insert(now);
+        let since = since.max(self.outages.recovered_at.unwrap_or(since));
+        if self.patience().is_some_and(|patience| now >= since + patience)
+            && self.tenants.others_work(name)
+            && let Some(tenant) = self.tenants.get_mut(name)
+        {
+            tenant.health.given_up_to = self.main.position.seq;
+        }
+    }
+
+    fn patience(&self) -> Option<Duration> {
+        let patience = self.roster.patience?;
+        let is_wal_filling = self.setup.store.space().pressure(self.setup.signal.name()).fraction >= THRESHOLDS[0];
+        Some(if is_wal_filling { patience.min(SHORT_PATIENCE) } else { patience })
+    }
+
+    pub(super) fn withdraw(
+        &mut self,
+        name: &TenantName,
+        withdraw: impl FnOnce(&mut Engine<Push>) -> Vec<Settled<Push>>,
+    ) -> Vec<Settled<Push>> {
+        self.tenants.get_mut(name).map(|tenant| withdraw(&mut tenant.engine)).unwrap_or_default()
+    }
+
+    /// Removes a tenant's requests that are set aside, are given up or have expired.
+    pub(super) fn apply_rules(&mut self, name: &TenantName) {
+        let Some(tenant) = self.tenants.get(name) else { return };
+        let given_up_to = tenant.health.given_up_to;
+        if tenant.health.sets_aside && tenant.engine.suspect(telemetry::now()).is_some() {
+            self.set_aside_failing(name);
+        }
+        if given_up_to > 0 {
+            for settled in self.withdraw(name, |engine| engine.withdraw(|push| push.seqs.start < given_up_to)) {
+                self.give_up(name, &settled.request);
+                self.finish(name, &settled);
+            }
+        }
+        let floor = self.setup.ledger.floor();
+        if floor > 0 {
+            for settled in self.withdraw(name, |engine| engine.withdraw(|push| push.seqs.end <= floor)) {
+                let push = &settled.request;
+                let rule = self.setup.ledger.drop_rule(push.seqs.end - 1).unwrap_or(store::AT_MOST);
+                self.setup.ledger.account().remote.failed(push.tally());
+                self.count(name, push.portion, Outcome::Dropped(rule), push.counted_items());
+                self.finish(name, &settled);
+            }
+        }
+    }
+
+    fn give_up(&mut self, name: &TenantName, push: &Push) {
+        let Some(health) = self.tenants.get_mut(name).map(|tenant| &mut tenant.health) else { return };
+        health.given_up_bytes += if push.body.is_empty() { push.bytes } else { push.body.len() } as u64;
+        if health.has_failed && health.sample.is_none() && push.counted_items() > 0 {
+            let (mut sample, _) = retry::take_record(push, push.records().len().saturating_sub(1));
+            sample.detach();
+            health.sample = Some(sample);
+        }
+        let text = format!("the tenant failed for too long while others were accepted: {}", health.last_error);
+        self.reject(name, push, TENANT_FAILED, &text, push.items);
+    }
+
+    /// Applies what an operator has asked for, and the floors, to all tenants.
+    pub(super) fn apply_operators_rules(&mut self) {
+        let sets_aside = self.setup.ledger.accepts_set_aside();
+        let floor = self.setup.ledger.floor();
+        let is_affected = |tenant: &Tenant| tenant.first_unfinished().is_some_and(|at| sets_aside || at < floor);
+        for name in self.tenants.names_where(is_affected) {
+            if sets_aside {
+                self.set_aside_failing(&name);
+            }
+            self.apply_rules(&name);
+            if let Some(tenant) = self.tenants.get_mut(&name) {
+                tenant.rests_until = None;
+            }
+        }
+    }
+
+    fn set_aside_failing(&mut self, name: &TenantName) {
+        if let Some(tenant) = self.tenants.get_mut(name) {
+            tenant.health.sets_aside = tenant.health.has_failed && tenant.engine.is_empty();
+        }
+        for settled in self.withdraw(name, Engine::withdraw_failing) {
+            self.set_aside(name, &settled.request);
+            self.finish(name, &settled);
+        }
+    }
+
+    pub(super) fn set_aside(&mut self, name: &TenantName, push: &Push) {
+        let text = "set aside by an operator because the destination kept failing on these records";
+        self.reject(name, push, "set_aside", text, push.items);
+    }
+}

@@ -1,0 +1,267 @@
+//! Opens a tenant's portions, encodes them as pushes, and counts their outcomes.
+//!
+//! Encoding is lazy: a portion yields its next round only while the tenant's retry engine has capacity. A tenant that
+//! fails can give its portions back, since their records are still in the WAL.
+
+use super::DestinationLoop;
+use super::quarantine::Owner;
+use super::slice::Position;
+use super::tenant::{Amount, Attempts, OpenPortion, Portion, Streams, Tenant, TenantName};
+use crate::push::{Form, source_of};
+use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter, SpecialStreams};
+use logs::chunk::join::LineAssembler;
+use model::signal::Signal;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+use store::Outcome;
+use wal::Frame;
+
+/// A tenant that has given memory back gets no more for this long, unless a request succeeds.
+const REST: Duration = Duration::from_secs(5);
+
+impl DestinationLoop {
+    fn filter(&self) -> RecipientFilter<'_> {
+        RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files }
+    }
+
+    /// Gives a tenant its frames between two positions.
+    pub(super) fn give(&mut self, name: &TenantName, mut frames: Vec<Frame>, mut start: Position, end: Position) {
+        let Some(tenant) = self.tenants.get(name) else { return };
+        let restored: Vec<Frame> = frames.drain(..frames.partition_point(|it| it.seq < tenant.restores_upto)).collect();
+        tenant.encoding.borrow_mut().skip(&restored);
+        start.seq = start.seq.max(tenant.restores_upto);
+        let size = self.amount(&frames);
+        let mut lines = self.lines_for_encoder(&end);
+        let dropped = self.drop_expired(name, &mut frames, &mut lines);
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        tenant.omitted.remove(if tenant.behind.is_some() { size } else { tenant.omitted });
+        if size.records == 0 && frames.is_empty() && self.slicer.router.is_some() {
+            return tenant.pass(self.main.position.seq);
+        }
+        tenant.given_upto = end.seq;
+        tenant.end_limits();
+        let mut omitted = BTreeSet::new();
+        for limited in &mut tenant.limited {
+            limited.behind.get_or_insert_with(|| start.clone());
+            omitted.extend(limited.streams.iter().cloned());
+        }
+        let id = self.add_portion(name, Portion::new(start, end.seq - 1, size, false));
+        for (rule, records) in dropped {
+            self.count(name, id, Outcome::Dropped(rule), records);
+        }
+        let position = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, lines);
+        self.open(name, OpenPortion { id, frames, position, only: None, omitted, waiting_since: telemetry::now() });
+    }
+
+    /// Gives a tenant the entries of limited streams that it has omitted between two positions.
+    pub(super) fn give_streams(
+        &mut self,
+        name: &TenantName,
+        frames: Vec<Frame>,
+        start: Position,
+        end: &Position,
+        streams: Streams,
+    ) {
+        let waiting_since = self.tracker.read_at(start.seq).unwrap_or_else(telemetry::now);
+        let id = self.add_portion(name, Portion::new(start, end.seq - 1, Amount::default(), true));
+        let part = Part { frames: 0..frames.len(), streams: Some(BTreeSet::clone(&streams)) };
+        let position = EncodePosition::new(part, self.lines_for_encoder(end));
+        let omitted = BTreeSet::new();
+        self.open(name, OpenPortion { id, frames, position, only: Some(streams), omitted, waiting_since });
+    }
+
+    /// A router has assembled the lines already.
+    fn lines_for_encoder(&self, after_slicing: &Position) -> LineAssembler {
+        let lines = &after_slicing.lines;
+        if self.slicer.router.is_some() { lines.new_empty() } else { LineAssembler::clone(lines) }
+    }
+
+    /// Removes the leading frames that `at_most` or `max_age` drops. Returns their numbers of records, by rule.
+    fn drop_expired(&self, name: &str, frames: &mut Vec<Frame>, lines: &mut LineAssembler) -> Vec<(&'static str, u64)> {
+        let rule_of = |frame: &Frame| {
+            Some((self.setup.ledger.drop_rule(frame.seq)?, self.slicer.records(std::slice::from_ref(frame))))
+        };
+        let dropped: Vec<_> = frames.iter().map_while(rule_of).collect();
+        let expired: Vec<Frame> = frames.drain(..dropped.len()).collect();
+        if let Some(tenant) = self.tenants.get(name) {
+            tenant.encoding.borrow_mut().skip(&expired);
+        }
+        if self.setup.signal == Signal::Logs && self.slicer.router.is_none() {
+            self.filter().skim(lines, &expired);
+        }
+        dropped
+    }
+
+    fn add_portion(&mut self, name: &TenantName, portion: Portion) -> u64 {
+        self.portions_made += 1;
+        if let Some(tenant) = self.tenants.get_mut(name) {
+            self.tracker.hold(portion.last_frame);
+            tenant.portions.insert(self.portions_made, portion);
+        }
+        self.portions_made
+    }
+
+    fn open(&mut self, name: &TenantName, open: OpenPortion) {
+        if let Some(tenant) = self.tenants.get_mut(name) {
+            tenant.open = Some(open);
+        }
+    }
+
+    pub(super) fn portion(&mut self, name: &TenantName, id: u64) -> Option<&mut Portion> {
+        self.tenants.get_mut(name)?.portions.get_mut(&id)
+    }
+
+    /// Counts the outcome of some items of a portion.
+    pub(super) fn count(&mut self, name: &TenantName, id: u64, outcome: Outcome, items: u64) {
+        let Some(portion) = self.portion(name, id) else { return };
+        portion.finished += items;
+        let frame = portion.last_frame;
+        self.tracker.finish(frame, outcome, items);
+    }
+
+    /// Ends one of a portion's [`Portion::parts`], and the portion with the last one.
+    pub(super) fn end_part(&mut self, name: &TenantName, id: u64) {
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        let Some(portion) = tenant.portions.get_mut(&id) else { return };
+        portion.parts -= 1;
+        if portion.parts == 0 {
+            self.tracker.release(portion.last_frame);
+            tenant.portions.remove(&id);
+            tenant.last_finished_portion = tenant.last_finished_portion.max(id);
+        }
+    }
+
+    /// Encodes the open portions as far as their tenants have capacity.
+    pub(super) fn encode(&mut self) {
+        while let Some(name) = self.tenants.next_to_encode() {
+            let Some(tenant) = self.tenants.get_mut(&name) else { return };
+            let Some(mut open) = tenant.open.take() else { return };
+            let filter = RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files };
+            let is_isolated = |labels: &str| tenant.engine.is_isolated(source_of(labels));
+            let special = SpecialStreams { tenant: &name, deferred: &open.omitted, is_isolated: &is_isolated };
+            let round = tenant.encoding.borrow_mut().round(filter, &open.frames, &mut open.position, special);
+            if let Some(round) = round {
+                self.queue(&name, &open, round);
+            }
+            if open.position.is_at_end() {
+                self.close(&name, open);
+            } else {
+                self.open(&name, open);
+            }
+            self.apply_rules(&name);
+        }
+    }
+
+    fn queue(&mut self, name: &TenantName, open: &OpenPortion, round: PushBatch) {
+        let PushBatch { pushes, rejected, cut, dropped, surplus } = round;
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        let Some(portion) = tenant.portions.get_mut(&open.id) else { return };
+        for mut push in pushes {
+            if matches!(push.form, Form::Loki { .. }) && open.only.is_none() {
+                self.batch_size.note_loki_push(push.bytes);
+            }
+            if self.roster.has_tenants() {
+                push.detach();
+            }
+            push.portion = open.id;
+            portion.parts += 1;
+            tenant.engine.push(push, open.waiting_since);
+        }
+        // The portion that has omitted these streams has counted everything but their entries.
+        if open.only.is_some() {
+            return;
+        }
+        let last_frame = portion.last_frame;
+        portion.surplus += surplus;
+        self.tracker.expect(last_frame, surplus);
+        self.tracker.count_cut(cut);
+        for (rule, items) in dropped {
+            self.count(name, open.id, Outcome::Dropped(rule), items);
+        }
+        for item in rejected {
+            self.quarantine(item.with_tenant(name), last_frame, Owner::Portion(name.clone(), open.id));
+        }
+    }
+
+    /// Ends the encoding of a portion.
+    fn close(&mut self, name: &TenantName, open: OpenPortion) {
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        tenant.pass(self.main.position.seq);
+        if self.slicer.router.is_none() {
+            let lines = Rc::new(open.position.into_assembler());
+            let limited = tenant.limited.iter_mut().find(|limited| Some(&limited.streams) == open.only.as_ref());
+            if let Some(behind) = limited.and_then(|limited| limited.behind.as_mut()) {
+                behind.lines = lines;
+            } else if open.only.is_none() {
+                self.main.position.lines = lines;
+                self.hold_open_lines(self.main.position.seq - 1);
+            }
+        }
+        self.end_part(name, open.id);
+    }
+
+    /// Takes the memory of the largest troubled tenants if they hold too much. They fall behind.
+    pub(super) fn evict(&mut self) {
+        if !self.tenants.is_crowded() {
+            return;
+        }
+        while let Some(name) = self.tenants.next_to_evict() {
+            let has_returned = self.return_portions(&name).is_some();
+            self.tenants.evicted(&name, has_returned.then(|| telemetry::now() + REST));
+        }
+    }
+
+    fn return_portions(&mut self, name: &TenantName) -> Option<()> {
+        let first = first_returnable(self.tenants.get(name)?)?;
+        let tenant = self.tenants.get_mut(name)?;
+        tenant.engine.withdraw(|push| push.portion >= first);
+        tenant.open.take_if(|open| open.id >= first);
+        let portions = tenant.portions.split_off(&first);
+        for portion in portions.values() {
+            // The items that are finished will come again, and the encoder will report its surplus again.
+            self.tracker.expect(portion.last_frame, portion.finished as i64 - portion.surplus);
+            self.tracker.release(portion.last_frame);
+            tenant.omitted.add(portion.size);
+        }
+        let start = portions.into_values().next()?.start;
+        tenant.given_upto = start.seq;
+        for limited in &mut tenant.limited {
+            limited.behind.take_if(|behind| behind.seq >= start.seq);
+        }
+        self.roster.rewind(name, tenant, start);
+        Some(())
+    }
+}
+
+impl Portion {
+    fn new(start: Position, last_frame: u64, size: Amount, is_of_streams: bool) -> Portion {
+        Portion {
+            start,
+            last_frame,
+            is_of_streams,
+            size,
+            surplus: 0,
+            finished: 0,
+            parts: 1,
+            busy_parts: 0,
+            attempts: Attempts::None,
+        }
+    }
+}
+
+/// Returns the first of a tenant's last portions that can be read again as one range.
+fn first_returnable(tenant: &Tenant) -> Option<u64> {
+    let oldest = *tenant.portions.first_key_value()?.0;
+    let is_stalled = tenant.engine.is_down() || tenant.engine.is_paused_at(telemetry::now() + REST);
+    let is_returnable = |(id, portion): &(&u64, &Portion)| {
+        // The engine needs the oldest one to learn whether the tenant is down, and to search it for failing records.
+        let is_awaited = **id == oldest && (portion.attempts < Attempts::Answered || !is_stalled);
+        // What is finished would be repeated, which is worth it only if nothing else helps.
+        let is_partly_finished = portion.finished > 0 && !is_stalled;
+        **id > tenant.last_finished_portion
+            && portion.busy_parts == 0
+            && !(portion.is_of_streams || is_awaited || is_partly_finished)
+    };
+    tenant.portions.iter().rev().take_while(is_returnable).last().map(|(id, _)| *id)
+}

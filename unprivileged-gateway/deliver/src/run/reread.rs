@@ -1,0 +1,206 @@
+//! Reads the WAL again: for the tenants that are behind, for limited streams, and for records that have no outcome.
+//!
+//! Invariant: a second read stays within one batch, because its outcomes are counted for that batch.
+
+use super::DestinationLoop;
+use super::quarantine::Owner;
+use super::read::CopyLimit;
+use super::slice::Position;
+use super::tenant::{Streams, TenantName};
+use super::tracker::Unaccounted;
+use logs::chunk::join::LineAssembler;
+use process::route::{Recipients, Target};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use store::Outcome;
+use store::reader::router::Parts;
+use wal::{Frame, Reader};
+
+/// The size of a read for a tenant that fails, or for streams that are limited.
+const SMALL_READ_BYTES: usize = 256 << 10;
+/// The number of readers that are kept open. Reads alternate between the oldest and the newest backlog.
+const READERS_MAX: usize = 2;
+/// The reason of records whose outcome is missing.
+const UNACCOUNTED: &str = "unaccounted";
+
+#[derive(Default)]
+pub(super) struct Rereads {
+    readers: Vec<Reader>,
+    /// After an error, nothing is read before this time.
+    paused_until: Option<Instant>,
+    /// The frames that have yet to be copied to the quarantine, because some of their records have no outcome.
+    pub(super) unaccounted: Option<Unaccounted>,
+}
+
+/// Selects the records of the tenants that share a read.
+struct Sharing {
+    /// The tenant for which the frames are read. It always gets its records.
+    chosen: TenantName,
+    /// The tenants that get their records, each from its position on.
+    positions: BTreeMap<TenantName, u64>,
+    copies: CopyLimit,
+}
+
+impl Recipients for Sharing {
+    fn redirect(&mut self, target: Target) -> Target {
+        match &target {
+            Target::Tenant(name) if self.positions.contains_key(name.as_str()) => target,
+            _ => Target::Unwanted,
+        }
+    }
+
+    fn wants(&mut self, target: &Target) -> bool {
+        let Target::Tenant(name) = target else { return false };
+        if self.copies.is_reached() && *name != *self.chosen {
+            self.positions.remove(name.as_str());
+        }
+        self.positions.contains_key(name.as_str())
+    }
+
+    fn note_copy(&mut self, bytes: usize) {
+        self.copies.note_copy(bytes);
+    }
+}
+
+/// The result of reading frames again.
+struct Reread {
+    parts: Parts,
+    positions: BTreeMap<TenantName, u64>,
+    end: Position,
+}
+
+impl DestinationLoop {
+    /// Returns the time at which the WAL can be read again without another event, if there is one.
+    pub(super) fn next_reread_at(&mut self, now: Instant) -> Option<Instant> {
+        let can_rescue = self.rereads.unaccounted.is_some() && self.rejected.unowned_bytes() == 0;
+        let has_work = can_rescue || self.tenants.next_to_catch_up().is_some();
+        has_work.then(|| self.rereads.paused_until.map_or(now, |until| until.max(now)))
+    }
+
+    /// Makes the next read for those that are behind, if that is due.
+    pub(super) fn read_again(&mut self) {
+        let now = telemetry::now();
+        if self.next_reread_at(now) != Some(now) {
+            return;
+        }
+        self.setup.ledger.acts_in(Duration::ZERO);
+        self.rescue_unaccounted();
+        let Some(name) = self.tenants.next_to_catch_up() else { return };
+        let Some(tenant) = self.tenants.get(&name) else { return };
+        let Some((start, only)) = tenant.next_read() else { return };
+        let start = start.clone();
+        match only.cloned() {
+            Some(streams) => self.catch_up_streams(&name, start, streams),
+            None => self.catch_up_tenants(&name, &start),
+        };
+        if self.tenants.first_omitted().is_none() {
+            self.rereads.readers.clear();
+        }
+    }
+
+    fn catch_up_tenants(&mut self, chosen: &TenantName, start: &Position) -> Option<()> {
+        let health = &self.tenants.get(chosen)?.health;
+        let is_retry = health.has_failed && start.seq >= health.given_up_to;
+        let bytes = if is_retry { SMALL_READ_BYTES } else { self.batch_size.to_read(None) };
+        let bytes = bytes.min(self.tenants.window_bytes());
+        let (upto, batch_bytes) = self.tracker.extend(start.seq, bytes)?;
+        // Frames that only restore the state of an encoding may precede the batch.
+        let is_restoring = start.seq < self.tenants.get(chosen)?.restores_upto;
+        let bytes = if is_restoring { self.tenants.window_bytes() } else { bytes.min(batch_bytes) };
+        let (frames, end) = self.read_frames(start.seq..upto, bytes)?;
+        let positions = self.tenants.begin_catch_up(&(start.seq..end));
+        let Reread { mut parts, positions, end } = self.divide(chosen, positions, start, frames, end);
+        for (name, position) in positions {
+            let mut frames = parts.remove(&Target::Tenant(name.to_string())).unwrap_or_default();
+            frames.retain(|frame| frame.seq >= position);
+            let tenant = self.tenants.get_mut(&name)?;
+            let start = tenant.behind.take()?;
+            tenant.behind = (end.seq < self.main.position.seq).then(|| end.clone());
+            self.give(&name, frames, start, end.clone());
+        }
+        Some(())
+    }
+
+    fn catch_up_streams(&mut self, name: &TenantName, start: Position, streams: Streams) -> Option<()> {
+        let given_upto = self.tenants.get(name)?.given_upto;
+        let (upto, _) = self.tracker.extend(start.seq, 0)?;
+        let bytes = SMALL_READ_BYTES.min(self.tenants.window_bytes());
+        let (frames, end) = self.read_frames(start.seq..upto.min(given_upto), bytes)?;
+        self.tenants.begin_catch_up(&(0..0));
+        let Reread { parts, end, .. } = self.divide(name, [(name.clone(), start.seq)].into(), &start, frames, end);
+        let limited = self.tenants.get_mut(name)?.limited.iter_mut().find(|limited| limited.streams == streams)?;
+        limited.behind = (end.seq < given_upto).then(|| end.clone());
+        self.give_streams(name, parts.into_values().flatten().collect(), start, &end, streams);
+        Some(())
+    }
+
+    fn divide(
+        &self,
+        chosen: &TenantName,
+        positions: BTreeMap<TenantName, u64>,
+        start: &Position,
+        frames: Vec<Frame>,
+        end: u64,
+    ) -> Reread {
+        let copies = CopyLimit::new(&frames, self.tenants.window_bytes());
+        let mut sharing = Sharing { chosen: chosen.clone(), positions, copies };
+        let mut lines = LineAssembler::clone(&start.lines);
+        // The first read has counted the records that no tenant gets.
+        let parts = self.slicer.slice(frames, &mut lines, &mut sharing).parts;
+        Reread { parts, positions: sharing.positions, end: Position { seq: end, lines: Rc::new(lines) } }
+    }
+
+    /// Returns about `bytes` of the frames in `range`, and the position after them.
+    fn read_frames(&mut self, range: Range<u64>, bytes: usize) -> Option<(Vec<Frame>, u64)> {
+        let readers = &mut self.rereads.readers;
+        let known = readers.iter().position(|reader| reader.position() == range.start).map(|at| readers.remove(at));
+        let mut reader = known.unwrap_or_else(|| self.setup.log.reader(range.start));
+        let mut batch = match reader.read(bytes.max(1)) {
+            Ok(batch) => batch,
+            Err(error) => {
+                self.rereads.paused_until = Some(self.read_failed(&error));
+                return None;
+            }
+        };
+        for gap in batch.skipped.iter().filter(|gap| gap.from < range.end) {
+            self.report_gap(gap);
+            self.tracker.note_damage(gap.from..gap.to.min(range.end));
+        }
+        batch.frames.retain(|frame| frame.seq < range.end);
+        let end = reader.position().min(range.end);
+        self.rereads.readers.insert(0, reader);
+        self.rereads.readers.truncate(READERS_MAX);
+        Some((batch.frames, end))
+    }
+
+    /// Begins to keep the frames of a batch that has ended without all its outcomes, if there is one.
+    pub(super) fn find_unaccounted(&mut self, given_upto: u64) {
+        if self.rereads.unaccounted.is_none()
+            && let Some(unaccounted) = self.tracker.take_unaccounted(given_upto)
+        {
+            self.setup.ledger.unaccounted(unaccounted.items);
+            self.rereads.unaccounted = Some(unaccounted);
+        }
+    }
+
+    /// Copies the next frames of such a batch to the quarantine. It is not known which of their records are missing.
+    fn rescue_unaccounted(&mut self) -> Option<()> {
+        let range = self.rereads.unaccounted.as_ref().filter(|_| self.rejected.unowned_bytes() == 0)?.frames.clone();
+        let (frames, end) = self.read_frames(range.clone(), self.tenants.window_bytes())?;
+        let mut items = self.rereads.unaccounted.take()?.items;
+        let text = "the gateway has lost the outcome of some records of this frame; the others have been delivered";
+        for frame in &frames {
+            let item = self.frame_item(frame, UNACCOUNTED, text);
+            self.quarantine(item, frame.seq, Owner::Batch { frame: frame.seq, items: std::mem::take(&mut items) });
+        }
+        if end < range.end {
+            self.rereads.unaccounted = Some(Unaccounted { frames: end..range.end, items });
+        } else {
+            self.tracker.finish(range.start, Outcome::Damaged, items);
+            self.tracker.release(range.start);
+        }
+        Some(())
+    }
+}

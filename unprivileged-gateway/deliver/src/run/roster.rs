@@ -1,0 +1,74 @@
+//! Adds and removes the tenants of a delivery loop, and gives each its encoding.
+
+use super::slice::Position;
+use super::tenant::{Tenant, TenantName};
+use super::tenants::Tenants;
+use crate::encodings::Encodings;
+use crate::remote_write::concurrency_limit::ConcurrencyLimit;
+use retry::Engine;
+use std::time::{Duration, Instant};
+
+/// A tenant without records is forgotten after this time. If it has running sums, they are kept for longer.
+const IDLE_FOR: Duration = Duration::from_secs(300);
+const IDLE_WITH_STATE_FOR: Duration = Duration::from_secs(3_600);
+
+pub(crate) struct Roster {
+    pub(crate) encodings: Encodings,
+    pub(crate) options: retry::Options,
+    /// The adaptive limit, if any, which adjusts the concurrency in `options`.
+    pub(crate) concurrency: Option<ConcurrencyLimit>,
+    /// These two are `None` if the destination has one tenant.
+    pub(crate) patience: Option<Duration>,
+    pub(crate) tenants_max: Option<usize>,
+}
+
+impl Roster {
+    /// Whether the destination chooses a tenant for each record.
+    pub(super) fn has_tenants(&self) -> bool {
+        self.tenants_max.is_some()
+    }
+
+    pub(super) fn max(&self) -> usize {
+        self.tenants_max.unwrap_or(1)
+    }
+
+    /// Adds a tenant, in the place of an idle one if necessary. Returns false if all others have unfinished records.
+    pub(super) fn add(&self, tenants: &mut Tenants, name: &TenantName) -> bool {
+        let now = telemetry::now();
+        if tenants.len() >= self.max() && !remove_idle(tenants, now + IDLE_FOR) {
+            return false;
+        }
+        let engine = Engine::new(self.options, fastrand::u64(..));
+        let encoding = self.encodings.at_start(name);
+        tenants.insert(name.clone(), Tenant::new(engine, encoding, self.concurrency.clone(), now));
+        true
+    }
+
+    /// Removes the tenants that have been idle for long.
+    pub(super) fn retire(&self, tenants: &mut Tenants, now: Instant) {
+        let idle_for = if self.encodings.have_state() { IDLE_WITH_STATE_FOR } else { IDLE_FOR };
+        let Some(before) = now.checked_sub(idle_for).filter(|_| self.has_tenants()) else { return };
+        while remove_idle(tenants, before) {}
+    }
+
+    /// Leaves a tenant behind at a position that it has already passed.
+    pub(super) fn rewind(&self, name: &str, tenant: &mut Tenant, mut position: Position) {
+        let has_changed =
+            tenant.encoding.borrow_mut().checkpoints().is_some_and(|it| it.has_changed_since(position.seq));
+        // A state that is still being restored lacks changes instead.
+        if has_changed || position.seq < tenant.restores_upto {
+            tenant.encoding = self.encodings.at(name, position.seq);
+            tenant.restores_upto = position.seq;
+            position.seq = tenant.encoding.borrow_mut().checkpoints().map_or(position.seq, |it| it.resumes_at());
+        }
+        tenant.behind = Some(position);
+    }
+}
+
+fn remove_idle(tenants: &mut Tenants, before: Instant) -> bool {
+    let Some(tenant) = tenants.remove_idle_before(before) else { return false };
+    if let Some(checkpoints) = tenant.encoding.borrow_mut().checkpoints() {
+        checkpoints.remove_all();
+    }
+    true
+}

@@ -1,0 +1,108 @@
+//! Starts the requests that the retry engines choose, and those with metric metadata.
+
+use super::outcome::Exchange;
+use super::tenant::{Attempts, TenantName};
+use super::{DestinationLoop, Done, Work};
+use crate::body::Body;
+use crate::encoding::Encoding;
+use crate::push::Push;
+use crate::sender::Attempt;
+use metrics::remote_write::Part;
+use retry::Ticket;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+use store::reader::unless_stopped;
+use telemetry::{Request, now_ns};
+
+/// The maximum number of concurrent requests with metric metadata.
+const METADATA_IN_FLIGHT_MAX: usize = 4;
+
+/// The metric metadata that is due. It is not retried, because it is sent again every minute.
+#[derive(Default)]
+pub(super) struct Metadata {
+    waiting: VecDeque<(TenantName, Part)>,
+    pub(super) in_flight: usize,
+}
+
+impl DestinationLoop {
+    pub(super) fn send(&mut self, work: &mut Work) {
+        while let Some((name, ticket)) = self.tenants.next_request(telemetry::now()) {
+            if let Some(portion) = self.portion(&name, ticket.request().portion).filter(|_| !ticket.is_control()) {
+                portion.busy_parts += 1;
+                portion.attempts = portion.attempts.max(Attempts::Sent);
+            }
+            self.setup.ledger.acts_in(Duration::ZERO);
+            work.push(Box::pin(self.exchange(name, ticket)));
+        }
+    }
+
+    fn exchange(&self, tenant: TenantName, ticket: Ticket<Push>) -> impl Future<Output = Done> + use<> {
+        let sender = self.setup.sender.clone();
+        let ledger = self.setup.ledger.clone();
+        let stop = self.setup.stop.clone();
+        async move {
+            let push = ticket.request();
+            let begun = telemetry::now();
+            // A retry is compressed here, in case the backend cannot read the sender's compression.
+            let original = push.original.clone().filter(|_| ticket.retries() == 0);
+            let body = original.map_or_else(|| push.body().into(), Body::Compressed);
+            let sending = sender.send(body, &tenant, Attempt { items: push.items, retries: ticket.retries() });
+            let Some((response, bytes)) = unless_stopped(&stop, sending).await else { return Done::Nothing };
+            let took = telemetry::now() - begun;
+            let oldest_ns = push.target_parts().iter().map(|part| part.received_at_ns).min();
+            ledger.requested(Request {
+                signal: ledger.signal,
+                status: response.status_number(),
+                seconds: took.as_secs_f64(),
+                bytes,
+                items: push.items,
+                age_s: oldest_ns.map(|at| Duration::from_nanos(now_ns().saturating_sub(at)).as_secs_f64()),
+                shard: ledger.shard,
+                last_seq: push.seqs.end - 1,
+            });
+            Done::Responded(Box::new(Exchange { tenant, ticket, response, took }))
+        }
+    }
+
+    /// Queues the metric metadata that is due, and returns when more is.
+    pub(super) fn collect_metadata(&mut self, now: Instant) -> Option<Instant> {
+        if !self.metadata.waiting.is_empty() {
+            return Some(now);
+        }
+        let mut due = None;
+        for (name, tenant) in self.tenants.iter().filter(|(_, tenant)| !tenant.engine.is_down()) {
+            let Encoding::Series(encoder) = &mut *tenant.encoding.borrow_mut() else { return None };
+            let (parts, at) = encoder.metadata(now);
+            self.metadata.waiting.extend(parts.into_iter().map(|part| (name.clone(), part)));
+            due = due.into_iter().chain(at).min();
+        }
+        due
+    }
+
+    pub(super) fn send_metadata(&mut self, work: &mut Work) {
+        while self.metadata.in_flight < METADATA_IN_FLIGHT_MAX
+            && let Some((tenant, part)) = self.metadata.waiting.pop_front()
+        {
+            self.metadata.in_flight += 1;
+            let sender = self.setup.sender.clone();
+            let ledger = self.setup.ledger.clone();
+            let stop = self.setup.stop.clone();
+            work.push(Box::pin(async move {
+                let body = metrics::remote_write::body([&part].into_iter());
+                let remote = &ledger.account().remote;
+                remote.entered(part.tally);
+                match unless_stopped(&stop, sender.send(Body::Plain(body.into()), &tenant, Attempt::default())).await {
+                    Some((response, bytes)) if response.is_plain_success() => remote.described(part.tally, bytes),
+                    Some((response, _)) => {
+                        tracing::debug!(
+                            destination = %ledger.id, error = response.text, "receiver did not accept metric metadata"
+                        );
+                        remote.failed(part.tally);
+                    }
+                    None => {}
+                }
+                Done::Described
+            }));
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Divides the frames of a read among the tenants, and finds the records that need not be sent.
+//!
+//! Invariant: the result depends only on the frames and on the lines that are open before them, so a second read finds
+//! the same records as the first. A destination without a route has one tenant with an empty name, which gets the
+//! frames as they are stored.
+
+use logs::chunk::join::LineAssembler;
+use process::route::{Recipients, Target};
+use std::rc::Rc;
+use std::sync::Arc;
+use store::reader::file_lines::Chunk;
+use store::reader::progress::Generation;
+use store::reader::router::{Parts, Router, Split};
+use store::release::Recipient;
+use store::{INTAKE_OFF, Outcome};
+use wal::Frame;
+
+/// A place in the WAL from which reading can continue.
+#[derive(Clone)]
+pub(super) struct Position {
+    pub(super) seq: u64,
+    /// The lines of files that are unfinished before it.
+    pub(super) lines: Rc<LineAssembler>,
+}
+
+/// The frames of one read, by their targets.
+#[derive(Default)]
+pub(super) struct Slice {
+    /// A frame that is marked as done has its outcome already, and only updates the state of an encoding.
+    pub(super) parts: Parts,
+    /// The outcomes of the records that are in no part, or that are done.
+    pub(super) finished: Vec<(Outcome, u64)>,
+    /// See [`Split::surplus`].
+    pub(super) surplus: i64,
+}
+
+impl Slice {
+    fn finish(&mut self, outcome: Outcome, frame: &Frame) {
+        match self.finished.iter_mut().find(|(known, _)| *known == outcome) {
+            Some((_, records)) => *records += u64::from(frame.items),
+            None => self.finished.push((outcome, frame.items.into())),
+        }
+    }
+}
+
+pub(super) struct Slicer {
+    pub(super) recipient: Recipient,
+    pub(super) router: Option<Arc<Router>>,
+    /// The progress of earlier runs, each with the router of its time.
+    pub(super) history: Vec<(Generation, Router)>,
+    /// The cursor when this run began. The frames before it are read only for the state of the encodings.
+    pub(super) cursor: u64,
+    /// An earlier run has sent the lines that end before this position.
+    pub(super) sent_upto: u64,
+    /// An earlier run has counted the records that nobody gets up to this position.
+    pub(super) counted_upto: u64,
+    /// Whether the encoding depends on earlier frames, and so needs the finished ones too.
+    pub(super) is_stateful: bool,
+}
+
+impl Slicer {
+    pub(super) fn default_tenant(&self) -> &str {
+        self.router.as_deref().map_or("", Router::default_tenant)
+    }
+
+    /// Without a router, `lines` is not advanced over the parts, because their encoder assembles the lines.
+    pub(super) fn slice(
+        &self,
+        frames: Vec<Frame>,
+        lines: &mut LineAssembler,
+        recipients: &mut dyn Recipients,
+    ) -> Slice {
+        let mut slice = Slice::default();
+        let mut split = Split::default();
+        for frame in frames {
+            for part in self.needed_parts(frame, lines, &mut slice) {
+                match &self.router {
+                    Some(router) => router.route(&part, lines, recipients, &mut split),
+                    None => {
+                        split.parts.entry(recipients.redirect(Target::Tenant(String::new()))).or_default().push(part)
+                    }
+                }
+            }
+        }
+        for frame in split.parts.remove(&Target::Unwanted).iter().flatten().filter(|frame| !self.is_done(frame)) {
+            slice.finish(self.unless_counted(Outcome::Unwanted, frame), frame);
+        }
+        slice.parts = split.parts;
+        slice.surplus += split.surplus;
+        slice
+    }
+
+    pub(super) fn is_done(&self, frame: &Frame) -> bool {
+        frame.is_done(self.recipient.id())
+    }
+
+    /// Returns the number of the records that are not done.
+    pub(super) fn records(&self, frames: &[Frame]) -> u64 {
+        frames.iter().filter(|frame| !self.is_done(frame)).map(|frame| u64::from(frame.items)).sum()
+    }
+
+    fn unless_counted(&self, outcome: Outcome, frame: &Frame) -> Outcome {
+        if frame.seq < self.counted_upto { Outcome::Earlier } else { outcome }
+    }
+
+    /// Returns a finished frame if the encoding needs it.
+    fn for_state(&self, mut frame: Frame) -> Option<Frame> {
+        frame.done.push(self.recipient.id().delivered().to_string());
+        self.is_stateful.then_some(frame)
+    }
+
+    /// Returns what is left of a frame for its tenants, and notes the outcomes of the rest.
+    fn needed_parts(&self, mut frame: Frame, lines: &mut LineAssembler, slice: &mut Slice) -> Vec<Frame> {
+        self.recipient.follow_rename(&mut frame);
+        let is_foreign = self.recipient.is_foreign(&frame);
+        if frame.seq < self.cursor {
+            return self.for_state(frame).into_iter().filter(|_| !is_foreign).collect();
+        }
+        if is_foreign || self.is_done(&frame) {
+            let is_needless = is_foreign || frame.was_delivered(self.recipient.id());
+            let outcome = if is_needless { Outcome::Unwanted } else { Outcome::Dropped(INTAKE_OFF) };
+            slice.finish(self.unless_counted(outcome, &frame), &frame);
+            return self.for_state(frame).into_iter().filter(|_| !is_foreign).collect();
+        }
+        if frame.seq < self.sent_upto {
+            if let Some(chunk) = Chunk::open(&frame) {
+                chunk.read_open_lines(lines);
+            }
+            slice.finish(Outcome::Earlier, &frame);
+            return Vec::new();
+        }
+        self.apply_history(frame, lines, slice)
+    }
+
+    /// Removes the records that were finished under the rules of their time, whichever tenant they have now.
+    fn apply_history(&self, frame: Frame, lines: &mut LineAssembler, slice: &mut Slice) -> Vec<Frame> {
+        let seq = frame.seq;
+        let mut unfinished = vec![frame];
+        let mut needed = Vec::new();
+        for (generation, router) in self.history.iter().filter(|(generation, _)| seq < generation.upto) {
+            let mut by_progress = ByProgress { generation, seq, wants_finished: self.is_stateful };
+            let mut split = Split::default();
+            for part in &unfinished {
+                router.route(part, lines, &mut by_progress, &mut split);
+            }
+            slice.surplus += split.surplus;
+            unfinished = split.parts.remove(&UNFINISHED).unwrap_or_default();
+            for part in split.parts.into_values().flatten() {
+                slice.finish(Outcome::Earlier, &part);
+                needed.extend(self.for_state(part));
+            }
+        }
+        needed.append(&mut unfinished);
+        needed
+    }
+}
+
+/// The two parts into which [`ByProgress`] divides a frame. Only their difference matters.
+const UNFINISHED: Target = Target::Tenant(String::new());
+const FINISHED: Target = Target::Unwanted;
+
+/// Separates the records of one frame that an earlier run has finished.
+struct ByProgress<'a> {
+    generation: &'a Generation,
+    seq: u64,
+    wants_finished: bool,
+}
+
+impl Recipients for ByProgress<'_> {
+    fn redirect(&mut self, target: Target) -> Target {
+        match target {
+            Target::Tenant(name) if self.seq >= self.generation.position(&name) => UNFINISHED,
+            // The current `where` may select these records.
+            Target::Unwanted => UNFINISHED,
+            Target::Tenant(_) | Target::InvalidTenant(_) | Target::ExcessTenant(_) => FINISHED,
+        }
+    }
+
+    fn wants(&mut self, target: &Target) -> bool {
+        self.wants_finished || *target == UNFINISHED
+    }
+}

@@ -1,0 +1,427 @@
+//! Shares the memory, the connections and the reads of one delivery loop among its tenants (ADR 26).
+//!
+//! Each tenant is in one [`Class`], and each class has memory of its own. So the tenants that fail, or that cannot keep
+//! up, compete only with each other. A destination with a single tenant needs none of this: that tenant never falls
+//! behind, and only its retry engine limits its memory.
+//!
+//! Invariant: every change marks its tenant, and the indices are brought up to date before they are used. So a request
+//! and its response take no time in proportion to the number of tenants.
+
+use super::index::Index;
+use super::tenant::{SLOW_AFTER, Tenant, TenantName};
+use crate::push::Push;
+use retry::{Next, Ticket};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Instant;
+
+/// The minimum of the limit for concurrent requests. Troubled tenants may have half as many in addition.
+const CONCURRENCY_MIN: usize = 32;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    /// The tenant works, and gets the records as they are read.
+    #[default]
+    Current,
+    /// The tenant works, and is behind.
+    Behind,
+    /// See [`Tenant::is_troubled`].
+    Troubled,
+}
+
+/// What the indices and the totals know about a tenant.
+#[derive(Clone, Copy, Default)]
+struct Listing {
+    class: Class,
+    held_bytes: usize,
+    in_flight: usize,
+    has_queue: bool,
+    /// Whether it is current and has no room, so that the reader should wait for it.
+    is_blocking: bool,
+    is_unfinished: bool,
+    first_omitted: Option<u64>,
+    /// Its class, whether it holds nothing, and the position from which it can be given records now.
+    next_read: Option<(Class, bool, u64)>,
+    encodable: Option<()>,
+    /// Whether it is troubled, and its place among the tenants whose engines may have a request.
+    turn: Option<(bool, u64)>,
+    wake_at: Option<Instant>,
+    /// Its size, if it is troubled and may have memory to give back.
+    evictable: Option<usize>,
+    accepted_at: Option<Instant>,
+    idle_since: Option<Instant>,
+}
+
+struct Entry {
+    tenant: Tenant,
+    listing: Listing,
+    turn: Option<u64>,
+    /// The time at which its engine wants to be asked again.
+    retry_at: Option<Instant>,
+    /// Whether it has changed since it was last asked for memory.
+    may_evict: bool,
+    is_listed: bool,
+}
+
+impl Entry {
+    fn listing(&self, is_shared: bool, now: Instant) -> Listing {
+        let Entry { tenant, turn, retry_at, .. } = self;
+        let health = &tenant.health;
+        let class = match &tenant.behind {
+            _ if is_shared && tenant.is_troubled(now) => Class::Troubled,
+            Some(_) => Class::Behind,
+            None => Class::Current,
+        };
+        let is_troubled = class == Class::Troubled;
+        let held_bytes = tenant.held_bytes();
+        let slow_at = tenant.waiting_since().filter(|_| is_shared && !is_troubled).map(|since| since + SLOW_AFTER);
+        let is_idle = tenant.is_finished() && health.in_flight == 0 && !tenant.is_being_read;
+        Listing {
+            class,
+            held_bytes,
+            in_flight: health.in_flight,
+            has_queue: tenant.engine.has_queue() && !tenant.engine.is_down() && class == Class::Current,
+            is_blocking: class == Class::Current && !tenant.has_room(),
+            is_unfinished: !tenant.is_finished(),
+            first_omitted: tenant.first_omitted(),
+            next_read: tenant.next_read().map(|(position, _)| (class, held_bytes == 0, position.seq)),
+            encodable: (tenant.open.is_some() && tenant.can_encode()).then_some(()),
+            turn: turn.map(|turn| (is_troubled, turn)),
+            wake_at: [*retry_at, slow_at, tenant.rests_until].into_iter().flatten().min(),
+            evictable: (is_troubled && self.may_evict && held_bytes > 0).then_some(held_bytes),
+            accepted_at: health.accepted_at.filter(|_| !health.has_failed),
+            idle_since: is_idle.then_some(tenant.active_at),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Indices {
+    /// These two are by [`Class`].
+    held_bytes: [usize; 3],
+    in_flight: [usize; 3],
+    with_queue: usize,
+    blocking: usize,
+    unfinished: usize,
+    first_omitted: Index<u64>,
+    next_read: Index<(Class, bool, u64)>,
+    encodable: Index<()>,
+    turn: Index<(bool, u64)>,
+    wake_at: Index<Instant>,
+    evictable: Index<usize>,
+    accepted_at: Index<Instant>,
+    idle_since: Index<Instant>,
+}
+
+impl Indices {
+    fn update(&mut self, name: &TenantName, old: &Listing, new: &Listing) {
+        self.held_bytes[old.class as usize] -= old.held_bytes;
+        self.held_bytes[new.class as usize] += new.held_bytes;
+        self.in_flight[old.class as usize] -= old.in_flight;
+        self.in_flight[new.class as usize] += new.in_flight;
+        self.with_queue = self.with_queue - usize::from(old.has_queue) + usize::from(new.has_queue);
+        self.blocking = self.blocking - usize::from(old.is_blocking) + usize::from(new.is_blocking);
+        self.unfinished = self.unfinished - usize::from(old.is_unfinished) + usize::from(new.is_unfinished);
+        self.first_omitted.update(name, old.first_omitted, new.first_omitted);
+        self.next_read.update(name, old.next_read, new.next_read);
+        self.encodable.update(name, old.encodable, new.encodable);
+        self.turn.update(name, old.turn, new.turn);
+        self.wake_at.update(name, old.wake_at, new.wake_at);
+        self.evictable.update(name, old.evictable, new.evictable);
+        self.accepted_at.update(name, old.accepted_at, new.accepted_at);
+        self.idle_since.update(name, old.idle_since, new.idle_since);
+    }
+}
+
+pub(super) struct Tenants {
+    entries: BTreeMap<TenantName, Entry>,
+    indices: Indices,
+    /// The tenants whose listings are outdated.
+    changed: Vec<TenantName>,
+    /// Whether the destination chooses a tenant for each record.
+    is_shared: bool,
+    options: retry::Options,
+    /// The memory that the loop may hold.
+    memory_bytes: usize,
+    turns: u64,
+    reads_lowest: bool,
+}
+
+impl Tenants {
+    /// `options` apply to each tenant.
+    pub(super) fn new(options: retry::Options, is_shared: bool) -> Tenants {
+        Tenants {
+            entries: BTreeMap::new(),
+            indices: Indices::default(),
+            changed: Vec::new(),
+            is_shared,
+            options,
+            memory_bytes: 0,
+            turns: 0,
+            reads_lowest: false,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&TenantName, &Tenant)> {
+        self.entries.iter().map(|(name, entry)| (name, &entry.tenant))
+    }
+
+    pub(super) fn names_where(&self, is_selected: impl Fn(&Tenant) -> bool) -> Vec<TenantName> {
+        self.iter().filter(|(_, tenant)| is_selected(tenant)).map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Tenant> {
+        self.entries.get(name).map(|entry| &entry.tenant)
+    }
+
+    /// Returns a tenant for a change, after which its engine is asked for a request again.
+    pub(super) fn get_mut(&mut self, name: &TenantName) -> Option<&mut Tenant> {
+        let window_bytes = self.window_bytes();
+        let entry = self.entries.get_mut(name)?;
+        if std::mem::take(&mut entry.is_listed) {
+            self.changed.push(name.clone());
+        }
+        self.turns += 1;
+        entry.turn.get_or_insert(self.turns);
+        entry.may_evict = true;
+        entry.tenant.engine.set_window(window_bytes);
+        Some(&mut entry.tenant)
+    }
+
+    pub(super) fn insert(&mut self, name: TenantName, tenant: Tenant) {
+        let listing = Listing::default();
+        self.changed.push(name.clone());
+        self.entries
+            .insert(name, Entry { tenant, listing, turn: None, retry_at: None, may_evict: false, is_listed: false });
+    }
+
+    /// Removes the tenant that has been idle for the longest time, if that is since before `time`.
+    pub(super) fn remove_idle_before(&mut self, time: Instant) -> Option<Tenant> {
+        let (_, name) = self.listed().idle_since.first().filter(|(since, _)| *since < time).cloned()?;
+        let entry = self.entries.remove(&name)?;
+        self.indices.update(&name, &entry.listing, &Listing::default());
+        Some(entry.tenant)
+    }
+
+    fn listed(&mut self) -> &Indices {
+        while let Some(name) = self.changed.pop() {
+            let Some(entry) = self.entries.get_mut(&name) else { continue };
+            let listing = entry.listing(self.is_shared, telemetry::now());
+            self.indices.update(&name, &entry.listing, &listing);
+            entry.listing = listing;
+            entry.is_listed = true;
+        }
+        &self.indices
+    }
+
+    pub(super) fn held_bytes(&mut self) -> usize {
+        self.listed().held_bytes.iter().sum()
+    }
+
+    pub(super) fn set_memory(&mut self, memory_bytes: usize) {
+        self.memory_bytes = memory_bytes;
+    }
+
+    /// Returns the size of the requests that one tenant may hold, which is also the maximum size of a read.
+    pub(super) fn window_bytes(&self) -> usize {
+        let divisor = if self.is_shared { 4 } else { 2 };
+        (self.memory_bytes / divisor).clamp(1, self.options.window_bytes)
+    }
+
+    /// Whether a tenant of this class may get more. Each class may fill a quarter of the memory. Beyond that, up to a
+    /// half for current tenants and three eighths for the others, only those that hold nothing get more, so that the
+    /// busy ones cannot starve them.
+    fn has_memory(&mut self, class: Class, holds_nothing: bool) -> bool {
+        let eighths = match (class, holds_nothing) {
+            (Class::Current, true) => 4,
+            (_, true) => 3,
+            (_, false) => 2,
+        };
+        let memory_bytes = self.memory_bytes;
+        let held = self.listed().held_bytes;
+        // Requests that hang change their class after they have got their memory, and cannot give it back.
+        let is_within =
+            held[class as usize] < memory_bytes / 8 * eighths && held.iter().sum::<usize>() < 2 * memory_bytes;
+        !self.is_shared || is_within && (holds_nothing || self.has_slot(class == Class::Troubled))
+    }
+
+    fn has_slot(&mut self, is_troubled: bool) -> bool {
+        let limit = self.options.concurrency.max(CONCURRENCY_MIN);
+        let [current, behind, troubled] = self.listed().in_flight;
+        let working = current + behind;
+        !self.is_shared
+            || if is_troubled { troubled < limit / 2 || troubled + working < limit } else { working < limit }
+    }
+
+    /// Whether the reader may continue. Unless it `is_late`, it waits for the tenants that work and are full.
+    pub(super) fn can_read(&mut self, is_late: bool) -> bool {
+        let has_room = self.listed().blocking == 0 && self.has_slot(false);
+        (has_room || is_late && self.is_shared) && self.has_memory(Class::Current, true)
+    }
+
+    /// Whether a tenant gets the records that have just been read. If the reader `is_late`, it leaves more tenants
+    /// behind, so that it reaches the new records of the others.
+    pub(super) fn admits(&mut self, name: &str, is_late: bool) -> bool {
+        self.listed();
+        let Some(Entry { tenant, listing, .. }) = self.entries.get(name) else { return false };
+        let Listing { class, held_bytes, .. } = *listing;
+        let can_take = tenant.behind.is_none() && tenant.has_room();
+        !self.is_shared || can_take && (class == Class::Current && !is_late || self.has_memory(class, held_bytes == 0))
+    }
+
+    /// Returns the classes that may be given more, each with whether that applies to the tenants that hold nothing.
+    fn classes_with_memory(&mut self) -> Vec<(Class, bool)> {
+        if self.listed().next_read.first().is_none() {
+            return Vec::new();
+        }
+        let all = [Class::Current, Class::Behind, Class::Troubled].map(|class| [(class, false), (class, true)]);
+        all.into_iter().flatten().filter(|(class, holds_nothing)| self.has_memory(*class, *holds_nothing)).collect()
+    }
+
+    fn readers_in(
+        &self,
+        group: (Class, bool),
+        range: &Range<u64>,
+    ) -> impl DoubleEndedIterator<Item = (u64, &TenantName)> {
+        let (class, holds_nothing) = group;
+        let listed =
+            self.indices.next_read.between((class, holds_nothing, range.start), (class, holds_nothing, range.end));
+        listed.map(|((.., position), name)| (*position, name))
+    }
+
+    /// Returns the tenant for which the WAL is to be read again next. That is the one that is furthest behind and the
+    /// one that is least behind in turns, so that tenants come to share their reads and a long backlog delays no short
+    /// one.
+    pub(super) fn next_to_catch_up(&mut self) -> Option<TenantName> {
+        let groups = self.classes_with_memory();
+        let end_of = |group: (Class, bool)| {
+            let mut readers = self.readers_in(group, &(0..u64::MAX));
+            if self.reads_lowest { readers.next() } else { readers.next_back() }
+        };
+        let ends = groups.into_iter().filter_map(end_of);
+        let chosen = if self.reads_lowest { ends.min() } else { ends.max() };
+        chosen.map(|(_, name)| name.clone())
+    }
+
+    /// Returns the tenants that can be given all their records from a position in `range` on, with that position.
+    pub(super) fn begin_catch_up(&mut self, range: &Range<u64>) -> BTreeMap<TenantName, u64> {
+        self.reads_lowest = !self.reads_lowest;
+        let groups = self.classes_with_memory();
+        let readers = groups.into_iter().flat_map(|group| self.readers_in(group, range));
+        let wants_all = |name: &str| self.get(name).and_then(Tenant::next_read).is_some_and(|(_, only)| only.is_none());
+        readers.filter(|(_, name)| wants_all(name)).map(|(position, name)| (name.clone(), position)).collect()
+    }
+
+    /// Returns the position that the cursor must not pass, because a tenant has not been given its records yet.
+    pub(super) fn first_omitted(&mut self) -> Option<u64> {
+        self.listed().first_omitted.first().map(|(position, _)| *position)
+    }
+
+    pub(super) fn next_to_encode(&mut self) -> Option<TenantName> {
+        self.listed().encodable.first().map(|(_, name)| name.clone())
+    }
+
+    /// Whether any tenant has requests that wait for the backend to respond to others.
+    pub(super) fn has_queue(&mut self) -> bool {
+        self.listed().with_queue > 0
+    }
+
+    /// Whether the last request of any tenant was accepted.
+    pub(super) fn any_works(&mut self) -> bool {
+        self.listed().accepted_at.first().is_some()
+    }
+
+    pub(super) fn are_finished(&mut self) -> bool {
+        self.listed().unfinished == 0
+    }
+
+    /// Whether the troubled tenants hold memory that others need: one of them that could not be retried otherwise, or
+    /// those that work.
+    pub(super) fn is_crowded(&mut self) -> bool {
+        let held = self.listed().held_bytes[Class::Troubled as usize];
+        let is_awaited = self.readers_in((Class::Troubled, true), &(0..u64::MAX)).next().is_some();
+        held >= self.memory_bytes / 8 * if is_awaited { 3 } else { 4 }
+    }
+
+    /// Returns the troubled tenant that should give its memory back next, until they all are within their quarter.
+    pub(super) fn next_to_evict(&mut self) -> Option<TenantName> {
+        let is_within = self.listed().held_bytes[Class::Troubled as usize] < self.memory_bytes / 4;
+        self.indices.evictable.iter().next_back().filter(|_| !is_within).map(|(_, name)| name.clone())
+    }
+
+    /// Notes that a tenant has given back what it can. It rests until `rests_until`, if that is given, or until its
+    /// engine wants to retry.
+    pub(super) fn evicted(&mut self, name: &TenantName, rests_until: Option<Instant>) {
+        self.get_mut(name);
+        let Some(entry) = self.entries.get_mut(name) else { return };
+        entry.may_evict = false;
+        if rests_until.is_some() {
+            entry.tenant.rests_until = entry.retry_at.max(rests_until);
+        }
+    }
+
+    /// Returns the next request of any tenant, in turns.
+    pub(super) fn next_request(&mut self, now: Instant) -> Option<(TenantName, Ticket<Push>)> {
+        while let Some(name) = self.next_in_turn() {
+            let entry = self.entries.get_mut(&name)?;
+            entry.is_listed = false;
+            self.changed.push(name.clone());
+            match entry.tenant.engine.next(now) {
+                Next::Send(ticket) => {
+                    self.turns += 1;
+                    entry.turn = Some(self.turns);
+                    entry.tenant.health.in_flight += 1;
+                    entry.tenant.health.waiting_since.get_or_insert(now);
+                    return Some((name, ticket));
+                }
+                Next::Wait(until) => {
+                    entry.turn = None;
+                    entry.retry_at = until;
+                }
+            }
+        }
+        None
+    }
+
+    /// Whether [`Tenants::next_request`] has a tenant to ask.
+    pub(super) fn has_turn(&mut self) -> bool {
+        self.next_in_turn().is_some()
+    }
+
+    fn next_in_turn(&mut self) -> Option<TenantName> {
+        [false, true].into_iter().find_map(|is_troubled| {
+            let has_slot = self.has_slot(is_troubled);
+            let mut waiting = self.indices.turn.between((is_troubled, 0), (is_troubled, u64::MAX));
+            waiting.next().filter(|_| has_slot).map(|(_, name)| name.clone())
+        })
+    }
+
+    /// Returns the next time at which a tenant changes without a response.
+    pub(super) fn wake_at(&mut self) -> Option<Instant> {
+        self.listed().wake_at.first().map(|(at, _)| *at)
+    }
+
+    /// Ends the pauses that are over.
+    pub(super) fn wake(&mut self, now: Instant) {
+        while let Some((_, name)) = self.listed().wake_at.first().filter(|(at, _)| *at <= now).cloned() {
+            let Some(tenant) = self.get_mut(&name) else { return };
+            tenant.rests_until.take_if(|until| *until <= now);
+            self.entries.entry(name).and_modify(|entry| entry.retry_at = None);
+        }
+    }
+
+    /// Returns when the destination last accepted a request of a tenant other than `name` that still works.
+    pub(super) fn other_accepted_at(&mut self, name: &str) -> Option<Instant> {
+        self.listed().accepted_at.iter().rev().find(|(_, other)| **other != *name).map(|(at, _)| *at)
+    }
+
+    /// Whether the destination has accepted another tenant well after this one began to fail, and still does.
+    pub(super) fn others_work(&mut self, name: &str) -> bool {
+        let since = self.get(name).and_then(|tenant| tenant.health.failing_since);
+        since.is_some_and(|since| self.other_accepted_at(name) > Some(since + SLOW_AFTER))
+    }
+}

@@ -1,0 +1,206 @@
+//! Runs the parts that a configuration describes: its components, its stages, and its destinations in the WALs.
+//!
+//! Invariant: [`Parts::plan`] does everything that can fail, and has no effect besides opening the WAL of a signal that
+//! had no destination. [`Parts::apply`] cannot fail, so a reload applies completely or not at all.
+
+use super::span_metrics::SpanMetricsTask;
+use crate::events::EventSettings;
+use crate::status::Status;
+use component::{Components, Endpoint, STOP_TIMEOUT, StartError, Supervisor, Threads};
+use config::{Config, ServiceGraph, SpanMetrics, Stage};
+use deliver::{DeliveryServices, DeliverySettings};
+use discovery::kubernetes;
+use peers::cluster::Cluster;
+use peers::edge::receive::{Binder, EdgeListenerServices, EdgeListenerSettings};
+use peers::edge::send::EdgeSettings;
+use receive::listener::ListenerServices;
+use receive::{probe, remote_write};
+use scrape::{ScrapeServices, Targets};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use store::budget::Budget;
+use store::process::{Stages, StagesError};
+use store::{SignalLog, Store, StoreError, VIEW};
+use telemetry::{DestinationState, Telemetry};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+/// How long destinations may keep sending at shutdown. Samples that are sent only after the next start are lost if the
+/// receiver rejects late samples.
+const FINAL_DRAIN: Duration = Duration::from_millis(750);
+/// Shutdown does not wait for a destination with a larger backlog.
+const FINAL_DRAIN_BYTES_MAX: u64 = 4 << 20;
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The services that the components share. Reloads do not replace them.
+#[derive(Clone)]
+pub struct SharedServices {
+    pub store: Store,
+    pub budget: Budget,
+    pub status: Status,
+    pub telemetry: Telemetry,
+    pub cluster: Cluster,
+    pub queries: peers::query::Queries,
+    pub targets: Targets,
+    pub watched: kubernetes::WatchOutputs,
+    /// This is `None` if no probe is configured.
+    pub probe: Option<probe::ProbeState>,
+    /// The token that is cancelled when the gateway shuts down.
+    pub stopped: CancellationToken,
+    pub listeners: ListenerServices,
+    pub remote_write: remote_write::RemoteWriteState,
+    pub edges: Binder,
+}
+
+impl SharedServices {
+    /// Returns every component of a configuration.
+    fn components(&self, config: &Config) -> Components {
+        let SharedServices { store, budget, queries, watched, .. } = self;
+        let mut all = Components::default();
+        all.add(DeliverySettings::all(config), &DeliveryServices::new(store.clone(), budget.clone()));
+        all.add(EdgeSettings::all(config), &(store.clone(), queries.clone()));
+        receive::add_components(&mut all, config, &self.listeners, &self.remote_write, self.probe.as_ref());
+        let edges = EdgeListenerServices {
+            binder: self.edges.clone(),
+            store: store.clone(),
+            budget: budget.clone(),
+            queries: queries.clone(),
+        };
+        all.add(EdgeListenerSettings::of(config), &edges);
+        all.add(EventSettings::of(config), &(store.clone(), watched.status.clone()));
+        let scraping = ScrapeServices {
+            store: store.clone(),
+            budget: budget.clone(),
+            status: Arc::new(self.status.clone()),
+            owner: Arc::new(self.cluster.clone()),
+            targets: self.targets.clone(),
+            watched: watched.clone(),
+        };
+        scrape::add_components(&mut all, config, &scraping);
+        all
+    }
+}
+
+/// Why a valid configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Stages(#[from] StagesError),
+    #[error(transparent)]
+    Component(#[from] StartError),
+}
+
+/// A configuration that is ready to be applied.
+pub struct Plan {
+    components: component::Plan,
+    stages: Arc<Stages>,
+}
+
+impl Plan {
+    pub fn listeners(&self) -> Vec<Endpoint> {
+        self.components.listeners()
+    }
+}
+
+pub struct Parts {
+    services: SharedServices,
+    pub(super) supervisor: Supervisor,
+    /// The active sections that take effect without a restart of a component.
+    process: Vec<Stage>,
+    span_metrics: Option<SpanMetrics>,
+    service_graph: Option<ServiceGraph>,
+    span_metrics_task: SpanMetricsTask,
+}
+
+impl Parts {
+    pub fn new(services: SharedServices) -> Parts {
+        Parts {
+            supervisor: Supervisor::new(Threads, services.telemetry.clone()),
+            process: Vec::new(),
+            span_metrics: None,
+            service_graph: None,
+            span_metrics_task: SpanMetricsTask::start(&services.store, &services.cluster),
+            services,
+        }
+    }
+
+    /// Returns the files whose change causes a reload.
+    pub(super) fn secrets(&self) -> Vec<PathBuf> {
+        let mut all = self.supervisor.secrets();
+        all.extend(self.process.iter().filter_map(Stage::key_file));
+        all.into_iter().collect()
+    }
+
+    /// Prepares a configuration. It blocks on the disk.
+    pub fn plan(&self, config: &Config) -> Result<Plan, PlanError> {
+        let stages = Stages::new(config, &self.services.watched.pods)?;
+        self.services.store.open_signals(config)?;
+        Ok(Plan { components: self.supervisor.plan(self.services.components(config))?, stages })
+    }
+
+    /// Applies the plan of `config`, and returns the names of the parts that have changed. It blocks on the disk.
+    pub async fn apply(&mut self, plan: Plan, config: &Config) -> Vec<String> {
+        let SharedServices { store, targets, .. } = &self.services;
+        let switch = || {
+            store.reconfigure(config);
+            store.process(plan.stages);
+            let needs_start_times = config.send.remote_write.values().any(|to| to.protocol == 2)
+                || config.send.otlp.values().any(|to| to.series);
+            targets.start_timestamps.store(needs_start_times, Ordering::Relaxed);
+        };
+        let mut changed = self.supervisor.apply(plan.components, switch).await;
+        let sections = [
+            ("process", update(&mut self.process, &config.process)),
+            ("span_metrics", update(&mut self.span_metrics, &config.span_metrics)),
+            ("service_graph", update(&mut self.service_graph, &config.service_graph)),
+        ];
+        changed.extend(sections.into_iter().filter(|(_, has_changed)| *has_changed).map(|(name, _)| name.to_owned()));
+        changed
+    }
+
+    /// Stops all components: sources first, then destinations.
+    pub(super) async fn end(mut self) {
+        let until = Instant::now() + STOP_TIMEOUT;
+        self.supervisor.stop_sources(until).await;
+        let _ = timeout_at(until, self.span_metrics_task.flush()).await;
+        let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.services.store)).await;
+        // A destination that is left behind cannot save how far it has got, so it gets its time in any case.
+        self.supervisor.stop_destinations(Instant::now() + STOP_TIMEOUT).await;
+        if !self.supervisor.finish_requests(until).await {
+            tracing::warn!("some requests did not finish before shutdown; their senders must retry them");
+        }
+        // The metrics of the last requests wait in the WAL for the next start or the hand-over.
+        let _ = timeout_at(until + FINAL_DRAIN, self.span_metrics_task.flush()).await;
+    }
+}
+
+/// Returns whether the value has changed.
+fn update<T: Clone + PartialEq>(active: &mut T, new: &T) -> bool {
+    std::mem::replace(active, new.clone()) != *new
+}
+
+/// Waits until every healthy destination has sent its backlog. Destinations that are failing or far behind are skipped.
+async fn drain_destinations(store: &Store) {
+    let is_healthy = |state| matches!(state, DestinationState::Ok | DestinationState::Idle);
+    let has_backlog = |log: &SignalLog| {
+        let behind = |d: &wal::DestinationStats| {
+            let is_small = (1..=FINAL_DRAIN_BYTES_MAX).contains(&d.waiting.bytes);
+            is_small
+                && d.configured
+                && d.id.kind() != VIEW.0
+                && log.ledger(&d.id).is_some_and(|ledger| is_healthy(ledger.health().state))
+        };
+        log.log.pending().frames > 0 || log.log.stats().destinations.iter().any(behind)
+    };
+    // Scraped samples wait for a group commit, so trigger one now.
+    for log in store.logs() {
+        log.committer.wake(usize::MAX, true);
+    }
+    while store.logs().any(has_backlog) {
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,57 @@
+//! Turns bound listeners into a component.
+
+use super::connection::{DRAIN, REPLACED_DRAIN};
+use super::{Bound, ListenerContext, LocalAddress};
+use component::{Endpoint, Prepared, Task};
+use pods::PodIndex;
+use store::Store;
+use store::budget::Budget;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+/// What the sources of this crate share with the rest of the gateway.
+#[derive(Clone)]
+pub struct ListenerServices {
+    pub store: Store,
+    pub budget: Budget,
+    pub pods: PodIndex,
+    pub context: ListenerContext,
+    /// The runtime of [`super::start_threads`].
+    pub threads: Handle,
+    /// It is cancelled when the gateway shuts down.
+    pub shutdown: CancellationToken,
+}
+
+impl ListenerServices {
+    /// Serves `bound` until the gateway shuts down or `stop` is cancelled. `endpoint` describes each address for users.
+    pub(crate) fn serve(
+        &self,
+        bound: Bound,
+        stop: &CancellationToken,
+        endpoint: impl Fn(&LocalAddress) -> Endpoint,
+    ) -> Prepared {
+        let listeners = bound.addresses.iter().map(endpoint).collect();
+        let stop = stop.clone();
+        let shutdown = self.shutdown.clone();
+        let work = Box::pin(async move {
+            let grace = async {
+                tokio::select! {
+                    biased;
+                    () = shutdown.cancelled() => DRAIN,
+                    () = stop.cancelled() => REPLACED_DRAIN,
+                }
+            };
+            let (stopping, stopped) = tokio::sync::oneshot::channel();
+            let serving = bound.serve(Box::pin(async { stopped.await.unwrap_or(DRAIN) }));
+            tokio::pin!(serving);
+            tokio::select! {
+                () = &mut serving => return,
+                grace = grace => drop(stopping.send(grace)),
+            }
+            serving.await;
+            // The supervisor takes an earlier end for a failure.
+            stop.cancelled().await;
+        });
+        Prepared { listeners, ..Task::Shared { runtime: Some(self.threads.clone()), work }.into() }
+    }
+}

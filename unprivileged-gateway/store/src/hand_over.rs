@@ -1,0 +1,224 @@
+//! The decisions of a hand-over on both members, without the connection between them (ADR 19).
+//!
+//! A backlog follows its destination's name, as it does through a reload, whatever else differs between the members.
+//! The successor makes an [`Offer`] of its destinations. The leaving member derives an [`Agreement`] from it and reads
+//! each WAL as [`Outgoing`], and the successor appends the frames as [`Incoming`].
+//!
+//! Invariants: the cursor of a destination passes a frame only if the successor has synced it for that destination, and
+//! the successor sends the frame to no other.
+
+use crate::append::unavailable;
+use crate::intake::{Refusal, RefusalReason};
+use crate::ledger::{CursorStep, Outcome};
+use crate::reader::progress::ProgressFiles;
+use crate::{INTAKE_OFF, SignalLog, Store, VIEW};
+use model::signal::Signal;
+use std::collections::{BTreeMap, BTreeSet};
+use telemetry::now_ns;
+use wal::{CursorAdvance, DestinationId, EpochRange, HandOverItem, HandOverReader, InvalidAck, Log, NodeId, ReadError};
+
+/// A destination of one signal in the successor's configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offer {
+    pub signal: Signal,
+    pub id: DestinationId,
+    /// Its previous name, or an empty string.
+    pub was: String,
+}
+
+/// Which backlogs one successor takes, and under which names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Agreement {
+    renamed: BTreeMap<(Signal, DestinationId), DestinationId>,
+    refused: BTreeSet<(Signal, DestinationId)>,
+}
+
+impl Agreement {
+    /// The backlog of a destination that the leaving member itself no longer has is always taken, because the successor
+    /// keeps it in the same way.
+    pub fn new(store: &Store, offers: &[Offer]) -> Agreement {
+        let mut agreement = Agreement::default();
+        let own = store.offers();
+        for Offer { signal, id, was } in &own {
+            let theirs = || offers.iter().filter(|it| it.signal == *signal && it.id.kind() == id.kind());
+            let is_taken = |offer: &&Offer| own.iter().any(|it| it.signal == *signal && it.id == offer.id);
+            let is_renamed = |offer: &&Offer| !is_taken(offer) && (offer.was == id.name() || offer.id.name() == was);
+            if theirs().any(|offer| offer.id == *id) {
+                continue;
+            }
+            match theirs().find(is_renamed) {
+                Some(offer) => drop(agreement.renamed.insert((*signal, id.clone()), offer.id.clone())),
+                None => drop(agreement.refused.insert((*signal, id.clone()))),
+            }
+        }
+        agreement
+    }
+
+    /// Returns the node ID under which the successor stores the frames of `node`.
+    ///
+    /// The successor discards a frame that it already has under that ID, so the ID must differ whenever the frame would
+    /// be for other destinations: those of another agreement, or all of the successor's in the case of a `send.edge`.
+    pub fn sender(&self, node: NodeId) -> NodeId {
+        let mut name = [&node.0[..], b" hands over"].concat();
+        for (signal, id) in &self.refused {
+            name.extend(format!(" without {signal} of {id}").bytes());
+        }
+        NodeId(xxhash_rust::xxh3::xxh3_128(&name).to_le_bytes())
+    }
+
+    /// Returns the destinations with a backlog that the successor does not take.
+    pub fn left_behind(&self, store: &Store) -> BTreeSet<DestinationId> {
+        let has_backlog = |(signal, id): &&(Signal, DestinationId)| {
+            store.shards(*signal).iter().any(|shard| shard.log.waiting(id).items > 0)
+        };
+        self.refused.iter().filter(has_backlog).map(|(_, id)| id.clone()).collect()
+    }
+}
+
+/// The backlog of one WAL of the leaving member. Its intake and its delivery must have stopped.
+pub struct Outgoing<'a> {
+    store: &'a Store,
+    log: &'a Log,
+    /// This is `None` for the quarantine.
+    shard: Option<&'a SignalLog>,
+    reader: HandOverReader,
+    names: Vec<DestinationId>,
+}
+
+impl<'a> Outgoing<'a> {
+    pub fn of_signal(store: &'a Store, shard: &'a SignalLog, agreement: &Agreement) -> Outgoing<'a> {
+        let key = |id: &DestinationId| (shard.signal, id.clone());
+        let reader = HandOverReader::of(&shard.log, |id| id.kind() != VIEW.0 && !agreement.refused.contains(&key(id)));
+        let names = reader.destinations().map(|id| agreement.renamed.get(&key(id)).unwrap_or(id).clone()).collect();
+        Outgoing { store, log: &shard.log, shard: Some(shard), reader, names }
+    }
+
+    pub fn of_quarantine(store: &'a Store) -> Outgoing<'a> {
+        let log = store.quarantine().log();
+        let reader = HandOverReader::of(log, |_| true);
+        Outgoing { store, log, shard: None, names: reader.destinations().cloned().collect(), reader }
+    }
+
+    pub fn name(&self) -> &str {
+        self.log.name()
+    }
+
+    /// Returns `None` for the quarantine.
+    pub fn signal(&self) -> Option<Signal> {
+        self.shard.map(|shard| shard.signal)
+    }
+
+    /// Returns the successor's names of the destinations, in the order of the bits of [`HandOverItem::Frame`].
+    pub fn destinations(&self) -> &[DestinationId] {
+        &self.names
+    }
+
+    /// Passes the frames below `upto`, which the successor already has, and returns their number of records. It must
+    /// be called before any of them is sent elsewhere.
+    pub fn skip_to(&mut self, upto: u64) -> Result<u64, ReadError> {
+        let advances = self.reader.skip_to(upto)?;
+        Ok(self.advance_cursors(advances))
+    }
+
+    /// See [`HandOverReader::open`].
+    pub fn open(&mut self) -> Result<Option<EpochRange>, ReadError> {
+        self.reader.open()
+    }
+
+    pub fn next_item(&mut self) -> Result<HandOverItem, ReadError> {
+        self.reader.next_item()
+    }
+
+    /// Passes the frames below `upto`, which the successor has synced.
+    pub fn ack(&mut self, upto: u64) -> Result<(), InvalidAck> {
+        let advances = self.reader.ack(upto)?;
+        self.advance_cursors(advances);
+        Ok(())
+    }
+
+    pub fn is_acknowledged(&self) -> bool {
+        self.reader.unacked_count() == 0
+    }
+
+    /// Keeps the records up to `upto` out of a destination's running sums and the times of its series.
+    fn void_state(&self, id: &DestinationId, upto: u64) {
+        let files = ProgressFiles::new(self.store, self.log, id);
+        // The note covers the whole backlog, so that it is synced only once.
+        if files.handed_over_upto() < upto
+            && let Err(error) = files.note_hand_over(self.log.stats().next_seq)
+        {
+            tracing::error!(destination = %id, %error, "failed to note the hand-over; returning points may be lost");
+        }
+    }
+
+    /// Moves cursors and their ledgers. Returns the records of the destination that was furthest behind.
+    fn advance_cursors(&self, advances: Vec<CursorAdvance>) -> u64 {
+        let mut passed = BTreeMap::<DestinationId, u64>::new();
+        for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in advances {
+            *passed.entry(id.clone()).or_default() += items;
+            let Some(ledger) = self.shard.and_then(|shard| shard.ledger(&id)) else {
+                self.log.advance(&id, upto, items, upto);
+                continue;
+            };
+            if ledger.signal == Signal::Metrics {
+                self.void_state(&id, upto);
+            }
+            let mut step = CursorStep::default();
+            step.extend(upto, items);
+            step.counts.add(Outcome::Sent, sent, bytes);
+            step.counts.add(Outcome::Damaged, damaged, 0);
+            step.counts.add(Outcome::Dropped(INTAKE_OFF), excluded, 0);
+            ledger.pass(&step);
+        }
+        passed.into_values().max().unwrap_or_default()
+    }
+}
+
+/// The destinations of the frames that a leaving member sends for one signal. The default is that of an edge, whose
+/// frames are for all destinations.
+#[derive(Debug, Default)]
+pub struct Incoming {
+    listed: Vec<DestinationId>,
+    /// The destinations that only the successor has.
+    others: Vec<DestinationId>,
+}
+
+impl Incoming {
+    /// Returns the destinations that do not need a frame, for [`crate::Relayed::done`].
+    pub fn done(&self, bits: u64) -> Vec<DestinationId> {
+        let listed = self.listed.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, id)| id);
+        listed.chain(&self.others).map(DestinationId::delivered).collect()
+    }
+}
+
+impl Store {
+    /// Lists the destinations whose backlogs this member takes.
+    pub fn offers(&self) -> Vec<Offer> {
+        let mut offers = Vec::new();
+        for shard in self.logs().filter(|shard| shard.shard == 0) {
+            for destination in shard.configured.load().iter().filter(|destination| destination.kind != VIEW.0) {
+                let was = destination.was.clone().unwrap_or_default();
+                offers.push(Offer { signal: shard.signal, id: destination.id(), was });
+            }
+        }
+        offers
+    }
+
+    /// Prepares for the frames of another member's destinations. Blocks on the disk if one of them is new here.
+    pub fn admit(&self, signal: Signal, ids: &[DestinationId]) -> Result<Incoming, Refusal> {
+        let shard = self.log_for(signal)?;
+        let configured = shard.configured.load();
+        let current_name = |id: &DestinationId| {
+            let has_replaced = |it: &&wal::Destination| {
+                it.kind == id.kind() && it.was.as_deref() == Some(id.name()) && !ids.contains(&it.id())
+            };
+            let renamed = configured.iter().find(has_replaced).filter(|_| !shard.is_configured(id));
+            renamed.map_or_else(|| id.clone(), wal::Destination::id)
+        };
+        let listed: Vec<DestinationId> = ids.iter().map(current_name).collect();
+        shard.log.adopt(&listed, now_ns()).map_err(|error| unavailable(RefusalReason::Closed, error.to_string()))?;
+        let registered = shard.log.stats().destinations.into_iter().map(|destination| destination.id);
+        let others = registered.filter(|id| id.kind() != VIEW.0 && !listed.contains(id)).collect();
+        Ok(Incoming { listed, others })
+    }
+}

@@ -1,0 +1,124 @@
+//! Moves a destination's cursor together with its counts.
+//!
+//! Invariant: one reader at a time moves the cursor. A thread that has hung and was replaced may continue later, and
+//! its steps are ignored.
+
+use super::credit::Credit;
+use super::{CursorStep, Ledger};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use telemetry::{FinishedRecords, RecordsAndBytes};
+
+/// What a ledger has counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counted {
+    /// The number of records before the cursor, and of those after it that have an outcome.
+    pub records: u64,
+    /// The position up to which the WAL has been read.
+    pub upto: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct CurrentReader {
+    number: u64,
+    credit: Credit,
+    /// The position up to which this reader or an earlier one has read.
+    read_upto: u64,
+}
+
+impl CurrentReader {
+    pub(super) fn after(read_upto: u64) -> CurrentReader {
+        CurrentReader { read_upto, ..CurrentReader::default() }
+    }
+}
+
+/// The right to move a cursor, for a reader that finishes records out of order.
+pub struct Reading {
+    ledger: Arc<Ledger>,
+    number: u64,
+}
+
+impl Reading {
+    pub fn is_current(&self) -> bool {
+        self.ledger.reader.lock().number == self.number
+    }
+
+    /// Advances the cursor and the counts together. The reader has got to `read_upto`.
+    pub fn pass(&self, step: &CursorStep, read_upto: u64) {
+        let mut reader = self.ledger.reader.lock();
+        if reader.number == self.number {
+            reader.read_upto = reader.read_upto.max(read_upto);
+            self.ledger.apply(step, &mut reader.credit);
+        }
+    }
+
+    /// Returns what this reader and the earlier ones have counted.
+    pub fn counted(&self) -> Counted {
+        let Ledger { log, id, ahead, reader, .. } = &*self.ledger;
+        let reader = reader.lock();
+        Counted { records: log.cursor(id).unwrap_or_default().items + ahead.load(Relaxed), upto: reader.read_upto }
+    }
+}
+
+impl Ledger {
+    /// Ends the current reading, and begins another at the cursor.
+    pub fn begin_reading(self: &Arc<Ledger>) -> Reading {
+        let mut reader = self.reader.lock();
+        self.replace_reader(&mut reader);
+        Reading { ledger: self.clone(), number: reader.number }
+    }
+
+    /// Ends the current reading, and applies a step whose counts are exactly those of the records that it passes.
+    pub fn pass(&self, step: &CursorStep) {
+        let mut reader = self.reader.lock();
+        self.replace_reader(&mut reader);
+        self.apply(step, &mut reader.credit);
+    }
+
+    /// Reports records whose outcome is missing.
+    pub fn unaccounted(&self, records: u64) {
+        let destination = &self.id;
+        let signal = self.signal;
+        tracing::error!(%destination, %signal, records, "records have no outcome; please report this fault");
+        self.account.unaccounted(signal, records);
+    }
+
+    fn replace_reader(&self, reader: &mut CurrentReader) {
+        reader.number += 1;
+        reader.credit = Credit::new(self.ahead.load(Relaxed));
+    }
+
+    fn apply(&self, step: &CursorStep, credit: &mut Credit) {
+        self.acts_in(Duration::ZERO);
+        let counts = &step.counts;
+        let new = credit.deduct(counts);
+        let quarantined: Vec<(&str, RecordsAndBytes)> =
+            counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
+        let dropped: Vec<(&str, u64)> = counts.dropped.iter().map(|(rule, records)| (*rule, *records)).collect();
+        let finished = FinishedRecords {
+            sent: new.sent,
+            sent_bytes: counts.bytes,
+            quarantined: &quarantined,
+            dropped: &dropped,
+            damaged: counts.damaged,
+            unwanted: new.unwanted,
+            cut: counts.cut,
+        };
+        let lost = counts.records() - counts.sent - counts.earlier - counts.unwanted;
+        let counted = self.ahead.load(Relaxed) + new.sent + new.unwanted + lost;
+        self.account.record_finished(self.signal, &finished, || {
+            self.log.advance(&self.id, step.seq, step.items, step.sent_upto);
+            let ahead = counted.saturating_sub(step.items);
+            // Credit that exceeds the backlog is that of records which have got another outcome this time.
+            let unused = if credit.records > 0 { ahead.saturating_sub(self.log.waiting(&self.id).items) } else { 0 };
+            credit.records = credit.records.saturating_sub(unused);
+            self.recounted.fetch_add(unused, Relaxed);
+            self.ahead.store(ahead - unused, Relaxed);
+        });
+        if counted < step.items {
+            self.unaccounted(step.items - counted);
+        }
+    }
+}

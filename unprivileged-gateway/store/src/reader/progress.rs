@@ -1,0 +1,143 @@
+//! Stores how far delivery has got beyond a destination's cursor, so that a reload or a restart does not repeat what
+//! the other tenants have received while one of them held the cursor back (ADR 26).
+//!
+//! The files belong to the destination's registration in one WAL, so they follow a rename. What they state stays true,
+//! so an outdated file only causes repeats. For that reason the progress is not synced, and is ignored if it is
+//! damaged.
+
+use crate::ledger::Counted;
+use crate::{SignalLog, Store};
+use config::Routing;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use wal::{DestinationId, Disk, Durability, Log};
+
+const DIRECTORY: &str = "progress";
+/// The directory of the files of versions up to 0.3, which were named after the destination.
+const OLD_DIRECTORY: &str = "tenants";
+
+/// The configured labels of each file source, by its name. Conditions can match them.
+pub type SourceLabels = BTreeMap<String, BTreeMap<String, String>>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    pub counted: Counted,
+    /// The positions of the tenants under each version of the rules, oldest first.
+    pub generations: Vec<Generation>,
+}
+
+/// How far the tenants have got that one version of the rules chooses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Generation {
+    pub routing: Routing,
+    pub labels: SourceLabels,
+    /// The position of every tenant that is not in `behind`.
+    pub upto: u64,
+    pub behind: BTreeMap<String, u64>,
+}
+
+impl Generation {
+    /// Returns the position below which the records of a tenant are finished.
+    pub fn position(&self, tenant: &str) -> u64 {
+        self.behind.get(tenant).copied().unwrap_or(self.upto)
+    }
+
+    pub fn has_same_rules(&self, other: &Generation) -> bool {
+        self.routing == other.routing && self.labels == other.labels
+    }
+
+    /// Gives each tenant the further one of its two positions. `other` must have the same rules.
+    pub fn merge(&mut self, other: &Generation) {
+        let upto = self.upto.max(other.upto);
+        let names = self.behind.keys().chain(other.behind.keys());
+        let positions = names.map(|name| (name.clone(), self.position(name).max(other.position(name))));
+        self.behind = positions.filter(|(_, position)| *position < upto).collect();
+        self.upto = upto;
+    }
+}
+
+/// The files of one destination in one WAL.
+pub struct ProgressFiles {
+    disk: Arc<dyn Disk>,
+    stem: String,
+}
+
+fn stem(log: &Log, id: &DestinationId) -> String {
+    format!("{}-{:016x}", log.name(), log.registration(id).unwrap_or_default())
+}
+
+impl ProgressFiles {
+    pub fn new(store: &Store, log: &Log, id: &DestinationId) -> ProgressFiles {
+        ProgressFiles { disk: store.directory().volume().disk(DIRECTORY), stem: stem(log, id) }
+    }
+
+    pub fn read(&self) -> Progress {
+        let bytes = self.disk.read_file(&format!("{}.json", self.stem)).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    pub fn write(&self, progress: &Progress) -> io::Result<()> {
+        self.disk.replace_file(&format!("{}.json", self.stem), &serde_json::to_vec(progress)?, Durability::Cached)
+    }
+
+    /// Returns the end of the backlog that the destination last had when any of it was handed over to another member.
+    pub fn handed_over_upto(&self) -> u64 {
+        let bytes = self.disk.read_file(&format!("{}.handed", self.stem)).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    pub(crate) fn note_hand_over(&self, upto: u64) -> io::Result<()> {
+        self.disk.replace_file(&format!("{}.handed", self.stem), upto.to_string().as_bytes(), Durability::Synced)
+    }
+}
+
+/// Returns the positions that a version up to 0.3 has saved, if it had the rules of `current`.
+pub fn read_old(store: &Store, log: &Log, id: &DestinationId, current: &Generation) -> Option<Generation> {
+    #[derive(Deserialize)]
+    struct OldFile {
+        owner: u64,
+        upto: u64,
+        behind: BTreeMap<String, u64>,
+    }
+
+    let name = format!("{}.{}.json", id.as_str().replace('/', "."), log.name());
+    let bytes = store.directory().volume().disk(OLD_DIRECTORY).read_file(&name).ok()?;
+    let OldFile { owner, upto, behind } = serde_json::from_slice(&bytes).ok()?;
+    let registered = log.stats().destinations.into_iter().find(|known| known.id == *id);
+    let registered_at = registered.map(|known| known.registered_at);
+    let rules = format!("{registered_at:?} {:?} {:?}", current.routing.route(), current.labels);
+    (owner == xxhash_rust::xxh3::xxh3_64(rules.as_bytes())).then(|| Generation { upto, behind, ..current.clone() })
+}
+
+/// Removes the files of the destinations that a WAL no longer has.
+pub(crate) fn remove_unused(store: &Store, shard: &SignalLog) {
+    let disk = store.directory().volume().disk(DIRECTORY);
+    let stems: Vec<String> = shard.ledgers().keys().map(|id| stem(&shard.log, id)).collect();
+    for name in disk.list().unwrap_or_default() {
+        let is_own = name.split('-').next() == Some(shard.log.name());
+        if is_own && !stems.iter().any(|stem| name.starts_with(stem)) {
+            let _ = disk.remove(&name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn generation(upto: u64, behind: &[(&str, u64)]) -> Generation {
+        let behind = behind.iter().map(|(name, position)| (name.to_string(), *position)).collect();
+        Generation { upto, behind, ..Generation::default() }
+    }
+
+    #[test]
+    fn a_merge_gives_each_tenant_its_further_position() {
+        let mut current = generation(50, &[("a", 10), ("b", 20), ("d", 5)]);
+        current.merge(&generation(90, &[("a", 30), ("c", 40), ("d", 1)]));
+        assert_eq!(current, generation(90, &[("a", 30), ("c", 50), ("d", 5)]));
+    }
+}

@@ -1,0 +1,219 @@
+//! Tests of the rules that concern a whole store. The store has a simulated disk, and commits only when it is told to.
+
+use crate::intake::{IncomingFrame, RefusalReason};
+use crate::reader::keep_all;
+use crate::reader::router::Router;
+use crate::reader::stall::StallWatch;
+use crate::{Counts, CursorStep, Ledger, Outcome, QuarantineItem, SignalLog, Store, SubmitResult};
+use config::Config;
+use futures_util::FutureExt;
+use logs::chunk::FileLabels;
+use logs::chunk::join::LineAssembler;
+use model::envelope::{FileRef, FrameKind, IntakeMetadata};
+use model::signal::Signal;
+use model::wire::put_bytes;
+use process::route::Target;
+use serde_json::{Value, json};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use telemetry::Telemetry;
+use telemetry::source::Source;
+use tokio_util::sync::CancellationToken;
+use wal::simulated_volume::SimulatedVolume;
+use wal::{DestinationId, Directory, Epoch, FileKey, FrameOrigin, NodeId};
+
+/// Returns a configuration with OTLP destinations that have these names, and `settings` in addition to an endpoint.
+fn config(names: &[&str], mut settings: Value) -> Config {
+    settings["endpoint"] = "http://127.0.0.1:1".into();
+    let destinations: Value = names.iter().map(|name| (*name, settings.clone())).collect();
+    let mut config = Config { send: serde_json::from_value(json!({ "otlp": destinations })).unwrap(), ..Config::default() };
+    config.storage.max = 4 << 20;
+    config.storage.shards = 1;
+    config.storage.compress = false;
+    config
+}
+
+fn open_on(volume: &SimulatedVolume, config: &Config) -> Store {
+    let directory = Directory::simulated(volume.clone(), NodeId([1; 16]), Epoch { counter: 1, random: fastrand::u64(..) });
+    Store::simulated(directory, config, Telemetry::new()).unwrap()
+}
+
+fn open(config: &Config) -> Store {
+    open_on(&SimulatedVolume::new(1), config)
+}
+
+fn id(name: &str) -> DestinationId {
+    DestinationId::new("otlp", name)
+}
+
+fn shard(store: &Store, signal: Signal) -> &SignalLog {
+    &store.shards(signal)[0]
+}
+
+fn ledger(store: &Store, signal: Signal) -> Arc<Ledger> {
+    shard(store, signal).ledger(&id("a")).unwrap()
+}
+
+fn request(signal: Signal, body: Vec<u8>) -> IncomingFrame {
+    let kind = if signal == Signal::Logs { FrameKind::OtlpLogs } else { FrameKind::OtlpTraces };
+    let intake_meta = IntakeMetadata::default();
+    IncomingFrame { signal, kind, items: 1, intake_meta, body: vec![body.into()], source: Source::OtlpHttp, origin: None }
+}
+
+fn store_frame(store: &Store, frame: &IncomingFrame) {
+    store.append(frame, None).unwrap();
+    shard(store, frame.signal).committer.commit_now();
+}
+
+/// Returns the beginning of a line of a pod in `namespace`.
+fn unfinished_line(namespace: &str, number: u8) -> IncomingFrame {
+    let text = "2026-01-01T00:00:00.000000007Z stdout P begun\n";
+    let path = format!("{namespace}_web_0d1c2b3a-0000-4000-8000-00000000abcd/app/0.log");
+    let file = FileRef { root: "pods".into(), path, id: [number; 16], ..FileRef::default() };
+    let origin = FrameOrigin::LogBytes { file: FileKey { id: file.id, generation: 0 }, offset: 0, len: text.len() as u64 };
+    IncomingFrame {
+        kind: FrameKind::LogChunk,
+        intake_meta: IntakeMetadata { received_at: 1, file: Some(file), ..IntakeMetadata::default() },
+        source: Source::Probe,
+        origin: Some(origin),
+        ..request(Signal::Logs, text.into())
+    }
+}
+
+/// Returns a request with one log record for each namespace.
+fn logs_of(namespaces: &[&str]) -> IncomingFrame {
+    let field = |number, content: &[u8]| {
+        let mut message = Vec::new();
+        put_bytes(&mut message, number, content);
+        message
+    };
+    let resource_logs = |namespace: &&str| {
+        let attribute = [field(1, b"k8s.namespace.name"), field(2, &field(1, namespace.as_bytes()))].concat();
+        let record = field(5, &field(1, b"line"));
+        field(1, &[field(1, &field(1, &attribute)), field(2, &field(2, &record))].concat())
+    };
+    request(Signal::Logs, namespaces.iter().flat_map(resource_logs).collect())
+}
+
+/// Returns a store whose destination has a tenant for each namespace, and its router.
+fn with_tenants() -> (Store, Arc<Router>) {
+    let config = config(&["a"], json!({ "tenant": { "from": ["namespace"], "default": "others" } }));
+    let (_, destination) = config.send.all().next().unwrap();
+    let router = Router::new(&id("a"), &destination.routing(), &FileLabels::default(), Signal::Logs).unwrap().unwrap();
+    (open(&config), Arc::new(router))
+}
+
+#[test]
+fn a_duplicate_is_acknowledged_only_once_its_original_is_synced() {
+    let store = open(&config(&["a"], json!({})));
+    store.append(&unfinished_line("shop", 1), None).unwrap();
+    let mut retry = pin!(store.append_and_sync(unfinished_line("shop", 1)));
+    assert_eq!(retry.as_mut().now_or_never(), None);
+    shard(&store, Signal::Logs).committer.commit_now();
+    assert_eq!(retry.now_or_never(), Some(Ok(SubmitResult::Duplicate)));
+}
+
+#[test]
+fn a_reader_that_was_replaced_moves_nothing() {
+    let store = open(&config(&["a"], json!({})));
+    store_frame(&store, &logs_of(&["shop"]));
+    let ledger = ledger(&store, Signal::Logs);
+    let readings = [ledger.begin_reading(), ledger.begin_reading()];
+    let mut step = CursorStep { counts: Counts::of(Outcome::Sent, 1), ..CursorStep::default() };
+    step.extend(2, 1);
+    let sent_after = |reading: crate::Reading| {
+        reading.pass(&step, 2);
+        ledger.snapshot(store.shards(Signal::Logs), &Default::default()).sent
+    };
+    assert_eq!(readings.map(sent_after), [0, 1]);
+}
+
+#[test]
+fn a_stall_is_noticed_in_a_signal_after_those_that_have_no_backlog() {
+    let store = open(&config(&["a"], json!({})));
+    store_frame(&store, &request(Signal::Traces, vec![0; 10]));
+    let mut watch = StallWatch::new(store, id("a"), Duration::from_secs(60));
+    assert_eq!(watch.check(), None);
+    telemetry::clock::simulate(telemetry::now() + Duration::from_secs(61), telemetry::now_ns());
+    assert_eq!(watch.check().unwrap(), "it has made no attempt for 61 s: 1 records of traces wait");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_error_does_not_count_as_a_full_quarantine() {
+    let volume = SimulatedVolume::new(1);
+    let store = open_on(&volume, &config(&["a"], json!({})));
+    volume.directory("quarantine").set_read_only(true);
+    let item = QuarantineItem::new(&id("a"), Signal::Logs, 1, "refused", "no", "otlp").with_payload("x".into(), 1);
+    let items = [item];
+    let ledger = ledger(&store, Signal::Logs);
+    let stop = CancellationToken::new();
+    let mut keeping = pin!(keep_all(store.quarantine(), &ledger, &stop, &items, || true));
+    assert_eq!(keeping.as_mut().now_or_never(), None);
+    store.quarantine().committer().commit_now();
+    assert_eq!(keeping.now_or_never(), None, "the item should wait for the disk");
+    assert!(ledger.health().last_error.unwrap().text.starts_with("quarantine: "));
+}
+
+#[test]
+fn a_backlog_that_is_handed_over_is_not_for_the_destinations_that_only_the_successor_has() {
+    let store = open(&config(&["a", "b"], json!({})));
+    let incoming = store.admit(Signal::Logs, &[id("a")]).unwrap();
+    assert_eq!(incoming.done(0), [id("b").delivered()]);
+}
+
+#[test]
+fn an_unconfigured_destination_loses_only_what_no_configured_one_keeps() {
+    let store = open(&config(&["a", "gone"], json!({})));
+    store.reconfigure(&config(&["a"], json!({})));
+    for _ in 0..40 {
+        store_frame(&store, &request(Signal::Logs, vec![0; 20 << 10]));
+    }
+    let log = &shard(&store, Signal::Logs).log;
+    log.advance(&id("a"), 3, 2, 3);
+    store.limit_unconfigured(Signal::Logs, 2.0);
+    assert_eq!(log.waiting(&id("gone")).items, 38);
+}
+
+#[test]
+fn a_new_shard_also_keeps_records_for_a_destination_that_is_not_configured_now() {
+    let volume = SimulatedVolume::new(1);
+    open_on(&volume, &config(&["a", "gone"], json!({}))).close();
+    let mut config = config(&["a"], json!({}));
+    config.storage.shards = 2;
+    assert_eq!(open_on(&volume, &config).shards(Signal::Logs)[1].log.unconfigured(), [id("gone")]);
+}
+
+#[test]
+fn at_most_applies_to_the_sum_of_all_signals() {
+    let mut config = config(&["a"], json!({ "at_most": "100KiB" }));
+    config.storage.max = 64 << 20;
+    let store = open(&config);
+    for signal in [Signal::Logs, Signal::Traces].repeat(4) {
+        store_frame(&store, &request(signal, vec![0; 20 << 10]));
+    }
+    crate::watch::check_destinations(&store, &config);
+    assert!(ledger(&store, Signal::Logs).floor() > 1);
+}
+
+#[test]
+fn a_request_is_refused_only_if_all_of_its_tenants_are() {
+    let (store, router) = with_tenants();
+    shard(&store, Signal::Logs).refuse_tenants(&id("a"), &router, ["full".to_owned()].into());
+    let refusal = |namespaces| store.append(&logs_of(namespaces), None).err().map(|refusal| refusal.reason);
+    assert_eq!(refusal(&["full", "full"]), Some(RefusalReason::TenantFull));
+    assert_eq!((refusal(&["full", "shop"]), refusal(&["shop"])), (None, None));
+}
+
+#[test]
+fn the_lines_that_one_frame_closes_go_to_the_tenants_of_their_own_files() {
+    let (store, router) = with_tenants();
+    let mut late = logs_of(&["late"]);
+    late.intake_meta.received_at = 60_000_000_000;
+    for frame in [unfinished_line("shop", 1), unfinished_line("bank", 2), late] {
+        store_frame(&store, &frame);
+    }
+    let frames = shard(&store, Signal::Logs).log.reader(0).read(usize::MAX).unwrap().frames;
+    let parts = router.split(&frames, &mut LineAssembler::new(1 << 20, 1 << 20));
+    assert!(parts.into_keys().eq(["bank", "late", "shop"].map(|name| Target::Tenant(name.to_owned()))));
+}

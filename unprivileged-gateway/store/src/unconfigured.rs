@@ -1,0 +1,61 @@
+//! Keeps a destination that is no longer configured from filling the WAL, and so from stopping the others.
+//!
+//! Its backlog is kept while there is space, because it may return. After that it loses its oldest records, which are
+//! counted under the rule `not_configured`. Invariant: it loses no record that a configured destination keeps on the
+//! disk anyway.
+
+use crate::ledger::{Counts, CursorStep, NOT_CONFIGURED, Outcome};
+use crate::{SignalLog, Store, VIEW};
+use model::signal::Signal;
+use telemetry::Telemetry;
+use wal::Cursor;
+
+/// The fill level of a WAL from which such a backlog is shortened, and the level to which it is shortened.
+const GIVES_WAY_FROM: f64 = 0.70;
+const GIVES_WAY_TO: f64 = 0.60;
+
+impl SignalLog {
+    /// Drops the records of the unconfigured destinations that precede `start`.
+    fn shorten_unconfigured(&self, start: Cursor, telemetry: &Telemetry) {
+        let configured = self.configured.load();
+        let cursors = configured.iter().filter(|to| to.kind != VIEW.0).filter_map(|to| self.log.cursor(&to.id()));
+        let end = cursors.chain([start]).min_by_key(|cursor| cursor.seq).unwrap_or(start);
+        for id in self.log.unconfigured() {
+            let Some(cursor) = self.log.cursor(&id).filter(|cursor| cursor.seq < end.seq) else { continue };
+            let items = end.items.saturating_sub(cursor.items);
+            // A destination that came with a hand-over gets its ledger at the next reload.
+            let Some(ledger) = self.ledger(&id) else {
+                telemetry.dropped(self.signal, NOT_CONFIGURED, items);
+                self.log.advance(&id, end.seq, items, end.seq);
+                continue;
+            };
+            if ledger.account().dropped(self.signal, NOT_CONFIGURED) == 0 {
+                tracing::warn!(
+                    destination = %id, signal = %self.signal,
+                    "the WAL is filling, so the oldest records of a destination that is no longer configured are \
+                     dropped; configure it again, or remove it with `gateway wal forget`"
+                );
+            }
+            let mut step =
+                CursorStep { counts: Counts::of(Outcome::Dropped(NOT_CONFIGURED), items), ..Default::default() };
+            step.extend(end.seq, items);
+            ledger.pass(&step);
+        }
+    }
+}
+
+impl Store {
+    /// Shortens the backlogs of a signal's unconfigured destinations if its WAL is at the fill level `fill`.
+    pub(crate) fn limit_unconfigured(&self, signal: Signal, fill: f64) {
+        if fill < GIVES_WAY_FROM {
+            return;
+        }
+        // A second thread would count the same records again.
+        let Some(_guard) = self.0.reconfiguring.try_lock() else { return };
+        // A WAL that a reload has just opened has no ledgers, and does not know yet what is configured.
+        let registered = self.shards(signal).iter().filter(|shard| !shard.ledgers.load().is_empty());
+        for shard in registered.filter(|shard| !shard.log.unconfigured().is_empty()) {
+            shard.shorten_unconfigured(shard.log.newest_segments(GIVES_WAY_TO / fill), self.telemetry());
+        }
+    }
+}

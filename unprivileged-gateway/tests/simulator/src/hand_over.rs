@@ -1,0 +1,77 @@
+//! Carries the frames of a hand-over between two stores, as the connection between two members does.
+
+use futures_util::FutureExt;
+use store::hand_over::{Agreement, Outgoing};
+use store::{Relayed, SignalLog, Store};
+use telemetry::source::Source;
+use wal::{HandOverItem, NodeId, Stream};
+
+/// How far the transfer gets. Whatever the successor has received by then is synced, but is not acknowledged.
+pub(crate) struct Interruption {
+    pub(crate) after_frames: usize,
+}
+
+fn sender(leaving: &Store, agreement: &Agreement, shard: &SignalLog) -> NodeId {
+    agreement.sender(leaving.directory().node().of_shard(shard.shard))
+}
+
+/// Passes the frames that the successor already has.
+pub(crate) fn reconcile(leaving: &Store, successor: &Store) {
+    let agreement = Agreement::new(leaving, &successor.offers());
+    for shard in leaving.logs() {
+        let held = successor.stored_up_to(shard.signal, sender(leaving, &agreement, shard)).now_or_never();
+        let _ = Outgoing::of_signal(leaving, shard, &agreement).skip_to(held.unwrap_or_default());
+    }
+}
+
+/// Returns whether the whole backlog was transferred, except for destinations that the successor does not have.
+pub(crate) fn transfer(leaving: &Store, successor: &Store, interruption: &mut Interruption) -> bool {
+    let agreement = Agreement::new(leaving, &successor.offers());
+    let transfer = |shard| {
+        let outgoing = Outgoing::of_signal(leaving, shard, &agreement);
+        transfer_wal(outgoing, shard, sender(leaving, &agreement, shard), successor, interruption)
+    };
+    leaving.logs().map(transfer).filter(Option::is_none).count() == 0
+}
+
+fn transfer_wal(
+    mut outgoing: Outgoing<'_>,
+    shard: &SignalLog,
+    node: NodeId,
+    successor: &Store,
+    interruption: &mut Interruption,
+) -> Option<()> {
+    let signal = shard.signal;
+    while let Some(range) = outgoing.open().ok()? {
+        let incoming = successor.admit(signal, outgoing.destinations()).ok()?;
+        let epoch = range.epoch;
+        let stream = Stream::Gateway(node, epoch);
+        successor.begin_relay(signal, node, epoch, range.first, range.next).ok()?;
+        let mut next = range.next;
+        let mut is_refused = false;
+        while !is_refused {
+            match outgoing.next_item().ok()? {
+                HandOverItem::Gap { from, to, .. } => {
+                    is_refused = successor.declare_gap(signal, &stream, from, to, "delivered").is_err();
+                    next = if is_refused { next } else { to };
+                }
+                HandOverItem::Frame { frame, done } => {
+                    interruption.after_frames = interruption.after_frames.checked_sub(1)?;
+                    let wal::Frame { seq, items, codec, raw_len, hops, .. } = frame;
+                    let done = &incoming.done(done);
+                    let frame =
+                        Relayed { node, epoch, seq, items, codec, raw_len, hops, done, payload: &frame.payload };
+                    is_refused = successor.relay(signal, Source::HandOver, &frame).is_err();
+                    next = if is_refused { next } else { seq + 1 };
+                }
+                HandOverItem::Wait | HandOverItem::End => break,
+            }
+        }
+        successor.log(signal)?.committer.commit_now();
+        outgoing.ack(successor.reach(signal, &stream).synced.min(next)).unwrap();
+        if is_refused || !outgoing.is_acknowledged() {
+            return None;
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,242 @@
+//! Plays a scenario: offers records, lets time pass, and gives the oracle what it needs.
+
+mod events;
+mod load;
+
+use crate::executor::Tasks;
+use crate::member::{Member, commit_quarantine};
+use crate::oracle::Oracle;
+use crate::records::find_markers;
+use crate::scenario::Scenario;
+use crate::settings::{Destination, Settings};
+use fastrand::Rng;
+use parking_lot::Mutex;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+use store::Store;
+use store::budget::BudgetShare;
+use store::quarantine::{Resolver, Selection, unresolved};
+
+/// The backlogs must drain within this time once everything has healed. A stream has ten minutes of patience.
+const DRAIN_SECONDS_MAX: u64 = 900;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Totals {
+    pub(crate) requests: u64,
+    pub(crate) confirmed: u64,
+    pub(crate) repeated: u64,
+    pub(crate) quarantined: u64,
+    pub(crate) damaged: u64,
+    pub(crate) refused: u64,
+    /// The second in which a request was last refused.
+    pub(crate) last_refused_s: u64,
+    pub(crate) seconds: u64,
+    /// The longest delay of a tenant that works.
+    pub(crate) delay: Duration,
+    /// The maximum memory that delivery has had.
+    pub(crate) memory_bytes: u64,
+}
+
+impl Totals {
+    pub(crate) fn add(&mut self, run: &Totals) {
+        self.requests += run.requests;
+        self.confirmed += run.confirmed;
+        self.repeated += run.repeated;
+        self.quarantined += run.quarantined;
+        self.damaged += run.damaged;
+        self.refused += run.refused;
+        self.seconds += run.seconds;
+        self.delay = self.delay.max(run.delay);
+        self.memory_bytes = self.memory_bytes.max(run.memory_bytes);
+    }
+}
+
+struct World<'a> {
+    scenario: &'a Scenario,
+    rng: Rng,
+    tasks: Tasks,
+    oracle: Arc<Mutex<Oracle>>,
+    members: Vec<Member>,
+    /// The settings that a member gets when it starts.
+    settings: Settings,
+    /// The second at which the disk of each member gets space again.
+    full_until: Vec<u64>,
+    /// The time of the newest record. Each has a millisecond of its own.
+    newest_ms: u64,
+    totals: Totals,
+}
+
+/// Returns what has happened, or the first rule that was broken.
+pub(crate) fn run(scenario: &Scenario) -> Result<Totals, String> {
+    if std::env::var_os("BULKHEAD_TRACE").is_some() {
+        println!("{scenario:#?}");
+        let _ = tracing_subscriber::fmt().with_test_writer().without_time().try_init();
+    }
+    fastrand::seed(scenario.seed);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let result = catch_unwind(AssertUnwindSafe(|| runtime.block_on(async { World::new(scenario).run().await })));
+    result.unwrap_or_else(|panic| Err(format!("panicked: {:?}", panic.downcast_ref::<String>())))
+}
+
+impl World<'_> {
+    fn new(scenario: &Scenario) -> World<'_> {
+        World {
+            scenario,
+            rng: Rng::with_seed(scenario.seed.rotate_left(32)),
+            tasks: Tasks::new(),
+            oracle: Arc::new(Mutex::new(Oracle::new(scenario))),
+            members: (0..scenario.members).map(|number| Member::new(number, scenario.settings.clone())).collect(),
+            settings: scenario.settings.clone(),
+            full_until: vec![0; scenario.members],
+            newest_ms: 0,
+            totals: Totals::default(),
+        }
+    }
+
+    async fn run(mut self) -> Result<Totals, String> {
+        let mut events = self.scenario.events.iter().peekable();
+        self.note_settings();
+        while self.second() < self.scenario.seconds {
+            self.tick().await?;
+            let end = Duration::from_secs(self.second() + 1);
+            self.offer_until(end - Duration::from_millis(self.rng.clone().u64(..1_000))).await;
+            while let Some((_, member, event)) = events.next_if(|(second, ..)| *second <= self.second()) {
+                self.happen(*member, *event).await;
+            }
+            self.offer_until(end).await;
+        }
+        self.heal().await;
+        let healed_at = self.second();
+        while self.members.iter().any(|member| member.process.as_ref().is_none_or(|process| process.has_backlog())) {
+            if self.second() > healed_at + DRAIN_SECONDS_MAX {
+                let ledgers: Vec<_> =
+                    self.members.iter().flat_map(|it| &it.process).flat_map(|it| it.ledgers()).collect();
+                return Err(format!("stuck: the backlog does not drain: {ledgers:?}"));
+            }
+            self.tick().await?;
+            self.operate(self.second() - healed_at);
+            self.pass(Duration::from_secs(1)).await;
+        }
+        self.tick().await?;
+        self.finish()
+    }
+
+    fn second(&self) -> u64 {
+        self.tasks.elapsed().as_secs()
+    }
+
+    fn stores(&self) -> Vec<Store> {
+        self.members.iter().flat_map(|member| &member.process).map(|process| process.store.clone()).collect()
+    }
+
+    /// Runs the members until `work` is finished.
+    async fn drive<T>(tasks: &mut Tasks, stores: &[Store], work: impl Future<Output = T>) -> T {
+        let commit = || {
+            for store in stores {
+                commit_quarantine(store);
+            }
+        };
+        tasks.drive(work, commit).await
+    }
+
+    async fn pass(&mut self, period: Duration) {
+        let stores = self.stores();
+        World::drive(&mut self.tasks, &stores, tokio::time::sleep(period)).await;
+    }
+
+    /// Does what a gateway does once per second, and checks the rules.
+    async fn tick(&mut self) -> Result<(), String> {
+        for number in 0..self.members.len() {
+            if self.full_until[number] <= self.second() {
+                self.set_disk_full(number, false);
+            }
+            if self.members[number].process.is_none() && self.members[number].returns_at <= self.second() {
+                self.start(number).await;
+            }
+            self.commit(number);
+            let Some(process) = &mut self.members[number].process else { continue };
+            store::watch::check_destinations(&process.store, &process.config);
+            process.supervisor.check();
+            self.check(number);
+        }
+        let mut oracle = self.oracle.lock();
+        oracle.check_progress();
+        oracle.violation.take().map_or(Ok(()), Err)
+    }
+
+    fn check(&mut self, member: usize) {
+        let Some(process) = &self.members[member].process else { return };
+        let mut oracle = self.oracle.lock();
+        oracle.check_ledgers(process.number, &process.ledgers());
+        let bytes = process.services.budget.used_by(BudgetShare::Delivery);
+        self.totals.memory_bytes = self.totals.memory_bytes.max(bytes);
+        // Each delivery loop may exceed its share by a few of the largest requests.
+        let load = &self.scenario.load;
+        let largest = (load.records_max * (load.padding_max + 400) + 1_000) as u64;
+        let loops: usize = process.store.logs().map(|shard| shard.ledgers().len()).sum();
+        if bytes > process.config.memory.budget + loops as u64 * 8 * largest {
+            oracle.violate(format!("delivery has {bytes} bytes of a budget of {}", process.config.memory.budget));
+        }
+    }
+
+    /// Does what an operator would do about a destination that cannot continue by itself.
+    fn operate(&mut self, seconds_since_healed: u64) {
+        for store in self.stores() {
+            let ledgers: Vec<_> =
+                store.logs().flat_map(|shard| shard.ledgers().values().cloned().collect::<Vec<_>>()).collect();
+            if ledgers.iter().any(|ledger| ledger.health().is_quarantine_full) {
+                self.empty_quarantine(&store);
+            }
+            // Records that fail look like an outage while nothing else can be sent (ADR 24).
+            if self.scenario.load.poison_per_mille > 0 && seconds_since_healed % 70 == 69 {
+                for ledger in ledgers {
+                    ledger.set_aside();
+                }
+            }
+        }
+    }
+
+    /// Gives the oracle the records in a quarantine, and purges it.
+    fn empty_quarantine(&self, store: &Store) {
+        let view = store.quarantine_view().unwrap();
+        let mut resolver = Resolver::new(store.quarantine());
+        for item in unresolved(&view) {
+            let (header, bytes) = Selection::default().of(&item).expect("a quarantined item should be readable");
+            let is_snappy = ["loki", "remote_write"].contains(&header.format.as_str());
+            let plain =
+                if is_snappy { snap::raw::Decoder::new().decompress_vec(bytes).unwrap() } else { bytes.to_vec() };
+            let backend = Destination::backend_of(&header.destination).unwrap();
+            let ids = find_markers(&plain);
+            let mut oracle = self.oracle.lock();
+            oracle.trace(|| format!("the quarantine has {ids:?} of {}: {}", header.destination, header.reason));
+            oracle.quarantined(backend, &header.reason, &ids);
+            let _ = resolver.note(&item, true);
+        }
+        let _ = resolver.finish(&view);
+    }
+
+    fn finish(mut self) -> Result<Totals, String> {
+        for store in self.stores() {
+            self.empty_quarantine(&store);
+        }
+        let mut oracle = self.oracle.lock();
+        oracle.check_complete();
+        for process in self.members.iter().flat_map(|member| &member.process) {
+            if let Some((id, ledger)) = process.ledgers().into_iter().find(|(_, ledger)| ledger.waiting.records > 0) {
+                oracle.violate(format!("the ledger of {id} has records that are in no backlog: {ledger:?}"));
+            }
+        }
+        (self.totals.confirmed, self.totals.quarantined) = oracle.totals();
+        let seconds = self.tasks.elapsed().as_secs();
+        let totals = Totals {
+            requests: oracle.requests,
+            damaged: oracle.damaged(),
+            repeated: oracle.repeats,
+            delay: oracle.longest_delay,
+            seconds,
+            ..self.totals
+        };
+        oracle.violation.take().map_or(Ok(totals), Err)
+    }
+}

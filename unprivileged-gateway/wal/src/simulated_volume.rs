@@ -1,0 +1,68 @@
+//! A [`Volume`] whose directories are [`SimulatedDisk`]s. Limitation: changes to directories are durable immediately.
+
+use crate::disk::Disk;
+use crate::simulated_disk::SimulatedDisk;
+use crate::volume::Volume;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub struct SimulatedVolume {
+    seed: u64,
+    directories: Arc<Mutex<BTreeMap<String, SimulatedDisk>>>,
+}
+
+/// Returns what follows `directory` in `path`, if `path` is that directory or lies below it.
+fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
+    path.strip_prefix(directory).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+impl SimulatedVolume {
+    pub fn new(seed: u64) -> SimulatedVolume {
+        SimulatedVolume { seed, directories: Arc::default() }
+    }
+
+    pub fn directory(&self, path: &str) -> SimulatedDisk {
+        let seed = xxhash_rust::xxh3::xxh3_64_with_seed(path.as_bytes(), self.seed);
+        self.directories.lock().entry(path.to_owned()).or_insert_with(|| SimulatedDisk::new(seed)).clone()
+    }
+
+    pub fn disks(&self) -> Vec<SimulatedDisk> {
+        self.directories.lock().values().cloned().collect()
+    }
+}
+
+impl Volume for SimulatedVolume {
+    fn disk(&self, path: &str) -> Arc<dyn Disk> {
+        Arc::new(self.directory(path))
+    }
+
+    fn create_directory(&self, path: &str) -> io::Result<()> {
+        self.directory(path);
+        Ok(())
+    }
+
+    fn directories(&self, path: &str) -> Vec<String> {
+        let directories = self.directories.lock();
+        let used = directories.iter().filter(|(_, disk)| disk.used() > 0).map(|(known, _)| known.as_str());
+        let inner = used.filter_map(|known| if path.is_empty() { Some(known) } else { below(known, path) });
+        let names: BTreeSet<&str> = inner.filter_map(|rest| rest.split('/').find(|part| !part.is_empty())).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
+    fn remove_directory(&self, path: &str) -> io::Result<()> {
+        self.directories.lock().retain(|known, _| below(known, path).is_none());
+        Ok(())
+    }
+
+    fn rename_directory(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut directories = self.directories.lock();
+        let moved: Vec<_> = directories.extract_if(.., |known, _| below(known, from).is_some()).collect();
+        for (path, disk) in moved {
+            directories.insert(format!("{to}{}", &path[from.len()..]), disk);
+        }
+        Ok(())
+    }
+}
