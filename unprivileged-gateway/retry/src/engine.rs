@@ -1,8 +1,7 @@
 //! The engine's interface, and the choice of the next request. [`crate::outcome`] handles the responses.
 
 use crate::backlog::{Backlog, BacklogKey};
-use crate::entry::Entry;
-use crate::entry::EntryState;
+use crate::entry::{Entry, EntryState};
 use crate::evidence::Precedents;
 use crate::group::{GroupId, IsolatedGroup, SAMPLES};
 use crate::health::{FIRST_PAUSE, Health, WORKING_FOR};
@@ -402,8 +401,6 @@ impl<R: Request> Engine<R> {
             trials % 2 == 0
         } else if last_failure == Failure::Unreachable {
             false
-        } else if self.relies_on_control && trials == 0 {
-            true
         } else if last_failure.is_transient() && !self.knows_failing_source(now) {
             (trials + 1).is_multiple_of(CONTROL_EVERY_TRANSIENT)
         } else {

@@ -66,8 +66,6 @@ pub(crate) struct Entry<R> {
     pub(crate) failures: Failures,
     /// The time of the first failure of this request or its parent.
     pub(crate) failed_at: Option<Instant>,
-    /// The hash of this request's last response.
-    pub(crate) response: Option<u64>,
 }
 
 impl<R: Request> Entry<R> {
@@ -83,7 +81,6 @@ impl<R: Request> Entry<R> {
             isolated_at: None,
             failures: Failures::default(),
             failed_at: None,
-            response: None,
         }
     }
 

@@ -130,9 +130,4 @@ impl Precedents {
     pub(crate) fn has_any(&self, now: Instant) -> bool {
         self.0.values().any(|(_, at)| now < *at + PRECEDENT_FOR)
     }
-
-    /// Removes the precedents with this response. A request that got it was accepted later, so it proves nothing.
-    pub(crate) fn overrule(&mut self, response: u64) {
-        self.0.retain(|_, (known, _)| *known != response);
-    }
 }

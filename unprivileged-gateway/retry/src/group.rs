@@ -18,8 +18,6 @@ const BUDGET_PER_S: f64 = 10.0;
 const BUDGET_PER_ACCEPTED: f64 = 4.0;
 /// A failure costs one more unit of budget for each such period that the request took.
 const COST_PERIOD: Duration = Duration::from_millis(50);
-/// A failure with a known reason needs no proof, so the search is sure to end and may be longer.
-const COST_OF_INVALID: f64 = 0.125;
 /// This many single records must have failed before the whole source counts as failing.
 pub(crate) const SAMPLES: usize = 32;
 /// A group without requests is kept this long after a failure, because its next records are likely to fail too.
@@ -101,12 +99,10 @@ impl IsolatedGroup {
         self.streams.len() < STREAMS_MAX
     }
 
-    /// Adds the budget that has accrued. Nothing accrues for an overdue request, so that the search ends soon.
-    pub(crate) fn refill(&mut self, is_overdue: bool, now: Instant) {
+    /// Adds the budget that has accrued.
+    pub(crate) fn refill(&mut self, now: Instant) {
         let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.budget_at, now));
-        if !is_overdue {
-            self.budget = (self.budget + elapsed.as_secs_f64() * BUDGET_PER_S).min(BUDGET_MAX);
-        }
+        self.budget = (self.budget + elapsed.as_secs_f64() * BUDGET_PER_S).min(BUDGET_MAX);
     }
 
     /// Returns when the group can pay for another failure, or `None` if it can now.
@@ -116,7 +112,7 @@ impl IsolatedGroup {
 
     /// Records a failure that took `took`. The caller has added it to [`IsolatedGroup::failures`].
     pub(crate) fn failed(&mut self, failure: Option<Failure>, is_single: bool, took: Duration, now: Instant) {
-        let cost = failure.map_or(COST_OF_INVALID, |_| 1.0 + took.div_duration_f64(COST_PERIOD));
+        let cost = 1.0 + took.div_duration_f64(COST_PERIOD);
         self.budget = (self.budget - cost).max(0.0);
         let singles = if failure.is_none() { &mut self.invalid_singles } else { &mut self.failed_singles };
         *singles += usize::from(is_single);
@@ -124,13 +120,13 @@ impl IsolatedGroup {
         self.failed_at = now;
     }
 
-    pub(crate) fn accepted(&mut self, bytes: usize, is_overdue: bool, now: Instant) {
+    pub(crate) fn accepted(&mut self, bytes: usize, now: Instant) {
         self.failures = Failures::default();
         self.accepted_at = Some(now);
         self.invalid_singles = 0;
         self.failed_singles = 0;
         self.failed_records = 0;
-        self.budget = (self.budget + if is_overdue { 0.0 } else { BUDGET_PER_ACCEPTED }).clamp(1.0, BUDGET_MAX);
+        self.budget = (self.budget + BUDGET_PER_ACCEPTED).min(BUDGET_MAX);
         if let Some(pace) = &mut self.pace {
             let pause = pace.bytes_per_s.map_or(0.0, |rate| bytes as f64 / rate.max(1) as f64);
             pace.due = now + Duration::from_secs_f64(pause);
@@ -144,7 +140,7 @@ impl IsolatedGroup {
     }
 
     /// Whether any of its requests was accepted lately.
-    pub(crate) fn was_accepted(&self, now: Instant) -> bool {
+    fn was_accepted(&self, now: Instant) -> bool {
         self.accepted_at.is_some_and(|at| now < at + REMEMBER_FOR)
     }
 

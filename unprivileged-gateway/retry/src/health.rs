@@ -48,8 +48,8 @@ pub(crate) struct Health {
     pub(crate) succeeded_at: Option<Instant>,
     /// When the last outage ended.
     recovered_at: Option<Instant>,
-    /// The failures in a row that no isolated source explains, and [`Serials::sent`] at the last of them.
-    run: (u32, u64),
+    /// The failures in a row that no isolated source explains.
+    pub(crate) failures_in_a_row: u32,
     /// After an outage the concurrency begins at one, so that many gateways do not overload the destination together.
     pub(crate) concurrency: usize,
     /// The learnt size limit, and the requests that were accepted since it last changed.
@@ -69,7 +69,7 @@ impl Health {
             last_failure: Failure::Unreachable,
             succeeded_at: None,
             recovered_at: None,
-            run: (0, 0),
+            failures_in_a_row: 0,
             concurrency: usize::MAX,
             learnt_bytes: (usize::MAX, 0),
         }
@@ -83,7 +83,7 @@ impl Health {
         }
         self.trial_at = None;
         self.trials = 0;
-        self.run.0 = 0;
+        self.failures_in_a_row = 0;
         self.succeeded_at = Some(now);
         self.awaits_proof = false;
     }
@@ -92,10 +92,6 @@ impl Health {
     /// fault of any source.
     pub(crate) fn deadline(&self, since: Instant, period: Duration) -> Instant {
         self.recovered_at.map_or(since, |at| at.max(since)) + period
-    }
-
-    pub(crate) fn failures_in_a_row(&self) -> u32 {
-        self.run.0
     }
 
     pub(crate) fn has_succeeded_within(&self, period: Duration, now: Instant) -> bool {
@@ -112,16 +108,13 @@ impl Health {
         self.learnt_bytes = if accepted < RAISE_AFTER { (bytes, accepted + 1) } else { (bytes.saturating_mul(2), 0) };
     }
 
-    /// Records a failure of request number `serial` that no isolated source explains.
-    pub(crate) fn failed(&mut self, serial: u64, failed: Failed, now: Instant, rng: &mut Rng) {
-        // Requests that were sent together fail together, so they count as one failure.
-        if serial > self.run.1.max(self.serials.accepted) {
-            self.run = (self.run.0 + 1, self.serials.sent);
-        }
-        let limited = (failed.failure == Failure::Limited).then(|| backoff(FIRST_PAUSE, self.run.0, rng));
+    /// Records a failure that no isolated source explains.
+    pub(crate) fn failed(&mut self, failed: Failed, now: Instant, rng: &mut Rng) {
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        let limited = (failed.failure == Failure::Limited).then(|| backoff(FIRST_PAUSE, self.failures_in_a_row, rng));
         let pause = requested_pause(failed.retry_after, rng).or(limited);
         self.paused_until = self.paused_until.max(pause.map(|pause| now + pause));
-        self.is_down |= self.run.0 > self.noise.unlikely_run(false);
+        self.is_down |= self.failures_in_a_row > self.noise.unlikely_run(false);
     }
 
     pub(crate) fn trial_failed(&mut self, failed: Failed, now: Instant, rng: &mut Rng) {

@@ -2,8 +2,7 @@
 
 use crate::backlog::{BacklogKey, REQUESTS_MAX};
 use crate::engine::Purpose;
-use crate::entry::Entry;
-use crate::entry::{Blame, EntryState, Extent};
+use crate::entry::{Blame, Entry, EntryState, Extent};
 use crate::evidence::Failures;
 use crate::group::GroupId;
 use crate::health::{FIRST_PAUSE, LEARNT_BYTES_MIN, QUICK_PAUSE, WORKING_FOR, backoff, requested_pause};
@@ -58,8 +57,6 @@ impl<R: Request> Engine<R> {
         let Ticket { request, purpose, slot, serial, sent_at, .. } = ticket;
         self.in_flight[slot as usize] -= 1;
         let is_trial = !matches!(purpose, Purpose::Entry(_));
-        // The trials that have failed since the destination went down are indistinguishable from noise, so they count.
-        let failed_trials = if is_trial && self.health.is_down { self.health.trials } else { 0 };
         if let Verdict::Failed(failed) = verdict {
             self.health.last_failure = failed.failure;
         }
@@ -86,18 +83,18 @@ impl<R: Request> Engine<R> {
         }
         let group = entry.group;
         let took = now.saturating_duration_since(sent_at);
-        let failures = entry.failures.count.max(failed_trials);
+        let failures = entry.failures.count;
         let response = |failed| Response { failed, took, is_overdue, is_withdrawn };
         let mut settled = Vec::new();
         match verdict {
             Verdict::Stored => {
-                self.accepted(&entry, serial, failures, is_overdue, now);
+                self.accepted(&entry, serial, failures, now);
                 self.control = Some(entry.request.clone());
                 settled.push((entry.request, Fate::Stored));
             }
             Verdict::PartlyStored { is_any_stored, again } => {
                 if is_any_stored {
-                    self.accepted(&entry, serial, failures, is_overdue, now);
+                    self.accepted(&entry, serial, failures, now);
                 } else {
                     self.health.works(now);
                 }
@@ -124,7 +121,7 @@ impl<R: Request> Engine<R> {
                 self.health.trial_failed(failed, now, &mut self.rng);
                 entry.failed_at.get_or_insert(now);
                 if !entry.is_explained() || failed.failure == Failure::Unreachable {
-                    self.health.failed(serial, failed, now, &mut self.rng);
+                    self.health.failed(failed, now, &mut self.rng);
                 }
                 settled.extend(self.put_back(key, entry, response(Some(failed))));
             }
@@ -134,7 +131,7 @@ impl<R: Request> Engine<R> {
                     entry.blame = Blame::Explained;
                 }
                 if !entry.is_explained() || failed.failure == Failure::Unreachable {
-                    self.health.failed(serial, failed, now, &mut self.rng);
+                    self.health.failed(failed, now, &mut self.rng);
                 }
                 settled.extend(self.failed(key, entry, response(Some(failed)), now));
             }
@@ -151,15 +148,12 @@ impl<R: Request> Engine<R> {
     fn control_responded(&mut self, request: R, serial: u64, verdict: &Verdict<R>, now: Instant) {
         match *verdict {
             Verdict::Stored => {
-                // Failures before the first repeat may have been an outage. Later ones are noise only if they were
-                // trials.
-                let is_again = std::mem::replace(&mut self.relies_on_control, true);
-                let failures = if is_again { self.health.trials } else { self.health.failures_in_a_row() };
-                self.health.accepted(serial, failures, now);
+                self.relies_on_control = true;
+                self.health.accepted(serial, self.health.failures_in_a_row, now);
             }
             Verdict::Failed(failed) => {
                 self.health.trial_failed(failed, now, &mut self.rng);
-                self.health.failed(serial, failed, now, &mut self.rng);
+                self.health.failed(failed, now, &mut self.rng);
             }
             Verdict::PartlyStored { ref again, .. } if !again.is_empty() => {}
             // The record has become too old.
@@ -168,15 +162,12 @@ impl<R: Request> Engine<R> {
         self.control.get_or_insert(request);
     }
 
-    fn accepted(&mut self, entry: &Entry<R>, serial: u64, failures: u32, is_overdue: bool, now: Instant) {
+    fn accepted(&mut self, entry: &Entry<R>, serial: u64, failures: u32, now: Instant) {
         self.health.accepted(serial, failures, now);
         self.relies_on_control = false;
-        if let Some(response) = entry.response {
-            self.precedents.overrule(response);
-        }
         let Some(id) = entry.group else { return };
         let Some(group) = self.backlog.groups.get_mut(&id) else { return };
-        group.accepted(entry.request.bytes(), is_overdue, now);
+        group.accepted(entry.request.bytes(), now);
         if let GroupId::Streams(_) = id {
             for record in entry.request.records() {
                 group.streams.entry(record.stream).and_modify(|is_accepted| *is_accepted = true);
@@ -219,11 +210,7 @@ impl<R: Request> Engine<R> {
             entry.state = self.pause(&entry, response, now).unwrap_or(EntryState::Ready);
             return self.put_back(key, entry, response);
         }
-        if let Some(id) = entry.group {
-            entry.failures.follow(&self.backlog.groups[&id].failures);
-        }
         let is_confirmed = entry.failures.add(self.health.serials);
-        entry.response = response.failed.map(|failed| failed.response);
         let bytes = entry.request.bytes();
         let is_large = !entry.is_single() && !entry.is_explained() && bytes > LEARNT_BYTES_MIN;
         let is_above_burst = failure == Some(Failure::Limited) && entry.failures.count >= ABOVE_BURST_AFTER;
@@ -231,9 +218,8 @@ impl<R: Request> Engine<R> {
             self.health.learn_limit(bytes);
             return self.put_back(key, entry, response);
         }
-        let working_for = if entry.is_explained() { EXPLAINED_FOR } else { WORKING_FOR };
         let is_unlikely = entry.failures.count >= self.health.noise.unlikely_run(entry.is_suspect())
-            && (is_confirmed || self.health.has_succeeded_within(working_for, now));
+            && (is_confirmed || self.health.has_succeeded_within(WORKING_FOR, now));
         let is_suspect = failure.is_none() || is_unlikely || self.is_left_over(&entry);
         let records = if is_suspect || entry.group.is_some() { entry.request.records() } else { Vec::new() };
         if is_suspect && records.len() <= 1 {
@@ -268,7 +254,7 @@ impl<R: Request> Engine<R> {
     /// Counts a failure against the entry's group.
     fn charge(&mut self, entry: &mut Entry<R>, response: Response, now: Instant) {
         let Some(group) = entry.group.and_then(|id| self.backlog.groups.get_mut(&id)) else { return };
-        group.refill(response.is_overdue, now);
+        group.refill(now);
         group.failures.add(self.health.serials);
         group.is_explained |= self.health.noise.explains(group.failures.confirmed);
         group.failed(response.failure(), entry.is_single(), response.took, now);
@@ -315,7 +301,6 @@ impl<R: Request> Engine<R> {
                 _ if !is_flood => return Step::Split,
                 // Without a precedent the request may fail for its size, and then its parts would be accepted.
                 Some(_) if !has_precedent && awaits_precedent => return Step::Retry,
-                Some(Failure::TooLarge) if awaits_precedent && !group.was_accepted(now) => return Step::Retry,
                 _ if !has_precedent || failure == Some(Failure::TooLarge) => return Step::Split,
                 _ => {}
             }

@@ -1,8 +1,7 @@
 //! Splits requests to find the records that fail, to fit a size limit, and to separate isolated sources.
 
 use crate::backlog::{Backlog, BacklogKey};
-use crate::entry::Entry;
-use crate::entry::{Blame, Extent};
+use crate::entry::{Blame, Entry, Extent};
 use crate::group::{GroupId, SAMPLES};
 use crate::{Record, Request};
 use std::collections::HashMap;

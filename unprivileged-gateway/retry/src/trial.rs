@@ -8,9 +8,6 @@ use crate::{Failure, Order, Request};
 use fastrand::Rng;
 use std::collections::HashMap;
 
-/// While the failure is transient, only one round of trials in this many departs from the order of the records.
-const ANY_RECORD_EVERY: usize = 4;
-
 /// A record, identified by its request and its index in that request.
 type Candidate = (BacklogKey, usize);
 
@@ -75,11 +72,9 @@ impl<R: Request> Backlog<R> {
             }
         }
         let round = (trial as usize).checked_div(sources.len())?;
-        let keeps_order =
-            round == 0 || failure.is_transient() && order != Order::Strict && round % ANY_RECORD_EVERY != 1;
         // The newest source is tried second, because failing records collect at the front.
         let turn = trial as usize % sources.len();
         let source = &sources[if turn.is_multiple_of(2) { turn / 2 } else { sources.len() - 1 - turn / 2 }];
-        Some(if keeps_order { source.first } else { source.random })
+        Some(if round == 0 { source.first } else { source.random })
     }
 }
