@@ -381,7 +381,8 @@ impl Reader {
             }
             if is_deleted {
                 // The segment was deleted after the table was read. Its frames are reported as missing with the next
-                // frame.
+                // frame. A reader that begins in it cannot tell that from the numbers of records.
+                self.gap_ahead = true;
                 return Ok(true);
             }
             let mut disk = opened?;

@@ -166,7 +166,7 @@ impl DestinationLoop {
         };
         for gap in batch.skipped.iter().filter(|gap| gap.from < range.end) {
             self.report_gap(gap);
-            self.tracker.note_damage(gap.from..gap.to.min(range.end));
+            self.tracker.note_damage(gap.from..gap.to);
         }
         batch.frames.retain(|frame| frame.seq < range.end);
         let end = reader.position().min(range.end);

@@ -145,6 +145,15 @@ fn an_unreadable_segment_that_is_removed_later_does_not_stop_a_reader() {
 }
 
 #[test]
+fn a_reader_that_begins_in_a_removed_segment_reports_the_gap() {
+    let (storage, log) = Storage::filled();
+    remove(&storage.segments()[..1]);
+    let batch = log.reader(5).read(1).unwrap();
+    let gaps: Vec<_> = batch.skipped.iter().map(|gap| (gap.from, gap.to)).collect();
+    assert_eq!(gaps, [(5, batch.frames[0].seq)]);
+}
+
+#[test]
 fn a_lost_header_of_the_oldest_segment_is_not_a_loss() {
     let (storage, log) = Storage::filled();
     drop(log);
