@@ -27,7 +27,8 @@ use wal::{DestinationId, Directory, Epoch, FileKey, FrameOrigin, NodeId};
 fn config(names: &[&str], mut settings: Value) -> Config {
     settings["endpoint"] = "http://127.0.0.1:1".into();
     let destinations: Value = names.iter().map(|name| (*name, settings.clone())).collect();
-    let mut config = Config { send: serde_json::from_value(json!({ "otlp": destinations })).unwrap(), ..Config::default() };
+    let mut config =
+        Config { send: serde_json::from_value(json!({ "otlp": destinations })).unwrap(), ..Config::default() };
     config.storage.max = 4 << 20;
     config.storage.shards = 1;
     config.storage.compress = false;
@@ -35,7 +36,8 @@ fn config(names: &[&str], mut settings: Value) -> Config {
 }
 
 fn open_on(volume: &SimulatedVolume, config: &Config) -> Store {
-    let directory = Directory::simulated(volume.clone(), NodeId([1; 16]), Epoch { counter: 1, random: fastrand::u64(..) });
+    let directory =
+        Directory::simulated(volume.clone(), NodeId([1; 16]), Epoch { counter: 1, random: fastrand::u64(..) });
     Store::simulated(directory, config, Telemetry::new()).unwrap()
 }
 
@@ -58,7 +60,15 @@ fn ledger(store: &Store, signal: Signal) -> Arc<Ledger> {
 fn request(signal: Signal, body: Vec<u8>) -> IncomingFrame {
     let kind = if signal == Signal::Logs { FrameKind::OtlpLogs } else { FrameKind::OtlpTraces };
     let intake_meta = IntakeMetadata::default();
-    IncomingFrame { signal, kind, items: 1, intake_meta, body: vec![body.into()], source: Source::OtlpHttp, origin: None }
+    IncomingFrame {
+        signal,
+        kind,
+        items: 1,
+        intake_meta,
+        body: vec![body.into()],
+        source: Source::OtlpHttp,
+        origin: None,
+    }
 }
 
 fn store_frame(store: &Store, frame: &IncomingFrame) {
@@ -71,7 +81,8 @@ fn unfinished_line(namespace: &str, number: u8) -> IncomingFrame {
     let text = "2026-01-01T00:00:00.000000007Z stdout P begun\n";
     let path = format!("{namespace}_web_0d1c2b3a-0000-4000-8000-00000000abcd/app/0.log");
     let file = FileRef { root: "pods".into(), path, id: [number; 16], ..FileRef::default() };
-    let origin = FrameOrigin::LogBytes { file: FileKey { id: file.id, generation: 0 }, offset: 0, len: text.len() as u64 };
+    let origin =
+        FrameOrigin::LogBytes { file: FileKey { id: file.id, generation: 0 }, offset: 0, len: text.len() as u64 };
     IncomingFrame {
         kind: FrameKind::LogChunk,
         intake_meta: IntakeMetadata { received_at: 1, file: Some(file), ..IntakeMetadata::default() },

@@ -5,9 +5,9 @@
 //!                  (by tenant)          (of each tenant)          '-> quarantine -^
 //! ```
 //!
-//! [`read`] follows the WAL, and [`slice`] divides each batch among the [`tenants`]. A [`tenant`] that cannot take its
-//! part falls behind, and gets it from [`reread`] later. Each part becomes a [`portion`], which is encoded as pushes.
-//! The retry engines decide what to [`send`] and when, and [`outcome`] counts what they return.
+//! [`read`] follows the WAL, and [`mod@slice`] divides each batch among the [`tenants`]. A [`tenant`] that cannot take
+//! its part falls behind, and gets it from [`reread`] later. Each part becomes a [`portion`], which is encoded as
+//! pushes. The retry engines decide what to [`send`] and when, and [`outcome`] counts what they return.
 //!
 //! Invariant: the cursor passes a record only when the [`tracker`] has its outcome: the backend has confirmed it, the
 //! quarantine has synced it, or an operator's rule has dropped it.

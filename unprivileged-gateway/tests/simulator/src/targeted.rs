@@ -124,7 +124,8 @@ fn a_tenant_that_fills_the_disk_is_refused_alone_until_it_works_again() {
 /// Returns a run in which most records have no valid tenant, and fill the quarantine.
 fn quarantine_fills() -> Scenario {
     // The fault excuses the delays, because all tenants stop while such records wait.
-    let mut scenario = with_fault(Scenario::plain(Protocol::Otlp, Form::Spans, 2, 120), None, 0..120, Behaviour::Slow(1));
+    let mut scenario =
+        with_fault(Scenario::plain(Protocol::Otlp, Form::Spans, 2, 120), None, 0..120, Behaviour::Slow(1));
     scenario.settings.storage_bytes = 512 << 10;
     scenario.settings.budget_bytes = 32 << 10;
     scenario.load = Load { invalid_per_mille: 800, padding_max: 1_500, ..scenario.load };
