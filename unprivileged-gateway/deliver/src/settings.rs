@@ -15,7 +15,7 @@ const LEAD_BYTES_MAX: u64 = 64 << 20;
 /// The number of members of a cluster that are assumed to send each stream. The chart scales up to this many.
 const MEMBERS_ASSUMED: usize = 6;
 /// A destination may have one active tenant for each this many bytes of the memory budget.
-const BUDGET_BYTES_PER_TENANT: u64 = 6 << 10;
+const BUDGET_BYTES_PER_TENANT: u64 = 12 << 10;
 const TENANTS_MAX_MIN: usize = 2_000;
 
 #[derive(Clone, Debug, PartialEq)]

@@ -138,7 +138,7 @@ impl DeliverySettings {
             files: self.files.clone(),
             assembler: line_assembler(self),
         };
-        Some(DestinationLoop::new(setup, roster, SavedProgress { files, rules, progress }, budget.for_delivery()))
+        Some(DestinationLoop::new(setup, roster, SavedProgress::new(files, rules, progress), budget.for_delivery()))
     }
 }
 

@@ -17,6 +17,8 @@ const TENANT_FAILED: &str = "tenant_failed";
 const OUTAGE_FROM: Duration = Duration::from_secs(60);
 /// The patience once the WAL has reached its first warning level.
 const SHORT_PATIENCE: Duration = Duration::from_secs(60);
+/// The same for a tenant that was already behind before a reload or a restart, which must not prolong its wait.
+const RESUMED_PATIENCE: Duration = Duration::from_secs(10);
 
 /// What the responses of all tenants have shown. An outage does not count against any tenant's patience.
 #[derive(Default)]
@@ -48,7 +50,7 @@ impl DestinationLoop {
         error.clone_into(&mut health.last_error);
         let since = *health.failing_since.get_or_insert(now);
         let since = since.max(self.outages.recovered_at.unwrap_or(since));
-        if self.patience().is_some_and(|patience| now >= since + patience)
+        if self.patience(name).is_some_and(|patience| now >= since + patience)
             && self.tenants.others_work(name)
             && let Some(tenant) = self.tenants.get_mut(name)
         {
@@ -56,10 +58,15 @@ impl DestinationLoop {
         }
     }
 
-    fn patience(&self) -> Option<Duration> {
+    fn patience(&self, name: &TenantName) -> Option<Duration> {
         let patience = self.roster.patience?;
         let is_wal_filling = self.setup.store.space().pressure(self.setup.signal.name()).fraction >= THRESHOLDS[0];
-        Some(if is_wal_filling { patience.min(SHORT_PATIENCE) } else { patience })
+        if !is_wal_filling {
+            return Some(patience);
+        }
+        let has_worked = self.tenants.get(name)?.health.accepted_at.is_some();
+        let was_behind = !has_worked && self.saved.were_behind.contains(&**name);
+        Some(patience.min(if was_behind { RESUMED_PATIENCE } else { SHORT_PATIENCE }))
     }
 
     pub(super) fn withdraw(

@@ -1,6 +1,7 @@
 //! Saves how far each tenant has got, for the next run of the loop.
 
 use super::DestinationLoop;
+use std::collections::BTreeSet;
 use store::reader::progress::{Generation, Progress, ProgressFiles};
 
 /// The number of versions of the rules whose progress is kept. Each costs a pass over the backlog after a restart.
@@ -12,6 +13,16 @@ pub(crate) struct SavedProgress {
     pub(crate) rules: Generation,
     /// What was last read or written.
     pub(crate) progress: Progress,
+    /// The tenants that were behind when the last run ended.
+    pub(super) were_behind: BTreeSet<String>,
+}
+
+impl SavedProgress {
+    pub(crate) fn new(files: ProgressFiles, rules: Generation, progress: Progress) -> SavedProgress {
+        let were_behind =
+            progress.generations.iter().flat_map(|generation| generation.behind.keys().cloned()).collect();
+        SavedProgress { files, rules, progress, were_behind }
+    }
 }
 
 impl DestinationLoop {

@@ -59,6 +59,17 @@ fn no_change_of_the_settings_repeats_the_records_of_the_tenants_that_work() {
 }
 
 #[test]
+fn reloads_do_not_let_a_small_failing_tenant_fill_the_wal() {
+    let plain = Scenario::plain(Protocol::Loki, Form::OtlpLogs, 2, 150);
+    let mut scenario = with_fault(plain, Some(1..2), 0..150, LIMITED);
+    scenario.settings.storage_bytes = 1 << 20;
+    scenario.settings.destinations[0].patience_s = 3_600;
+    scenario.load = Load { requests_per_s: 10.0, busy_percent: 95, padding_max: 800, ..scenario.load };
+    scenario.events = (1..8).map(|number| (number * 20, 0, Event::Reload(0, Change::Timeout))).collect();
+    assert!(run(&scenario).quarantined > 0);
+}
+
+#[test]
 fn a_backlog_follows_its_destination_to_a_member_with_other_settings() {
     for change in [Change::TogglePath, Change::Rename, Change::Tenancy(Tenancy::Single)] {
         let plain = Scenario { members: 2, ..Scenario::plain(Protocol::Loki, Form::OtlpLogs, 3, 20) };
