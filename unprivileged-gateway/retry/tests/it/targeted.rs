@@ -96,3 +96,11 @@ fn a_few_poison_records_cause_no_good_record_to_be_rejected() {
         }
     }
 }
+
+/// A search among the 110 series of a request would take 14 requests for each sample.
+#[test]
+fn a_series_that_is_known_to_fail_needs_no_new_search() {
+    let healthy = Scenario { records: (5, 100), ..Scenario::healthy(Protocol::RemoteWrite) };
+    let run = run(Scenario { poison: Poison::OneSeries, ..healthy });
+    assert!(run.rejected >= 100 && run.requests < 8 * run.rejected as u64, "{run:?}");
+}
