@@ -35,6 +35,7 @@ kube: cluster
 sandbox:
 	@nix/tests/sandbox.sh $(CHECK)
 
+# Builds both programs for arm64.
 arm64:
 	@scripts/arm64.sh
 
@@ -46,6 +47,7 @@ deb:
 dist:
 	@scripts/dist.sh
 
+# Builds the statically linked programs.
 static:
 	@scripts/dist.sh static
 

@@ -38,6 +38,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/peers
     ../unprivileged-gateway/pods
     ../unprivileged-gateway/pprof
+    ../unprivileged-gateway/expression
     ../unprivileged-gateway/process
     ../unprivileged-gateway/receive
     ../unprivileged-gateway/render
@@ -51,6 +52,7 @@ lib.fileset.toSource {
     # The web UI's build is committed, so Nix does not need Node.
     ../unprivileged-gateway/ui/dist
     # Unit tests compare these with the program.
+    ../docs/conditions.md
     ../docs/config.schema.json
     ../docs/configuration-cluster.md
     ../docs/configuration-destinations.md
@@ -61,5 +63,7 @@ lib.fileset.toSource {
     ../docs/metrics.md
     ../docs/moving-from-alloy.md
     ../docs/openapi.json
+    ../docs/ottl.md
+    ../docs/redaction.md
   ];
 }

@@ -43,6 +43,7 @@ provide BULKHEAD_VICTORIALOGS_BIN go_program victoria-logs \
 provide BULKHEAD_JAEGER_BIN go_program jaeger github.com/jaegertracing/jaeger/cmd/jaeger@v1.75.0 \
     -ldflags='-s -X github.com/jaegertracing/jaeger/internal/version.latestVersion=v2.12.0'
 provide BULKHEAD_OTELCOL_BIN otelcol otelcol-spanmetrics
+provide BULKHEAD_OTELCOL_TRANSFORM_BIN otelcol otelcol-transform
 [ -n "${BULKHEAD_PROMETHEUS_BIN:-}" ] || echo "SKIP real backends, Prometheus 3: BULKHEAD_PROMETHEUS_BIN is not set"
 
 # The scenario `loggers` finds its runtimes on the PATH, and reports a missing one as skipped.

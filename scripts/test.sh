@@ -182,6 +182,7 @@ slow_static_checks() {
 
 beside_rust_tests() {
     step "compatibility" contract
+    step "rules" python3 -B unprivileged-gateway/tests/rules "$BULKHEAD_BIN_DIR"
     [ -n "$all" ] || step "web UI" ui_tests --short
     step "unit tests in the flake" flake_check tests
 }

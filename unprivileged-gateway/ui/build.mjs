@@ -43,7 +43,9 @@ async function licences() {
 }
 
 /** Terser inlines constants and functions that are used once, which esbuild does not do. */
-const shortened = async (code) => (await minify(code, { module: true, ecma: 2022 })).code;
+const shortened = async (code) =>
+  (await minify(code, { module: true, ecma: 2022, compress: { passes: 3, keep_fargs: false, unsafe_arrows: true } }))
+    .code;
 
 export async function buildPage(out = path.join(here, 'dist')) {
   const result = await build({

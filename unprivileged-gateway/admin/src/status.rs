@@ -6,10 +6,11 @@ use crate::AdminContext;
 use crate::summary::{dropped_by, given_up, summary};
 use api::{
     Addresses, CommitStatus, ComponentStatus, DestinationStatus, MemoryPart, MemoryStatus, NodeStatus,
-    QuarantineStatus, Readiness, Refusal, Rejection, ReloadStatus, SignalDetails, SignalStatus, SourceStatus,
-    StatusResponse, StorageStatus, ViewStatus,
+    QuarantineStatus, Readiness, Refusal, Rejection, ReloadStatus, RuleStatus, SignalDetails, SignalStatus,
+    SourceStatus, StatusResponse, StorageStatus, ViewStatus,
 };
 use model::signal::Signal;
+use telemetry::rules::{RuleCounts, RuleStats};
 use telemetry::source::Source;
 use telemetry::{LogStatus, StatusSnapshot, THRESHOLDS, Telemetry, memory_bytes, unix_ms};
 use view::View;
@@ -52,7 +53,13 @@ pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> StatusR
             needs_restart: strings(&reloads.needs_restart),
         },
         components,
+        rules: telemetry.rules().into_iter().map(rule).collect(),
     }
+}
+
+fn rule(stats: RuleStats) -> RuleStatus {
+    let RuleStats { name, signal, action, counts: RuleCounts { seen, matched, changed, failed }, failure } = stats;
+    RuleStatus { name, signal: signal.to_string(), action: action.to_owned(), seen, matched, changed, failed, failure }
 }
 
 /// Fills the fields that predate the list of components. A new listener needs none.
@@ -154,6 +161,8 @@ fn destination(status: &telemetry::DestinationStatus, now_ms: u64) -> Destinatio
         status,
         text,
     };
+    let totals = status.totals();
+    let has_tried = totals.sent + totals.quarantined + totals.retries > 0 || status.last_error.is_some();
     DestinationStatus {
         kind: status.info.kind.clone(),
         name: status.info.name.clone(),
@@ -161,7 +170,7 @@ fn destination(status: &telemetry::DestinationStatus, now_ms: u64) -> Destinatio
         configured: status.configured,
         url: status.info.url.clone(),
         state: status.state.name().into(),
-        totals: status.totals(),
+        totals,
         last_error: status.last_error.clone(),
         next_try_ms: status.next_try_ms,
         summary: summary(status, now_ms),
@@ -173,6 +182,7 @@ fn destination(status: &telemetry::DestinationStatus, now_ms: u64) -> Destinatio
         dropped_by: dropped_by(status),
         refusal: condition.refusal.map(refusal),
         quarantine_full: condition.is_quarantine_full,
+        has_matched_nothing: totals.unwanted > 0 && !has_tried,
     }
 }
 

@@ -80,6 +80,18 @@ serializable!(
         pub dropped_by: Option<String>,
         /// The rules that could not be applied in full, each with the reason.
         pub failures: Vec<String>,
+        pub steps: Vec<SampleStep>,
+    }
+
+    /// The result of one statement of a `transform`.
+    pub struct SampleStep {
+        pub rule: String,
+        pub statement: String,
+        /// This is false if the statement's condition does not hold, or if it has failed.
+        pub has_run: bool,
+        pub failure: Option<String>,
+        /// The value of each path that the statements of the rule have changed so far.
+        pub fields: BTreeMap<String, String>,
     }
 );
 

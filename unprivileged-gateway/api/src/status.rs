@@ -28,6 +28,26 @@ deserializable!(
         pub config: ReloadStatus,
         #[serde(default)]
         pub components: Vec<ComponentStatus>,
+        /// The stages of `process`, in their order. Each group of statements counts for itself.
+        #[serde(default)]
+        pub rules: Vec<RuleStatus>,
+    }
+
+    /// The numbers of records that a stage has worked on.
+    pub struct RuleStatus {
+        pub name: String,
+        pub signal: String,
+        /// The key of its action, such as `drop`.
+        pub action: String,
+        pub seen: u64,
+        /// The records that `where` selects. For `drop`, `redact`, `delete` and `transform`, it counts those in which
+        /// the action has also found what it is about.
+        pub matched: u64,
+        /// The records that it has changed or dropped.
+        pub changed: u64,
+        pub failed: u64,
+        /// What has failed last, and why. It never quotes a record.
+        pub failure: Option<String>,
     }
 
     /// A part of the gateway that is started and restarted on its own.
@@ -187,6 +207,9 @@ deserializable!(
         pub refusal: Option<Refusal>,
         /// Whether delivery has stopped because rejected records do not fit into the quarantine.
         pub quarantine_full: bool,
+        /// Whether it has a `where` that has selected none of the records since the start.
+        #[serde(default)]
+        pub has_matched_nothing: bool,
     }
 
     pub struct DroppedByRule {

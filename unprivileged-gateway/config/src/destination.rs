@@ -6,7 +6,7 @@
 use crate::credential::{Credential, CredentialKeys};
 use crate::secret::{SecretSource, SourceForm};
 use crate::unit::{self, DurationText, SizeText};
-use crate::{ClientTls, Condition, Route, Tenant};
+use crate::{ClientTls, Conditions, Route, Tenant};
 use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -224,10 +224,10 @@ pub enum Compression {
 /// The settings that all kinds of destination share.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Common {
-    /// Restricts the destination to records for which every `FIELD: CONDITION` pair holds, as in `process`. The field
-    /// `source` is the name of the record's source. If not set, the destination gets all records.
-    #[serde(default, rename = "where", skip_serializing_if = "BTreeMap::is_empty")]
-    pub selector: BTreeMap<String, Condition>,
+    /// Restricts the destination to the records that meet these conditions, which are written as in `process`. If not
+    /// set, the destination gets all records.
+    #[serde(default, rename = "where", skip_serializing_if = "Conditions::is_empty")]
+    pub selector: Conditions,
     /// The fields of `where` whose conditions `gateway release` overrides, such as `level` or `trace_percent`. The
     /// other conditions always apply. If not set, a release sends nothing to this destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -298,7 +298,7 @@ impl Common {
 impl Default for Common {
     fn default() -> Common {
         Common {
-            selector: BTreeMap::new(),
+            selector: Conditions::default(),
             release_ignores: Vec::new(),
             tls: None,
             route: Route::default(),

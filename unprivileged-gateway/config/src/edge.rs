@@ -5,11 +5,10 @@
 use crate::destination::{Common, DestinationTls, OnQuarantineFull, OnRemove, StartAt};
 use crate::server::ServerTls;
 use crate::unit::{self, AddressText, DurationText};
-use crate::{ClientTls, Condition};
+use crate::{ClientTls, Conditions};
 use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -82,10 +81,10 @@ struct EdgeForm {
     /// The signals to send.
     #[serde(default = "all_signals")]
     signals: Vec<Signal>,
-    /// Restricts the destination to records for which every `FIELD: CONDITION` pair holds, as in `process`. The field
-    /// `source` is the name of the record's source. If not set, the destination gets all records.
-    #[serde(default, rename = "where", skip_serializing_if = "BTreeMap::is_empty")]
-    selector: BTreeMap<String, Condition>,
+    /// Restricts the destination to the records that meet these conditions, which are written as in `process`. If not
+    /// set, the destination gets all records.
+    #[serde(default, rename = "where", skip_serializing_if = "Conditions::is_empty")]
+    selector: Conditions,
     /// The fields of `where` whose conditions `gateway release` overrides, such as `level` or `trace_percent`. The
     /// other conditions always apply. If not set, a release sends nothing to this destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

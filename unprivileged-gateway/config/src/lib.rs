@@ -9,6 +9,7 @@ mod azure;
 mod azure_defaults;
 pub mod check;
 mod cluster;
+mod conditions;
 mod connection;
 mod credential;
 pub mod destination;
@@ -64,6 +65,7 @@ mod yaml_tree;
 
 pub use azure::{AzureAd, AzureApplication, AzureCloud, AzureIdentity, ManagedIdentity, WorkloadIdentity};
 pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKind, Transport};
+pub use conditions::{Condition, Conditions};
 pub use connection::{ClientTls, IpFamily, ProxyChoice, Route, TlsVersion, split_dns_target};
 pub use credential::{Credential, CredentialSecret};
 pub use destination::{
@@ -87,7 +89,7 @@ pub use model::pod_metadata::MetadataTarget;
 pub use node_logs::{Docker, EventFormat, Events, Journal, JournalSource, Priority};
 pub use parse::Parse;
 pub use pod_metadata::PodMetadata;
-pub use process::{Condition, Records, Stage};
+pub use process::{Records, Stage};
 pub use proxy_url::{ProxyProtocol, ProxyUrl};
 pub use receiver::{Access, Listener, REMOTE_WRITE_PORT, Receiver, RemoteWriteReceiver, TimeSource};
 pub use strict_yaml::{SemanticError, StrictYaml};

@@ -1,9 +1,8 @@
 //! The settings of the stages of `process`; `process` applies them.
 
 use crate::unit::{self, FreeText, SizeText};
-use crate::{Parse, Relabel};
-use process::Comparison::{AtLeast, AtMost, Equal, Greater, Less};
-use process::{Action, FieldConditions, Hasher, Pairs, QuotaSettings, Replacement, StageSignal};
+use crate::{Conditions, Parse, Relabel};
+use process::{Action, Hasher, Level, Pairs, QuotaSettings, Replacement, Secret, StageSignal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,7 +17,7 @@ pub(crate) const WITH: &str = "with";
 pub(crate) const KEY_FILE: &str = "key_file";
 
 /// A stage that is applied to records before they are stored. It has exactly one action: `parse`, `drop`, `redact`,
-/// `set`, `delete`, `rename`, `relabel`, `sample` or `quota`.
+/// `transform`, `set`, `delete`, `rename`, `relabel`, `sample` or `quota`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stage {
@@ -26,26 +25,36 @@ pub struct Stage {
     pub name: String,
     /// The signal that this stage applies to.
     pub signal: Records,
-    /// Restricts the stage to records for which every `FIELD: CONDITION` pair holds. A condition is a regular
-    /// expression or a comparison. If not set, the stage applies to all records of the signal.
-    #[serde(default, rename = "where", skip_serializing_if = "BTreeMap::is_empty")]
-    pub chosen: BTreeMap<String, Condition>,
+    /// Restricts the stage to records for which every `FIELD: CONDITION` pair holds, or a condition in OTTL, or one of
+    /// a list of these. If not set, the stage applies to all records of the signal.
+    #[serde(default, rename = "where", skip_serializing_if = "Conditions::is_empty")]
+    pub chosen: Conditions,
+    /// The context of the paths of OTTL that name none, such as `attributes`. If not set, it is that of the records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<Context>,
+    /// What happens when a statement or a condition fails for a record. With `ignore`, the default, the record stays as
+    /// it was. `silent` also shows no example of the failure. `propagate` refuses the request of a sender.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_mode: Option<ErrorMode>,
     /// Read fields out of log records: a format such as `auto`, or a map of settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parse: Option<Parse>,
-    /// Drop the records for which every `FIELD: CONDITION` pair holds.
+    /// Drop the records that meet these conditions, which are written as in `where`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drop: Option<BTreeMap<String, Condition>>,
-    /// Replace the matches of each `FIELD: REGEX` pair. `with: TEXT` sets the replacement, which defaults to `***`.
-    /// `with: hash` replaces a match with its hash, keyed with the content of `key_file`.
+    pub drop: Option<Conditions>,
+    /// Replace the matches of each `FIELD: REGEX` or `FIELD: [ DETECTOR ]` pair. The field `*` stands for all values.
+    /// `with: TEXT` sets the replacement, which defaults to `***`. `with: hash` replaces a match with its hash, keyed
+    /// with the content of `key_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
-    pub redact: Option<BTreeMap<String, String>>,
+    pub redact: Option<BTreeMap<String, Redacted>>,
+    /// Run statements of OTTL, or groups of them with `context`, `conditions`, `error_mode` and `statements`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transform: Option<Vec<Statements>>,
     /// Set attributes or labels, given as `NAME: VALUE` pairs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<BTreeMap<String, FreeText>>")]
     pub set: Option<BTreeMap<String, String>>,
-    /// Remove the attributes or labels with these names.
+    /// Remove the attributes, labels and fields of a line with these names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete: Option<Vec<String>>,
     /// Rename attributes or labels, given as `OLD: NEW` pairs.
@@ -93,83 +102,85 @@ pub enum AboveQuota {
     Sample,
 }
 
-/// A regular expression, or a map of comparisons.
+/// A statement of OTTL, or a group of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
-pub enum Condition {
-    Regex(#[schemars(with = "FreeText")] String),
-    Comparisons(Comparisons),
+pub enum Statements {
+    One(String),
+    Group(StatementGroup),
 }
 
-/// Conditions on one field, which must all hold. A bound is a number, or a duration such as `250ms`. A value that is
-/// not of the same kind satisfies no bound.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct Comparisons {
-    /// The value is greater than this.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gt: Option<Bound>,
-    /// The value is greater than or equal to this.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ge: Option<Bound>,
-    /// The value is less than this.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lt: Option<Bound>,
-    /// The value is less than or equal to this.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub le: Option<Bound>,
-    /// The value is numerically equal to this.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub eq: Option<Bound>,
-    /// The value does not match this regular expression.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<FreeText>")]
-    pub not: Option<String>,
+/// Statements that share their conditions and a cache.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StatementGroup {
+    /// Replaces the stage's `context` for this group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<Context>,
+    /// Restricts the group to the records for which one of these conditions holds.
+    #[serde(default, skip_serializing_if = "Conditions::is_empty")]
+    pub conditions: Conditions,
+    /// Replaces the stage's `error_mode` for this group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_mode: Option<ErrorMode>,
+    /// The statements, in the order in which they run.
+    pub statements: Vec<String>,
 }
 
-/// A number or a duration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The level at which statements run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum Context {
+    Resource,
+    Scope,
+    Log,
+    Span,
+    SpanEvent,
+    Metric,
+    DataPoint,
+}
+
+impl From<Context> for Level {
+    fn from(context: Context) -> Level {
+        match context {
+            Context::Resource => Level::Resource,
+            Context::Scope => Level::Scope,
+            Context::Log => Level::Log,
+            Context::Span => Level::Span,
+            Context::SpanEvent => Level::Event,
+            Context::Metric => Level::Metric,
+            Context::DataPoint => Level::Point,
+        }
+    }
+}
+
+/// What happens when a statement or a condition fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum ErrorMode {
+    Ignore,
+    Silent,
+    Propagate,
+}
+
+fn error_mode(mode: Option<ErrorMode>) -> process::ErrorMode {
+    match mode {
+        None | Some(ErrorMode::Ignore) => process::ErrorMode::Ignore,
+        Some(ErrorMode::Silent) => process::ErrorMode::Silent,
+        Some(ErrorMode::Propagate) => process::ErrorMode::Propagate,
+    }
+}
+
+/// A regular expression, or a list of detectors.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub enum Bound {
-    Number(serde_json::Number),
-    Text(String),
-}
-
-impl JsonSchema for Bound {
-    fn inline_schema() -> bool {
-        true
-    }
-
-    fn schema_name() -> std::borrow::Cow<'static, str> {
-        "Bound".into()
-    }
-
-    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        schemars::json_schema!({ "type": ["string", "number"] })
-    }
-}
-
-impl Bound {
-    fn into_text(self) -> String {
-        match self {
-            Bound::Number(number) => number.to_string(),
-            Bound::Text(text) => text,
-        }
-    }
-}
-
-pub(crate) fn conditions(map: &BTreeMap<String, Condition>) -> FieldConditions {
-    let compiled = |condition: &Condition| match condition.clone() {
-        Condition::Regex(expression) => expression.as_str().into(),
-        Condition::Comparisons(Comparisons { gt, ge, lt, le, eq, not }) => {
-            let bounds = [(Greater, gt), (AtLeast, ge), (Less, lt), (AtMost, le), (Equal, eq)];
-            let bounds =
-                bounds.into_iter().filter_map(|(comparison, bound)| Some((comparison, bound?.into_text()))).collect();
-            process::Condition { matches: None, not, bounds }
-        }
-    };
-    map.iter().map(|(name, condition)| (name.clone(), compiled(condition))).collect()
+#[schemars(inline)]
+pub enum Redacted {
+    Text(#[schemars(with = "FreeText")] String),
+    Detectors(Vec<String>),
 }
 
 /// Signals whose records can be processed.
@@ -203,6 +214,7 @@ impl Stage {
             ("parse", self.parse.is_some()),
             ("drop", self.drop.is_some()),
             ("redact", self.redact.is_some()),
+            ("transform", self.transform.is_some()),
             ("set", self.set.is_some()),
             ("delete", self.delete.is_some()),
             ("rename", self.rename.is_some()),
@@ -215,7 +227,44 @@ impl Stage {
 
     /// Returns the file that contains the key for `with: hash`.
     pub fn key_file(&self) -> Option<PathBuf> {
-        self.redact.as_ref()?.get(KEY_FILE).map(PathBuf::from)
+        self.redact_setting(KEY_FILE).map(PathBuf::from)
+    }
+
+    pub(crate) fn redact_setting(&self, key: &str) -> Option<&str> {
+        if let Redacted::Text(text) = self.redact.as_ref()?.get(key)? { Some(text) } else { None }
+    }
+
+    /// Returns the groups of `transform`. Statements that follow each other outside of a group form one.
+    fn groups(&self, items: &[Statements]) -> Vec<process::StatementGroup> {
+        let plain = process::StatementGroup {
+            key: "transform".to_owned(),
+            context: self.context.map(Level::from),
+            error_mode: error_mode(self.error_mode),
+            ..Default::default()
+        };
+        let mut groups: Vec<process::StatementGroup> = Vec::new();
+        for (at, item) in items.iter().enumerate() {
+            let key = format!("transform.{at}");
+            match (item, groups.last_mut().filter(|last| last.key == plain.key)) {
+                (Statements::One(text), Some(last)) => last.statements.push((key, text.clone())),
+                (Statements::One(text), None) => {
+                    groups.push(process::StatementGroup { statements: vec![(key, text.clone())], ..plain.clone() })
+                }
+                (Statements::Group(group), _) => {
+                    let statements = group.statements.iter().enumerate();
+                    groups.push(process::StatementGroup {
+                        context: group.context.or(self.context).map(Level::from),
+                        selector: group.conditions.selector(&format!("{key}.conditions")),
+                        statements: statements
+                            .map(|(at, text)| (format!("{key}.statements.{at}"), text.clone()))
+                            .collect(),
+                        error_mode: error_mode(group.error_mode.or(self.error_mode)),
+                        key,
+                    });
+                }
+            }
+        }
+        groups
     }
 
     /// Makes `with: hash` use no key.
@@ -231,7 +280,7 @@ impl Stage {
     }
 
     pub(crate) fn is_hashed(&self) -> bool {
-        self.redact.as_ref().and_then(|redact| redact.get(WITH)).is_some_and(|with| with == HASH)
+        self.redact_setting(WITH) == Some(HASH)
     }
 
     /// Converts the stage for `process`, or returns `None` if it has no action. `hasher` is used by `with:
@@ -240,15 +289,20 @@ impl Stage {
         let action = if let Some(parse) = &self.parse {
             Action::Parse(Box::new(parse.of_stage()))
         } else if let Some(tests) = &self.drop {
-            Action::Drop(conditions(tests))
+            Action::Drop(tests.selector("drop"))
         } else if let Some(redact) = &self.redact {
-            let mut fields = redact.clone();
-            fields.remove(KEY_FILE);
-            let with = match fields.remove(WITH) {
-                Some(with) if with == HASH => Replacement::Hash(hasher),
-                with => Replacement::Text(with.unwrap_or_else(|| DEFAULT_REPLACEMENT.to_owned())),
+            let with = match self.redact_setting(WITH) {
+                Some(HASH) => Replacement::Hash(hasher),
+                with => Replacement::Text(with.unwrap_or(DEFAULT_REPLACEMENT).to_owned()),
             };
-            Action::Redact(pairs(&fields), with)
+            let secret = |redacted: &Redacted| match redacted.clone() {
+                Redacted::Text(expression) => Secret::Expression(expression),
+                Redacted::Detectors(names) => Secret::Detected(names),
+            };
+            let fields = redact.iter().filter(|(name, _)| ![WITH, KEY_FILE].contains(&name.as_str()));
+            Action::Redact(fields.map(|(name, redacted)| (name.clone(), secret(redacted))).collect(), with)
+        } else if let Some(items) = &self.transform {
+            Action::Transform(self.groups(items))
         } else if let Some(values) = &self.set {
             Action::Set(pairs(values))
         } else if let Some(names) = &self.delete {
@@ -264,8 +318,12 @@ impl Stage {
         } else {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
         };
-        let chosen = conditions(&self.chosen);
-        Some(process::Stage { name: self.name.clone(), signal: self.signal.stage_signal(), selector: chosen, action })
+        Some(process::Stage {
+            selector: self.chosen.selector("where"),
+            context: self.context.map(Level::from),
+            error_mode: error_mode(self.error_mode),
+            ..process::Stage::new(&self.name, self.signal.stage_signal(), action)
+        })
     }
 }
 

@@ -1,11 +1,10 @@
 //! Settings of the keys `where` and `tenant` of destinations; `process::route` applies them.
 
-use crate::process::{Condition, conditions};
+use crate::Conditions;
 use crate::unit::{self, DurationText};
 use process::route::RouteSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The name of one tenant, or the rules that choose a tenant for each record.
@@ -41,9 +40,9 @@ pub struct TenantChoice {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TenantRule {
-    /// The `FIELD: CONDITION` pairs that must all hold.
+    /// The conditions, which are written as in `process`.
     #[serde(rename = "where")]
-    pub selector: BTreeMap<String, Condition>,
+    pub selector: Conditions,
     /// The name of the tenant.
     pub name: String,
 }
@@ -53,7 +52,7 @@ pub struct TenantRule {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Routing {
-    pub selector: BTreeMap<String, Condition>,
+    pub selector: Conditions,
     pub release_ignores: Vec<String>,
     /// These are the keys of [`TenantChoice`]. They are empty if the destination has one tenant.
     pub rules: Vec<TenantRule>,
@@ -64,8 +63,11 @@ pub struct Routing {
 impl Routing {
     /// Returns `None` if the destination gets all records under one tenant.
     pub fn route(&self) -> Option<RouteSettings> {
+        let rule = |(at, rule): (usize, &TenantRule)| {
+            (rule.selector.selector(&format!("tenant.rules.{at}.where")), rule.name.clone())
+        };
         let settings = RouteSettings {
-            tenant_rules: self.rules.iter().map(|rule| (conditions(&rule.selector), rule.name.clone())).collect(),
+            tenant_rules: self.rules.iter().enumerate().map(rule).collect(),
             tenant_fields: self.from.clone(),
             default_tenant: self.default.clone(),
             ..route_of(&self.selector)
@@ -76,7 +78,7 @@ impl Routing {
     /// Returns the route of released records, or `None` if it is the same as that of all others.
     pub fn release_route(&self) -> Option<RouteSettings> {
         let mut settings = self.route().filter(|_| !self.release_ignores.is_empty())?;
-        settings.selector.retain(|(field, _)| !self.release_ignores.contains(field));
+        settings.selector = self.selector.without(&self.release_ignores).selector("where");
         Some(settings)
     }
 }
@@ -86,6 +88,6 @@ fn default_patience() -> Duration {
 }
 
 /// Returns the route that has only this `where`.
-pub fn route_of(selector: &BTreeMap<String, Condition>) -> RouteSettings {
-    RouteSettings { selector: conditions(selector), ..RouteSettings::default() }
+pub fn route_of(selector: &Conditions) -> RouteSettings {
+    RouteSettings { selector: selector.selector("where"), ..RouteSettings::default() }
 }

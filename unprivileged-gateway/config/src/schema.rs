@@ -33,7 +33,9 @@ pub(super) enum Schema {
     /// A number that is not negative.
     Number,
     Bool,
-    /// A scalar or a map, such as `auth: none` and `auth: { ... }`.
+    /// The value of `where`. This is the shape of the condition on one field.
+    Conditions(Box<Schema>),
+    /// A scalar or else a map or a list, such as `auth: none` and `auth: { ... }`.
     Either {
         scalar: Box<Schema>,
         map: Box<Schema>,
@@ -78,7 +80,7 @@ impl Schema {
                 matches!(**inner, Schema::Either { .. }) && inner.is_credential()
             }
             Schema::Either { scalar, map } => scalar.is_credential() || map.is_credential(),
-            Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool => false,
+            Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool | Schema::Conditions(_) => false,
         }
     }
 
@@ -87,6 +89,9 @@ impl Schema {
         match self {
             Schema::Struct { fields, .. } => format!("a map with the keys {}", list_of(fields.keys())),
             Schema::Map(_) => "a map of names to values".to_owned(),
+            Schema::Conditions(_) => {
+                "a map of fields to conditions, a condition in OTTL, or a list of these".to_owned()
+            }
             Schema::List(_) => "a list".to_owned(),
             Schema::Text(form) => form.describe().to_owned(),
             Schema::Enum(words) => format!("one of {}", list_of(words.iter())),
@@ -135,6 +140,9 @@ pub(super) fn of<T: JsonSchema>() -> Schema {
 
 /// Returns `None` for an unsupported part of JSON schema, which makes `every_type_has_a_supported_schema` fail.
 fn shape_of(schema: &Json) -> Option<Schema> {
+    if schema["format"] == "conditions" {
+        return Some(Schema::Conditions(Box::new(shape_of(&schema["anyOf"][0]["additionalProperties"])?)));
+    }
     if let Some(options) = schema.get("anyOf").and_then(Json::as_array) {
         return either_of(options);
     }
@@ -233,7 +241,7 @@ pub(super) fn paths() -> Vec<String> {
                     collect(&field.shape, &path, out);
                 }
             }
-            Schema::Map(inner) => collect(inner, &format!("{at}.NAME"), out),
+            Schema::Map(inner) | Schema::Conditions(inner) => collect(inner, &format!("{at}.NAME"), out),
             Schema::Either { map, .. } => collect(map, at, out),
             _ => {}
         }
@@ -265,7 +273,7 @@ pub(super) fn is_harmless_key(key: &str) -> bool {
                         collect(&field.shape, out);
                     }
                 }
-                Schema::Map(inner) | Schema::List(inner) => collect(inner, out),
+                Schema::Map(inner) | Schema::List(inner) | Schema::Conditions(inner) => collect(inner, out),
                 Schema::Either { map, .. } => collect(map, out),
                 _ => {}
             }

@@ -43,7 +43,17 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
                 hide_secrets(item, Some(inner), sources);
             }
         }
-        (Value::Map(_), Some(Schema::Either { map, .. })) => hide_secrets(node, Some(map), sources),
+        (Value::Map(entries), Some(nested @ Schema::Conditions(of_field))) => {
+            for entry in entries {
+                hide_secrets(&entry.node, Some(crate::validate::shape_of_condition(entry, nested, of_field)), sources);
+            }
+        }
+        (Value::List(items), Some(Schema::Conditions(_))) => {
+            for item in items {
+                hide_secrets(item, shape, sources);
+            }
+        }
+        (Value::Map(_) | Value::List(_), Some(Schema::Either { map, .. })) => hide_secrets(node, Some(map), sources),
         (Value::Scalar(text), Some(Schema::Either { scalar, map })) => match &**scalar {
             Schema::Enum(words) if nearest(&text.text, words.iter().map(String::as_str)).is_some() => {}
             _ if map.is_credential() || scalar.is_credential() => sources.hide(node.place),
@@ -51,7 +61,14 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, sources: &mut So
         },
         (
             Value::Scalar(scalar),
-            Some(Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool),
+            Some(
+                Schema::Text(_)
+                | Schema::Conditions(_)
+                | Schema::Enum(_)
+                | Schema::Integer(_)
+                | Schema::Number
+                | Schema::Bool,
+            ),
         ) => {
             if shape.is_some_and(Schema::is_credential) || may_hold_credential(&scalar.text) {
                 sources.hide(node.place);

@@ -3,9 +3,11 @@
 use crate::Config;
 use crate::unit::{self, DurationText, FreeText};
 use metrics::spans::{self, CallSettings};
+use model::signal::Signal;
+use process::route::Route;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The default buckets of the OpenTelemetry Collector's connectors.
@@ -176,6 +178,15 @@ impl DerivedSeries {
 }
 
 impl Config {
+    /// Returns the attributes by which destinations choose the tenants of metrics, except those that every series has.
+    fn tenant_attributes(&self) -> Vec<String> {
+        let of_metrics = self.send.all().filter(|(_, to)| to.signals().contains(&Signal::Metrics));
+        let routes = of_metrics.filter_map(|(_, to)| Route::new(&to.routing().route()?, Signal::Metrics).ok());
+        let mut keys: BTreeSet<String> = routes.flat_map(|route| route.tenant_keys()).collect();
+        keys.retain(|key| !["service.name", "service.namespace", "service.instance.id"].contains(&key.as_str()));
+        keys.into_iter().collect()
+    }
+
     /// Returns the settings of span metrics and the service graph. `instance` identifies this gateway in their series.
     pub fn span_settings(&self, instance: &str) -> spans::Settings {
         let span_metrics = self.span_metrics.as_ref().map(|own| {
@@ -188,6 +199,7 @@ impl Config {
                 dimensions: own.series.dimensions.iter().map(default).collect(),
                 excluded: own.exclude_dimensions.clone(),
                 event_dimensions: own.event_dimensions.iter().map(default).collect(),
+                tenant_attributes: self.tenant_attributes(),
             }
         });
         let own = self.service_graph.clone().unwrap_or_default();

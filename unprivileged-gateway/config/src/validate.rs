@@ -3,6 +3,7 @@
 //! A wrong or missing value is replaced by a placeholder and its path is remembered, so later checks run and do not
 //! repeat the finding. The caller must discard the result if there was an error.
 
+use crate::conditions::OPERATORS;
 use crate::finding::{BoundedFindings, Finding, Severity};
 use crate::mask::{may_hold_credential, safe_key, word_of};
 use crate::schema::{self, Field, Form, Schema, list_of};
@@ -64,7 +65,28 @@ impl Walk {
         match (&node.value, shape) {
             (Value::Unusable, _) => return self.placeholder(shape, path),
             (Value::Scalar(_), Schema::Either { scalar, .. }) => return self.visit(node, scalar, path),
-            (Value::Map(_), Schema::Either { map, .. }) => return self.visit(node, map, path),
+            (Value::Map(_), Schema::Either { map, .. }) if !matches!(**map, Schema::List(_)) => {
+                return self.visit(node, map, path);
+            }
+            (Value::List(_), Schema::Either { map, .. }) if matches!(**map, Schema::List(_)) => {
+                return self.visit(node, map, path);
+            }
+            (Value::Scalar(_), Schema::Conditions(_)) => return self.visit(node, &Schema::Text(Form::Any), path),
+            (Value::List(items), Schema::Conditions(_)) if items.is_empty() => {
+                let finding = Finding::error(path, Some(node.place), format!("`{}` is an empty list", safe_key(path)));
+                self.findings.push(finding.help("add a condition, or remove the key"));
+            }
+            (Value::List(_), Schema::Conditions(_)) => {
+                return self.visit(node, &Schema::List(Box::new(shape.clone())), path);
+            }
+            (Value::Map(entries), Schema::Conditions(of_field)) => {
+                let one = |entry: &Entry| {
+                    let shape = shape_of_condition(entry, shape, of_field);
+                    self.should_continue()
+                        .then(|| (entry.key.clone(), self.visit(&entry.node, shape, &join(path, &entry.key))))
+                };
+                return Json::Object(entries.iter().map_while(one).collect());
+            }
             (Value::Map(entries), Schema::Struct { fields, one_of }) => {
                 return self.visit_struct(node, entries, fields, one_of, path);
             }
@@ -163,7 +185,7 @@ impl Walk {
                     |(key, field): (&String, &Field)| (key.clone(), self.placeholder(&field.shape, &join(path, key)));
                 Json::Object(fields.iter().filter(wanted).map(one).collect())
             }
-            Schema::Map(_) => Json::Object(Map::new()),
+            Schema::Map(_) | Schema::Conditions(_) => Json::Object(Map::new()),
             Schema::List(_) => Json::Array(Vec::new()),
             Schema::Enum(words) => Json::String(words.first().cloned().unwrap_or_default()),
             Schema::Integer(_) | Schema::Number => Json::from(1),
@@ -178,6 +200,20 @@ impl Walk {
             }),
         }
     }
+}
+
+/// `any`, `all` and `not` hold further conditions. With the condition of a field, they are the name of one.
+pub(super) fn shape_of_condition<'s>(entry: &Entry, nested: &'s Schema, of_field: &'s Schema) -> &'s Schema {
+    let is_comparison = |inner: &Entry| {
+        let Schema::Either { map, .. } = of_field else { return false };
+        let is_key = matches!(&**map, Schema::Struct { fields, .. } if fields.contains_key(&inner.key));
+        is_key && matches!(inner.node.value, Value::Scalar(_))
+    };
+    let is_nested = match &entry.node.value {
+        Value::Map(entries) => !entries.iter().all(is_comparison),
+        value => matches!(value, Value::List(_)),
+    };
+    if is_nested && OPERATORS.contains(&entry.key.as_str()) { nested } else { of_field }
 }
 
 /// Validates one scalar against its shape. The caller adds the path and position to the finding.

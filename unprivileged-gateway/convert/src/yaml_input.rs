@@ -82,7 +82,10 @@ pub(crate) fn reread(value: &mut Value, scalar: Scalar) {
                 reread(&mut item.value, scalar);
             }
         }
-        _ => *value = crate::conversion::as_text(value).map_or(Value::Null, |text| scalar(text.opening(), false)),
+        _ => {
+            let is_typed = !matches!(value, Value::Text(_));
+            *value = crate::conversion::as_text(value).map_or(Value::Null, |text| scalar(text.opening(), is_typed));
+        }
     }
 }
 
@@ -225,6 +228,14 @@ pub(crate) fn typed(text: &str, plain: bool) -> Value {
     }
 }
 
+/// Works like [`typed`], but keeps a type only if the value prints as it was written, so that it can be [`reread`].
+pub(crate) fn exact(text: &str, plain: bool) -> Value {
+    match typed(text, plain) {
+        Value::Bool(flag) if flag.to_string() != text => bare(text, plain),
+        value => value,
+    }
+}
+
 /// Reads `${NAME}` and `${NAME:default}`, as Promtail does with `-config.expand-env=true`.
 pub(crate) fn of_promtail(text: &str, _: bool) -> Value {
     variables(text, |inner| {
@@ -236,7 +247,10 @@ pub(crate) fn of_promtail(text: &str, _: bool) -> Value {
 }
 
 /// Reads `${env:NAME}` and `${env:NAME:-default}`, as the OpenTelemetry Collector does.
-pub(crate) fn of_otelcol(text: &str, _: bool) -> Value {
+pub(crate) fn of_otelcol(text: &str, plain: bool) -> Value {
+    if let value @ (Value::Number(_) | Value::Bool(_)) = exact(text, plain) {
+        return value;
+    }
     variables(text, |inner| {
         let inner = inner.strip_prefix("env:").unwrap_or(inner);
         let (name, default) = inner.split_once(":-").map_or((inner, None), |(name, default)| (name, Some(default)));

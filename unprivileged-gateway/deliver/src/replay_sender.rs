@@ -1,7 +1,7 @@
 //! Sends single quarantined or retained records again, one request at a time.
 //!
-//! A request that the backend rejected is sent unchanged; a record that exceeded one of our limits is encoded with the
-//! current limits. Points that cannot be translated to series, and frames for another gateway, cannot be replayed.
+//! A request that the backend rejected is only routed again; a record that exceeded one of our limits is encoded with
+//! the current limits. Points that cannot be translated to series, and frames for another gateway, cannot be replayed.
 
 use crate::encoding::{Encoding, line_assembler};
 use crate::sender::{Attempt, Sender};
@@ -178,9 +178,34 @@ impl ReplaySender {
 
     /// Returns the requests for a quarantined item, each with its tenant.
     fn requests_of(&mut self, header: &Header, bytes: &Bytes) -> Result<Vec<(String, Bytes)>, String> {
-        let tenant = self.tenant(header).to_owned();
-        match (&self.encoding, header.format.as_str()) {
-            (None, "remote_write") => return Ok(vec![(tenant, bytes.clone())]),
+        let mut format = header.format.as_str();
+        let mut bytes = bytes.clone();
+        if format == "remote_write" {
+            bytes = snap::raw::Decoder::new().decompress_vec(&bytes).map_err(|e| e.to_string())?.into();
+            format = "series";
+        }
+        let Some(mut parts) = self.router.as_ref().and_then(|router| router.reroute(format, &bytes, &header.tenant))
+        else {
+            return self.requests_of_part(header, format, &bytes, self.tenant(header).to_owned());
+        };
+        if parts.len() > 1 {
+            parts.remove(&Target::Unwanted);
+        }
+        let mut requests = Vec::new();
+        for (target, part) in parts {
+            requests.extend(self.requests_of_part(header, format, &part.into(), tenant_of(target)?)?);
+        }
+        Ok(requests)
+    }
+
+    fn requests_of_part(
+        &mut self,
+        header: &Header,
+        format: &str,
+        bytes: &Bytes,
+        tenant: String,
+    ) -> Result<Vec<(String, Bytes)>, String> {
+        match (&self.encoding, format) {
             (None, "series") => {
                 let request = snap::raw::Encoder::new().compress_vec(bytes).map_err(|e| e.to_string())?;
                 return Ok(vec![(tenant, request.into())]);

@@ -151,7 +151,7 @@ fn value<'a>(rest: &mut &'a [u8]) -> Option<Value<'a>> {
 
 /// Reads a string whose opening quote has been removed.
 #[inline(always)]
-pub(crate) fn string<'a>(rest: &mut &'a [u8]) -> Option<Value<'a>> {
+pub fn string<'a>(rest: &mut &'a [u8]) -> Option<Value<'a>> {
     let text = *rest;
     let mut at = 0;
     let mut kind = Kind::String;

@@ -9,7 +9,7 @@ use model::attributes::put;
 use model::envelope::IntakeMetadata;
 use model::otlp::{RequestKind, check};
 use model::wire::put_bytes;
-use process::{Action, Replacement, Stage, StagePipeline, StageSignal};
+use process::{Action, Replacement, Selector, Stage, StagePipeline, StageSignal};
 use std::hint::black_box;
 use std::time::Instant;
 
@@ -47,12 +47,12 @@ fn request() -> Vec<u8> {
 }
 
 fn pipeline(action: Action) -> StagePipeline {
-    let stage = Stage { name: "bench".to_owned(), signal: StageSignal::Logs, selector: Vec::new(), action };
+    let stage = Stage::new("bench", StageSignal::Logs, action);
     StagePipeline::new(&[stage]).expect("the stage is valid")
 }
 
-fn line<T: From<&'static str>>(regex: &'static str) -> Vec<(String, T)> {
-    vec![("line".to_owned(), regex.into())]
+fn line(regex: &str) -> Selector {
+    Selector::of_map("drop", &[("line", regex)])
 }
 
 fn main() {
@@ -62,7 +62,10 @@ fn main() {
         ("drop, matches a tenth", Some(pipeline(Action::Drop(line("GET /healthz"))))),
         (
             "redact, matches nothing",
-            Some(pipeline(Action::Redact(line(r"\b\d{16}\b"), Replacement::Text("***".to_owned())))),
+            Some(pipeline(Action::Redact(
+                vec![("line".to_owned(), r"\b\d{16}\b".into())],
+                Replacement::Text("***".to_owned()),
+            ))),
         ),
         ("no stages", None),
     ];

@@ -2,6 +2,7 @@
 //!
 //! Values are compared as text. If an attribute occurs several times, the first is read and all are changed.
 
+use expression::Reads;
 use model::any_value::{Any, EncodeError, key_value, text};
 use model::edit::{EditError, FieldEdit, all, edit};
 use model::otlp::{merged_attribute, merged_value};
@@ -52,10 +53,10 @@ fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError
     }
 }
 
-/// Whether a message has an attribute with one of these names.
-pub(crate) fn has_any(message: &[u8], number: u32, names: &[String]) -> Result<bool, EditError> {
-    for pair in all(message, number).take_while(|_| !names.is_empty()) {
-        if with_pair(pair, |found, _| Ok(names.iter().any(|name| name.as_bytes() == found)))? {
+/// Whether a message has an attribute that is read by name.
+pub(crate) fn has_any(message: &[u8], number: u32, reads: &Reads) -> Result<bool, EditError> {
+    for pair in all(message, number).take_while(|_| !reads.names.is_empty()) {
+        if with_pair(pair, |found, _| Ok(reads.has_key(found)))? {
             return Ok(true);
         }
     }
@@ -98,6 +99,8 @@ pub(crate) enum AttributeEdit {
     Drop,
     /// Replaces the value with this string.
     Value(Vec<u8>),
+    /// Replaces the value with this `AnyValue`.
+    Encoded(Vec<u8>),
     Name(String),
 }
 
@@ -120,6 +123,7 @@ pub(crate) fn change(message: &[u8], number: u32, visit: &mut Visitor<'_>) -> Re
                 AttributeEdit::Keep => FieldEdit::Keep,
                 AttributeEdit::Drop => FieldEdit::Drop,
                 AttributeEdit::Value(text) => pair(name, &any_text(&text)),
+                AttributeEdit::Encoded(any) => pair(name, &any),
                 AttributeEdit::Name(new) => pair(new.as_bytes(), value),
             })
         })

@@ -1,93 +1,106 @@
-//! Collects the errors of stages with key and hint, and holds the checks that several kinds share.
+//! Collects what is wrong with stages, and holds the checks that several kinds share.
 
-use crate::condition::{Test, invalid_regex};
-use crate::field::{Conditions, Field};
-use crate::name::Name;
-use crate::{Action, FieldConditions, Pairs, Stage, StageSignal};
-use logs::parse::{Parser, Settings};
-use model::pattern::{Budget, PatternError};
+use crate::name::WrittenName;
+use crate::{Action, Pairs, Stage, StageSignal};
+use expression::notation::{Compiler, Finding, Place, Selector, Severity};
+use expression::{ATTRIBUTE_PREFIX, Condition, Level, Name};
+use logs::parse::{ORIGINAL_LINE, Parser, Settings};
+use model::pattern::Budget;
 
 /// The maximum total size of the names and values that one stage writes.
 const WRITTEN_BYTES_MAX: usize = 4096;
 
+/// An error or a warning about a stage. Its key is that within the stage, such as `drop.line`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StageError {
+pub struct StageFinding {
     /// The index of the stage.
     pub at: usize,
-    /// The key within the stage, such as `drop.line`.
-    pub path: String,
-    /// The problem, phrased to follow the key: `has ...` or `is ...`.
-    pub why: String,
-    pub help: String,
+    pub finding: Finding,
 }
 
-/// Returns the names that the stages for logs read, other than `line` and `level`.
+/// Returns the fields that a parser has to provide for these stages.
 pub(crate) fn matched_fields(stages: &[Stage]) -> Vec<String> {
     let mut names = Vec::new();
     for stage in stages.iter().filter(|stage| stage.signal == StageSignal::Logs) {
-        names.extend(stage.selector.iter().map(|(name, _)| name));
+        names.extend(stage.selector.fields().map(|(_, name)| name));
         match &stage.action {
-            Action::Drop(conditions) => names.extend(conditions.iter().map(|(name, _)| name)),
-            Action::Parse(settings) => names.extend(&settings.source),
-            Action::Quota(settings) => names.extend(&settings.per),
+            Action::Drop(selector) => names.extend(selector.fields().map(|(_, name)| name)),
+            Action::Parse(settings) => names.extend(settings.source.as_deref()),
+            Action::Quota(settings) => names.extend(settings.per.as_deref()),
+            Action::Redact(..) => names.push(ORIGINAL_LINE),
             _ => {}
         }
     }
-    names.into_iter().filter(|name| matches!(Field::new(name), Field::Attribute { .. })).cloned().collect()
+    let fields = names.into_iter().filter(|name| !["line", "level", "name"].contains(name));
+    fields.map(|name| name.strip_prefix(ATTRIBUTE_PREFIX).unwrap_or(name).to_owned()).collect()
 }
 
 pub(crate) struct StageValidator<'a> {
     at: usize,
     stages: &'a [Stage],
-    errors: &'a mut Vec<StageError>,
-    /// Bounds the size of the compiled expressions of all stages together.
-    pub(crate) budget: &'a mut Budget,
+    pub(crate) compiler: Compiler<'a>,
+    /// The parsers of the earlier stages.
+    pub(crate) parsers: &'a [Parser],
 }
 
 impl<'a> StageValidator<'a> {
     /// Returns a validator for the stage with the index `at`.
-    pub(crate) fn new(stages: &'a [Stage], at: usize, errors: &'a mut Vec<StageError>, budget: &'a mut Budget) -> Self {
-        StageValidator { at, stages, errors, budget }
+    pub(crate) fn new(
+        stages: &'a [Stage],
+        at: usize,
+        parsers: &'a [Parser],
+        sources: Option<&'a [String]>,
+        findings: &'a mut Vec<Finding>,
+        budget: &'a mut Budget,
+    ) -> StageValidator<'a> {
+        let Stage { signal, context, .. } = stages[at];
+        let compiler = Compiler { signal: signal.signal(), place: Place::Stage, context, sources, budget, findings };
+        StageValidator { at, stages, compiler, parsers }
     }
 
-    fn stage(&self) -> &'a Stage {
+    pub(crate) fn stage(&self) -> &'a Stage {
         &self.stages[self.at]
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        &self.stage().name
     }
 
     pub(crate) fn signal(&self) -> StageSignal {
         self.stage().signal
     }
 
-    /// Whether an earlier stage may have copied text out of the line.
-    pub(crate) fn follows_parser(&self) -> bool {
-        self.stages[..self.at].iter().any(|stage| matches!(stage.action, Action::Parse(_)))
+    pub(crate) fn error(&mut self, key: &str, why: impl Into<String>, help: impl Into<String>) {
+        self.compiler.report(Severity::Error, key, why, help);
     }
 
-    pub(crate) fn error(&mut self, path: &str, why: impl Into<String>, help: impl Into<String>) {
-        self.errors.push(StageError { at: self.at, path: path.to_owned(), why: why.into(), help: help.into() });
+    pub(crate) fn warning(&mut self, key: &str, why: impl Into<String>, help: impl Into<String>) {
+        self.compiler.report(Severity::Warning, key, why, help);
     }
 
-    pub(crate) fn conditions(&mut self, key: &str, conditions: &FieldConditions) -> Conditions {
-        let mut tests = Vec::new();
-        for (name, condition) in conditions {
-            let path = format!("{key}.{name}");
-            let Some(field) = self.field(&path, name) else { continue };
-            match Test::all(condition, field == Field::Line, self.budget) {
-                Ok(compiled) => tests.extend(compiled.into_iter().map(|test| (field.clone(), test))),
-                Err((why, help)) => self.error(&path, why, help),
-            }
+    /// The result must not be used if there are errors.
+    pub(crate) fn condition(&mut self, selector: &Selector) -> Condition {
+        self.compiler.condition(selector).unwrap_or_default()
+    }
+
+    /// Compiles the stage's `where`, for a kind of stage that applies to whole records.
+    pub(crate) fn selector_of_records(&mut self) -> Condition {
+        let condition = self.condition(&self.stage().selector);
+        if condition.reads().level == Level::Event {
+            let help = "use a path of the span; only `drop` and `transform` can select single events";
+            self.error("where", "has a path of `spanevent`, but the stage applies to whole spans", help);
         }
-        Conditions(tests)
+        condition
+    }
+
+    /// Compiles the stage's `where` so that the source outranks the record for every name. It reports nothing.
+    pub(crate) fn selector_by_source(&self) -> Condition {
+        let mut budget = Budget::default();
+        let mut compiler =
+            Compiler { place: Place::TenantRule, budget: &mut budget, findings: &mut Vec::new(), ..self.compiler };
+        compiler.condition(&self.stage().selector).unwrap_or_default()
     }
 
     /// Compiles a parser that also provides the fields which later stages refer to.
     pub(crate) fn parser(&mut self, settings: &Settings) -> Option<Parser> {
         let matched = matched_fields(&self.stages[self.at + 1..]);
-        let errors = match Parser::new(&self.stage().name, settings, &matched, self.budget) {
+        let errors = match Parser::new(&self.stage().name, settings, &matched, self.compiler.budget) {
             Ok(parser) => return Some(parser),
             Err(errors) => errors,
         };
@@ -97,30 +110,10 @@ impl<'a> StageValidator<'a> {
         None
     }
 
-    /// Parses a field name. Records an error and returns `None` if the stage's signal has no such field.
-    pub(crate) fn field(&mut self, path: &str, name: &str) -> Option<Field> {
-        let field = Field::new(name);
-        let signal = self.signal();
-        if field.is_of(signal) {
-            return Some(field);
-        }
-        let help = match signal {
-            StageSignal::Logs => "use `line`, `level`, or the name of a label or attribute",
-            StageSignal::Traces => "use `name` for the span name, or the name of an attribute",
-            StageSignal::Metrics => "use `name` for the metric name, or the name of a label or attribute",
-        };
-        self.error(path, format!("is a field that {} do not have: `{name}`", signal.name()), help);
-        None
-    }
-
-    pub(crate) fn invalid_regex(&mut self, path: &str, expression: &str, why: &PatternError) {
-        let (why, help) = invalid_regex(expression, why);
-        self.error(path, why, help);
-    }
-
     /// Validates the names that `set`, `delete` or `rename` writes.
-    pub(crate) fn written_names(&mut self, pairs: &Pairs) -> Vec<Name> {
+    pub(crate) fn written_names(&mut self, pairs: &Pairs) -> Vec<WrittenName> {
         let key = self.stage().action.name();
+        let signal = self.signal().signal();
         if pairs.is_empty() {
             self.error(key, "is empty", "specify an attribute or a label");
         }
@@ -130,15 +123,38 @@ impl<'a> StageValidator<'a> {
         if pairs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > WRITTEN_BYTES_MAX {
             self.error(key, "writes more than 4 KiB to each record", "use fewer or shorter names and values");
         }
-        pairs.iter().map(|(name, value)| Name::new(name, value)).collect()
+        for (name, _) in pairs {
+            self.compiler.check_plain_name(key, name);
+        }
+        let is_content = |name: &str| ["line", "name"].contains(&name) && Name::new(name, signal).is_some();
+        for (name, _) in pairs.iter().filter(|(name, _)| is_content(name)) {
+            let why = format!("changes a label or an attribute named `{name}`, and not the record's own {name}");
+            let help =
+                "to change that, use a stage `transform` with `set(log.body, ...)`, `span.name` or `metric.name`";
+            self.warning(key, why, help);
+        }
+        pairs.iter().map(|(name, value)| WrittenName::new(name, value, signal)).collect()
     }
 
     /// Lines are joined before any stage runs, so a stage that says how cannot select single lines.
     pub(crate) fn selects_whole_files(&mut self, key: &str) {
-        let is_of_line = |name: &&String| ["line", "level", "stream"].contains(&name.as_str());
-        for name in self.stage().selector.iter().map(|(name, _)| name).filter(is_of_line) {
-            let why = format!("cannot be used with `{key}`, because lines are joined before the stages see them");
-            self.error(&format!("where.{name}"), why, "select by namespace, pod, container, app or another label");
+        let selector = &self.stage().selector;
+        let why = format!("cannot be used with `{key}`, because lines are joined before the stages see them");
+        let help = "select by namespace, pod, container, app or another label";
+        for leaf in selector.leaves() {
+            match leaf {
+                Selector::Field { key, name, .. } if ["line", "level", "stream"].contains(&name.as_str()) => {
+                    self.error(key, &why, help)
+                }
+                Selector::Ottl { key, .. } if self.reads_content(leaf) => self.error(key, &why, help),
+                _ => {}
+            }
         }
+    }
+
+    fn reads_content(&self, selector: &Selector) -> bool {
+        let mut budget = Budget::default();
+        let mut compiler = Compiler { budget: &mut budget, findings: &mut Vec::new(), ..self.compiler };
+        compiler.condition(selector).is_some_and(|condition| condition.reads().has_content())
     }
 }

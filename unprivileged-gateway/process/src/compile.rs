@@ -1,24 +1,38 @@
-//! Compiles a list of stages, or returns the errors of all of them.
+//! Compiles a list of stages into rules, and collects what is wrong with all of them.
 
-use crate::check::{StageError, StageValidator};
-use crate::{Action, CompiledStage, Stage, kinds};
+use crate::check::{StageFinding, StageValidator};
+use crate::{Action, CompileOptions, Rule, Stage, kinds};
 use model::pattern::Budget;
 
-pub(crate) fn compile(stages: &[Stage]) -> Result<Vec<CompiledStage>, Vec<StageError>> {
-    let mut errors = Vec::new();
+/// The rules must not be used if a finding is an error.
+pub(crate) fn compile(stages: &[Stage], options: CompileOptions<'_>) -> (Vec<Rule>, Vec<StageFinding>) {
+    let mut all_findings = Vec::new();
     let mut budget = Budget::default();
-    let mut compiled = Vec::new();
+    let mut rules: Vec<Rule> = Vec::new();
+    let mut parsers = Vec::new();
     for (at, stage) in stages.iter().enumerate() {
-        let mut check = StageValidator::new(stages, at, &mut errors, &mut budget);
-        let selector = check.conditions("where", &stage.selector);
-        let writes_labels = match &stage.action {
-            Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_) => true,
-            Action::Redact(pairs, _) => pairs.iter().any(|(name, _)| name != "line"),
-            Action::Parse(_) | Action::Drop(_) | Action::Sample(_) | Action::Quota(_) => false,
-        };
-        let Some(kind) = kinds::compile(&stage.action, &mut check) else { continue };
-        let name = stage.name.as_str().into();
-        compiled.push(CompiledStage { name, signal: stage.signal, selector, kind, writes_labels });
+        let mut findings = Vec::new();
+        let mut check = StageValidator::new(stages, at, &parsers, options.sources, &mut findings, &mut budget);
+        let compiled = kinds::compile(&stage.action, options, &mut check);
+        let has_parts = compiled.len() > 1;
+        for (part, kinds::Compiled { selector, kind, error_mode }) in compiled.into_iter().enumerate() {
+            let name = if has_parts { format!("{}.{part}", stage.name) } else { stage.name.clone() };
+            let writes_labels =
+                matches!(stage.action, Action::Set(_) | Action::Delete(_) | Action::Rename(_) | Action::Relabel(_));
+            parsers.extend(kind.parser().cloned());
+            let index = rules.iter().filter(|rule| rule.signal == stage.signal).count();
+            rules.push(Rule {
+                index,
+                name: name.into(),
+                signal: stage.signal,
+                action: stage.action.name(),
+                selector,
+                kind,
+                error_mode,
+                writes_labels,
+            });
+        }
+        all_findings.extend(findings.into_iter().map(|finding| StageFinding { at, finding }));
     }
-    if errors.is_empty() { Ok(compiled) } else { Err(errors) }
+    (rules, all_findings)
 }

@@ -1,21 +1,22 @@
 #![forbid(unsafe_code)]
-//! The stages of `process`, which parse, drop, redact, sample and rename records before they are appended to the WAL.
+//! The stages of `process`, which parse, drop, redact, sample and transform records before they are appended to the
+//! WAL.
 //!
-//! Stages run in order and count their drops. An unchanged request is not copied.
+//! Stages run in order and count what they do. An unchanged request is not copied.
 //!
 //! [`StagePipeline::new`] compiles the stages or returns all their errors. [`otlp`], [`lines`] and [`series`] walk the
-//! three forms of records; [`kinds`] has one file for each kind of stage, and [`stream`] feeds the records of a file
-//! through them. The same bytes and stages give the same result on every node, until a label has too many values or a
-//! quota is exceeded. [`route`] applies the same conditions to choose the records and tenants of a destination, and
-//! [`release`] finds those that it has held back.
+//! three forms of records, whose fields [`forms`] reads; [`kinds`] has one file for each kind of stage, and [`stream`]
+//! feeds the records of a file through them. The same bytes and stages give the same result on every node, until a
+//! label has too many values or a quota is exceeded. [`route`] applies the same conditions to choose the records and
+//! tenants of a destination, and [`release`] finds those that it has held back.
 //!
 //! Limitation: each stage walks the request again, so ten stages cost ten walks.
 
 mod attributes;
 mod check;
 mod compile;
-mod condition;
-mod field;
+mod effect;
+mod forms;
 mod items;
 mod kinds;
 mod label_values;
@@ -25,23 +26,28 @@ mod name;
 pub mod otlp;
 pub mod release;
 pub mod route;
+mod secrets;
 pub mod series;
 pub mod source_labels;
 pub mod stream;
 mod tally;
 
-pub use check::StageError;
-pub use condition::{Comparison, Condition};
+pub use check::StageFinding;
+pub use expression::notation::{Finding, Selector, Severity};
+pub use expression::{Comparison, FieldTest, Level};
+pub use forms::{FrameFields, service_labels};
 pub use kinds::quota::QuotaSettings;
-pub use kinds::redact::{Hasher, Replacement};
+pub use kinds::redact::{Hasher, Replacement, Secret};
+pub use kinds::transform::StatementGroup;
 pub use label_values::LABEL_VALUES_MAX;
-pub use tally::{Exceeded, Tally};
+pub use secrets::detectors::DETECTORS;
+pub use tally::{Exceeded, RuleCounts, Step, StepResult, Tally};
 
-use field::Conditions;
+use expression::Condition;
 use kinds::StageKind;
 use label_values::LabelValues;
 use logs::parse::Settings;
-use metrics::relabel::Rule;
+use model::signal::Signal;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -53,29 +59,70 @@ pub enum StageSignal {
 
 impl StageSignal {
     pub const fn name(self) -> &'static str {
+        self.signal().name()
+    }
+
+    pub const fn signal(self) -> Signal {
         match self {
-            StageSignal::Logs => "logs",
-            StageSignal::Traces => "traces",
-            StageSignal::Metrics => "metrics",
+            StageSignal::Logs => Signal::Logs,
+            StageSignal::Traces => Signal::Traces,
+            StageSignal::Metrics => Signal::Metrics,
         }
+    }
+
+    /// Returns `None` for profiles, to which no stage applies.
+    pub fn of(signal: Signal) -> Option<StageSignal> {
+        [StageSignal::Logs, StageSignal::Traces, StageSignal::Metrics].into_iter().find(|own| own.signal() == signal)
     }
 }
 
 pub type Pairs = Vec<(String, String)>;
-/// Pairs of a field and the condition on its value.
-pub type FieldConditions = Vec<(String, Condition)>;
+
+/// What happens when a statement or a condition fails for a record. The failure is always counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ErrorMode {
+    /// The record stays as it was, and the failure is shown as an example.
+    #[default]
+    Ignore,
+    /// The record stays as it was.
+    Silent,
+    /// A sender that gets a response is refused. The records of other sources are kept, as with `Ignore`.
+    Propagate,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CompileOptions<'a> {
+    /// The names of all sources, for warnings about conditions on others.
+    pub sources: Option<&'a [String]>,
+    /// Whether a [`Tally`] gets a [`Step`] for each statement that runs.
+    pub is_traced: bool,
+}
 
 /// One stage as it is configured.
 #[derive(Clone, Debug)]
 pub struct Stage {
     pub name: String,
     pub signal: StageSignal,
-    /// The conditions that must all hold. An empty selector matches every record.
-    pub selector: FieldConditions,
+    pub selector: Selector,
+    /// The context of the paths of OTTL that name none.
+    pub context: Option<Level>,
+    pub error_mode: ErrorMode,
     pub action: Action,
 }
 
 impl Stage {
+    /// Returns a stage for all records of a signal.
+    pub fn new(name: impl Into<String>, signal: StageSignal, action: Action) -> Stage {
+        Stage {
+            name: name.into(),
+            signal,
+            selector: Selector::default(),
+            context: None,
+            error_mode: ErrorMode::Ignore,
+            action,
+        }
+    }
+
     /// Returns the part of the stage that changes records without removing any.
     pub fn without_drops(&self) -> Option<Stage> {
         use metrics::relabel::Action::{Drop, DropEqual, Keep, KeepEqual};
@@ -85,9 +132,12 @@ impl Stage {
                 let edits = rules.iter().filter(|rule| !matches!(rule.action, Keep | Drop | KeepEqual | DropEqual));
                 Action::Relabel(Some(edits.cloned().collect::<Vec<_>>()).filter(|edits| !edits.is_empty())?)
             }
-            Action::Parse(_) | Action::Redact(..) | Action::Set(_) | Action::Delete(_) | Action::Rename(_) => {
-                self.action.clone()
-            }
+            Action::Parse(_)
+            | Action::Redact(..)
+            | Action::Transform(_)
+            | Action::Set(_)
+            | Action::Delete(_)
+            | Action::Rename(_) => self.action.clone(),
         };
         Some(Stage { action, ..self.clone() })
     }
@@ -97,15 +147,15 @@ impl Stage {
 pub enum Action {
     /// Reads fields out of the line.
     Parse(Box<Settings>),
-    /// Drops the records for which all conditions hold.
-    Drop(FieldConditions),
-    /// Replaces the text that these pairs of field and expression match.
-    Redact(Pairs, Replacement),
+    Drop(Selector),
+    /// Replaces the secrets in the fields with these names.
+    Redact(Vec<(String, Secret)>, Replacement),
+    Transform(Vec<StatementGroup>),
     Set(Pairs),
     Delete(Vec<String>),
     /// Renames each pair's first name to its second.
     Rename(Pairs),
-    Relabel(Vec<Rule>),
+    Relabel(Vec<metrics::relabel::Rule>),
     /// Keeps this fraction of the records, from 0 to 1.
     Sample(f64),
     /// Limits the bytes per second of each sender.
@@ -119,6 +169,7 @@ impl Action {
             Action::Parse(_) => "parse",
             Action::Drop(_) => "drop",
             Action::Redact(..) => "redact",
+            Action::Transform(_) => "transform",
             Action::Set(_) => "set",
             Action::Delete(_) => "delete",
             Action::Rename(_) => "rename",
@@ -132,7 +183,7 @@ impl Action {
 /// The compiled stages, in order. Building a pipeline is expensive.
 #[derive(Debug)]
 pub struct StagePipeline {
-    stages: Vec<CompiledStage>,
+    rules: Vec<Rule>,
     matched_fields: Vec<String>,
     label_values: LabelValues,
 }
@@ -140,28 +191,53 @@ pub struct StagePipeline {
 impl Default for StagePipeline {
     fn default() -> StagePipeline {
         StagePipeline {
-            stages: Vec::new(),
+            rules: Vec::new(),
             matched_fields: Vec::new(),
             label_values: LabelValues::new(LABEL_VALUES_MAX),
         }
     }
 }
 
+/// A compiled stage, or one group of the statements of a `transform`.
 #[derive(Clone, Debug)]
-struct CompiledStage {
-    name: Arc<str>,
-    signal: StageSignal,
-    selector: Conditions,
+pub struct Rule {
+    pub name: Arc<str>,
+    pub signal: StageSignal,
+    /// The configuration key of its action.
+    pub action: &'static str,
+    /// Its position among the rules of its signal.
+    index: usize,
+    selector: Condition,
     kind: Arc<dyn StageKind>,
-    /// Whether the stage may change labels, metadata or attributes.
+    error_mode: ErrorMode,
+    /// Whether [`StageKind::labels`] also applies to the labels and metadata of single lines.
     writes_labels: bool,
+}
+
+impl Rule {
+    pub fn can_drop(&self) -> bool {
+        self.kind.can_drop()
+    }
+}
+
+/// Returns the errors and the warnings of stages.
+pub fn findings(stages: &[Stage], options: CompileOptions<'_>) -> Vec<StageFinding> {
+    compile::compile(stages, options).1
 }
 
 impl StagePipeline {
     /// Compiles the stages, or returns all their errors.
-    pub fn new(stages: &[Stage]) -> Result<StagePipeline, Vec<StageError>> {
-        let matched_fields = check::matched_fields(stages);
-        compile::compile(stages).map(|stages| StagePipeline { stages, matched_fields, ..StagePipeline::default() })
+    pub fn new(stages: &[Stage]) -> Result<StagePipeline, Vec<StageFinding>> {
+        StagePipeline::with_options(stages, CompileOptions::default())
+    }
+
+    pub fn with_options(stages: &[Stage], options: CompileOptions<'_>) -> Result<StagePipeline, Vec<StageFinding>> {
+        let (rules, mut errors) = compile::compile(stages, options);
+        errors.retain(|error| error.finding.severity == Severity::Error);
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+        Ok(StagePipeline { rules, matched_fields: check::matched_fields(stages), ..StagePipeline::default() })
     }
 
     /// Sets the maximum number of values of a label that single records get.
@@ -176,15 +252,14 @@ impl StagePipeline {
 
     /// Whether any stage applies to this signal.
     pub fn is_for(&self, signal: StageSignal) -> bool {
-        self.stages.iter().any(|stage| stage.signal == signal)
+        self.rules_of(signal).next().is_some()
     }
 
-    /// Returns the signals and names of the stages that can drop records.
-    pub fn dropping_stages(&self) -> impl Iterator<Item = (StageSignal, &str)> {
-        self.stages.iter().filter(|stage| stage.kind.can_drop()).map(|stage| (stage.signal, &*stage.name))
+    pub fn rules(&self) -> &[Rule] {
+        &self.rules
     }
 
-    fn stages(&self, signal: StageSignal) -> impl Iterator<Item = &CompiledStage> {
-        self.stages.iter().filter(move |stage| stage.signal == signal)
+    fn rules_of(&self, signal: StageSignal) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(move |rule| rule.signal == signal)
     }
 }

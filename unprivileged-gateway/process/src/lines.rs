@@ -3,27 +3,29 @@
 //! Most stages that write labels give the same result for all records of a file. [`FileRules`] computes that result
 //! once, and it is stored with the frame. Only a stage that depends on the record, or that concerns one of the record's
 //! own fields, runs again for each record.
-//!
-//! Invariant: a name is looked up in the record's labels, the file's labels, the record's metadata and its other
-//! fields, in this order. The text of a line can therefore not hide the namespace that it comes from.
 
-use crate::field::{Conditions, Field};
-use crate::{CompiledStage, Pairs, StagePipeline, StageSignal, Tally};
+use crate::effect::Effect;
+use crate::forms::{FrameFields, LineRecord, OwnPart};
+use crate::tally::RuleTally;
+use crate::{Pairs, Rule, StagePipeline, StageSignal, Tally};
+use expression::Arena;
 use logs::chunk::assemble::{AssemblyRules, stream_index};
 use logs::chunk::split::Wrapping;
-use logs::cri::Stream;
 use logs::multiline::Multiline;
 use logs::parse::{Failure, Parsed, Parser};
 use logs::record::{Fields, Record};
 use logs::time::Reference;
+use model::aliases::is_same;
 use std::borrow::Cow;
-use std::cell::OnceCell;
-use std::convert::Infallible;
+use std::cell::{OnceCell, RefCell};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The file whose records are processed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct FileSource<'a> {
+    pub frame: FrameFields<'a>,
+    /// Whether its records can have labels and metadata of their own without a parser.
+    pub has_fields: bool,
     /// Whether its lines are a container runtime's records.
     pub is_pods: bool,
     /// The labels and metadata that all its records share.
@@ -46,14 +48,17 @@ pub struct FileRules<'a> {
     joining: Option<&'a Parser>,
     /// Identifies the namespace or the set of files, which has its own limit of label values.
     scope: u64,
+    arena: RefCell<Arena>,
 }
 
 struct FileStage<'a> {
-    stage: &'a CompiledStage,
+    rule: &'a Rule,
     /// The file's labels before this stage.
     labels: Pairs,
     /// Whether `where` selects the file, or `None` if that depends on the record.
     is_selected: Option<bool>,
+    /// Whether the stage changes the file's labels.
+    changes_file: bool,
     /// A decision of the stage that is the same for all records of a stream.
     is_stream_kept: [OnceCell<bool>; 3],
 }
@@ -87,17 +92,17 @@ impl<'a> Draft<'a> {
         Draft { reference, offset: record.at, ..Draft::new(record, 0, received_at) }
     }
 
-    pub(crate) fn get<'v>(&'v self, labels: &'v [(String, String)], field: &Field) -> &'v [u8] {
-        record_field(&self.record, labels, &self.matched, field)
+    /// `labels` are those of its file.
+    #[inline]
+    pub(crate) fn as_record<'r>(&'r self, frame: FrameFields<'r>, labels: &'r [(String, String)]) -> LineRecord<'r> {
+        let at = self.own_time.unwrap_or(self.record.at);
+        LineRecord { frame, labels, own: OwnPart::Line { record: &self.record, parsed: &self.matched, at } }
     }
 
     /// Takes over what a parser has read.
     #[inline]
-    pub(crate) fn merge(&mut self, parser: &Parser, parsed: Parsed, tally: &mut Tally) {
+    pub(crate) fn merge(&mut self, parser: &Parser, parsed: Parsed) {
         let record = &mut self.record;
-        if let Some(failure) = parsed.failure {
-            tally.fail(parser.name(), failure);
-        }
         record.parsed_level = parsed.level.or(record.parsed_level);
         record.trace_id = parsed.trace_id.or(record.trace_id);
         record.span_id = parsed.span_id.or(record.span_id);
@@ -120,24 +125,27 @@ impl StagePipeline {
         let mut current = source.known.to_vec();
         let mut written = Pairs::new();
         let mut stages = Vec::new();
-        let mut has_fields = source.parser.is_some();
+        let mut has_fields = source.has_fields || source.parser.is_some();
         let mut joining = None;
-        for stage in self.stages(StageSignal::Logs) {
-            let value = |field: &Field| file_label(&current, field).map(|(_, value)| value);
-            let is_of_file = |field: &Field| {
-                matches!(field, Field::Attribute { .. })
-                    && !field.is(b"stream")
-                    && (!has_fields || value(field).is_some())
-            };
-            let get = |field: &Field| Ok::<_, Infallible>(value(field).unwrap_or_default().as_bytes().into());
-            let selects_file = stage.selector.pass(get) == Ok(true);
-            let is_selected = stage.selector.fields().all(is_of_file).then_some(selects_file);
-            let parser = stage.kind.parser();
-            joining = joining.or(parser.filter(|parser| selects_file && parser.multiline().is_some()));
+        for rule in self.rules_of(StageSignal::Logs) {
+            let selects = |own| rule.selector.holds(&LineRecord { frame: source.frame, labels: &current, own });
+            let is_selected = selects(OwnPart::Unknown { has_fields }).ok();
+            let parser = rule.kind.parser().filter(|parser| parser.multiline().is_some());
+            joining = joining.or(parser.filter(|_| selects(OwnPart::Absent) == Ok(true)));
             has_fields |=
-                is_selected != Some(false) && parser.is_some() || is_selected.is_none() && stage.writes_labels;
-            stages.push(FileStage { stage, labels: current.clone(), is_selected, is_stream_kept: Default::default() });
-            for (name, value) in if is_selected == Some(true) { stage.kind.labels(&current) } else { Pairs::new() } {
+                is_selected != Some(false) && rule.kind.makes_fields() || is_selected.is_none() && !rule.can_drop();
+            has_fields |= is_selected.is_none() && rule.writes_labels;
+            let changes =
+                if is_selected == Some(true) { rule.kind.labels(&current, source.frame) } else { Pairs::new() };
+            let changes_file = !changes.is_empty();
+            stages.push(FileStage {
+                rule,
+                labels: current.clone(),
+                is_selected,
+                changes_file,
+                is_stream_kept: Default::default(),
+            });
+            for (name, value) in changes {
                 for pairs in [&mut current, &mut written] {
                     pairs.retain(|(existing, _)| *existing != name);
                     pairs.push((name.clone(), value.clone()));
@@ -148,7 +156,7 @@ impl StagePipeline {
         let scope =
             ["namespace", "job"].into_iter().find_map(|name| source.known.iter().find(|(found, _)| found == name));
         let scope = scope.map_or(0, |(_, value)| xxh3_64(value.as_bytes()));
-        FileRules { pipeline: self, source, stages, after: current, written, joining, scope }
+        FileRules { pipeline: self, source, stages, after: current, written, joining, scope, arena: RefCell::default() }
     }
 }
 
@@ -178,9 +186,9 @@ impl<'a> FileRules<'a> {
         self.joining
     }
 
-    /// Whether a parser may give the records a time, a stream or a text that the lines of the file do not show.
+    /// Whether a rule may give the records a time, a stream or a text that the lines of the file do not show.
     pub(crate) fn has_parser(&self) -> bool {
-        let parses = |stage: &FileStage<'_>| stage.is_selected != Some(false) && stage.stage.kind.parser().is_some();
+        let parses = |stage: &FileStage<'_>| stage.is_selected != Some(false) && stage.rule.kind.makes_fields();
         self.joining.is_some() || self.stages.iter().any(parses)
     }
 
@@ -188,29 +196,19 @@ impl<'a> FileRules<'a> {
     #[inline]
     pub fn apply(&self, draft: &mut Draft<'_>, tally: &mut Tally) -> bool {
         if let Some(parser) = self.source.parser.filter(|parser| parser.reads_fields()) {
-            draft.merge(parser, parser.parse(&draft.record.text, draft.reference), tally);
+            let parsed = parser.parse(&draft.record.text, draft.reference);
+            if let Some(failure) = parsed.failure {
+                tally.fail(parser.name(), failure);
+            }
+            draft.merge(parser, parsed);
             if self.source.is_annotated {
                 self.protect_file_labels(&mut draft.record);
             }
         }
-        for (at, FileStage { stage, labels, is_selected, is_stream_kept }) in self.stages.iter().enumerate() {
-            let is_stream_kept = &is_stream_kept[stream_index(draft.record.stream)];
-            let mut line = LineView { draft, labels, is_stream_kept, tally };
-            let has_own_labels = !line.draft.record.labels.is_empty();
-            if !is_selected.filter(|_| !has_own_labels).unwrap_or_else(|| line.matches(&stage.selector)) {
-                continue;
-            }
-            if let LineEdit::Drop = stage.kind.line(&mut line) {
-                tally.count_drops(&stage.name, 1);
+        for (at, stage) in self.stages.iter().enumerate() {
+            let shared_after = self.stages.get(at + 1).map_or(&self.after, |next| &next.labels);
+            if self.apply_stage(stage, shared_after, draft, tally) == Effect::Dropped {
                 return false;
-            }
-            let record = &line.draft.record;
-            let concerns_own =
-                || record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| stage.kind.concerns(name));
-            if stage.writes_labels && (*is_selected != Some(true) || concerns_own()) {
-                let changes = stage.kind.labels(&line.all_labels());
-                let shared = self.stages.get(at + 1).map_or(&self.after, |next| &next.labels);
-                write_labels(&mut draft.record, changes, shared);
             }
         }
         if !draft.record.labels.is_empty() {
@@ -219,9 +217,55 @@ impl<'a> FileRules<'a> {
         true
     }
 
+    #[inline]
+    fn apply_stage(
+        &self,
+        stage: &FileStage<'_>,
+        shared_after: &Pairs,
+        draft: &mut Draft<'_>,
+        tally: &mut Tally,
+    ) -> Effect {
+        let FileStage { rule, labels, is_selected, is_stream_kept, .. } = stage;
+        let frame = FrameFields { received_at: draft.reference.received_at, ..self.source.frame };
+        let mut tally = tally.of_rule(rule);
+        let known = is_selected.filter(|_| draft.record.labels.is_empty());
+        if !known.unwrap_or_else(|| tally.selects(&draft.as_record(frame, labels))) {
+            tally.count(Effect::Unmatched, 1);
+            return Effect::Unmatched;
+        }
+        let is_file_selected = *is_selected == Some(true);
+        let mut line = LineView {
+            is_stream_kept: &is_stream_kept[stream_index(draft.record.stream)],
+            draft,
+            labels,
+            shared_after,
+            frame,
+            parser: self.source.parser,
+            arena: &mut self.arena.borrow_mut(),
+            is_file_selected,
+            tally,
+        };
+        let mut effect = rule.kind.line(&mut line);
+        let record = &line.draft.record;
+        let concerns_own =
+            || record.labels.iter().chain(record.metadata.iter()).any(|(name, _)| rule.kind.concerns(name));
+        if rule.writes_labels && effect != Effect::Dropped && (!is_file_selected || concerns_own()) {
+            let changes = rule.kind.labels(&line.all_labels(), frame);
+            effect = effect.max(if changes.is_empty() { Effect::Unmatched } else { Effect::Changed });
+            line.set_labels(changes);
+        }
+        if stage.changes_file {
+            effect = effect.max(Effect::Changed);
+        }
+        line.tally.count(effect, 1);
+        effect
+    }
+
     /// Keeps a field that has the name of one of the file's labels as metadata, with the suffix that Loki uses.
     fn protect_file_labels(&self, record: &mut Record<'_>) {
-        let is_taken = |name: &str| name == "stream" || file_label(self.source.known, &Field::new(name)).is_some();
+        let is_taken = |name: &str| {
+            name == "stream" || self.source.known.iter().any(|(own, _)| is_same(own, name) || is_same(name, own))
+        };
         let own = record.labels.iter().chain(record.metadata.iter());
         for (name, value) in owned(own.filter(|(name, _)| is_taken(name))) {
             record.labels.remove(name.as_bytes());
@@ -273,53 +317,29 @@ fn write_labels(record: &mut Record<'_>, changes: Pairs, shared: &[(String, Stri
     }
 }
 
-/// Finds the name and value of a field among a file's labels.
-pub(crate) fn file_label<'a>(pairs: &'a [(String, String)], field: &Field) -> Option<(&'a str, &'a str)> {
-    let find =
-        |name| pairs.iter().find(|(found, _)| found == name).map(|(name, value)| (name.as_str(), value.as_str()));
-    field.names().find_map(find)
-}
-
-/// Returns a field of a record. `labels` are those of its file, and `matched` are its fields that are not stored.
-pub(crate) fn record_field<'a>(
-    record: &'a Record<'_>,
-    labels: &'a [(String, String)],
-    matched: &'a Fields<'_>,
-    field: &Field,
-) -> &'a [u8] {
-    fn own<'f>(fields: &'f Fields<'_>, field: &Field) -> Option<&'f [u8]> {
-        field.names().find_map(|name| fields.get(name.as_bytes()))
-    }
-    let stream = record.stream.filter(|_| field.is(b"stream")).map(Stream::name);
-    let shared =
-        || stream.or_else(|| file_label(labels, field).map(|(_, value)| value).filter(|value| !value.is_empty()));
-    match field {
-        Field::Line => &record.text,
-        Field::Level => record.level().unwrap_or_default().as_bytes(),
-        _ => {
-            let label = own(&record.labels, field).or_else(|| shared().map(str::as_bytes));
-            label.or_else(|| own(&record.metadata, field)).or_else(|| own(matched, field)).unwrap_or_default()
-        }
-    }
-}
-
 /// One record as a stage sees it.
 pub(crate) struct LineView<'v, 'a> {
     pub(crate) draft: &'v mut Draft<'a>,
-    /// The file's labels and metadata.
+    /// The file's labels and metadata before the stage, and after it.
     pub(crate) labels: &'v [(String, String)],
+    shared_after: &'v [(String, String)],
+    pub(crate) frame: FrameFields<'v>,
+    /// The parser of the source.
+    pub(crate) parser: Option<&'v Parser>,
+    pub(crate) arena: &'v mut Arena,
+    /// Whether the stage has been applied to the file's labels.
+    pub(crate) is_file_selected: bool,
     /// Caches a decision that is the same for all records of this stream that have no fields.
     pub(crate) is_stream_kept: &'v OnceCell<bool>,
-    pub(crate) tally: &'v mut Tally,
+    pub(crate) tally: RuleTally<'v>,
 }
 
 impl LineView<'_, '_> {
-    pub(crate) fn get(&self, field: &Field) -> &[u8] {
-        self.draft.get(self.labels, field)
-    }
-
-    pub(crate) fn matches(&self, conditions: &Conditions) -> bool {
-        conditions.pass(|field| Ok::<_, Infallible>(self.get(field).into())) == Ok(true)
+    /// Changes labels or metadata for this record. An empty value removes one.
+    pub(crate) fn set_labels(&mut self, changes: Pairs) {
+        if !changes.is_empty() {
+            write_labels(&mut self.draft.record, changes, self.shared_after);
+        }
     }
 
     /// Returns the labels and metadata of the record and of its file, each name once.
@@ -334,10 +354,4 @@ impl LineView<'_, '_> {
         }
         all
     }
-}
-
-/// The effect of one stage on one record, besides the changes that it makes.
-pub(crate) enum LineEdit {
-    Keep,
-    Drop,
 }

@@ -1,14 +1,18 @@
 //! Applies the stages to OTLP requests.
 //!
-//! Scopes and resources that become empty are removed. If `set`, `delete` or `rename` applies to only some records of a
-//! resource, the resource is split first, and the order between the two halves is lost. The pod metadata in the
+//! Scopes and resources that become empty are removed. If a stage changes what records share, but selects only some of
+//! them, the resource is split first, and the order between the two halves is lost. The pod metadata in the
 //! [`ResourceAttributes`] follows its resource.
 
-use crate::items::{EditResult, GroupContext, RecordView, walk};
-use crate::{CompiledStage, StagePipeline, StageSignal, Tally, lifted};
+use crate::effect::Effect;
+use crate::forms::{FrameFields, GroupContext, RecordView};
+use crate::items::{EditResult, walk};
+use crate::secrets::otlp::Edited;
+use crate::tally::RuleTally;
+use crate::{Rule, StagePipeline, StageSignal, Tally, lifted};
 use model::attributes::{ResourceAttributes, ResourceAttributesBuilder};
-use model::edit::{EditError, FieldEdit, edit, edit_each, last};
-use model::envelope::IntakeMetadata;
+use model::edit::{EditError, FieldEdit, edit, edit_each};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::proto::otlp::{instrumentation_scope, request, resource, resource_group, scope_group};
 use model::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
@@ -45,6 +49,8 @@ impl StagePipeline {
         let mut result = ProcessedRequest::default();
         let enrichment = &intake_meta.resources;
         result.tally = Tally::of(intake_meta);
+        let source = intake_meta.source_name(FrameKind::OtlpLogs);
+        let frame = FrameFields::of(&source, intake_meta);
         let mut fields = Fields(request);
         let mut copied = 0;
         let mut resource = 0;
@@ -57,7 +63,7 @@ impl StagePipeline {
             let (request::RESOURCE_GROUPS, Value::Bytes(content)) = field? else { continue };
             let group = ResourceGroup { content: content.into(), enrichment: enrichment.of(resource).into() };
             resource += 1;
-            let Some(groups) = self.group(signal, &group, &mut result, max)? else {
+            let Some(groups) = self.group(signal, frame, &group, &mut result, max)? else {
                 sets.push(group.enrichment);
                 continue;
             };
@@ -85,16 +91,17 @@ impl StagePipeline {
     fn group<'a>(
         &self,
         signal: StageSignal,
+        frame: FrameFields<'_>,
         group: &ResourceGroup<'a>,
         ProcessedRequest { tally, promoted, .. }: &mut ProcessedRequest,
         max: usize,
     ) -> Result<Option<Vec<ResourceGroup<'a>>>, EditError> {
         let mut current: Option<Vec<ResourceGroup<'a>>> = None;
-        for stage in self.stages(signal) {
+        for rule in self.rules_of(signal) {
             let mut next = Vec::new();
             let mut changed = false;
             for one in current.as_deref().unwrap_or(std::slice::from_ref(group)) {
-                changed |= stage.kind.otlp(GroupPass { stage, group: one, tally, out: &mut next, max })?;
+                changed |= rule.kind.otlp(GroupPass { rule, frame, group: one, tally, out: &mut next, max })?;
             }
             if !changed {
                 continue;
@@ -108,7 +115,7 @@ impl StagePipeline {
                 break;
             }
         }
-        if !self.stages(signal).any(|stage| stage.kind.parser().is_some()) {
+        if !self.rules_of(signal).any(|rule| rule.kind.parser().is_some()) {
             return Ok(current);
         }
         let Some(groups) = current else { return Ok(None) };
@@ -138,9 +145,10 @@ pub(crate) fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
     writer.finish()
 }
 
-/// One stage applied to one resource. Its methods `records` and `rewrite` return whether the resource changed.
+/// One rule applied to one resource. The methods that consume it return whether the resource has changed.
 pub(crate) struct GroupPass<'p, 'a> {
-    stage: &'p CompiledStage,
+    rule: &'p Rule,
+    frame: FrameFields<'p>,
     group: &'p ResourceGroup<'a>,
     tally: &'p mut Tally,
     out: &'p mut Vec<ResourceGroup<'a>>,
@@ -150,20 +158,19 @@ pub(crate) struct GroupPass<'p, 'a> {
 
 /// A change to attributes at every level of a resource. Each method returns the new message, if it changed.
 pub(crate) trait AttributeRewrite {
-    fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError>;
+    fn list(&self, list: List, message: &[u8]) -> Edited;
 
     /// This is called after `list`, with an empty message if the request has no `Resource`.
-    fn resource(&self, _resource: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+    fn resource(&self, _resource: &[u8]) -> Edited {
         Ok(None)
     }
 
-    /// This is called after `list`.
-    fn record(&self, _signal: StageSignal, _record: &[u8], _max: usize) -> Result<Option<Vec<u8>>, EditError> {
-        Ok(None)
+    fn record(&self, view: &RecordView<'_>, _tally: &mut RuleTally<'_>) -> Edited {
+        self.list(List { number: view.attributes(), is_resource: false }, view.content)
     }
 
     /// Rewrites the `Metric` that encloses data points and holds their name.
-    fn metric(&self, _metric: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+    fn metric(&self, _metric: &[u8]) -> Edited {
         Ok(None)
     }
 }
@@ -175,95 +182,115 @@ pub(crate) struct List {
     pub(crate) is_resource: bool,
 }
 
-impl<'a> GroupPass<'_, 'a> {
+type RecordEditor<'e> = &'e mut dyn FnMut(&RecordView<'_>, &mut RuleTally<'_>) -> Result<FieldEdit, EditError>;
+
+impl<'p, 'a> GroupPass<'p, 'a> {
+    pub(crate) fn shared(&self) -> GroupContext<'p> {
+        GroupContext::of(self.rule.signal, self.frame, &self.group.content, &self.group.enrichment)
+    }
+
+    pub(crate) fn rule_tally(&mut self) -> RuleTally<'_> {
+        self.tally.of_rule(self.rule)
+    }
+
+    /// Replaces the parts of the resource that have changed.
+    pub(crate) fn finish(self, content: Option<Vec<u8>>, enrichment: Option<Vec<u8>>) -> bool {
+        let has_changed = content.is_some() || enrichment.is_some();
+        let content = content.map_or_else(|| self.group.content.clone(), Cow::Owned);
+        let enrichment = enrichment.map_or_else(|| self.group.enrichment.clone(), Cow::Owned);
+        self.out.push(ResourceGroup { content, enrichment });
+        has_changed
+    }
+
     /// Edits or drops each selected record.
-    pub(crate) fn records(
-        self,
-        edit: &mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>,
-    ) -> Result<bool, EditError> {
-        self.records_with_tally(&mut |record, _| edit(record))
+    pub(crate) fn records(mut self, edit: RecordEditor<'_>) -> Result<bool, EditError> {
+        let unchanged = self.rule.kind.effect_without_change();
+        Ok(match self.edit_records(self.shared(), &mut |record, tally| tally.selects(record), unchanged, edit)? {
+            EditResult::Same => self.finish(None, None),
+            EditResult::New(content) => self.finish(Some(content), None),
+            EditResult::Removed => true,
+        })
     }
 
-    /// Does the same as [`GroupPass::records`] for a stage that counts failures.
-    pub(crate) fn records_with_tally(
-        self,
-        edit: &mut dyn FnMut(&RecordView<'_>, &mut Tally) -> Result<FieldEdit, EditError>,
-    ) -> Result<bool, EditError> {
-        let GroupPass { stage, group, tally, out, max } = self;
-        let mut dropped = 0;
+    /// `unchanged` is the effect on a selected record that `edit` keeps.
+    fn edit_records(
+        &mut self,
+        shared: GroupContext<'_>,
+        is_selected: &mut dyn FnMut(&RecordView<'_>, &mut RuleTally<'_>) -> bool,
+        unchanged: Effect,
+        edit: RecordEditor<'_>,
+    ) -> Result<EditResult, EditError> {
+        let max = self.max;
+        let tally = &mut self.rule_tally();
         let mut written = 0;
-        let result = walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
-            let change =
-                if stage.selector.pass(|field| record.get(field))? { edit(record, tally)? } else { FieldEdit::Keep };
-            dropped += u32::from(matches!(change, FieldEdit::Drop) && record.is_effective);
-            written += if let FieldEdit::Put(record) = &change { record.len() } else { 0 };
-            if written > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
-        })?;
-        tally.count_drops(&stage.name, dropped);
-        let has_changed = !matches!(result, EditResult::Same);
-        match result {
-            EditResult::Same => out.push(group.clone()),
-            EditResult::New(content) => {
-                out.push(ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() })
-            }
-            EditResult::Removed => {}
-        }
-        Ok(has_changed)
+        walk(shared, &mut |record| {
+            let change = if is_selected(record, tally) { Some(edit(record, tally)?) } else { None };
+            let effect = match &change {
+                None => Effect::Unmatched,
+                Some(FieldEdit::Keep) => unchanged,
+                Some(FieldEdit::Drop) => Effect::Dropped,
+                Some(_) => Effect::Changed,
+            };
+            tally.count(effect, record.is_effective.into());
+            written += if let Some(FieldEdit::Put(record)) = &change { record.len() } else { 0 };
+            if written > max { Err(EditError::TooLarge(max)) } else { Ok(change.unwrap_or(FieldEdit::Keep)) }
+        })
     }
 
-    /// Rewrites attributes that records share. The resource is split first if only some of its records are selected.
-    pub(crate) fn rewrite(self, rewrite: &dyn AttributeRewrite) -> Result<bool, EditError> {
-        let GroupPass { stage, group, .. } = self;
-        let mut has_selected = false;
-        let mut has_others = false;
-        walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
-            let is_selected = stage.selector.pass(|field| record.get(field))?;
-            has_selected |= is_selected;
-            has_others |= !is_selected;
+    /// Rewrites the selected records, and the levels that they share.
+    pub(crate) fn rewrite(mut self, rewrite: &dyn AttributeRewrite) -> Result<bool, EditError> {
+        let shared = self.shared();
+        let mut selected = Vec::new();
+        let tally = &mut self.rule_tally();
+        walk(shared, &mut |record| {
+            selected.push(tally.selects(record));
             Ok(FieldEdit::Keep)
         })?;
-        if !has_selected {
-            self.out.push(group.clone());
-            return Ok(false);
+        let rewritten =
+            if selected.contains(&true) { self.rewrite_shared(rewrite, shared.resource_group)? } else { None };
+        let unchanged = if rewritten.is_some() { Effect::Changed } else { self.rule.kind.effect_without_change() };
+        let mut rest = selected.iter();
+        let mut is_selected = |_: &RecordView<'_>, _: &mut RuleTally<'_>| rest.next() == Some(&true);
+        let edited = self.edit_records(shared, &mut is_selected, unchanged, &mut |record, tally| {
+            Ok(rewrite.record(record, tally)?.into())
+        })?;
+        let edited = if let EditResult::New(content) = edited { Some(content) } else { None };
+        let Some(mut rewritten) = rewritten else { return Ok(self.finish(edited, None)) };
+        let mut content = edited;
+        if selected.contains(&false) {
+            let whole = GroupContext { resource_group: content.as_deref().unwrap_or(shared.resource_group), ..shared };
+            let others = only(whole, selected.iter().map(|is_selected| !is_selected))?.into_owned();
+            self.out.push(ResourceGroup { content: others.into(), enrichment: self.group.enrichment.clone() });
+            content = Some(only(whole, selected.into_iter())?.into_owned());
         }
-        let half = |wanted: bool| {
-            walk(stage.signal, &group.content, &group.enrichment, &mut |record| {
-                let is_selected = stage.selector.pass(|field| record.get(field))?;
-                Ok(if is_selected == wanted { FieldEdit::Keep } else { FieldEdit::Drop })
-            })
-        };
-        let mut selected = group.clone();
-        if has_others {
-            if let EditResult::New(content) = half(false)? {
-                self.out.push(ResourceGroup { content: content.into(), enrichment: group.enrichment.clone() });
-            }
-            if let EditResult::New(content) = half(true)? {
-                selected.content = content.into();
-            }
+        if let Some(content) = content {
+            let unchanged =
+                || ResourceGroup { content: content.clone().into(), enrichment: self.group.enrichment.clone() };
+            rewritten = self.rewrite_shared(rewrite, &content)?.unwrap_or_else(unchanged);
         }
-        let has_changed = self.rewrite_levels(rewrite, &mut selected)?;
-        self.out.push(selected);
-        Ok(has_changed || has_others)
+        self.out.push(rewritten);
+        Ok(true)
     }
 
-    fn rewrite_levels(&self, rewrite: &dyn AttributeRewrite, group: &mut ResourceGroup<'a>) -> Result<bool, EditError> {
-        let mut has_changed = false;
-        let mut replace = |new: Option<Vec<u8>>, bytes: &mut Cow<'a, [u8]>| {
-            if let Some(new) = new {
-                *bytes = new.into();
-                has_changed = true;
-            }
-        };
-        let ResourceGroup { content, enrichment } = group;
-        replace(rewrite.list(List { number: resource::ATTRIBUTES, is_resource: false }, enrichment)?, enrichment);
-        replace(rewrite_resource(rewrite, content)?, content);
-        replace(self.rewrite_scopes(rewrite, content)?, content);
-        replace(self.rewrite_records(rewrite, content)?, content);
-        Ok(has_changed)
+    /// Returns a form of the resource with the levels above its records rewritten, if that changes any.
+    fn rewrite_shared(
+        &self,
+        rewrite: &dyn AttributeRewrite,
+        content: &[u8],
+    ) -> Result<Option<ResourceGroup<'a>>, EditError> {
+        let enrichment =
+            rewrite.list(List { number: resource::ATTRIBUTES, is_resource: false }, &self.group.enrichment)?;
+        let with_resource = rewrite_resource(rewrite, content)?;
+        let edited = self.rewrite_scopes(rewrite, with_resource.as_deref().unwrap_or(content))?.or(with_resource);
+        if edited.is_none() && enrichment.is_none() {
+            return Ok(None);
+        }
+        let enrichment = enrichment.map_or_else(|| self.group.enrichment.clone(), Cow::Owned);
+        Ok(Some(ResourceGroup { content: edited.unwrap_or_else(|| content.to_vec()).into(), enrichment }))
     }
 
-    fn rewrite_scopes(&self, rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
-        let field = |number, part: &[u8]| match (number, self.stage.signal) {
+    fn rewrite_scopes(&self, rewrite: &dyn AttributeRewrite, content: &[u8]) -> Edited {
+        let field = |number, part: &[u8]| match (number, self.rule.signal) {
             (scope_group::SCOPE, _) => {
                 Ok(rewrite.list(List { number: instrumentation_scope::ATTRIBUTES, is_resource: false }, part)?.into())
             }
@@ -272,17 +299,21 @@ impl<'a> GroupPass<'_, 'a> {
         };
         edit_each(content, resource_group::SCOPE_GROUPS, |container| Ok(edit(container, field)?.into()))
     }
-
-    fn rewrite_records(&self, rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
-        let result = walk(self.stage.signal, content, &[], &mut |record| {
-            let new = rewrite.list(List { number: record.attributes, is_resource: false }, record.content)?;
-            Ok(rewrite.record(record.signal, new.as_deref().unwrap_or(record.content), self.max)?.or(new).into())
-        })?;
-        Ok(if let EditResult::New(content) = result { Some(content) } else { None })
-    }
 }
 
-fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+/// Returns a resource with only some of its records. `is_kept` has a value for each.
+pub(crate) fn only(
+    shared: GroupContext<'_>,
+    mut is_kept: impl Iterator<Item = bool>,
+) -> Result<Cow<'_, [u8]>, EditError> {
+    Ok(match walk(shared, &mut |_| Ok(if is_kept.next() == Some(true) { FieldEdit::Keep } else { FieldEdit::Drop }))? {
+        EditResult::Same => shared.resource_group.into(),
+        EditResult::New(content) => content.into(),
+        EditResult::Removed => Cow::default(),
+    })
+}
+
+fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Edited {
     let mut has_resource = false;
     let changed = edit_each(content, resource_group::RESOURCE, |resource| {
         let new = rewrite.list(List { number: resource::ATTRIBUTES, is_resource: true }, resource)?;
@@ -299,10 +330,4 @@ fn rewrite_resource(rewrite: &dyn AttributeRewrite, content: &[u8]) -> Result<Op
         return Ok(Some(whole));
     }
     Ok(changed)
-}
-
-impl<'a> GroupContext<'a> {
-    pub(crate) fn of(content: &'a [u8], enrichment: &'a [u8]) -> GroupContext<'a> {
-        GroupContext { resource: last(content, resource_group::RESOURCE), enrichment, scope: &[] }
-    }
 }

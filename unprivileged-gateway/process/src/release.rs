@@ -4,16 +4,17 @@
 //! in every byte share a key, so the caller must count keys.
 
 use crate::StageSignal;
-use crate::field::Field;
-use crate::items::{EditResult, RecordView, walk};
-use crate::lines::record_field;
+use crate::forms::{FrameFields, GroupContext, LineRecord, RecordView};
+use crate::items::{EditResult, walk};
 use crate::otlp::table;
-use crate::route::{FrameFields, Part, Route, Target};
-use logs::record::{self, Line};
+use crate::route::{Part, Route, Target};
+use expression::{Condition, Name};
+use logs::record::Line;
 use memchr::memmem::Finder;
 use model::edit::{EditError, FieldEdit, all, last};
 use model::envelope::IntakeMetadata;
 use model::proto::otlp::{log_record, request, span};
+use model::signal::Signal;
 use model::wire::{Fields, Value, put_bytes};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::Xxh3;
@@ -40,9 +41,8 @@ pub struct Matcher {
     /// Finds the trace ID as bytes and as text.
     trace: Option<[Finder<'static>; 2]>,
     pod: Finder<'static>,
-    /// The namespace and the pod, if they are selected.
-    names: Vec<(Field, String)>,
-    service: Field,
+    /// Selects the namespace, the pod and the service.
+    origin: Condition,
 }
 
 impl Matcher {
@@ -50,13 +50,17 @@ impl Matcher {
         let finder = |needle: &[u8]| Finder::new(needle).into_owned();
         // A line may have an ID of 64 bits without the zeros that pad it.
         let text = |id: u128| if id >> 64 == 0 { format!("{id:016x}") } else { format!("{id:032x}") };
-        let names = [("namespace", &selection.namespace), ("pod", &selection.pod)].into_iter();
-        let names = names.filter(|(_, value)| !value.is_empty());
+        // These names mean the same for logs and for spans.
+        let names = [
+            (Name::attribute("namespace", Signal::Logs), &selection.namespace),
+            (Name::attribute("pod", Signal::Logs), &selection.pod),
+            (Name::service(Signal::Logs), &selection.service),
+        ];
+        let names = names.into_iter().filter(|(_, value)| !value.is_empty());
         Matcher {
             trace: selection.trace_id.map(|id| [finder(&id), finder(text(u128::from_be_bytes(id)).as_bytes())]),
             pod: finder(selection.pod.as_bytes()),
-            names: names.map(|(name, value)| (Field::new(name), value.clone())).collect(),
-            service: Field::new("service.name"),
+            origin: Condition::all(names.map(|(name, value)| Condition::is_one_of(name, [value.clone()])).collect()),
             selection: selection.clone(),
         }
     }
@@ -76,20 +80,15 @@ impl Matcher {
     }
 
     /// A log record belongs to a trace if it has its ID, or mentions it anywhere.
-    fn matches_record(&self, record: &RecordView<'_>, received_at: u64) -> Result<bool, EditError> {
-        let Selection { trace_id, service, time, .. } = &self.selection;
-        let is_span = record.signal == StageSignal::Traces;
+    fn matches_record(&self, record: &RecordView<'_>, received_at: u64) -> bool {
+        let Selection { trace_id, time, .. } = &self.selection;
+        let is_span = record.shared.signal == StageSignal::Traces;
         let is_of_trace = match trace_id {
             Some(id) if is_span => last(record.content, span::TRACE_ID) == id,
             _ => self.has_trace(record.content),
         };
-        if !is_of_trace {
-            return Ok(false);
-        }
-        for (field, value) in &self.names {
-            if *record.get(field)? != *value.as_bytes() {
-                return Ok(false);
-            }
+        if !is_of_trace || self.origin.holds(record) != Ok(true) {
+            return false;
         }
         let time_in = |number| fixed64(record.content, number).filter(|at| *at != 0);
         let start = if is_span {
@@ -99,20 +98,16 @@ impl Matcher {
         }
         .unwrap_or(received_at);
         let end = time_in(span::END_TIME_UNIX_NANO).filter(|_| is_span).unwrap_or(start).max(start);
-        let is_of_service = service.is_empty() || *record.get(&self.service)? == *service.as_bytes();
-        Ok(is_of_service && start <= *time.end() && end >= *time.start())
+        start <= *time.end() && end >= *time.start()
     }
 
     /// `labels` are the labels and the metadata of the line's file.
-    pub fn matches_line(&self, line: &Line<'_>, labels: &[(String, String)]) -> bool {
-        let Selection { trace_id, service, time, .. } = &self.selection;
+    pub fn matches_line(&self, frame: FrameFields<'_>, line: &Line<'_>, labels: &[(String, String)]) -> bool {
+        let Selection { trace_id, time, .. } = &self.selection;
         let texts = [&*line.text, line.metadata.as_bytes()];
-        let no_fields = record::Fields::default();
-        let job = || labels.iter().find(|(name, _)| name == "job").map(|(_, value)| value.as_str());
         time.contains(&line.at)
             && (line.trace_id == *trace_id || texts.into_iter().any(|text| self.has_trace(text)))
-            && self.names.iter().all(|(field, value)| record_field(line, labels, &no_fields, field) == value.as_bytes())
-            && (service.is_empty() || line.source.service().or_else(job) == Some(service))
+            && self.origin.holds(&LineRecord::of(frame, labels, line)) == Ok(true)
     }
 
     /// Returns the selected records of a request that `keep` accepts.
@@ -130,8 +125,8 @@ impl Matcher {
         for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
             let enrichment = intake_meta.resources.of(at);
             let items_before = part.items;
-            let edited = walk(signal, content, enrichment, &mut |record| {
-                let is_kept = self.matches_record(record, received_at)?
+            let edited = walk(GroupContext::of(signal, frame, content, enrichment), &mut |record| {
+                let is_kept = self.matches_record(record, received_at)
                     && keep(&Candidate { frame, received_at, form: Form::Otlp(record) });
                 part.items += u32::from(is_kept);
                 Ok(if is_kept { FieldEdit::Keep } else { FieldEdit::Drop })
@@ -178,15 +173,14 @@ impl<'a> Candidate<'a> {
         Candidate { frame, received_at, form: Form::Line(line, labels) }
     }
 
-    /// Returns `None` if the record's fields cannot be read.
-    pub fn is_wanted(&self, route: &Route) -> Option<bool> {
+    pub fn is_wanted(&self, route: &Route) -> bool {
         let target = match self.form {
-            Form::Otlp(record) => route.target(self.frame, |field| record.get(field)).ok()?,
+            Form::Otlp(record) => route.target(self.frame, record),
             Form::Line(line, labels) => {
                 route.of_record(self.frame, labels, line).unwrap_or_else(|| route.of_labels(self.frame, labels))
             }
         };
-        Some(target != Target::Unwanted)
+        target != Target::Unwanted
     }
 
     /// Whether this is a line, and the route may want some line of its file.

@@ -3,57 +3,42 @@
 //! The decision depends only on the stored frame and the settings, so it is the same after a restart, on another
 //! gateway and in a replay. A request whose records all have one target is not copied.
 //!
-//! Conditions have the fields of `process`, and also `source`, `sender_tenant` and `trace_percent`. A condition of
-//! `where` on a field that a signal does not have, such as `level` for spans, does not apply to that signal.
+//! Conditions are those of `process`. One of `where` on a field that a signal does not have, such as `level` for spans,
+//! does not apply to that signal. A record for which `where` fails is wanted, and a rule that fails does not match.
 
-use crate::condition::Test;
-use crate::field::{Conditions, Field};
-use crate::items::{EditResult, RecordView, walk};
-use crate::lines::{file_label, record_field};
-use crate::{FieldConditions, StageSignal, attributes, otlp, series};
-use logs::record::{Fields, Record};
+use crate::forms::{FrameFields, GroupContext, LineRecord, OwnPart, SeriesLabels, SeriesRecord, WholeFrame};
+use crate::items::walk;
+use crate::{StageSignal, attributes, otlp, series};
+use expression::notation::{Compiler, Finding, Place, Selector, Severity};
+use expression::{Arena, Condition, Draft, Fault, Level, Name, Reads, Record};
 use model::attributes::ResourceAttributes;
 use model::edit::{EditError, FieldEdit, all, last};
 use model::envelope::IntakeMetadata;
+use model::labels::NAME;
 use model::pattern::Budget;
 use model::proto::otlp::request;
-use model::proto::remote_write::{label, metric_metadata, time_series, write_request};
+use model::proto::remote_write::{metric_metadata, write_request};
 use model::signal::Signal;
 use model::wire::put_bytes;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
-/// The field with the name of the record's source.
-pub const SOURCE: &str = "source";
 /// The field with the tenant that a listener has accepted from the sender.
 pub const SENDER_TENANT: &str = "sender_tenant";
-/// The field with a number from 0 to below 100 that follows from a span's trace ID, by the hash of the stage `sample`.
-const TRACE_PERCENT: &str = "trace_percent";
-/// With this prefix, a name refers to a label or attribute even if it has a special meaning.
-const ATTRIBUTE_PREFIX: &str = "attribute.";
+const STREAM: &[u8] = b"stream";
 /// An invalid name of a tenant is shortened to this length for messages.
 const INVALID_BYTES_MAX: usize = 200;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteSettings {
     /// The conditions that a wanted record meets.
-    pub selector: FieldConditions,
+    pub selector: Selector,
     /// Conditions with the tenant that they choose. They are tried first.
-    pub tenant_rules: Vec<(FieldConditions, String)>,
+    pub tenant_rules: Vec<(Selector, String)>,
     /// The fields whose first value that is not empty is the tenant.
     pub tenant_fields: Vec<String>,
     /// The tenant of all other records. It is empty if the destination does not choose tenants.
     pub default_tenant: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouteError {
-    /// The key within the destination, such as `where.level`.
-    pub path: String,
-    /// The problem, phrased to follow the key.
-    pub why: String,
-    pub help: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,13 +81,6 @@ impl Recipients for AllTenants {
     }
 }
 
-/// The values of `source` and `sender_tenant`, which all records of a frame share.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct FrameFields<'a> {
-    pub source: &'a str,
-    pub sender_tenant: &'a str,
-}
-
 /// The result for a request.
 #[derive(Debug, PartialEq)]
 pub enum Routed {
@@ -121,131 +99,139 @@ pub struct Part {
 /// The compiled settings for one signal.
 #[derive(Clone, Debug)]
 pub struct Route {
-    selector: Conditions,
-    tenant_rules: Vec<(Conditions, String)>,
-    tenant_fields: Vec<Field>,
+    selector: Condition,
+    tenant_rules: Vec<(Condition, String)>,
+    tenant_fields: Vec<Name>,
     default_tenant: String,
-    /// The names of the labels and attributes that are read.
-    names: Vec<String>,
-    /// Whether the text, the level, the name or the trace ID of a record is read.
-    reads_content: bool,
-}
-
-fn field(name: &str) -> Field {
-    match (name, name.strip_prefix(ATTRIBUTE_PREFIX)) {
-        (SOURCE, _) => Field::Source,
-        (SENDER_TENANT, _) => Field::SenderTenant,
-        (TRACE_PERCENT, _) => Field::TracePercent,
-        (_, Some(name)) => Field::attribute(name),
-        (_, None) => Field::new(name),
-    }
+    reads: Reads,
 }
 
 /// Whether the records of a signal have the field with this name.
 pub fn has_field(signal: Signal, name: &str) -> bool {
-    let field = field(name);
-    match signal {
-        Signal::Logs => field.is_of(StageSignal::Logs),
-        Signal::Traces => field.is_of(StageSignal::Traces),
-        Signal::Metrics => field.is_of(StageSignal::Metrics),
-        Signal::Profiles => !field.is_content(),
-    }
+    Name::new(name, signal).is_some()
+}
+
+/// Whether a condition of a destination says anything about the records of a signal, or has an error.
+pub fn applies_to(signal: Signal, selector: &Selector) -> bool {
+    let (route, findings) =
+        Route::compile(&RouteSettings { selector: selector.clone(), ..RouteSettings::default() }, signal, None);
+    !route.selector.selects_all() || !findings.is_empty()
 }
 
 impl Route {
     /// Compiles the settings, or returns all their errors.
-    pub fn new(settings: &RouteSettings, signal: Signal) -> Result<Route, Vec<RouteError>> {
-        let mut errors = Vec::new();
-        let mut budget = Budget::default();
-        let mut compile = |key: &str, conditions: &FieldConditions| {
-            let mut tests = Vec::new();
-            for (name, condition) in conditions.iter().filter(|(name, _)| has_field(signal, name)) {
-                match Test::all(condition, field(name) == Field::Line, &mut budget) {
-                    Ok(compiled) => tests.extend(compiled.into_iter().map(|test| (field(name), test))),
-                    Err((why, help)) => errors.push(RouteError { path: format!("{key}.{name}"), why, help }),
-                }
-            }
-            Conditions(tests)
-        };
-        let selector = compile("where", &settings.selector);
-        let rules = settings.tenant_rules.iter().enumerate();
-        let rules = rules.filter(|(_, (conditions, _))| conditions.iter().all(|(name, _)| has_field(signal, name)));
-        let tenant_rules: Vec<_> = rules
-            .map(|(at, (conditions, name))| (compile(&format!("tenant.rules.{at}.where"), conditions), name.clone()))
-            .collect();
-        let names = settings.tenant_fields.iter().filter(|name| has_field(signal, name));
-        let tenant_fields: Vec<Field> = names.map(|name| field(name)).collect();
-        let conditions = tenant_rules.iter().map(|(conditions, _)| conditions).chain([&selector]);
-        let fields: Vec<&Field> = conditions.flat_map(Conditions::fields).chain(&tenant_fields).collect();
-        let names = fields.iter().flat_map(|field| field.names()).map(str::to_owned).collect();
-        let reads_content = fields.iter().any(|field| field.is_content());
-        let default_tenant = settings.default_tenant.clone();
-        let route = Route { selector, tenant_rules, tenant_fields, default_tenant, names, reads_content };
+    pub fn new(settings: &RouteSettings, signal: Signal) -> Result<Route, Vec<Finding>> {
+        let (route, mut errors) = Route::compile(settings, signal, None);
+        errors.retain(|finding| finding.severity == Severity::Error);
         if errors.is_empty() { Ok(route) } else { Err(errors) }
+    }
+
+    /// Returns the errors and the warnings. `sources` are the names of all sources, if they are known.
+    pub fn findings(settings: &RouteSettings, signal: Signal, sources: Option<&[String]>) -> Vec<Finding> {
+        Route::compile(settings, signal, sources).1
+    }
+
+    fn compile(settings: &RouteSettings, signal: Signal, sources: Option<&[String]>) -> (Route, Vec<Finding>) {
+        let mut findings = Vec::new();
+        let budget = &mut Budget::default();
+        let mut compiler =
+            Compiler { signal, place: Place::Destination, context: None, sources, budget, findings: &mut findings };
+        let selector = compiler.condition(&settings.selector).unwrap_or_default();
+        compiler.place = Place::TenantRule;
+        let rules = settings.tenant_rules.iter();
+        let tenant_rules: Vec<_> =
+            rules.filter_map(|(selector, name)| Some((compiler.condition(selector)?, name.clone()))).collect();
+        let tenant_fields: Vec<Name> =
+            settings.tenant_fields.iter().filter_map(|name| compiler.name("tenant.from", name)).collect();
+        let mut reads = selector.reads();
+        for (condition, _) in &tenant_rules {
+            reads.add(condition.reads());
+        }
+        for name in &tenant_fields {
+            reads.add_name(name);
+        }
+        if reads.level == Level::Event {
+            let why = "has a path of `spanevent`, but a destination gets whole spans";
+            compiler.report(
+                Severity::Error,
+                "where",
+                why,
+                "use a path of the span, or remove events with a `drop` stage",
+            );
+        }
+        (
+            Route { selector, tenant_rules, tenant_fields, default_tenant: settings.default_tenant.clone(), reads },
+            findings,
+        )
+    }
+
+    /// Returns the labels and attributes that are read by name to choose a tenant.
+    pub fn tenant_keys(&self) -> Vec<String> {
+        let of_rules = self.tenant_rules.iter().flat_map(|(condition, _)| condition.reads().names);
+        let names: Vec<Name> = of_rules.chain(self.tenant_fields.iter().cloned()).collect();
+        names.iter().flat_map(Name::keys).map(str::to_owned).collect()
     }
 
     /// Whether two lines of a file without a parser can have different targets.
     pub fn reads_lines(&self) -> bool {
-        self.reads_content || self.names.iter().any(|name| name == "stream")
+        self.reads.has_content() || self.reads.has_key(STREAM)
     }
 
-    pub(crate) fn target<'a, E>(
-        &self,
-        frame: FrameFields<'a>,
-        mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>,
-    ) -> Result<Target, E> {
-        let mut get = |field: &Field| match field {
-            Field::Source => Ok(frame.source.as_bytes().into()),
-            Field::SenderTenant => Ok(frame.sender_tenant.as_bytes().into()),
-            other => get(other),
-        };
-        if !self.selector.pass(&mut get)? {
-            return Ok(Target::Unwanted);
+    /// A record of a request that was sent before keeps its tenant where the request does not show enough.
+    pub(crate) fn target(&self, frame: FrameFields<'_>, record: &dyn Record) -> Target {
+        if self.selector.holds(record) == Ok(false) {
+            return Target::Unwanted;
         }
-        for (conditions, name) in &self.tenant_rules {
-            if conditions.pass(&mut get)? {
-                return Ok(Target::Tenant(name.clone()));
+        let earlier = frame.sent_as.filter(|name| !name.is_empty() && !self.default_tenant.is_empty());
+        let tenant = self.tenant(record, earlier.is_some());
+        tenant.unwrap_or_else(|| Target::Tenant(earlier.unwrap_or(&self.default_tenant).to_owned()))
+    }
+
+    /// If `needs_all`, returns `None` when a field that matters is unknown. Otherwise such a field chooses nothing.
+    fn tenant(&self, record: &dyn Record, needs_all: bool) -> Option<Target> {
+        let arena = Arena::default();
+        let draft = Draft::new(record, &arena);
+        for (condition, name) in &self.tenant_rules {
+            match condition.holds_in(&draft) {
+                Ok(true) => return Some(Target::Tenant(name.clone())),
+                Err(Fault::Unknown) if needs_all => return None,
+                _ => {}
             }
         }
         for field in &self.tenant_fields {
-            let value = get(field)?;
-            if !value.is_empty() {
-                let name = String::from_utf8_lossy(&value[..value.len().min(INVALID_BYTES_MAX)]).into_owned();
-                return Ok(if model::tenant::is_valid(&name) {
-                    Target::Tenant(name)
-                } else {
-                    Target::InvalidTenant(name)
-                });
+            match field.get(&draft).and_then(|value| value.to_text(&arena)) {
+                Ok(value @ [_, ..]) => {
+                    let name = String::from_utf8_lossy(&value[..value.len().min(INVALID_BYTES_MAX)]).into_owned();
+                    return Some(if model::tenant::is_valid(&name) {
+                        Target::Tenant(name)
+                    } else {
+                        Target::InvalidTenant(name)
+                    });
+                }
+                Err(Fault::Unknown) if needs_all => return None,
+                _ => {}
             }
         }
-        Ok(Target::Tenant(self.default_tenant.clone()))
-    }
-
-    fn target_of<'a>(&self, frame: FrameFields<'a>, get: impl Fn(&Field) -> &'a [u8]) -> Target {
-        let Ok(target) = self.target(frame, |field| Ok::<_, Infallible>(get(field).into()));
-        target
+        Some(Target::Tenant(self.default_tenant.clone()))
     }
 
     /// Returns the target of all records of a frame, if it does not depend on them.
     pub fn of_frame(&self, frame: FrameFields<'_>) -> Option<Target> {
-        self.target(frame, |_| Err(())).ok()
+        match self.selector.holds(&WholeFrame(frame)) {
+            Ok(true) => self.tenant(&WholeFrame(frame), true),
+            Ok(false) => Some(Target::Unwanted),
+            Err(_) => None,
+        }
     }
 
     /// Returns the target of a profile, or of the lines of a file if [`Route::reads_lines`] is false.
     pub fn of_labels(&self, frame: FrameFields<'_>, labels: &[(String, String)]) -> Target {
-        self.target_of(frame, |field| file_label(labels, field).map_or("", |(_, value)| value).as_bytes())
+        self.target(frame, &LineRecord { frame, labels, own: OwnPart::Absent })
     }
 
     /// Whether a file with these labels may have a wanted line.
     pub fn may_want(&self, frame: FrameFields<'_>, labels: &[(String, String)]) -> bool {
-        self.selector.0.iter().all(|(field, test)| match field {
-            Field::Source => test.holds(frame.source.as_bytes()),
-            Field::SenderTenant => test.holds(frame.sender_tenant.as_bytes()),
-            Field::Attribute { .. } if !field.is(b"stream") => {
-                test.holds(file_label(labels, field).map_or("", |(_, value)| value).as_bytes())
-            }
-            _ => true,
-        })
+        self.selector.holds(&LineRecord { frame, labels, own: OwnPart::Unknown { has_fields: false } }) != Ok(false)
     }
 
     /// Returns the target of a log record, or `None` if that is the one of its file ([`Route::of_labels`]).
@@ -254,15 +240,15 @@ impl Route {
         &self,
         frame: FrameFields<'_>,
         labels: &[(String, String)],
-        record: &Record<'_>,
+        record: &logs::record::Record<'_>,
     ) -> Option<Target> {
-        let has = |name: &String| {
-            let own = record.labels.get(name.as_bytes()).or_else(|| record.metadata.get(name.as_bytes()));
-            own.is_some() || record.stream.is_some() && name == "stream"
-        };
-        let no_fields = Fields::default();
-        (self.reads_content || self.names.iter().any(has))
-            .then(|| self.target_of(frame, |field| record_field(record, labels, &no_fields, field)))
+        let reads = &self.reads;
+        let may_differ = reads.has_content()
+            || frame.sent_as.is_some()
+            || record.stream.is_some() && reads.has_key(STREAM)
+            || !record.labels.is_empty() && (reads.level >= Level::Resource || !reads.names.is_empty())
+            || !reads.names.is_empty() && record.metadata.pairs().any(|(key, _)| reads.has_key(key));
+        may_differ.then(|| self.target(frame, &LineRecord::of(frame, labels, record)))
     }
 
     /// Routes a request that [`model::otlp::check`] has accepted. Each part keeps the order of its records.
@@ -276,9 +262,8 @@ impl Route {
     ) -> Result<Routed, EditError> {
         let mut groups = Vec::new();
         for (at, content) in all(request, request::RESOURCE_GROUPS).enumerate() {
-            let enrichment = intake_meta.resources.of(at);
-            let runs = self.runs(signal, frame, content, enrichment, recipients)?;
-            groups.push(RoutedGroup { content, enrichment, runs });
+            let shared = GroupContext::of(signal, frame, content, intake_meta.resources.of(at));
+            groups.push(RoutedGroup { shared, runs: self.runs(shared, recipients)? });
         }
         let mut targets = groups.iter().flat_map(|group| &group.runs).map(|run| &run.target);
         let first = targets.next().cloned().unwrap_or(Target::Unwanted);
@@ -300,8 +285,8 @@ impl Route {
             let mut sets = Vec::new();
             let is_wanted = recipients.wants(target);
             for group in own_groups.into_iter().filter(|_| is_wanted).map(|at| &groups[at]) {
-                put_bytes(&mut part.body, request::RESOURCE_GROUPS, &only(signal, group.content, &group.runs, target)?);
-                sets.push(group.enrichment.into());
+                put_bytes(&mut part.body, request::RESOURCE_GROUPS, &group.only(target)?);
+                sets.push(group.shared.enrichment.into());
             }
             if !intake_meta.resources.is_empty() {
                 part.resources = otlp::table(&sets);
@@ -313,22 +298,16 @@ impl Route {
     }
 
     /// Returns the targets of the records of one resource.
-    fn runs(
-        &self,
-        signal: StageSignal,
-        frame: FrameFields<'_>,
-        content: &[u8],
-        enrichment: &[u8],
-        recipients: &mut dyn Recipients,
-    ) -> Result<Vec<Run>, EditError> {
+    fn runs(&self, shared: GroupContext<'_>, recipients: &mut dyn Recipients) -> Result<Vec<Run>, EditError> {
         let mut runs: Vec<Run> = Vec::new();
         // The scope whose attributes alone have decided about the previous record.
         let mut decided_by = None;
-        walk(signal, content, enrichment, &mut |record| {
-            let scope = Some(record.shared.scope.as_ptr_range()).filter(|_| !self.reads_content);
-            let scope = if attributes::has_any(record.content, record.attributes, &self.names)? { None } else { scope };
+        walk(shared, &mut |record| {
+            let scope = Some(record.shared.scope_group.as_ptr_range()).filter(|_| !self.reads.has_content());
+            let scope =
+                if attributes::has_any(record.content, record.attributes(), &self.reads)? { None } else { scope };
             let is_same = scope.is_some() && scope == decided_by;
-            let target = if is_same { None } else { Some(self.target(frame, |field| record.get(field))?) };
+            let target = if is_same { None } else { Some(self.target(shared.frame, record)) };
             let target = target.map(|target| recipients.redirect(target));
             decided_by = scope;
             if let Some(target) = target.filter(|target| runs.last().is_none_or(|run| run.target != *target)) {
@@ -344,9 +323,10 @@ impl Route {
     }
 
     /// Routes a `prometheus.WriteRequest`. Each part gets the metadata of its own metrics.
-    pub fn series(&self, frame: FrameFields<'_>, request: &[u8], recipients: &mut dyn Recipients) -> Routed {
+    pub fn series<'a>(&self, frame: FrameFields<'a>, request: &'a [u8], recipients: &mut dyn Recipients) -> Routed {
         let mut parts: BTreeMap<Target, (Part, BTreeSet<&[u8]>)> = BTreeMap::new();
-        let target_of = |series| self.target_of(frame, |field| series_field(series, field));
+        let record = |encoded| SeriesRecord { frame, encoded, labels: SeriesLabels::AsReceived };
+        let target_of = |series| self.target(frame, &record(series));
         let mut targets = all(request, write_request::TIMESERIES).map(target_of);
         let first = targets.next().unwrap_or_else(|| target_of(&[]));
         if targets.all(|target| target == first) {
@@ -360,7 +340,7 @@ impl Route {
             part.items += series::samples(series);
             if is_wanted {
                 put_bytes(&mut part.body, write_request::TIMESERIES, series);
-                names.insert(series_field(series, &Field::Name));
+                names.insert(record(series).label(NAME).unwrap_or_default());
             }
         }
         for family in all(request, write_request::METADATA) {
@@ -378,8 +358,7 @@ impl Route {
 
 /// A resource of a request, with the targets of its records.
 struct RoutedGroup<'a> {
-    content: &'a [u8],
-    enrichment: &'a [u8],
+    shared: GroupContext<'a>,
     runs: Vec<Run>,
 }
 
@@ -390,26 +369,12 @@ struct Run {
     items: u32,
 }
 
-/// Returns a resource with only the records of one target.
-fn only<'a>(signal: StageSignal, content: &'a [u8], runs: &[Run], target: &Target) -> Result<Cow<'a, [u8]>, EditError> {
-    if runs.len() == 1 {
-        return Ok(content.into());
+impl<'a> RoutedGroup<'a> {
+    /// Returns the resource with only the records of one target.
+    fn only(&self, target: &Target) -> Result<Cow<'a, [u8]>, EditError> {
+        if self.runs.len() == 1 {
+            return Ok(self.shared.resource_group.into());
+        }
+        otlp::only(self.shared, self.runs.iter().flat_map(|run| std::iter::repeat_n(run.target == *target, run.len)))
     }
-    let mut is_kept = runs.iter().flat_map(|run| std::iter::repeat_n(run.target == *target, run.len));
-    let mut keep =
-        |_: &RecordView<'_>| Ok(if is_kept.next() == Some(true) { FieldEdit::Keep } else { FieldEdit::Drop });
-    Ok(match walk(signal, content, &[], &mut keep)? {
-        EditResult::Same => content.into(),
-        EditResult::New(content) => content.into(),
-        EditResult::Removed => Cow::default(),
-    })
-}
-
-fn series_field<'a>(series: &'a [u8], field: &Field) -> &'a [u8] {
-    let value = |name: &str| {
-        all(series, time_series::LABELS)
-            .find(|label| last(label, label::NAME) == name.as_bytes())
-            .map(|label| last(label, label::VALUE))
-    };
-    field.series_names().find_map(value).unwrap_or_default()
 }

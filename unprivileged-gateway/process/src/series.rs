@@ -2,15 +2,18 @@
 //!
 //! Limitation: series whose labels become equal conflict at the receiver.
 
-use crate::field::{Conditions, Field};
+use crate::effect::Effect;
+use crate::forms::{FrameFields, SeriesLabels, SeriesRecord};
+use crate::secrets::otlp::Edited;
+use crate::tally::RuleTally;
 use crate::{StagePipeline, StageSignal, Tally};
+use expression::Arena;
 use metrics::series::{fits_in_record, put_label};
-use model::edit::{EditError, FieldEdit, all, edit};
-use model::envelope::IntakeMetadata;
+use model::edit::{EditError, FieldEdit, all, edit, edit_each};
+use model::envelope::{FrameKind, IntakeMetadata};
 use model::labels::LabelsBuilder;
 use model::proto::remote_write::{label, time_series, write_request};
 use model::wire::{Fields, Value};
-use std::borrow::Cow;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct ProcessedSeries {
@@ -29,13 +32,16 @@ impl StagePipeline {
     ) -> Result<ProcessedSeries, EditError> {
         let mut result = ProcessedSeries { body: None, tally: Tally::of(intake_meta) };
         let mut labels = LabelsBuilder::default();
+        let mut arena = Arena::default();
+        let source = intake_meta.source_name(FrameKind::Series);
+        let frame = FrameFields::of(&source, intake_meta);
         let mut kept = false;
         let mut written = 0;
         let body = edit(request, |number, series| {
             if number != write_request::TIMESERIES {
                 return Ok(FieldEdit::Keep);
             }
-            let change = self.process_series(series, &mut labels, &mut result.tally)?;
+            let change = self.process_series(series, frame, &mut labels, &mut arena, &mut result.tally)?;
             kept |= !matches!(change, FieldEdit::Drop);
             written += if let FieldEdit::Put(new) = &change { new.len() } else { 0 };
             if written > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
@@ -47,7 +53,9 @@ impl StagePipeline {
     fn process_series(
         &self,
         series: &[u8],
+        frame: FrameFields<'_>,
         labels: &mut LabelsBuilder,
+        arena: &mut Arena,
         tally: &mut Tally,
     ) -> Result<FieldEdit, EditError> {
         labels.clear();
@@ -64,19 +72,20 @@ impl StagePipeline {
             labels.set(&String::from_utf8_lossy(name), &String::from_utf8_lossy(value));
         }
         let mut changed = false;
-        for stage in self.stages(StageSignal::Metrics) {
-            if !series_matches(labels, &stage.selector) {
-                continue;
+        let mut edited = None;
+        let records = samples(series);
+        for rule in self.rules_of(StageSignal::Metrics) {
+            let series = SeriesDraft { labels, received: series, edited: &mut edited, frame };
+            let mut view = SeriesView { series, arena, tally: tally.of_rule(rule) };
+            let is_selected = view.tally.selects(&view.series.as_record());
+            let effect = if is_selected { rule.kind.series(&mut view) } else { Effect::Unmatched };
+            view.tally.count(effect, records);
+            if effect == Effect::Dropped {
+                return Ok(FieldEdit::Drop);
             }
-            match stage.kind.series(labels, &mut SeriesInfo { encoded: series, tally }) {
-                SeriesEdit::Drop => {
-                    tally.count_drops(&stage.name, samples(series));
-                    return Ok(FieldEdit::Drop);
-                }
-                SeriesEdit::Changed => changed = true,
-                SeriesEdit::Keep => {}
-            }
+            changed |= effect == Effect::Changed;
         }
+        let series = edited.as_deref().unwrap_or(series);
         if !changed {
             return Ok(FieldEdit::Keep);
         }
@@ -99,43 +108,45 @@ pub(crate) fn samples(series: &[u8]) -> u32 {
         .unwrap_or(u32::MAX)
 }
 
-pub(crate) fn get<'a>(labels: &'a LabelsBuilder, field: &Field) -> Cow<'a, [u8]> {
-    label_of(labels, field).map_or("", |(_, value)| value).as_bytes().into()
+/// One series as a stage sees it.
+pub(crate) struct SeriesView<'s> {
+    pub(crate) series: SeriesDraft<'s>,
+    pub(crate) arena: &'s mut Arena,
+    pub(crate) tally: RuleTally<'s>,
 }
 
-/// Returns the label that a field refers to, if the series has it.
-pub(crate) fn label_of<'a>(labels: &'a LabelsBuilder, field: &Field) -> Option<(&'a str, &'a str)> {
-    field.series_names().find_map(|name| labels.iter().find(|(found, _)| *found == name))
+pub(crate) struct SeriesDraft<'s> {
+    pub(crate) labels: &'s mut LabelsBuilder,
+    /// The `TimeSeries` as it was received, and with the changes to anything but its labels.
+    pub(crate) received: &'s [u8],
+    edited: &'s mut Option<Vec<u8>>,
+    frame: FrameFields<'s>,
 }
 
-/// What a stage knows about a series besides its labels.
-pub(crate) struct SeriesInfo<'a> {
-    /// The `TimeSeries` as it was received.
-    pub(crate) encoded: &'a [u8],
-    pub(crate) tally: &'a mut Tally,
-}
-
-/// The effect of one stage on one series.
-pub(crate) enum SeriesEdit {
-    Keep,
-    Changed,
-    Drop,
-}
-
-pub(crate) fn series_matches(labels: &LabelsBuilder, conditions: &Conditions) -> bool {
-    conditions.pass(|field| Ok::<_, std::convert::Infallible>(get(labels, field))) == Ok(true)
-}
-
-/// Calls `change` with the labels and a copy of them, and undoes it if the result exceeds the limits of a series.
-pub(crate) fn edit_labels(
-    labels: &mut LabelsBuilder,
-    change: impl FnOnce(&mut LabelsBuilder, &LabelsBuilder),
-) -> SeriesEdit {
-    let before = labels.clone();
-    change(labels, &before);
-    if !fits_in_record(labels) {
-        *labels = before;
-        return SeriesEdit::Keep;
+impl SeriesDraft<'_> {
+    pub(crate) fn as_record(&self) -> SeriesRecord<'_> {
+        SeriesRecord { frame: self.frame, encoded: self.received, labels: SeriesLabels::Edited(self.labels) }
     }
-    if before == *labels { SeriesEdit::Keep } else { SeriesEdit::Changed }
+
+    /// Calls `change` with the labels and a copy of them, and undoes it if the result exceeds the limits of a series.
+    pub(crate) fn edit_labels(&mut self, change: impl FnOnce(&mut LabelsBuilder, &LabelsBuilder)) -> Effect {
+        let before = self.labels.clone();
+        change(self.labels, &before);
+        if !fits_in_record(self.labels) {
+            *self.labels = before;
+            return Effect::Matched;
+        }
+        if before == *self.labels { Effect::Matched } else { Effect::Changed }
+    }
+
+    /// Edits each exemplar, and returns whether one has changed. One that cannot be read is removed.
+    pub(crate) fn edit_exemplars(&mut self, mut change: impl FnMut(&[u8]) -> Edited) -> bool {
+        let series = self.edited.as_deref().unwrap_or(self.received);
+        let edited = edit_each(series, time_series::EXEMPLARS, |exemplar| {
+            Ok(change(exemplar).map_or(FieldEdit::Drop, FieldEdit::from))
+        });
+        let Ok(Some(edited)) = edited else { return false };
+        *self.edited = Some(edited);
+        true
+    }
 }

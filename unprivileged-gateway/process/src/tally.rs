@@ -1,13 +1,19 @@
 //! Counts what the rules did to the records of a request or a file. The caller reports it once the rest is stored.
 
+use crate::effect::Effect;
+use crate::{ErrorMode, Rule};
+use expression::{Condition, Record};
 use logs::parse::Failure;
 use model::envelope::IntakeMetadata;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum number of values that one tally lists as above their quota. Further ones are added to the last.
 const EXCEEDED_MAX: usize = 64;
 const VALUE_BYTES_MAX: usize = 128;
+/// The maximum number of steps that one tally keeps.
+const STEPS_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
@@ -16,11 +22,46 @@ pub struct Tally {
     /// The number of records that did not get all that a rule asks for.
     pub failed: Vec<((Arc<str>, Failure), u32)>,
     pub exceeded: Vec<Exceeded>,
+    pub rules: Vec<RuleCounts>,
+    /// The first failure of a rule whose mode is [`ErrorMode::Propagate`].
+    pub propagated: Option<String>,
+    pub steps: Vec<Step>,
     /// The quotas that refuse senders, and that some record was within.
     admitted: Vec<Arc<str>>,
     /// The receive time of the records in Unix nanoseconds.
     pub(crate) now: u64,
-    pub(crate) sender_tenant: Option<Arc<str>>,
+}
+
+/// The numbers of records that one rule has worked on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RuleCounts {
+    pub rule: Arc<str>,
+    pub seen: u32,
+    pub matched: u32,
+    /// This includes the records that it has dropped.
+    pub changed: u32,
+    pub failed: u32,
+    /// What has failed, and why. It quotes the configuration, but no record.
+    pub example: Option<String>,
+}
+
+/// The result of one statement for one record.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Step {
+    pub rule: Arc<str>,
+    pub statement: String,
+    pub result: StepResult,
+    /// The path and the value of each field that the statements of the rule have changed so far.
+    pub fields: Vec<(String, String)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum StepResult {
+    /// The condition of the statement does not hold.
+    #[default]
+    Skipped,
+    Ran,
+    Failed(String),
 }
 
 /// The records that were above the quota of one value.
@@ -36,8 +77,7 @@ pub struct Exceeded {
 impl Tally {
     /// Returns an empty tally for the records of a request.
     pub fn of(intake_meta: &IntakeMetadata) -> Tally {
-        let sender_tenant = Some(intake_meta.tenant.as_str()).filter(|name| !name.is_empty()).map(Arc::from);
-        Tally { now: intake_meta.received_at, sender_tenant, ..Tally::default() }
+        Tally { now: intake_meta.received_at, ..Tally::default() }
     }
 
     /// Returns the quota for which a request of `records` records is refused. That requires all its records to be above
@@ -86,8 +126,84 @@ impl Tally {
         }
     }
 
+    #[inline]
+    pub(crate) fn of_rule<'t>(&'t mut self, rule: &'t Rule) -> RuleTally<'t> {
+        let is_own = |counts: &RuleCounts| Arc::ptr_eq(&counts.rule, &rule.name);
+        // The position differs from the rule's index only if the rules were reloaded meanwhile.
+        let known = self.rules.get(rule.index).is_some_and(is_own).then_some(rule.index);
+        let at = known.or_else(|| self.rules.iter().position(is_own)).unwrap_or_else(|| {
+            self.rules.push(RuleCounts { rule: rule.name.clone(), ..RuleCounts::default() });
+            self.rules.len() - 1
+        });
+        RuleTally { rule, all: self, at, has_failed: false }
+    }
+
     /// Returns the counts and resets them.
     pub fn take(&mut self) -> Tally {
-        std::mem::replace(self, Tally { now: self.now, sender_tenant: self.sender_tenant.clone(), ..Tally::default() })
+        std::mem::replace(self, Tally { now: self.now, ..Tally::default() })
+    }
+}
+
+/// Counts for one rule.
+pub(crate) struct RuleTally<'t> {
+    pub(crate) rule: &'t Rule,
+    pub(crate) all: &'t mut Tally,
+    at: usize,
+    /// Whether a failure was counted for the current record.
+    has_failed: bool,
+}
+
+impl RuleTally<'_> {
+    /// Begins a record, and returns whether the rule's `where` selects it.
+    #[inline]
+    pub(crate) fn selects(&mut self, record: &dyn Record) -> bool {
+        self.has_failed = false;
+        let result = self.rule.selector.holds(record);
+        result.inspect_err(|fault| self.fail("where", fault)).unwrap_or_else(|_| self.rule.kind.applies_in_doubt())
+    }
+
+    /// A condition that fails is counted under `key`, and does not hold.
+    #[inline]
+    pub(crate) fn holds(&mut self, key: &str, condition: &Condition, record: &dyn Record) -> bool {
+        condition.holds(record).inspect_err(|fault| self.fail(key, fault)).unwrap_or(false)
+    }
+
+    /// Ends a record, which stands for this number of them.
+    #[inline]
+    pub(crate) fn count(&mut self, effect: Effect, records: u32) {
+        let RuleCounts { seen, matched, changed, .. } = &mut self.all.rules[self.at];
+        for (sum, from) in [(seen, Effect::Unmatched), (matched, Effect::Matched), (changed, Effect::Changed)] {
+            *sum = sum.saturating_add(if effect >= from { records } else { 0 });
+        }
+        if effect == Effect::Dropped {
+            self.all.count_drops(&self.rule.name, records);
+        }
+        self.has_failed = false;
+    }
+
+    /// Counts the current record as failed. `what` is a statement or a key of the stage.
+    #[cold]
+    pub(crate) fn fail(&mut self, what: &str, why: &dyn Display) {
+        let counts = &mut self.all.rules[self.at];
+        counts.failed = counts.failed.saturating_add(u32::from(!self.has_failed));
+        self.has_failed = true;
+        if self.rule.error_mode != ErrorMode::Silent {
+            let example = counts.example.get_or_insert_with(|| format!("{what:.300}: {why}"));
+            if self.rule.error_mode == ErrorMode::Propagate {
+                self.all.propagated.get_or_insert_with(|| format!("stage `{}` failed in {example}", self.rule.name));
+            }
+        }
+    }
+
+    /// Counts a record that a `parse` stage could not read.
+    pub(crate) fn fail_to_parse(&mut self, failure: Failure) {
+        self.all.fail(&self.rule.name, failure);
+        self.fail("parse", &failure.text());
+    }
+
+    pub(crate) fn add_step(&mut self, step: Step) {
+        if self.all.steps.len() < STEPS_MAX {
+            self.all.steps.push(Step { rule: self.rule.name.clone(), ..step });
+        }
     }
 }

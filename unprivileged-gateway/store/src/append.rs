@@ -5,7 +5,7 @@
 //! receipts are discarded and then count as synced, so a receipt must be awaited within seconds.
 
 use crate::intake::{IncomingFrame, Intake, Refusal, RefusalClass, RefusalReason};
-use crate::process::quota_refusal;
+use crate::process::refusal_by_rules;
 use crate::{SignalLog, Store, frame_codec, is_sharded};
 use bytes::Bytes;
 use model::envelope::IntakeMetadata;
@@ -90,7 +90,7 @@ impl Store {
         signal_log.map_or(Ok(()), |signal_log| self.check_capacity(signal_log, incoming.source))?;
         let stages = self.0.stages.load();
         let processed = stages.apply(incoming)?;
-        if let Some(refusal) = quota_refusal(&processed.tally, incoming.source, incoming.items, &self.0.telemetry) {
+        if let Some(refusal) = refusal_by_rules(&processed.tally, incoming.source, incoming.items, &self.0.telemetry) {
             return Err(refusal);
         }
         let count = || crate::process::count(&processed.tally, incoming.signal, &self.0.telemetry);

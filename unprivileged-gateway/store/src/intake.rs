@@ -59,6 +59,8 @@ pub enum RefusalReason {
     Slow,
     /// The sender has exceeded a `quota` of `process`.
     Quota,
+    /// A stage with `error_mode: propagate` has failed.
+    StageFailed,
 }
 
 impl RefusalReason {
@@ -78,6 +80,7 @@ impl RefusalReason {
             Self::HandOver => "hand_over",
             Self::Slow => "slow",
             Self::Quota => "quota",
+            Self::StageFailed => "stage_failed",
         }
     }
 }

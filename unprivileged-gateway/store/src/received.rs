@@ -6,7 +6,7 @@
 //! Limitation: if the WAL fills up between two frames of a request, the sender repeats the earlier ones too.
 
 use crate::intake::{IncomingFrame, Refusal};
-use crate::process::{Stages, count, quota_refusal};
+use crate::process::{Stages, count, refusal_by_rules};
 use crate::{AppendResult, Receipt, Store};
 use bytes::Bytes;
 use logs::record::{Record, stored};
@@ -14,7 +14,7 @@ use logs::time::timeline::Timeline;
 use model::envelope::{FileRef, FrameKind, IntakeMetadata};
 use model::signal::Signal;
 use process::lines::{Draft, FileSource};
-use process::{Pairs, StageSignal, Tally};
+use process::{FrameFields, Pairs, StageSignal, Tally};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use telemetry::source::Source;
@@ -44,7 +44,8 @@ impl ReceivedLogs {
 
     /// Applies the stages to records that have the same labels, and keeps the result as a frame.
     pub fn add<'a>(&mut self, labels: Pairs, records: impl IntoIterator<Item = Record<'a>>) {
-        let source = FileSource { is_pods: false, known: &labels, parser: None, is_annotated: false };
+        let frame = FrameFields::of(&self.intake_meta.source, &self.intake_meta);
+        let source = FileSource { frame, has_fields: true, known: &labels, ..FileSource::default() };
         let rules = self.stages.pipeline.for_file(source);
         let mut body = Vec::new();
         let mut items = 0;
@@ -106,7 +107,7 @@ impl ReceivedLogs {
     /// Appends the frames without waiting for their sync, and returns the receipt of the last one, if any. After an
     /// error, another call appends the rest.
     pub fn append(&mut self, store: &Store) -> Result<Option<Receipt>, Refusal> {
-        if let Some(refusal) = quota_refusal(&self.tally, self.source, self.records, store.telemetry()) {
+        if let Some(refusal) = refusal_by_rules(&self.tally, self.source, self.records, store.telemetry()) {
             return Err(refusal);
         }
         while let Some(frame) = self.frames.front() {

@@ -33,10 +33,11 @@ impl Store {
     pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
         let signal_log = self.log_for(signal)?;
         self.check_capacity(signal_log, source)?;
-        let draining = signal_log.draining.load();
+        // A backlog that is handed over is what `intake: false` lets a destination finish.
+        let draining = if source == Source::HandOver { Default::default() } else { signal_log.draining.load_full() };
         let both: Vec<DestinationId>;
         let done = match frame.done {
-            [] => &**draining,
+            [] => &draining[..],
             done => {
                 both = draining.iter().chain(done).cloned().collect();
                 &both

@@ -174,6 +174,23 @@ fn a_backlog_that_is_handed_over_is_not_for_the_destinations_that_only_the_succe
 }
 
 #[test]
+fn a_destination_without_intake_takes_a_backlog_and_no_new_records() {
+    let store = open(&config(&["a"], json!({ "intake": false })));
+    for (sender, source) in [(1, Source::HandOver), (2, Source::Edge)] {
+        let node = wal::NodeId([sender; 16]);
+        let epoch = wal::Epoch { counter: 1, random: 7 };
+        store.begin_relay(Signal::Logs, node, epoch, 0, 0).unwrap();
+        let codec = wal::Codec::Raw;
+        let frame =
+            crate::Relayed { node, epoch, seq: 0, items: 1, codec, raw_len: 1, hops: 1, done: &[], payload: b"x" };
+        assert!(store.relay(Signal::Logs, source, &frame).unwrap());
+    }
+    store_frame(&store, &request(Signal::Logs, vec![0]));
+    let frames = shard(&store, Signal::Logs).log.reader(0).read(usize::MAX).unwrap().frames;
+    assert_eq!(frames.iter().map(|frame| frame.is_done(&id("a"))).collect::<Vec<_>>(), [false, true, true]);
+}
+
+#[test]
 fn an_unconfigured_destination_loses_only_what_no_configured_one_keeps() {
     let store = open(&config(&["a", "gone"], json!({})));
     store.reconfigure(&config(&["a"], json!({})));

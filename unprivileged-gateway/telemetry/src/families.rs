@@ -80,7 +80,24 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     for ((rule, value), count) in telemetry.0.quota_exceeded.lock().iter() {
         exceeded.count(vec![("rule", rule.clone()), ("value", value.clone())], *count);
     }
-    vec![accepted, refused, dropped, processed, unparsed, exceeded]
+    vec![accepted, refused, dropped, processed, of_rules(telemetry), unparsed, exceeded]
+}
+
+fn of_rules(telemetry: &Telemetry) -> Family {
+    let mut family = Family::counter(
+        "bulkhead_process_records",
+        "Records that a stage of `process` has `seen`, `matched`, `changed` (or dropped) and `failed` on.",
+    );
+    for rule in telemetry.rules() {
+        let crate::rules::RuleCounts { seen, matched, changed, failed } = rule.counts;
+        for (outcome, count) in [("seen", seen), ("matched", matched), ("changed", changed), ("failed", failed)] {
+            family.count(
+                vec![("signal", text(rule.signal)), ("rule", rule.name.clone()), ("outcome", text(outcome))],
+                count,
+            );
+        }
+    }
+    family
 }
 
 fn ledger_labels(signal: Signal, destination: &str) -> Labels {

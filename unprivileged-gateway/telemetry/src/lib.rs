@@ -25,6 +25,7 @@ mod memory;
 mod probe;
 mod remote_storage;
 mod remote_storage_families;
+pub mod rules;
 pub mod scrape;
 mod snapshot;
 pub mod source;
@@ -100,6 +101,7 @@ struct Inner {
     processed: Mutex<Processed>,
     /// The records above a quota, by stage and value.
     quota_exceeded: Mutex<BTreeMap<(String, String), u64>>,
+    rules: Mutex<Vec<rules::RuleStats>>,
     parse_failures: Mutex<BTreeMap<(String, &'static str), u64>>,
     damaged: Mutex<BTreeMap<(&'static str, String), u64>>,
     recoveries: Mutex<BTreeMap<&'static str, Duration>>,
@@ -184,6 +186,7 @@ impl Telemetry {
             dropped: Mutex::default(),
             processed: Mutex::default(),
             quota_exceeded: Mutex::default(),
+            rules: Mutex::default(),
             parse_failures: Mutex::default(),
             damaged: Mutex::default(),
             recoveries: Mutex::default(),

@@ -147,6 +147,8 @@ fn populated() -> (Telemetry, StatusSnapshot) {
     };
     let cluster = Some(crate::cluster::ClusterSnapshot::fake());
     telemetry.parse_failed("logs.pods.parse", "format", 3);
+    telemetry.components().set_supervised(vec![api::ComponentStatus { name: "probe".into(), ..Default::default() }]);
+    telemetry.set_rules([("cards", Signal::Logs, "redact")].into_iter());
     let processed = [(Signal::Logs, [("debug-lines".to_owned(), 4)].into())].into();
     (telemetry, StatusSnapshot { logs, destinations, kubernetes, cluster, processed, ..StatusSnapshot::default() })
 }

@@ -19,6 +19,7 @@ import log_events  # noqa: F401
 import loki  # noqa: F401
 import migration  # noqa: F401
 import misconfiguration  # noqa: F401
+import ottl  # noqa: F401
 import prometheus  # noqa: F401
 import push_senders  # noqa: F401
 import pyroscope  # noqa: F401
@@ -39,6 +40,7 @@ VARIABLES = {
     "victorialogs": ["BULKHEAD_VICTORIALOGS_BIN"],
     "jaeger": ["BULKHEAD_JAEGER_BIN"],
     "otelcol": ["BULKHEAD_OTELCOL_BIN"],
+    "otelcol-transform": ["BULKHEAD_OTELCOL_TRANSFORM_BIN"],
     "nginx": ["BULKHEAD_NGINX_BIN"],
     "rsyslog": ["BULKHEAD_RSYSLOG_BIN"],
     "python": ["BULKHEAD_PYTHON_BIN"],

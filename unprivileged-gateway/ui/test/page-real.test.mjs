@@ -51,6 +51,9 @@ async function addresses(child) {
   throw new Error('the gateway exited before it was ready');
 }
 
+const STATEMENTS = ['set(log.body, "<i>hi</i>")', 'set(log.body, ParseJSON(log.body))'];
+const STAGES = [{ name: 'greeting', signal: 'logs', where: { line: '^hello$' }, transform: STATEMENTS }];
+
 before(async () => {
   if (skip) return;
   // The temporary directory is often a tmpfs, which the WAL rejects.
@@ -58,7 +61,10 @@ before(async () => {
   noProbe = await startProbe();
   const gateway = start(
     bin,
-    ['--storage', directory, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'],
+    [
+      ...['--storage', directory, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'],
+      ...['--set', `process=${JSON.stringify(STAGES)}`],
+    ],
     { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(directory, 'run', 'probe.sock') } },
   );
   at = await addresses(gateway);
@@ -303,6 +309,34 @@ test('the rules are tried on pasted lines', { skip }, () =>
       assert.match(second, /^Line 3.*user="ann"$/s);
     },
     'config-sample',
+  ),
+);
+
+test('each statement is shown with its result', { skip }, () =>
+  visit(
+    '#/config',
+    async (page) => {
+      await page.getByText('Try the rules on lines of a log').click();
+      await page.getByLabel('Lines of a log').fill('hello\n');
+      await page.getByText('Show records').click();
+      await page.getByTestId('sample-step').first().waitFor();
+      const [first, second] = await page.getByTestId('sample-step').allInnerTexts();
+      assert.match(first, /log\.body\s+<i>hi<\/i>$/);
+      assert.match(second, /Failed: the string is not a JSON object/);
+    },
+    'config-statements',
+  ),
+);
+
+test('a stage that has matched nothing is marked', { skip }, () =>
+  visit(
+    '#/overview',
+    (page) =>
+      page
+        .getByTestId('rules')
+        .getByRole('row', { name: /greeting.*has matched nothing/ })
+        .waitFor(),
+    'overview-rules',
   ),
 );
 

@@ -308,6 +308,9 @@ pub(super) fn line(record: &LogRecord, received_at: u64) -> Line {
         metadata.push(("event_name".to_owned(), cut(&record.event_name, VALUE_BYTES_MAX)));
     }
     metadata.extend(severity(record, level));
+    let has_severity = record.severity_number != 0 || !record.severity_text.is_empty();
+    let in_text = || logs::level::detect(text(record.body.as_ref(), VALUE_BYTES_MAX).as_bytes());
+    let level = if has_severity { level } else { in_text().unwrap_or(level) };
     let at = [record.time_unix_nano, record.observed_time_unix_nano].into_iter().find(|at| *at != 0);
     Line {
         at: at.unwrap_or(received_at),

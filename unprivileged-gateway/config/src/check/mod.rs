@@ -7,6 +7,7 @@
 mod azure;
 mod checker;
 mod cluster;
+mod conditions;
 mod connection;
 mod edge;
 mod kubernetes;

@@ -3,20 +3,22 @@
 //! An attribute may have any name, so only near misses of `line` and `level` get a warning.
 
 use super::checker::Checker;
+use super::conditions;
 use super::parse::check_in_stage;
 use crate::process::{AboveQuota, KEY_FILE, WITH};
 use crate::suggest::nearest;
 use crate::{Config, Records, Stage};
-use process::{Hasher, StagePipeline};
+use process::{CompileOptions, Hasher, Selector, StageFinding};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum length of a stage's name.
 const NAME_CHARS_MAX: usize = 64;
-/// Names that other tools have for the properties of a span, which stages cannot match.
-const SPAN_PROPERTIES: [&str; 7] =
-    ["status", "status.code", "status_code", "duration", "duration_ms", "kind", "span.kind"];
-const ACTIONS: [&str; 9] = ["parse", "drop", "redact", "set", "delete", "rename", "relabel", "sample", "quota"];
+/// Names that other tools have for the properties of a span, with ours.
+const SPAN_PROPERTIES: [(&str, &str); 4] =
+    [("status.code", "status"), ("status_code", "status"), ("duration_ms", "duration"), ("span.kind", "kind")];
+const ACTIONS: [&str; 10] =
+    ["parse", "drop", "redact", "transform", "set", "delete", "rename", "relabel", "sample", "quota"];
 /// Other common names for the text and the level of a line.
 const OTHER_NAMES: [(&str, &str); 6] = [
     ("body", "line"),
@@ -57,7 +59,13 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
                 checker.error(&path, message, format!("add one of {}", ACTIONS.join(", ")));
             }
             [_] => {
-                check_field_names(&path, stage, is_parsed, checker);
+                let selectors =
+                    [stage.chosen.selector("where"), stage.drop.clone().unwrap_or_default().selector("drop")];
+                for selector in &selectors {
+                    conditions::check_operators(checker, &path, selector);
+                }
+                check_unused_keys(&path, stage, &selectors, checker);
+                check_field_names(&path, stage, &selectors, is_parsed, checker);
                 is_parsed |= stage.parse.is_some();
                 if let Some(parse) = &stage.parse {
                     check_in_stage(parse, &format!("{path}.parse"), checker);
@@ -77,43 +85,58 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
             }
         }
     }
-    for bad in StagePipeline::new(&stages).err().into_iter().flatten() {
-        let (Some(path), Some(stage)) = (places.get(bad.at), stages.get(bad.at)) else { continue };
-        let message = format!("stage `{}`: `{}` {}", stage.name, bad.path, bad.why);
-        checker.error(&format!("{path}.{}", bad.path), message, bad.help);
+    let sources = conditions::sources(config);
+    for StageFinding { at, finding } in
+        process::findings(&stages, CompileOptions { sources: Some(&sources), is_traced: false })
+    {
+        let subject = format!("stage `{}`: `{}`", stages[at].name, finding.key);
+        conditions::report(config, checker, &places[at], &subject, finding);
+    }
+}
+
+/// Warns about keys that do nothing in this stage.
+fn check_unused_keys(path: &str, stage: &Stage, selectors: &[Selector], checker: &mut Checker<'_>) {
+    let mut leaves = selectors.iter().flat_map(Selector::leaves);
+    let has_ottl = stage.transform.is_some() || leaves.any(|leaf| matches!(leaf, Selector::Ottl { .. }));
+    for (key, is_set) in
+        [("context", stage.context.is_some()), ("error_mode", stage.error_mode.is_some() && stage.parse.is_none())]
+    {
+        if is_set && !has_ottl {
+            let message = format!("`{key}` has no effect in stage `{}`, which has no OTTL", stage.name);
+            checker.warning(&format!("{path}.{key}"), message, "remove the key");
+        }
+    }
+    let has_key = |key: &&str| stage.redact.as_ref().is_some_and(|redact| redact.contains_key(*key));
+    for key in [WITH, KEY_FILE].into_iter().filter(has_key).filter(|key| stage.redact_setting(key).is_none()) {
+        let at = format!("{path}.redact.{key}");
+        checker.error(&at, format!("`{at}` must be a string, not a list"), "put the value in quotes");
     }
 }
 
 /// Warns about an attribute name that probably means `line`, `level` or a property of a span. After a parser, a
 /// condition on logs may name any field.
-fn check_field_names(path: &str, stage: &Stage, is_parsed: bool, checker: &mut Checker<'_>) {
-    let all: [(&str, Vec<&String>); 3] = [
-        ("where", stage.chosen.keys().collect()),
-        ("drop", stage.drop.iter().flat_map(BTreeMap::keys).collect()),
-        ("redact", stage.redact.iter().flat_map(BTreeMap::keys).collect()),
-    ];
-    if stage.signal == Records::Traces {
-        let fields = all.iter().flat_map(|(key, fields)| fields.iter().map(move |field| (key, field)));
-        for (key, field) in fields.filter(|(_, field)| SPAN_PROPERTIES.contains(&field.as_str())) {
+fn check_field_names(path: &str, stage: &Stage, selectors: &[Selector], is_parsed: bool, checker: &mut Checker<'_>) {
+    let mut all: Vec<(String, &str)> =
+        selectors.iter().flat_map(Selector::fields).map(|(key, name)| (key.to_owned(), name)).collect();
+    all.extend(stage.redact.iter().flat_map(BTreeMap::keys).map(|name| (format!("redact.{name}"), name.as_str())));
+    for (key, field) in all.iter().filter(|_| stage.signal == Records::Traces) {
+        if let Some((_, ours)) = SPAN_PROPERTIES.iter().find(|(theirs, _)| theirs == field) {
             let message =
                 format!("stage `{}` refers to an attribute named `{field}`, not to the span's own", stage.name);
-            let help = "a stage can match the name and the attributes of a span, such as `url.path`";
-            checker.warning(&format!("{path}.{key}.{field}"), message, help);
+            checker.warning(&format!("{path}.{key}"), message, format!("did you mean `{ours}`?"));
         }
     }
     if stage.signal != Records::Logs {
         return;
     }
-    for (key, fields) in all.into_iter().filter(|(key, _)| !is_parsed || *key == "redact") {
-        for field in fields {
-            let words = ["line", "level"].into_iter().chain(OTHER_NAMES.map(|(theirs, _)| theirs));
-            let near = nearest(field, words);
-            let near =
-                near.map(|near| OTHER_NAMES.iter().find(|(theirs, _)| *theirs == near).map_or(near, |(_, ours)| ours));
-            if let Some(near) = near.filter(|near| near != field && ![WITH, KEY_FILE].contains(&field.as_str())) {
-                let message = format!("stage `{}` refers to an attribute named `{field}`", stage.name);
-                checker.warning(&format!("{path}.{key}.{field}"), message, format!("did you mean `{near}`?"));
-            }
+    for (key, field) in all.into_iter().filter(|(key, _)| !is_parsed || key.starts_with("redact")) {
+        let words = ["line", "level"].into_iter().chain(OTHER_NAMES.map(|(theirs, _)| theirs));
+        let near = nearest(field, words);
+        let near =
+            near.map(|near| OTHER_NAMES.iter().find(|(theirs, _)| *theirs == near).map_or(near, |(_, ours)| ours));
+        if let Some(near) = near.filter(|near| *near != field && ![WITH, KEY_FILE].contains(&field)) {
+            let message = format!("stage `{}` refers to an attribute named `{field}`", stage.name);
+            checker.warning(&format!("{path}.{key}"), message, format!("did you mean `{near}`?"));
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Validates the keys `where`, `release_ignores` and `tenant` of destinations.
 
 use super::checker::Checker;
+use super::conditions;
 use crate::{Auth, Config, DestinationKind, DestinationRef, Tenant, TenantChoice};
 use model::signal::Signal;
 use model::tenant;
+use process::Selector;
 use process::route::{self, Route, RouteSettings, SENDER_TENANT};
 use std::time::Duration;
 
@@ -16,17 +18,14 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
         .receivers()
         .into_iter()
         .find(|receiver| receiver.tenant_header.is_some() || matches!(receiver.access.auth, Auth::TenantTokens(_)));
+    is_sender_tenant_used |= config.process.iter().any(|stage| stage.chosen.has_key(SENDER_TENANT));
     for (name, to) in config.send.all() {
         let path = format!("send.{}.{name}", to.kind());
         check_tenant(checker, &path, to);
         check_release(config, checker, &path, to);
         is_sender_tenant_used |= to.kind() == DestinationKind::Edge;
         let Some(settings) = to.routing().route() else { continue };
-        let mut errors = to.signals().iter().filter_map(|signal| Route::new(&settings, *signal).err());
-        for error in errors.next().into_iter().flatten() {
-            let at = format!("{path}.{}", error.path);
-            checker.error(&at, format!("`{at}` {}", error.why), error.help);
-        }
+        check_conditions(config, checker, &path, to, &settings);
         for (key, field) in fields(&settings) {
             let at = format!("{path}.{key}");
             if !to.signals().iter().any(|signal| route::has_field(*signal, field)) {
@@ -48,14 +47,45 @@ pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     }
 }
 
+fn selectors(settings: &RouteSettings) -> impl Iterator<Item = &Selector> {
+    [&settings.selector].into_iter().chain(settings.tenant_rules.iter().map(|(selector, _)| selector))
+}
+
+fn check_conditions(
+    config: &Config,
+    checker: &mut Checker<'_>,
+    path: &str,
+    to: DestinationRef<'_>,
+    settings: &RouteSettings,
+) {
+    // Records of other gateways keep the names of their sources.
+    let sources = config.receive.edge.is_none().then(|| conditions::sources(config));
+    let mut reported = Vec::new();
+    for finding in to.signals().iter().flat_map(|signal| Route::findings(settings, *signal, sources.as_deref())) {
+        if !reported.contains(&finding.key) {
+            reported.push(finding.key.clone());
+            conditions::report(config, checker, path, &format!("`{path}.{}`", finding.key), finding);
+        }
+    }
+    for selector in selectors(settings) {
+        conditions::check_operators(checker, path, selector);
+    }
+    for leaf in selectors(settings).flat_map(Selector::leaves) {
+        if let Selector::Ottl { key, .. } = leaf
+            && !to.signals().iter().any(|signal| route::applies_to(*signal, leaf))
+        {
+            let at = format!("{path}.{key}");
+            let help = "use `log` for logs, `span` for traces, `metric` or `datapoint` for metrics, or `resource`";
+            checker.error(&at, format!("`{at}` has a path that the records of `{path}` do not have"), help);
+        }
+    }
+}
+
 /// Returns the key and the name of each field that the settings read.
 fn fields(settings: &RouteSettings) -> Vec<(String, &str)> {
-    let selector = settings.selector.iter().map(|(name, _)| (format!("where.{name}"), name.as_str()));
-    let rules = settings.tenant_rules.iter().enumerate().flat_map(|(at, (conditions, _))| {
-        conditions.iter().map(move |(name, _)| (format!("tenant.rules.{at}.where.{name}"), name.as_str()))
-    });
+    let conditions = selectors(settings).flat_map(Selector::fields).map(|(key, name)| (key.to_owned(), name));
     let from = settings.tenant_fields.iter().enumerate().map(|(at, name)| (format!("tenant.from.{at}"), name.as_str()));
-    selector.chain(rules).chain(from).collect()
+    conditions.chain(from).collect()
 }
 
 fn check_release(config: &Config, checker: &mut Checker<'_>, path: &str, to: DestinationRef<'_>) {
@@ -71,7 +101,7 @@ fn check_release(config: &Config, checker: &mut Checker<'_>, path: &str, to: Des
         return checker.error(&at, message, "remove the key");
     }
     let (known, unknown): (Vec<_>, Vec<_>) =
-        common.release_ignores.iter().enumerate().partition(|(_, field)| common.selector.contains_key(*field));
+        common.release_ignores.iter().enumerate().partition(|(_, field)| common.selector.has_key(field));
     for (number, field) in unknown {
         let message = format!("`{at}` names `{field}`, but `{path}.where` has no condition on that field");
         checker.error(&format!("{at}.{number}"), message, "list only fields of `where`, spelt as they are there");

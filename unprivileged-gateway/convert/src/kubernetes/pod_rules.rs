@@ -151,7 +151,7 @@ pub(super) fn delete(conversion: &mut Conversion, temporary: BTreeSet<String>) {
     if !temporary.is_empty() {
         let part = SourceSection { id: "process", at: Position::default(), body: &Body::default() };
         let scope = of_pod_files(conversion);
-        put(conversion, part, "temporary-labels", "logs", &scope, &Action::Delete(Vec::from_iter(temporary)));
+        put(conversion, part, "temporary-labels", "logs", &scope, &Action::DeleteOfSource(Vec::from_iter(temporary)));
     }
 }
 

@@ -107,5 +107,5 @@ pub(crate) fn write(conversion: &mut Conversion) {
         }
     }
     let part = SourceSection { id: "process", at: Default::default(), body: &Body::default() };
-    put(conversion, part, "source-label", "logs", &Tests::new(), &Action::Delete(vec![MARKER.to_owned()]));
+    put(conversion, part, "source-label", "logs", &Tests::new(), &Action::DeleteOfSource(vec![MARKER.to_owned()]));
 }

@@ -1,12 +1,13 @@
 //! Converts the stages of Alloy and Promtail that extract fields from a line, use such fields, or join lines.
 //!
-//! Limitations: an expression of `json` must be a plain path, and a `template` must be a constant, a copy or a change
-//! of case.
+//! Limitations: an expression of `json` must be a plain path, and a `template` must be a constant, a copy, a change
+//! of case or a choice among constants.
 
+use super::choice::{self, Branch};
 use super::lines::{StageContext, label, report_changed_line};
 use super::parser::{Format, Role, groups};
 use super::pipeline::{Field, ValueOrigin, stored};
-use super::{Action, is_identifier, layouts};
+use super::{Action, Test, exactly, is_identifier, layouts};
 use crate::conversion::{Conversion, SourceSection};
 use crate::log_sources::Kind;
 use crate::tenants;
@@ -20,6 +21,8 @@ pub(super) enum Extracted {
     /// A field in another case, with the relabelling action that produces it.
     Recased(Field, &'static str),
     Constant(String),
+    /// One of several constants, which the values of fields choose.
+    Chosen(Vec<Branch<Field>>, String),
     /// The text that a container runtime wrapped, which is the line.
     Line,
     /// The time that a container runtime recorded, which is the time of the line.
@@ -177,7 +180,7 @@ fn parse(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, conte
         field.push(ValueOrigin { parser, path });
         context.extracted.insert(name.clone(), Extracted::Field(field));
         if are_labels {
-            make_label(conversion, context, &name, &name)?;
+            make_label(conversion, part, context, &name, &name)?;
         }
     }
     if conversion.flag(part, "drop_malformed") == Some(true) {
@@ -202,9 +205,7 @@ fn json_path(expression: &str) -> Option<String> {
         keys.push(key);
         rest = after.strip_prefix('.').or(Some(after).filter(|after| after.is_empty() || after.starts_with('[')))?;
     }
-    // A key with a dot is found only at the top level.
-    let is_ambiguous = keys.len() > 1 && keys.iter().any(|key| key.contains('.'));
-    Some(keys.join(".")).filter(|path| !path.is_empty() && !is_ambiguous)
+    Some(keys.join(".")).filter(|path| !path.is_empty())
 }
 
 /// Converts `labels` and `structured_metadata`, of which each entry succeeds or fails alone.
@@ -214,7 +215,7 @@ fn store(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, conte
     for (name, from) in pairs(conversion, if is_nested { part.below("values") } else { Some(part) }) {
         let (what, done) = match kind {
             "labels" if name == tenants::LABEL => ("label", choose_tenant(conversion, part, context, &from)),
-            "labels" => ("label", make_label(conversion, context, &name, &from)),
+            "labels" => ("label", make_label(conversion, part, context, &name, &from)),
             _ => ("structured metadata", make_metadata(conversion, context, &name, &from)),
         };
         if let Err(why) = done {
@@ -224,9 +225,18 @@ fn store(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str, conte
     Ok(())
 }
 
-fn make_label(conversion: &mut Conversion, context: &mut StageContext, name: &str, from: &str) -> Done {
+fn make_label(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    context: &mut StageContext,
+    name: &str,
+    from: &str,
+) -> Done {
     let (field, case) = match extracted(conversion, context, from)? {
         Extracted::Constant(text) => return context.pipeline.set(conversion, name, Text::from(text)),
+        Extracted::Chosen(branches, default) => {
+            return choose_label(conversion, part, context, name, branches, default);
+        }
         Extracted::Field(field) => (field, None),
         Extracted::Recased(field, action) => (field, Some(action)),
         _ => return Err(format!("`{from}` is not a field in the gateway")),
@@ -241,6 +251,37 @@ fn make_label(conversion: &mut Conversion, context: &mut StageContext, name: &st
     }
     if let Some(action) = case {
         context.pipeline.act(Action::Recase(name.to_owned(), action));
+    }
+    Ok(())
+}
+
+/// Sets the label to the default, and then to the result of each branch that holds. The first branch comes last.
+fn choose_label(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    context: &mut StageContext,
+    name: &str,
+    branches: Vec<Branch<Field>>,
+    default: String,
+) -> Done {
+    let pipeline = &mut context.pipeline;
+    let mut results = Vec::new();
+    for Branch { field, values, result } in branches.into_iter().rev() {
+        let regex = values.iter().map(|value| exactly(value)).collect::<Vec<_>>().join("|");
+        let test = pipeline.test(conversion, part, &field, Test::new(name, regex))?;
+        if test.field == name {
+            return Err("its template reads the label that it changes".to_owned());
+        }
+        results.push((test, result));
+    }
+    if !default.is_empty() {
+        pipeline.set(conversion, name, Text::from(default))?;
+    }
+    for (test, result) in results {
+        pipeline.chosen.push(test);
+        let done = pipeline.set(conversion, name, Text::from(result));
+        pipeline.chosen.pop();
+        done?;
     }
     Ok(())
 }
@@ -345,8 +386,15 @@ fn multiline(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut
 fn template(conversion: &mut Conversion, part: SourceSection<'_>, context: &mut StageContext) -> Done {
     let name = source(conversion, part).ok_or("it has no source")?;
     let text = conversion.plain(part, "template").filter(|text| !text.is_empty()).ok_or("it has no template")?;
-    let unsupported = || format!("it is not a constant, a copy or a change of case, so `{name}` is not changed");
-    let value = if text.contains("{{") {
+    let unsupported =
+        || format!("it is not a constant, a copy, a change of case or a simple choice, so `{name}` is not changed");
+    let value = if let Some((branches, default)) = choice::read(&text) {
+        let resolved = |Branch { field: from, values, result }: Branch<&str>| {
+            let field = field(conversion, context, if from == "Value" { &name } else { from })?;
+            Ok(Branch { field: field.ok_or_else(unsupported)?, values, result })
+        };
+        Extracted::Chosen(branches.into_iter().map(resolved).collect::<Result<_, String>>()?, default.to_owned())
+    } else if text.contains("{{") {
         let inner = text.strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}")).ok_or_else(unsupported)?;
         let (from, function) = match inner.trim_matches('-').split_whitespace().collect::<Vec<_>>()[..] {
             [from] => (from, None),
@@ -383,7 +431,7 @@ mod tests {
             (r#""@timestamp""#, Some("@timestamp")),
             (r#""log.level""#, Some("log.level")),
             (r#"items[0]."user-id""#, Some("items.0.user-id")),
-            (r#"a."b.c""#, None),
+            (r#"a."b.c""#, Some("a.b.c")),
             ("items[-1]", None),
             ("items[*].id", None),
             ("a || b", None),

@@ -3,6 +3,7 @@
 //! The order is kept. Our expressions match whole labels, so theirs are rewritten ([`within`]); a step without an exact
 //! equivalent is reported.
 
+mod choice;
 mod fields;
 pub(crate) mod layouts;
 pub(crate) mod lines;
@@ -70,7 +71,14 @@ pub(crate) enum Action {
         hash: bool,
     },
     Set(String, Text),
+    /// The labels that are removed. The line stays as it is.
     Delete(Vec<String>),
+    /// The labels of the source that are removed. This costs nothing for each line.
+    DeleteOfSource(Vec<String>),
+    /// The keys of a stage with OTTL, from `context` on.
+    Ottl(Map),
+    /// The name of some metadata, and the label whose value it gets where it is missing.
+    Default(String, String),
     /// The old name and the new one.
     Rename(String, String),
     /// The percentage that is kept.
@@ -117,15 +125,27 @@ pub(crate) fn put(
             inner.put(name, Yaml::Text(value.clone()));
             ("set", inner.into())
         }
-        Action::Delete(names) => ("delete", Yaml::List(names.iter().map(|name| Yaml::text(name.as_str())).collect())),
+        Action::DeleteOfSource(names) => {
+            ("delete", Yaml::List(names.iter().map(|name| Yaml::text(name.as_str())).collect()))
+        }
+        Action::Ottl(_) => ("", Yaml::List(Vec::new())),
+        Action::Default(name, label) => {
+            let path = format!("log.attributes[\"{name}\"]");
+            let statement = format!("set({path}, resource.attributes[\"{label}\"]) where {path} == nil");
+            ("transform", Yaml::List(vec![Yaml::text(statement)]))
+        }
         Action::Rename(old, new) => {
             inner.put(old, Yaml::text(new.as_str()));
             ("rename", inner.into())
         }
         Action::Sample(share) => ("sample", Yaml::word(share)),
-        Action::Keep(names) => {
-            inner.put("action", Yaml::word("labelkeep"));
-            inner.put("regex", Yaml::text(names.iter().map(|name| exactly(name)).collect::<Vec<_>>().join("|")));
+        Action::Keep(names) | Action::Delete(names) => {
+            let is_keep = matches!(action, Action::Keep(_));
+            inner.put("action", Yaml::word(if is_keep { "labelkeep" } else { "labeldrop" }));
+            let as_label = |name: &String| name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+            let names: Vec<String> =
+                names.iter().map(|name| if is_keep { exactly(name) } else { as_label(name) }).collect();
+            inner.put("regex", Yaml::text(names.join("|")));
             ("relabel", Yaml::List(vec![inner.into()]))
         }
         Action::Recase(name, action) => {
@@ -151,7 +171,10 @@ pub(crate) fn put(
     if !here.is_empty() {
         out.put("where", here);
     }
-    out.put(key, value);
+    match action {
+        Action::Ottl(keys) => out.add(keys),
+        _ => out.put(key, value),
+    }
     conversion.out.extend("process", vec![out.into()]);
     conversion.kept(part, &format!("process ({name})"));
     true
@@ -215,7 +238,23 @@ pub(crate) fn may_change(stage: &Map, name: &str) -> bool {
         || name == "line" && has(&["parse"])
         || stage.map(&["rename"]).is_some_and(is_new_name)
         || matches!(stage.get("delete"), Some(Yaml::List(names)) if names.contains(&Yaml::text(name)))
+        || stage
+            .get("transform")
+            .is_some_and(|all| edits(all, &if name == "line" { "body".into() } else { format!("\"{name}\"") }))
         || name != "line" && crate::relabel::may_write(stage.get("relabel"), name)
+}
+
+/// Returns whether one of the statements has this text in its first argument, or in that of `delete_key` in its second.
+fn edits(statements: &Yaml, target: &str) -> bool {
+    match statements {
+        Yaml::List(items) => items.iter().any(|item| edits(item, target)),
+        Yaml::Map(group) => group.get("statements").is_some_and(|inner| edits(inner, target)),
+        Yaml::Text(text) => {
+            let arguments = if text.opening().starts_with("delete_key") { 2 } else { 1 };
+            text.opening().split(',').take(arguments).any(|argument| argument.contains(target))
+        }
+        Yaml::Word(_) => false,
+    }
 }
 
 /// Combines the negated tests of each field, because a stage has one condition for a field.

@@ -1,19 +1,8 @@
-//! The supported subset of OTTL, the language of `filter` and `transform`.
+//! Reads simple conditions of OTTL as tests of fields, so that they can be negated and compared for routes.
 //!
-//! It covers `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`, `set`, `delete_key` and `replace_pattern`. A
-//! statement is either converted completely or reported.
+//! It covers `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and` and `or`.
 
 use super::{Test, Tests, exactly, within};
-
-#[derive(Debug, PartialEq)]
-pub(super) enum Statement {
-    Set(String, String),
-    /// The new name of a metric or a span.
-    Name(String),
-    Delete(String),
-    /// The field, the expression and the replacement.
-    Replace(String, String, String),
-}
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Token {
@@ -64,43 +53,6 @@ pub(crate) fn conditions(text: &str) -> Option<Vec<Tests>> {
         part.split(|token| *token == Token::Word("and".to_owned())).map(test).collect::<Option<Tests>>()
     };
     tokens.split(|token| *token == Token::Word("or".to_owned())).map(one).collect()
-}
-
-/// Parses a statement and its conditions. Returns `None` outside the supported subset.
-pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
-    use Token::{Sign, Text, Word};
-    let all = tokens(text)?;
-    let at = all.iter().position(|token| *token == Word("where".to_owned())).unwrap_or(all.len());
-    let (words, condition) = all.split_at(at);
-    let tests = match condition {
-        [] => Tests::new(),
-        [_, rest @ ..] => rest.split(|token| *token == Word("and".to_owned())).map(test).collect::<Option<_>>()?,
-    };
-    let [Word(verb), Sign("("), inner @ .., Sign(")")] = words else { return None };
-    let comma = inner.iter().rposition(|token| *token == Sign(","))?;
-    let target = &inner[..comma];
-    let value = &inner[comma + 1..];
-    let done = match (verb.as_str(), target, value) {
-        ("set", target, [Text(value) | Word(value)]) if field(target).is_some_and(|name| !is_own(&name)) => {
-            // A word without quotes is a number, a boolean, or a path whose value is copied.
-            let is_value = value.parse::<f64>().is_ok() || matches!(value.as_str(), "true" | "false");
-            if !matches!(inner.last(), Some(Text(_))) && !is_value {
-                return None;
-            }
-            Statement::Set(field(target)?, value.clone())
-        }
-        ("set", target, [Text(name)]) if field(target).as_deref() == Some("name") && !name.contains('$') => {
-            Statement::Name(name.clone())
-        }
-        ("delete_key", [Word(map)], [Text(name)]) if map.ends_with("attributes") => Statement::Delete(name.clone()),
-        ("replace_pattern", [target @ .., Sign(","), Text(regex)], [Text(with)]) => Statement::Replace(
-            field(target).filter(|name| !["name", "with", "key_file"].contains(&name.as_str()))?,
-            regex.clone(),
-            with.clone(),
-        ),
-        _ => return None,
-    };
-    Some((done, tests))
 }
 
 /// Returns whether a field is built in, and not an attribute.
@@ -173,24 +125,5 @@ mod tests {
         for (text, wanted) in &all {
             assert_eq!(shown(text).as_deref(), *wanted, "{text}");
         }
-    }
-
-    #[test]
-    fn statements_set_or_delete_an_attribute_or_are_refused() {
-        let set = |name: &str, value: &str| Some(Statement::Set(name.to_owned(), value.to_owned()));
-        let all = [
-            (r#"set(attributes["a"], "b")"#, set("a", "b")),
-            (r#"set(resource.attributes["n"], 5) where name == "x""#, set("n", "5")),
-            (r#"delete_key(attributes, "a")"#, Some(Statement::Delete("a".to_owned()))),
-            (r#"set(attributes["a"], attributes["b"])"#, None),
-            (r#"set(attributes["a"], name)"#, None),
-            (r#"set(name, "b")"#, Some(Statement::Name("b".to_owned()))),
-            (r#"delete_key(cache, "a")"#, None),
-            (r#"limit(attributes, 10, [])"#, None),
-        ];
-        for (text, wanted) in all {
-            assert_eq!(statement(text).map(|(done, _)| done), wanted, "{text}");
-        }
-        assert_eq!(statement(r#"set(attributes["a"], 1) where name == "x""#).map(|(_, tests)| tests.len()), Some(1));
     }
 }

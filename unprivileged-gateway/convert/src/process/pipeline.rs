@@ -342,11 +342,22 @@ impl Pipeline {
             return Err(format!("its value is either the field `{name}` or the field `{}`", other.path));
         }
         let is_reserved = RESERVED.contains(&name.as_str());
-        let is_label = self.labels.contains(&name);
         let own_label = (Role::Label(name.clone()), name.clone());
         let mut parsers = field.iter().filter_map(|origin| self.steps[origin.parser?].parser());
-        if parsers.any(|parser| is_reserved || is_label && !parser.roles.contains(&own_label)) {
-            return self.alias(field).ok_or(format!("in `process`, `{name}` does not mean the field of that name"));
+        let is_hidden = is_reserved && parsers.clone().next().is_some();
+        let may_be_hidden = parsers.any(|parser| !parser.roles.contains(&own_label));
+        let is_label = may_be_hidden && self.labels.contains(&name);
+        // The labels of a push are the sender's choice.
+        let may_be_label = is_label || may_be_hidden && self.sources.has(Kind::Push) && is_identifier(&name);
+        if let Some(alias) = (is_hidden || may_be_label).then(|| self.alias(field)).flatten() {
+            // The old programs begin their extracted values with the labels.
+            if may_be_label {
+                self.act(Action::Default(alias.clone(), name));
+            }
+            return Ok(alias);
+        }
+        if is_hidden || is_label {
+            return Err(format!("in `process`, `{name}` does not mean the field of that name"));
         }
         for origin in field {
             if let Some(parser) = self.parser_mut(origin.parser) {

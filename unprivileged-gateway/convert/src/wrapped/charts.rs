@@ -9,7 +9,7 @@ use crate::conversion::as_text;
 use crate::report::ItemStatus;
 use crate::source::Position;
 use crate::value::{Body, Node, Setting, Text, Value};
-use crate::yaml_input::{self, bare};
+use crate::yaml_input::{self, exact};
 use std::collections::BTreeSet;
 
 /// The maximum nesting of umbrella charts.
@@ -120,7 +120,7 @@ impl Search<'_> {
             };
             let start = Position { file: self.files.embed(content.at, text(content).unwrap_or_default()), byte: 0 };
             if super::is_yaml(self.files.text(start.file)) {
-                let mut found = Found::new(Program::Agent, "values", start, self.settings(content, bare)?, Some(at));
+                let mut found = Found::new(Program::Agent, "values", start, self.settings(content, exact)?, Some(at));
                 found.notes = rest("values", Some(values), &[key]);
                 found.notes.extend(rest(key, find(values, key).and_then(Setting::body), &["configMap"]));
                 found
@@ -173,7 +173,7 @@ impl Search<'_> {
 
     /// Parses defaults, whose settings are reported at `at`.
     fn implied(&mut self, at: Position, text: &str) -> Searched<Body> {
-        yaml_input::parse(text, self.files.imply(at, text), bare)
+        yaml_input::parse(text, self.files.imply(at, text), exact)
     }
 
     fn collector(&mut self, at: Position, values: &Body) -> Searched<Found> {
@@ -244,13 +244,13 @@ impl Search<'_> {
         let is_layout =
             |file: &str| file.lines().all(|it| it.contains("{{") || it.trim().is_empty() || it.ends_with(':'));
         if let Some(file) = config.peek("file").filter(|file| !text(file).is_some_and(is_layout)) {
-            let body = self.settings(file, bare)?;
+            let body = self.settings(file, exact)?;
             return Ok(Found { notes, ..Found::new(Program::Promtail, "values", file.at, body, Some(at)) });
         }
         let mut body = Body(remove(&mut config, "clients").into_iter().collect());
         if let Some(url) = remove(&mut config, "lokiAddress") {
             let mut client = find(&config, "snippets/extraClientConfigs")
-                .map_or(Ok(Body::default()), |more| self.settings(more, bare))?;
+                .map_or(Ok(Body::default()), |more| self.settings(more, exact))?;
             client.0.push(entry("url", url.at, url.value));
             body = Body(vec![entry("client", url.at, Value::Map(client))]);
         }
@@ -272,7 +272,7 @@ impl Search<'_> {
         }
         body.0.push(entry("scrape_configs", start, Value::List(jobs)));
         if let Some(limits) = snippets.peek("extraLimitsConfig").filter(|limits| !is_unset(&limits.value)) {
-            body.0.push(entry("limits_config", limits.at, Value::Map(self.settings(limits, bare)?)));
+            body.0.push(entry("limits_config", limits.at, Value::Map(self.settings(limits, exact)?)));
         }
         if let Some(label) = snippets.peek("addScrapeJobLabel").filter(|label| !is_unset(&label.value)) {
             notes.push(note(ItemStatus::Lost, label.at, "values", "the label `scrape_job` may be missing", RENDER));
@@ -283,7 +283,7 @@ impl Search<'_> {
     /// Parses a file that is a list of jobs.
     fn jobs(&self, file: usize) -> Searched<Vec<Node>> {
         let all =
-            yaml_input::documents(self.files.text(file), file, bare).map_err(|error| with_hint(self.files, error))?;
+            yaml_input::documents(self.files.text(file), file, exact).map_err(|error| with_hint(self.files, error))?;
         let jobs = |node: Node| if let Value::List(jobs) = node.value { jobs } else { vec![node] };
         Ok(all.into_iter().flat_map(jobs).collect())
     }

@@ -10,7 +10,7 @@ mod tree;
 use crate::report::ItemStatus;
 use crate::source::{Files, Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Value};
-use crate::yaml_input::{self, bare, typed};
+use crate::yaml_input::{self, exact, typed};
 use base64::Engine;
 pub(crate) use tree::{find, is_unset, list, merge, remove};
 use tree::{items, text};
@@ -220,7 +220,7 @@ impl Search<'_> {
                 _ if has(&["kind"]) && has(&["apiVersion"]) => self.object(*at, body)?,
                 Some(program) => {
                     let program = self.named.filter(|_| program != Program::Agent).unwrap_or(program);
-                    let body = yaml_input::parse(self.files.text(file), file, bare)?;
+                    let body = yaml_input::parse(self.files.text(file), file, exact)?;
                     self.found.push(Found::new(program, &name, start, body, None));
                 }
                 None => drop(self.chart(*at, body, 0)?),
@@ -233,7 +233,7 @@ impl Search<'_> {
         let error = match (unsuitable, self.named) {
             (Some((at, (_, what, help))), _) => SyntaxError::new(at, format!("this file has {what}"), *help),
             (None, Some(program)) if is_single && !is_object => {
-                let body = yaml_input::parse(self.files.text(file), file, bare)?;
+                let body = yaml_input::parse(self.files.text(file), file, exact)?;
                 self.found.push(Found::new(program, &name, start, body, None));
                 return Ok(());
             }
@@ -277,7 +277,7 @@ impl Search<'_> {
             }
             ("ConfigMap" | "Secret", _) => self.data(at, &id, object, kind == "Secret")?,
             ("OpenTelemetryCollector", Some(config)) => {
-                let mut found = Found::new(Program::Otelcol, &id, config.at, self.settings(config, bare)?, Some(at));
+                let mut found = Found::new(Program::Otelcol, &id, config.at, self.settings(config, exact)?, Some(at));
                 charts::listen_on_all_addresses(&mut found.body, config.at);
                 found.notes = rest(&id, find(object, "spec").and_then(Setting::body), &["config"]);
                 self.found.push(found);
@@ -324,7 +324,7 @@ impl Search<'_> {
                 let file = self.files.embed(entry.at, &content);
                 let has_line =
                     |starts: &[&str]| content.lines().any(|line| starts.iter().any(|it| line.starts_with(it)));
-                let found = match yaml_input::parse(&content, file, bare) {
+                let found = match yaml_input::parse(&content, file, exact) {
                     _ if [".alloy", ".river"].iter().any(|end| entry.name.ends_with(end)) => {
                         Some((Program::Alloy, Body::default()))
                     }

@@ -73,10 +73,8 @@ gateway:
       # otelcol.processor.attributes.hints
       - name: hints
         signal: logs
-        where:
-          loki.resource.labels: ""
-        set:
-          loki.resource.labels: "service.name, k8s.namespace.name, k8s.pod.name, k8s.container.name"
+        transform:
+          - "set(log.attributes[\"loki.resource.labels\"], \"service.name, k8s.namespace.name, k8s.pod.name, k8s.container.name\") where log.attributes[\"loki.resource.labels\"] == nil"
     send:
       loki:
         # loki.write.default

@@ -71,43 +71,27 @@ process:
   # otelcol.processor.filter.noise
   - name: noise
     signal: traces
+    context: span
     drop:
-      http.route: /healthz
-  # otelcol.processor.filter.noise
-  - name: noise-2
-    signal: traces
-    drop:
-      name: "poll.*"
-      service.name: worker
+      - "attributes[\"http.route\"] == \"/healthz\""
+      - "IsMatch(name, \"^poll\") and resource.attributes[\"service.name\"] == \"worker\""
+      - "kind == 3"
   # otelcol.processor.attributes.tidy
   - name: tidy
     signal: traces
-    where:
-      deployment.environment: ""
-    set:
-      deployment.environment: prod
-  # otelcol.processor.attributes.tidy
-  - name: tidy-2
-    signal: traces
-    delete: [ http.request.header.cookie ]
-  # otelcol.processor.attributes.tidy
-  - name: tidy-3
-    signal: traces
-    redact:
-      enduser.id: ".+"
-      with: hash
-      key_file: /etc/bulkhead/secrets/process-key
+    transform:
+      - "set(span.attributes[\"deployment.environment\"], \"prod\") where span.attributes[\"deployment.environment\"] == nil"
+      - "delete_key(span.attributes, \"http.request.header.cookie\")"
+      - "set(span.attributes[\"enduser.id\"], SHA256(String(span.attributes[\"enduser.id\"]))) where span.attributes[\"enduser.id\"] != nil"
   # otelcol.processor.transform.names
   - name: names
     signal: traces
-    where:
-      service.name: shop
-    set:
-      team: checkout
-  # otelcol.processor.transform.names
-  - name: names-2
-    signal: traces
-    delete: [ process.command_args ]
+    transform:
+      - context: resource
+        statements:
+          - "set(attributes[\"team\"], \"checkout\") where attributes[\"service.name\"] == \"shop\""
+          - "delete_key(attributes, \"process.command_args\")"
+          - "truncate_all(attributes, 4096)"
   # otelcol.processor.probabilistic_sampler.some
   - name: some-2
     signal: traces
@@ -169,7 +153,9 @@ process:
   # loki.process.pods
   - name: pods-9
     signal: logs
-    delete: [ filename ]
+    relabel:
+      - action: labeldrop
+        regex: filename
 
 send:
   loki:

@@ -97,9 +97,14 @@ fn conditions_of_a_group_of_statements_apply_to_each() {
         let statements = r#"statements: [ 'set(attributes["a"], "b")' ]"#;
         collector(OTLP, &format!("transform: {{ log_statements: [ {{ {settings}, {statements} }} ] }}"), OUT, "")
     };
-    check(&group(r#"conditions: [ 'attributes["x"] == "y"' ]"#), &["where: x: y set: a: b"], &[]);
-    for settings in ["conditions: [ 'severity_number > 9' ]", "context: scope"] {
-        assert!(!check(&group(settings), &[], &["some statements"]).contains("process"));
+    check(
+        &group(r#"conditions: [ 'attributes["x"] == "y"' ]"#),
+        &[r"[ attributes[\x\] == \y\ ] statements: [ set("],
+        &[],
+    );
+    check(&group("context: scope"), &["- context: scope statements:"], &[]);
+    for settings in ["conditions: [ 'UserAgent(body) != nil' ]", "context: profile"] {
+        assert!(!check(&group(settings), &[], &["a statement for logs is not supported"]).contains("process"));
     }
 }
 

@@ -60,7 +60,7 @@ fn each_target_of_the_blackbox_exporter_becomes_a_job() {
 fn another_receiver_sends_to_the_gateway_and_passes_its_processors() {
     let hide = "attributes: { actions: [ { key: a, action: delete } ] }";
     let kafka = collector("kafka: { auth: { password: hunter2 } }", hide, OUT, "");
-    check(&kafka, &["receive: otlp: {}", "delete: [ a ]"], &["`kafka` is not built in"]);
+    check(&kafka, &["receive: otlp: {}", r"delete_key(log.attributes, \a\)"], &["`kafka` is not built in"]);
     let file = "endpoint: \"http://127.0.0.1:4318\" service: pipelines: logs/to-bulkhead: receivers: [ kafka ] \
         exporters: [ otlphttp/bulkhead ]";
     assert_in(&report(&kafka), &[file, "otelcol-contrib --config OLD_FILE"]);

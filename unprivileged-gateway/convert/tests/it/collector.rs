@@ -30,25 +30,31 @@ fn each_address_of_a_signal_gets_a_destination() {
 }
 
 #[test]
-fn an_attribute_is_copied_unless_it_is_its_own_source() {
+fn an_action_changes_the_level_of_its_processor_and_keeps_the_type_of_its_value() {
     let with = |action: &str| collector(OTLP, &format!("attributes: {{ actions: [ {{ {action} }} ] }}"), OUT, "");
-    assert!(!check(&with("key: a.b, from_attribute: a.b, action: upsert"), &[], &[]).contains("process"));
-    let copy = "where: c: relabel: - source_labels: [ a_b ] regex: (.+) target_label: c";
-    let result = check(&with("key: c, from_attribute: a.b, action: insert"), &[], &[]);
-    assert_in(&result.replace("  ", " "), &[copy]);
-    check(&with("key: c.d, from_attribute: a, action: insert"), &[], &["`c.d` is not changed"]);
+    let table = [
+        ("key: c, from_attribute: a.b, action: insert", r"set(log.attributes[\c\], log.attributes[\a.b\]) where"),
+        ("key: shard, value: 3, action: upsert", r"set(log.attributes[\shard\], 3)"),
+        ("key: shard, value: '3', action: upsert", r"set(log.attributes[\shard\], \3\)"),
+        ("key: audited, value: true, action: upsert", r"set(log.attributes[\audited\], true)"),
+    ];
+    for (action, statement) in table {
+        check(&with(action), &[statement], &[]);
+    }
+    let of_resource = collector(OTLP, "resource: { attributes: [ { key: a, action: delete } ] }", OUT, "");
+    check(&of_resource, &[r"delete_key(resource.attributes, \a\)"], &[]);
 }
 
 #[test]
-fn a_statement_renames_a_metric_but_not_a_span() {
+fn a_statement_is_copied_with_the_dollars_that_the_collector_reads() {
     let with = |signal: &str| {
         let statement = r#"'set(name, "b$$") where name == "a"'"#;
         let transform = format!("transform: {{ {signal}_statements: [ {{ statements: [ {statement} ] }} ] }}");
         collector(OTLP, &transform, OUT, "").replace("logs:", &format!("{signal}s:"))
     };
-    check(&with("metric").replace("$$", ""), &["where: name: a relabel: - target_label: __name__ replacement: b"], &[]);
-    check(&with("metric"), &[], &["a statement that renames metrics"]);
-    check(&with("trace").replace("$$", ""), &[], &["some statements"]);
+    for signal in ["metric", "trace"] {
+        check(&with(signal), &[r"transform: [ set(name, \b$\) where name == \a\ ]"], &[]);
+    }
 }
 
 #[test]
@@ -66,7 +72,11 @@ fn hints_for_loki_are_set_like_other_attributes() {
         action {\nkey = \"loki.attribute.labels\"\nvalue = \"team\"\naction = \"upsert\"\n}\n\
         output { logs = [otelcol.exporter.loki.l.input] }\n}\n\
         otelcol.exporter.loki \"l\" { forward_to = [loki.write.l.receiver] }\n";
-    check(&format!("{text}{LOKI}"), &["set: loki.attribute.labels: team", "line: alloy_json"], &[]);
+    check(
+        &format!("{text}{LOKI}"),
+        &[r"set(log.attributes[\loki.attribute.labels\], \team\)", "line: alloy_json"],
+        &[],
+    );
 }
 
 #[test]
@@ -93,16 +103,14 @@ fn the_table_of_a_routing_connector_selects_the_records_of_destinations() {
 }
 
 #[test]
-fn replacing_text_in_the_names_of_metrics_is_not_a_redaction() {
+fn a_statement_that_is_lost_is_reported_as_a_redaction_if_it_may_be_one() {
     let with = |signal: &str, statement: &str| {
         let transform = format!("transform: {{ {signal}_statements: [ {{ statements: [ '{statement}' ] }} ] }}");
         collector(OTLP, &transform, OUT, "").replace("logs:", &format!("{signal}s:"))
     };
-    for statement in [r#"replace_pattern(metric.name, "-", "_")"#, r#"replace_match( name , "a*", "b")"#] {
-        check(&with("metric", statement), &[], &["metrics keep their original names"]);
-    }
-    check(&with("trace", r#"replace_pattern(name, "[0-9]+", "x")"#), &[], &["the secrets that it redacted"]);
-    check(&with("metric", r#"replace_match(attributes["name"], "a*", "b")"#), &[], &["the secrets that it redacted"]);
+    check(&with("metric", r#"replace_pattern(metric.name, "-", "_")"#), &["replace_pattern(metric.name"], &[]);
+    check(&with("metric", "extract_sum_metric(true)"), &[], &["add it to a stage `transform`"]);
+    check(&with("log", r#"set(body, RemoveXML(body, "//card"))"#), &[], &["the secrets that it redacted"]);
 }
 
 #[test]

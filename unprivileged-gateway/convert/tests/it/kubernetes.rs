@@ -131,8 +131,11 @@ fn labels_of_pod_logs_follow_their_rules() {
         "source_labels: [ ~pod_label_a, ~pod_label_b, ~pod_uid ], regex: '^;*([^;]+)(;.*)?$', target_label: app";
     check(&promtail("", &[first], ""), &["name: app from: [ pod.label.a, pod.label.b ]"], &["does not fall back"]);
     let through = [&format!("{pod}, target_label: __tmp"), "source_labels: [ __tmp ], target_label: t"];
-    let result =
-        check(&promtail("", &through, "pipeline_stages: [ labeldrop: [ t ] ]"), &["name: t", "delete: [ t ]"], &[]);
+    let result = check(
+        &promtail("", &through, "pipeline_stages: [ labeldrop: [ t ] ]"),
+        &["name: t", "labeldrop regex: t"],
+        &[],
+    );
     assert!(!result.contains("__tmp"), "{result}");
 }
 

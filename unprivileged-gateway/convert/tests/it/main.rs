@@ -51,7 +51,7 @@ fn whole_deployments_match_their_golden_files() {
     let all = [
         (SourceFormat::Alloy, "alloy/gateway.alloy", 0),
         (SourceFormat::Alloy, "alloy/collector.alloy", 1),
-        (SourceFormat::Alloy, "alloy/stages.alloy", 2),
+        (SourceFormat::Alloy, "alloy/stages.alloy", 0),
         (SourceFormat::AlloyChart, "alloy/gateway-values.yml", 0),
         (SourceFormat::Alloy, "alloy/collector-values.yml", 1),
         (SourceFormat::Prometheus, "others/prometheus.yml", 2),

@@ -136,7 +136,8 @@ fn conditions_on_fields_mean_the_field() {
     drop("level", "expression: 'DEBUG|WARNING'", &["level: level", "drop: level: debug|warn "], &[]);
     for (name, value) in [("level", "20"), ("hostname", "a"), ("name", "a")] {
         let alias = format!("bulkhead_{name}");
-        let steps = [format!("metadata: {alias}: {name}"), format!("drop: {alias}: {value}"), format!("[ {alias} ]")];
+        let steps =
+            [format!("metadata: {alias}: {name}"), format!("drop: {alias}: {value}"), format!("regex: {alias}")];
         drop(name, &format!("value: {value}"), &steps.each_ref().map(String::as_str), &[]);
     }
     let by_label = "json: { expressions: { level: l } }, labels: { level: }, \
@@ -226,4 +227,26 @@ fn the_report_has_the_flags_that_select_the_same_files() {
     let flags = "--files 'app=/srv/**/{it'\\''s,*.log}' --exclude 'app=/srv/{debug,trace}*.log' --start-at app=end \
         --max-age app=7d\n";
     assert_in(&done.report, &[flags]);
+}
+
+#[test]
+fn a_field_of_a_pushed_line_is_tested_instead_of_a_label_with_its_name() {
+    let source = "loki.source.api \"a\" {\nhttp { listen_port = 3500 }\nforward_to = [loki.process.p.receiver]\n}\n";
+    let stages = "stage.json { expressions = { app = \"\" } }\nstage.drop {\nsource = \"app\"\nvalue = \"noise\"\n}";
+    let wanted = [
+        "metadata: bulkhead_app: app",
+        r"set(log.attributes[\bulkhead_app\], resource.attributes[\app\]) where log.attributes[\bulkhead_app\] == nil",
+        "drop: bulkhead_app: noise",
+    ];
+    check(&(source.to_owned() + &process(stages)), &wanted, &[]);
+}
+
+#[test]
+fn a_template_that_chooses_among_constants_becomes_stages_that_set_the_label() {
+    let template = r#"{{ if eq .c "E" }}bad{{ else if eq .c "W" "N" }}odd{{ else }}fine{{ end }}"#;
+    let stages = format!(
+        "regex: {{ expression: '^(?P<c>.)' }}, template: {{ source: s, template: '{template}' }}, labels: {{ s: }}"
+    );
+    let yaml = staged(&stages, &["s: fine", "c: W|N set: s: odd", "c: E set: s: bad"], &[]);
+    assert!(yaml.find("odd") < yaml.find("bad"), "the first branch must prevail: {yaml}");
 }

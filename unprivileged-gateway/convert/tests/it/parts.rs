@@ -163,9 +163,12 @@ fn stages_of_one_branch_do_not_affect_other_branches() {
     let text =
         BESIDE_OTLP.replace("logs = [otelcol.exporter.loki.e.input]", "logs = [otelcol.processor.attributes.a.input]");
     let done = alloy(&format!("{}{otlp}", text.replace("STAGES", "").replace("TO", "loki.write.w.receiver")));
-    assert_in(&done.yaml, &["where:\n      filename: \"\"\n    set:\n      env: prod\n"]);
+    assert_in(&done.yaml, &["where:\n      filename: \"\"\n    transform: [ \"set(log.attributes["]);
     let labels = beside_otlp("stage.label_drop {\nvalues = [\"pod\"]\n}", "loki.write.w.receiver");
-    assert_in(&labels.yaml, &["where:\n      stream: \"stdout|stderr\"\n    delete: [ pod ]\n"]);
+    assert_in(
+        &labels.yaml,
+        &["where:\n      stream: \"stdout|stderr\"\n    relabel:\n      - action: labeldrop\n        regex: pod\n"],
+    );
 }
 
 #[test]
@@ -263,7 +266,7 @@ fn promtail_stages_convert_like_those_of_alloy() {
     let done = convert::convert(convert::SourceFormat::Promtail, vec![input])
         .unwrap_or_else(|unreadable| panic!("{unreadable}"));
     let stages = [
-        "    delete: [ pod ]\n",
+        "    relabel:\n      - action: labeldrop\n        regex: pod\n",
         "    relabel:\n      - action: labelkeep\n        regex: \"namespace|app|stream\"\n",
         "    sample: 10%\n",
         "    where:\n      app: \"a|b\"\n    set:\n      team: x\n",
@@ -297,16 +300,12 @@ fn processors_are_reported_for_the_signals_that_they_change() {
     let traces =
         way(&format!("otelcol.processor.filter \"x\" {{\ntraces {{\nspan = [\"name == \\\"a\\\"\"]\n}}\n{output}"));
     assert!(!traces.losses.iter().any(|loss| loss.contains("filter")), "{:#?}", traces.losses);
-    assert_in(&traces.yaml, &["    signal: traces\n    drop:\n      name: a\n"]);
+    assert_in(&traces.yaml, &["    signal: traces\n    context: span\n    drop: [ \"name == "]);
     let later = way(&format!("otelcol.processor.filter \"x\" {{\ntrace_conditions = [\"true\"]\n{output}"));
-    assert!(
-        later.losses.iter().any(|loss| loss.contains("below `trace_conditions` are not supported")),
-        "{:#?}",
-        later.losses
-    );
+    assert_in(&later.yaml, &["    signal: traces\n    drop: [ \"true\" ]"]);
     let later = way(&format!(
         "otelcol.processor.transform \"x\" {{\nstatements {{\ntrace = [\"delete_key(span.attributes, \\\"a\\\")\"]\n\
          }}\n{output}"
     ));
-    assert_in(&later.yaml, &["    signal: traces\n    delete: [ a ]\n"]);
+    assert_in(&later.yaml, &["    signal: traces\n    transform: [ \"delete_key(span.attributes, "]);
 }

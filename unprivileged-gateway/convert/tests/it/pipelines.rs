@@ -2,6 +2,8 @@
 
 use super::meaning::{LOKI, MIMIR, check};
 
+const HIDE: &str = r"transform: [ delete_key(log.attributes, \env\) ]";
+const SITE: &str = r"transform: [ set(resource.attributes[\site\], \x\) ]";
 const SUBSET: &str = "it applies to only some of the data";
 
 /// Returns a Collector configuration. Each pipeline is `NAME RECEIVERS PROCESSORS EXPORTERS`, with commas in the lists.
@@ -34,21 +36,25 @@ exporters: { otlphttp/x: { endpoint: 'http://x' }, otlphttp/y: { endpoint: 'http
 #[test]
 fn a_processor_applies_to_the_receivers_of_its_pipeline() {
     let logs = ["logs/a otlp attributes/hide,resource/site otlphttp/x", "logs/b filelog resource/site otlphttp/x"];
-    check(&collector(&logs), &["where: filename:  delete: [ env ] - name: site signal: logs set: site: x"], &[]);
+    check(&collector(&logs), &[&format!("where: filename:  {HIDE} - name: site signal: logs {SITE}")], &[]);
     let logs = ["logs/a otlp  otlphttp/x", "logs/b filelog resource/site otlphttp/x"];
-    check(&collector(&logs), &["where: job: filelog set: site: x"], &[]);
+    check(
+        &collector(&logs),
+        &[r"where: job: filelog transform: - context: resource statements: [ set(resource.attributes[\site\]"],
+        &[],
+    );
     let jobs = ["metrics/a prometheus/a resource/site otlphttp/x", "metrics/b prometheus/b,otlp  otlphttp/x"];
-    check(&collector(&jobs), &["where: job: a set: site: x"], &[]);
+    check(&collector(&jobs), &["where: job: a transform:"], &[]);
     // After the first stage, nothing distinguishes the two jobs.
     let renamed = [jobs[0].replace("resource/site", "resource/job,resource/site"), jobs[1].to_owned()];
-    check(&collector(&[&renamed[0], &renamed[1]]), &["where: job: a set: job: x"], &[SUBSET]);
+    check(&collector(&[&renamed[0], &renamed[1]]), &["where: job: a transform:"], &[SUBSET]);
 }
 
 #[test]
 fn connected_pipelines_are_one_and_debug_output_does_not_count() {
     let chain =
         ["logs/a otlp attributes/hide forward", "logs/b forward resource/site otlphttp/x", "logs/c otlp  debug"];
-    check(&collector(&chain), &["logs delete: [ env ] - name: site signal: logs set: site: x"], &[]);
+    check(&collector(&chain), &[&format!("logs {HIDE} - name: site signal: logs {SITE}")], &[]);
     check(&collector(&["logs otlp,forward  forward,otlphttp/x"]), &[], &["form a cycle"]);
 }
 
@@ -80,7 +86,7 @@ fn a_rule_that_no_where_expresses_is_lost_and_affects_nothing() {
         assert!(!result.contains("process:") && !result.contains("where:"), "{result}");
     }
     let deleted = ["logs/a otlp filter/prod,attributes/hide otlphttp/x", "logs/b otlp attributes/hide otlphttp/y"];
-    assert!(!check(&collector(&deleted), &["delete: [ env ]"], &["a later stage"]).contains("where:"));
+    assert!(!check(&collector(&deleted), &[HIDE], &["a later stage"]).contains("where:"));
 }
 
 #[test]

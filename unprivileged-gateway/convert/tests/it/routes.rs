@@ -103,7 +103,7 @@ fn a_tenant_that_the_destination_could_not_see_is_stored_with_the_line() {
     let parsed = job("json: { expressions: { customer: '' } }, tenant: { source: customer }");
     check(&promtail(&[&parsed]), &["metadata: tenant_1: customer", "from: [ tenant_1 ]"], &[]);
     let dropped = job("tenant: { label: team }, labeldrop: [ team ]");
-    let wanted = ["source: team", "tenant_1: copied - name: a signal: logs delete: [ team ]", "from: [ tenant_1 ]"];
+    let wanted = ["source: team", "tenant_1: copied - name: a signal: logs relabel:", "from: [ tenant_1 ]"];
     check(&promtail(&[&dropped]), &wanted, &[]);
     let differing = [job("tenant: { value: shop }, tenant: { label: team }"), job("tenant: { label: site }")];
     let wanted =

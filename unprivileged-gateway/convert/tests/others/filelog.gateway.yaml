@@ -83,7 +83,9 @@ process:
     signal: logs
     where:
       job: filelog-orders
-    delete: [ session ]
+    relabel:
+      - action: labeldrop
+        regex: session
   # receivers.filelog/orders
   - name: filelog-orders-5
     signal: logs
@@ -110,7 +112,9 @@ process:
     signal: logs
     where:
       job: file_log-ledger
-    delete: [ pairs ]
+    relabel:
+      - action: labeldrop
+        regex: pairs
   # receivers.file_log/ledger
   - name: file_log-ledger-3
     signal: logs

@@ -21,13 +21,12 @@ process:
   # processors.resource
   - name: resource
     signal: traces
-    set:
-      deployment.environment: prod
+    transform: [ "set(resource.attributes[\"deployment.environment\"], \"prod\")" ]
   # processors.filter/noise
   - name: noise
     signal: traces
-    drop:
-      http.route: /healthz
+    context: span
+    drop: [ "attributes[\"http.route\"] == \"/healthz\"" ]
 
 send:
   otlp:

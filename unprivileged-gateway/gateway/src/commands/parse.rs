@@ -1,7 +1,8 @@
 //! `gateway parse`: shows what the rules make of a sample of a log, record by record. It needs no running gateway.
 
 use crate::cli::{Exit, Format, ParseRequest};
-use api::SampleRecord;
+use crate::commands::text::printable;
+use api::{SampleRecord, SampleStep};
 use config::Config;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -62,6 +63,18 @@ fn read(request: &ParseRequest) -> io::Result<(Vec<u8>, bool)> {
     Ok((text, is_cut))
 }
 
+/// Returns the lines that show a statement and its result.
+pub(super) fn described(step: &SampleStep) -> String {
+    let result: Vec<String> = match &step.failure {
+        Some(why) => vec![format!("failed: {why}")],
+        None if !step.has_run => vec!["skipped, because its condition does not hold".to_owned()],
+        None if step.fields.is_empty() => vec!["nothing has changed".to_owned()],
+        None => step.fields.iter().map(|(path, value)| format!("{path} = {}", printable(value, usize::MAX))).collect(),
+    };
+    let result: String = result.iter().map(|line| format!("                {line}\n")).collect();
+    format!("  statement   {}\n{result}", printable(&step.statement, usize::MAX))
+}
+
 fn as_text(records: &[SampleRecord], out: &mut dyn Write) -> io::Result<()> {
     let pairs = |pairs: &BTreeMap<String, String>| {
         let texts: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
@@ -80,6 +93,9 @@ fn as_text(records: &[SampleRecord], out: &mut dyn Write) -> io::Result<()> {
         let problems = record.failures.iter().map(|failure| ("problem", Some(failure.clone())));
         for (name, value) in rows.into_iter().chain(problems) {
             value.iter().try_for_each(|value| writeln!(out, "  {name:<10}  {value}"))?;
+        }
+        for step in &record.steps {
+            write!(out, "{}", described(step))?;
         }
         record.line.split('\n').try_for_each(|line| writeln!(out, "  | {line}"))?;
         writeln!(out)?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The layers in ARCHITECTURE.md, from top to bottom.
-const LAYERS: [&[&str]; 10] = [
+const LAYERS: [&[&str]; 11] = [
     &["gateway"],
     &["admin"],
     &["receive", "scrape", "deliver", "view", "peers"],
@@ -13,6 +13,7 @@ const LAYERS: [&[&str]; 10] = [
     &["net", "component", "convert"],
     &["config", "telemetry", "pods", "frames"],
     &["process"],
+    &["expression"],
     &["logs", "metrics", "pprof"],
     &["model", "otlp-types", "wal", "cluster", "retry", "api"],
     &["ipc", "ebpf-abi"],

@@ -3,8 +3,10 @@
 //! This is only used for failed pushes. Entries keep their order and their exact bytes.
 
 use super::Push;
+use crate::record::Record;
+use model::edit::{all, last};
 use model::proto::google::timestamp;
-use model::proto::loki::{entry_adapter, push_request, stream_adapter};
+use model::proto::loki::{entry_adapter, label_pair_adapter, push_request, stream_adapter};
 use model::wire::{Fields, Value, WireError, put_bytes};
 use std::ops::Range;
 
@@ -70,6 +72,19 @@ impl Pushed {
 
     pub fn entries(&self) -> usize {
         self.streams.iter().map(|stream| stream.entries.len()).sum()
+    }
+
+    /// Returns an entry as a record, with the level that its stream's label or its metadata name.
+    pub fn record(&self, entry: &Entry, level_label: &str) -> Record<'_> {
+        let content = &self.raw[entry.content.clone()];
+        let mut record = Record { at: entry.at, text: last(content, entry_adapter::LINE).into(), ..Record::default() };
+        for pair in all(content, entry_adapter::STRUCTURED_METADATA) {
+            record.metadata.set(last(pair, label_pair_adapter::NAME), last(pair, label_pair_adapter::VALUE));
+        }
+        let levels =
+            [Some(level_label.as_bytes()), record.metadata.get(b"detected_level"), record.metadata.get(b"level")];
+        record.parsed_level = levels.into_iter().flatten().find_map(crate::level::of_value);
+        record
     }
 
     /// Builds a push of the entries whose index `chosen` accepts, or returns `None` if there are none.

@@ -30,7 +30,7 @@ pub enum Format {
 pub(super) type Visit<'v, 'a> = &'v mut dyn FnMut(&[u8], Value<'a>);
 
 /// Whether a line begins with `key=`.
-pub(super) fn begins_as_logfmt(line: &[u8]) -> bool {
+pub fn begins_as_logfmt(line: &[u8]) -> bool {
     let key = key_len(line);
     key > 0 && line.get(key) == Some(&b'=')
 }

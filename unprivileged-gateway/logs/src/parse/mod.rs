@@ -7,10 +7,12 @@
 mod formats;
 pub mod ids;
 mod settings;
+mod visit;
 mod wanted;
 
-pub use formats::Format;
+pub use formats::{Format, begins_as_logfmt};
 pub use settings::{Choice, MultilineSettings, SettingError, Settings};
+pub use visit::visit_json;
 
 use crate::json::{self, Value};
 use crate::multiline::Multiline;
@@ -22,6 +24,8 @@ use model::pattern::Search;
 use std::sync::Arc;
 use wanted::{Use, Wanted, WantedField};
 
+/// The name of a field that holds the text which `line` has replaced. The name of the parser follows it.
+pub const ORIGINAL_LINE: &str = "\0line";
 /// The maximum depth of a nested field. Below it, `metadata: all` keeps the JSON text.
 const DEPTH_MAX: usize = 8;
 /// The maximum number of fields that `metadata: all` keeps.
@@ -143,6 +147,9 @@ impl Parser {
         let is_expected = reading.has_time_text || matches!(self.settings.time, Choice::Field(_));
         if reading.parsed.at.is_none() && is_expected {
             reading.parsed.failure = Some(Failure::Time);
+        }
+        if reading.parsed.line.is_some() && self.wanted.get(ORIGINAL_LINE.as_bytes()).is_some() {
+            reading.parsed.matched.set(&[ORIGINAL_LINE.as_bytes(), self.name.as_bytes()].concat(), text);
         }
         reading.parsed
     }

@@ -1,7 +1,7 @@
 //! The settings of a parser, and their compilation.
 
 use super::wanted::{Use, Wanted};
-use super::{Format, PATH_BYTES_MAX, Parser, Reader};
+use super::{Format, ORIGINAL_LINE, PATH_BYTES_MAX, Parser, Reader};
 use crate::multiline::{Multiline, Rule};
 use crate::time::layout::Layout;
 use crate::time::{self, TimeZone};
@@ -120,7 +120,9 @@ impl Parser {
             name: name.into(),
             reader: regex.map_or(Reader::Format(settings.format), Reader::Regex),
             wanted: wanted(settings, matched),
-            has_wanted_fields: settings.keeps_all || !matched.is_empty() || settings.fields().next().is_some(),
+            has_wanted_fields: settings.keeps_all
+                || matched.iter().any(|name| name != ORIGINAL_LINE)
+                || settings.fields().next().is_some(),
             layouts: settings.layouts.iter().filter_map(|layout| compiler.layout(layout)).collect(),
             zone: settings.zone.as_ref().and_then(|zone| compiler.zone(zone, &local_zone)),
             local_zone,

@@ -11,6 +11,8 @@ const CAPACITY_BYTES: usize = 128;
 pub struct Fields<'a>(pub(super) Cow<'a, [u8]>);
 
 impl<'a> Fields<'a> {
+    pub const EMPTY: Fields<'a> = Fields(Cow::Borrowed(&[]));
+
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -111,11 +111,40 @@ impl Layout {
         Ok(Layout(Kind::Items(items)))
     }
 
+    /// Compiles a layout of OTTL. Its `%s` is a fraction, and its `%D` has a year of four digits.
+    pub fn of_collector(text: &str) -> Result<Layout, String> {
+        if !text.contains('%') {
+            return Err("has no directive such as %Y".to_owned());
+        }
+        let expansions = [
+            ("%s", "%f"),
+            ("%D", "%m/%d/%Y"),
+            ("%x", "%m/%d/%Y"),
+            ("%c", "%a %b %d %T %Y"),
+            ("%r", "%T %p"),
+            ("%i", "%z"),
+            ("%k", "%z"),
+            ("%w", "%z"),
+            ("%n", "\n"),
+            ("%t", "\t"),
+        ];
+        let expanded = expansions.into_iter().fold(text.to_owned(), |text, (short, long)| text.replace(short, long));
+        let layout = Layout::new(&expanded)?;
+        if matches!(layout.0, Kind::Items(_)) { Ok(layout) } else { Err("has no month or no day".to_owned()) }
+    }
+
+    /// Reads a text that holds nothing but the time.
+    pub fn read_whole(&self, text: &[u8]) -> Option<Civil> {
+        let Kind::Items(items) = &self.0 else { return None };
+        let mut cursor = Cursor(text);
+        read_items(items, &mut cursor).filter(|_| cursor.0.is_empty())
+    }
+
     pub(crate) fn read(&self, text: &[u8]) -> Option<Written> {
         match &self.0 {
             Kind::Usual => in_field(text),
             Kind::Unix(unit_ns) => unix(text.split(u8::is_ascii_whitespace).next()?, Some(*unit_ns)),
-            Kind::Items(items) => read_items(items, Cursor(text)).map(Written::Civil),
+            Kind::Items(items) => read_items(items, &mut Cursor(text)).map(Written::Civil),
         }
     }
 }
@@ -160,7 +189,7 @@ fn strftime(mut rest: &[u8]) -> Result<Vec<Item>, String> {
     Ok(items)
 }
 
-fn read_items(items: &[Item], mut cursor: Cursor<'_>) -> Option<Civil> {
+fn read_items(items: &[Item], cursor: &mut Cursor<'_>) -> Option<Civil> {
     let mut civil = Civil::default();
     for (index, item) in items.iter().enumerate() {
         if matches!(item, Day | Hour | Month) {

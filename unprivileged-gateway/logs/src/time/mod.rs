@@ -151,6 +151,28 @@ impl Written {
 }
 
 impl Civil {
+    pub fn has_year(self) -> bool {
+        self.year.is_some()
+    }
+
+    /// Returns Unix nanoseconds and the offset from UTC in seconds, however far the time is from `now`. A time without
+    /// a year is in the last one in which it is less than a week ahead.
+    pub fn exact(self, zone: &TimeZone, now: u64) -> Option<(i64, i32)> {
+        let reference = Reference { at: now, is_of_writing: false, received_at: now };
+        let in_year = |year| self.in_year(year, Some(zone), zone, reference);
+        let this_year =
+            u32::try_from(Offset::UTC.to_datetime(jiff::Timestamp::from_nanosecond(now.into()).ok()?).year()).ok()?;
+        let at = match self.year {
+            Some(year) => in_year(year)?,
+            None => (this_year - 4..=this_year)
+                .rev()
+                .filter_map(in_year)
+                .find(|at| *at < i128::from(now) + 7 * 24 * HOUR_NS)?,
+        };
+        let of_zone = zone.to_offset(jiff::Timestamp::from_nanosecond(at).ok()?).seconds();
+        Some((at.try_into().ok()?, self.offset.unwrap_or(of_zone)))
+    }
+
     #[inline]
     fn in_year(self, year: u32, zone: Option<&TimeZone>, local: &TimeZone, reference: Reference) -> Option<i128> {
         let Civil { month, day, hour, minute, second, nanosecond, offset, .. } = self;

@@ -52,6 +52,8 @@ pub struct SpanMetricsSettings {
     pub excluded: Vec<String>,
     /// The further dimensions of the metric of span events. If there are none, that metric is off.
     pub event_dimensions: Vec<(String, String)>,
+    /// The attributes by which destinations choose tenants. A series keeps those of its spans' resource.
+    pub tenant_attributes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

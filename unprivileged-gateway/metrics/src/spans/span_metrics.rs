@@ -1,7 +1,8 @@
 //! Counts spans, their durations and their events, with the names and attributes of the OpenTelemetry Collector's
 //! `spanmetrics` connector.
 //!
-//! The resource of a series has only the three attributes from which Prometheus derives `job` and `instance`.
+//! The resource of a series has only the three attributes from which Prometheus derives `job` and `instance`, and
+//! those that choose its tenant.
 
 use super::distribution::Observation;
 use super::read::{self, Attributes, Names, Resource, SERVICE_INSTANCE, SERVICE_NAMESPACE, Slot, Span};
@@ -42,6 +43,8 @@ pub(super) struct SpanMetrics {
     dimensions: Vec<(String, String)>,
     slots: Vec<Slot>,
     span_dimensions: usize,
+    tenant_attributes: Vec<String>,
+    tenant_slots: Vec<Slot>,
     buffer: Vec<u8>,
 }
 
@@ -66,12 +69,15 @@ impl SpanMetrics {
             dimensions: [&settings.dimensions[..], &settings.event_dimensions].concat(),
             slots: Vec::new(),
             span_dimensions: settings.dimensions.len(),
+            tenant_attributes: settings.tenant_attributes.clone(),
+            tenant_slots: Vec::new(),
             buffer: Vec::new(),
         }
     }
 
     pub(super) fn register(&mut self, names: &mut Names) {
         self.slots = names.add_all(self.dimensions.iter().map(|(name, _)| name));
+        self.tenant_slots = names.add_all(&self.tenant_attributes);
     }
 
     pub(super) fn has_dimensions(&self) -> bool {
@@ -81,7 +87,8 @@ impl SpanMetrics {
     /// Returns the hash of the tenant and of the resource that the series of these spans have.
     pub(super) fn group(&self, resource: &Resource<'_>) -> u64 {
         let values = self.included.of_resource(resource).map(|(_, value)| value);
-        values.into_iter().fold(resource.tenant_hash, |hash, value| xxh3_64_with_seed(value, hash))
+        let of_tenant = self.tenant_slots.iter().map(|slot| resource.attributes.text(*slot));
+        values.into_iter().chain(of_tenant).fold(resource.tenant_hash, |hash, value| xxh3_64_with_seed(value, hash))
     }
 
     /// Counts a span and its events, and returns how many of them went to an overflow series.
@@ -116,7 +123,16 @@ impl SpanMetrics {
         observation: Observation<'_>,
         now: u64,
     ) -> bool {
-        let SpanMetrics { table, included, dimensions, slots, span_dimensions, buffer } = self;
+        let SpanMetrics {
+            table,
+            included,
+            dimensions,
+            slots,
+            span_dimensions,
+            tenant_attributes,
+            tenant_slots,
+            buffer,
+        } = self;
         let (metrics, count) = if event.is_some() { (OF_EVENT, dimensions.len()) } else { (OF_SPAN, *span_dimensions) };
         let values = dimensions[..count].iter().zip(&*slots).map(|((name, default), slot)| {
             let value = attributes.get(*slot).or_else(|| event?.get(*slot)).or_else(|| resource.attributes.get(*slot));
@@ -148,6 +164,14 @@ impl SpanMetrics {
             }
             for (name, value) in values.filter(|(_, value)| !is_overflow && *value != Any::Text(&[])) {
                 put_attribute(&mut labels.attributes, name, value);
+            }
+            for (name, slot) in tenant_attributes.iter().zip(&*tenant_slots) {
+                let value @ [_, ..] = resource.attributes.text(*slot) else { continue };
+                put_attribute(&mut labels.resource, name, Any::Text(value));
+                // Two resources of one tenant could otherwise have the same series in Prometheus.
+                if is_overflow || dimensions[..count].iter().all(|(dimension, _)| dimension != name) {
+                    put_attribute(&mut labels.attributes, name, Any::Text(value));
+                }
             }
             labels
         };

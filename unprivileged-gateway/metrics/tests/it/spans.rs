@@ -33,6 +33,7 @@ fn settings() -> Settings {
         series_max: 100,
     };
     let span_metrics = SpanMetricsSettings {
+        tenant_attributes: Vec::new(),
         series: series.clone(),
         series_per_resource_max: 50,
         namespace: String::new(),

@@ -92,6 +92,24 @@ impl Search {
         self.names.iter().flatten().map(String::as_str)
     }
 
+    /// Returns the number and the name of each named group.
+    pub fn numbered_names(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.names.iter().enumerate().filter_map(|(number, name)| Some((number, name.as_deref()?)))
+    }
+
+    /// Returns the number of groups, including the whole match.
+    pub fn group_count(&self) -> usize {
+        self.regex.captures_len()
+    }
+
+    /// Returns the groups of each match, from left to right. A match may be empty, but not within a character.
+    pub fn all_groups<'t>(&self, text: &'t [u8]) -> impl Iterator<Item = regex::bytes::Captures<'t>> {
+        self.regex.captures_iter(text).filter(|groups| {
+            let whole = groups.get_match();
+            !whole.is_empty() || text.get(whole.start()).is_none_or(|byte| byte & 0xc0 != 0x80)
+        })
+    }
+
     /// Returns the name and text of each named group that takes part in the first match, if there is a match.
     pub fn named_groups<'t>(&self, text: &'t [u8]) -> Option<impl Iterator<Item = (&str, &'t [u8])>> {
         let groups = self.regex.captures(text)?;

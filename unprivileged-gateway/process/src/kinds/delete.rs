@@ -1,21 +1,164 @@
-//! The `delete` stage removes labels, or attributes of resources, scopes and records.
+//! The `delete` stage removes labels, attributes at every level, and the fields of a line that have these names.
+//!
+//! A label that says where a record comes from is deleted without the field of the line that has the same name. Any
+//! other name that a sender has chosen may be that of a secret, and is deleted everywhere.
 
-use super::{Name, StageKind};
+use super::{Effect, StageKind};
+use crate::attributes::AttributeEdit;
 use crate::check::StageValidator;
-use crate::field::Field;
-use crate::lines::{LineEdit, LineView, file_label};
+use crate::forms::{FrameFields, RecordView, file_label, service_labels};
+use crate::lines::LineView;
+use crate::name::WrittenName;
 use crate::otlp::{AttributeRewrite, GroupPass, List};
-use crate::series::{SeriesEdit, SeriesInfo, edit_labels};
-use crate::{Pairs, attributes};
-use model::edit::EditError;
-use model::labels::LabelsBuilder;
+use crate::secrets::edits::Edits;
+use crate::secrets::otlp::{Edited, Role, ValueEditor, edit_pairs, edit_record};
+use crate::secrets::places::{FieldName, Parsers, Place, Syntax, is_of_structured_data};
+use crate::series::SeriesView;
+use crate::tally::RuleTally;
+use crate::{Pairs, StageSignal};
+use expression::{Arena, Layer, Record};
+use logs::parse::{ORIGINAL_LINE, Parser};
+use logs::record::Fields;
+use model::edit::{EditError, FieldEdit, edit_each, last};
+use model::proto::remote_write::{exemplar, label};
+use model::sort::CompactSort;
+use std::ops::Range;
 
 #[derive(Debug)]
-pub(super) struct Delete(Vec<Name>);
+pub(super) struct Delete {
+    names: Vec<(WrittenName, FieldName)>,
+    /// The parsers of the earlier stages.
+    parsers: Vec<Parser>,
+}
+
+/// Removes the named fields from one record.
+struct Removal<'r> {
+    delete: &'r Delete,
+    parsers: Parsers<'r>,
+    /// Whether a name is that of a label which says where the record comes from.
+    is_label: &'r dyn Fn(&WrittenName) -> bool,
+}
 
 impl Delete {
     pub(super) fn new(names: &[String], check: &mut StageValidator<'_>) -> Delete {
-        Delete(check.written_names(&names.iter().map(|name| (name.clone(), String::new())).collect()))
+        let written = check.written_names(&names.iter().map(|name| (name.clone(), String::new())).collect());
+        let parsers = if check.signal() == StageSignal::Logs { check.parsers.to_vec() } else { Vec::new() };
+        Delete { names: written.into_iter().zip(names.iter().map(|name| FieldName::new(name))).collect(), parsers }
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        self.names.iter().any(|(name, _)| name.is(key) || is_of_structured_data(key, &name.attribute))
+    }
+}
+
+impl Removal<'_> {
+    /// Whether a path such as `user.password` leads to one of the fields, or into it.
+    fn is_nested(&self, path: &[u8]) -> bool {
+        let is_within = |name: &[u8]| path.strip_prefix(name).is_some_and(|rest| rest.starts_with(b"."));
+        let is_last = |name: &[u8]| path.strip_suffix(name).is_some_and(|parent| parent.ends_with(b"."));
+        let mut names = self.delete.names.iter().map(|(name, _)| name.attribute.as_bytes());
+        names.any(|name| is_within(name) || is_last(name))
+    }
+
+    /// Whether a parser stores one of the fields under this other name.
+    fn is_copy(&self, key: &[u8]) -> bool {
+        self.parsers.of_source.into_iter().chain(self.parsers.of_stages).map(Parser::settings).any(|settings| {
+            let mut kept = settings.labels.iter().chain(&settings.metadata).filter(|(name, _)| name.as_bytes() == key);
+            let is_deleted = |field: &String| self.delete.has(field.as_bytes()) || self.is_nested(field.as_bytes());
+            kept.any(|(_, field)| is_deleted(field)) || settings.keeps_all && self.is_nested(key)
+        })
+    }
+
+    /// Removes the copies that a parser has made, and returns whether there were any.
+    fn edit_fields(&mut self, fields: &mut Fields<'_>, is_stored: bool) -> bool {
+        let mut changed = Vec::new();
+        for (name, value) in fields.pairs() {
+            let role = if name.starts_with(ORIGINAL_LINE.as_bytes()) { Role::Line } else { Role::Copy(name) };
+            // A stored field with the name itself is removed like a label, since the file may have it too.
+            let is_removed = if self.delete.has(name) { !is_stored } else { self.is_copy(name) };
+            let new = if is_removed { Some(Vec::new()) } else { self.text(role, value) };
+            changed.extend(new.map(|new| (name.to_vec(), new)));
+        }
+        for (name, value) in &changed {
+            if value.is_empty() { fields.remove(name) } else { fields.set(name, value) }
+        }
+        !changed.is_empty()
+    }
+
+    /// Returns a text without the fields, if it has any.
+    fn without_fields(&self, text: &[u8], is_json: bool, parsers: Parsers<'_>) -> Option<Vec<u8>> {
+        let has_fields = is_json || !parsers.is_empty() || logs::parse::begins_as_logfmt(text);
+        let mut places: Vec<Place> = Vec::new();
+        for (name, in_texts) in self.delete.names.iter().filter(|_| has_fields) {
+            let is_in_message =
+                |place: &Place| matches!(place.syntax, Syntax::Pair { is_in_string } if is_in_string || is_json);
+            let found = in_texts.places(text, parsers).into_iter().filter(|place| !is_in_message(place));
+            let mut found = found.peekable();
+            if found.peek().is_some() && !(self.is_label)(name) {
+                places.extend(found);
+            }
+        }
+        places.compact_sort_by_key(|place| place.member.start);
+        // Neighbours are removed together, so that only one of the separators around them is.
+        places.dedup_by(|later, earlier| {
+            let between = text.get(earlier.member.end..later.member.start).map(<[u8]>::trim_ascii);
+            let is_adjacent = matches!(between, None | Some(b"" | b","));
+            if is_adjacent {
+                earlier.member.end = earlier.member.end.max(later.member.end);
+            }
+            is_adjacent
+        });
+        let mut edits = Edits::default();
+        for place in &places {
+            if edits.add(with_separator(text, place), Vec::new()).is_err() {
+                return Some(Vec::new());
+            }
+        }
+        edits.apply(text)
+    }
+}
+
+fn names_origin(name: &WrittenName) -> bool {
+    name.name.is_origin() || service_labels("loki").contains(&name.attribute.as_str())
+}
+
+/// Returns the place of a member with the separator after it, or else with the one before it.
+fn with_separator(text: &[u8], place: &Place) -> Range<usize> {
+    let Range { start, end } = place.member;
+    let separator: &[u8] = match place.syntax {
+        Syntax::Json { .. } => b",",
+        Syntax::Pair { .. } if text[..start].ends_with(b"?") || text[..start].ends_with(b"&") => b"&",
+        Syntax::Pair { .. } => b" ",
+        Syntax::Bare => return start..end,
+    };
+    let is_json = separator == b",";
+    let after = if is_json { text[end..].trim_ascii_start() } else { &text[end..] };
+    let before = if is_json { text[..start].trim_ascii_end() } else { &text[..start] };
+    match (after.strip_prefix(separator), before.strip_suffix(separator)) {
+        (Some(rest), _) => start..text.len() - if is_json { rest.trim_ascii_start() } else { rest }.len(),
+        (None, Some(before)) => before.len()..end,
+        (None, None) => start..end,
+    }
+}
+
+impl ValueEditor for Removal<'_> {
+    fn names(&self, path: &[u8], key: &[u8]) -> bool {
+        self.delete.has(path) || self.delete.has(key) || self.is_copy(path)
+    }
+
+    fn named(&mut self, _: &[u8], _: &[u8], _: &[u8]) -> AttributeEdit {
+        AttributeEdit::Drop
+    }
+
+    fn text(&mut self, role: Role<'_>, text: &[u8]) -> Option<Vec<u8>> {
+        match role {
+            Role::Line => self.without_fields(text, text.trim_ascii_start().starts_with(b"{"), self.parsers),
+            // A parser keeps an array as JSON, and a span may have the body of a request.
+            Role::Copy(_) | Role::Other if matches!(text, [b'{' | b'[', ..]) => {
+                self.without_fields(text, true, Parsers::default())
+            }
+            _ => None,
+        }
     }
 }
 
@@ -24,34 +167,66 @@ impl StageKind for Delete {
         false
     }
 
+    fn effect_without_change(&self) -> Effect {
+        Effect::Unmatched
+    }
+
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
         pass.rewrite(self)
     }
 
-    fn labels(&self, labels: &[(String, String)]) -> Pairs {
-        let found = self.0.iter().filter_map(|name| file_label(labels, &Field::new(&name.attribute)));
-        found.map(|(name, _)| (name.to_owned(), String::new())).collect()
+    fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
+        let deleted = labels.iter().filter(|(name, _)| self.concerns(name));
+        deleted.map(|(name, _)| (name.clone(), String::new())).collect()
     }
 
     fn concerns(&self, name: &str) -> bool {
-        self.0.iter().any(|own| own.is(name))
+        self.has(name.as_bytes())
     }
 
-    fn line(&self, _: &mut LineView<'_, '_>) -> LineEdit {
-        LineEdit::Keep
+    fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
+        let is_pushed = line.frame.source == "loki";
+        let is_label =
+            &|name: &WrittenName| (!is_pushed || names_origin(name)) && file_label(line.labels, &name.name).is_some();
+        let mut removal =
+            Removal { delete: self, parsers: Parsers { of_source: line.parser, of_stages: &self.parsers }, is_label };
+        let draft = &mut *line.draft;
+        let mut has_changed = false;
+        if let Some(text) = removal.text(Role::Line, &draft.record.text) {
+            draft.record.text = text.into();
+            has_changed = true;
+        }
+        for fields in [&mut draft.record.labels, &mut draft.record.metadata] {
+            has_changed |= removal.edit_fields(fields, true);
+        }
+        removal.edit_fields(&mut draft.matched, false);
+        if has_changed { Effect::Changed } else { Effect::Unmatched }
     }
 
-    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        edit_labels(labels, |labels, _| {
-            for name in &self.0 {
-                labels.remove(&name.label);
-            }
-        })
+    fn series(&self, SeriesView { series, .. }: &mut SeriesView<'_>) -> Effect {
+        let is_deleted = |key: &[u8]| self.names.iter().any(|(name, _)| name.label.as_bytes() == key || name.is(key));
+        let has_exemplar = series.edit_exemplars(|exemplar| {
+            edit_each(exemplar, exemplar::LABELS, |one| {
+                Ok(if is_deleted(last(one, label::NAME)) { FieldEdit::Drop } else { FieldEdit::Keep })
+            })
+        });
+        let effect = series.edit_labels(|labels, _| labels.retain(|name| !is_deleted(name.as_bytes())));
+        if has_exemplar || effect == Effect::Changed { Effect::Changed } else { Effect::Unmatched }
     }
 }
 
 impl AttributeRewrite for Delete {
-    fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
-        attributes::without(message, list.number, |found| self.0.iter().any(|name| name.attribute.as_bytes() == found))
+    fn list(&self, list: List, message: &[u8]) -> Edited {
+        let removal = &mut Removal { delete: self, parsers: Parsers::default(), is_label: &|_| false };
+        edit_pairs(message, list.number, Some(Role::Other), removal)
+    }
+
+    fn record(&self, view: &RecordView<'_>, _: &mut RuleTally<'_>) -> Edited {
+        let is_label = &|name: &WrittenName| {
+            names_origin(name) && matches!(view.attribute(&name.name, Layer::Source, &Arena::default()), Ok(Some(_)))
+        };
+        let removal =
+            &mut Removal { delete: self, parsers: Parsers { of_source: None, of_stages: &self.parsers }, is_label };
+        edit_record(view, view.content, !self.parsers.is_empty(), removal)
     }
 }

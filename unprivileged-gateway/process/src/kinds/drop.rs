@@ -1,25 +1,55 @@
-//! The `drop` stage drops the records that match all conditions.
+//! The `drop` stage drops the records that meet a condition. One with a path of `spanevent` drops those events.
 
-use super::StageKind;
+use super::{Effect, StageKind};
 use crate::check::StageValidator;
-use crate::field::Conditions;
-use crate::lines::{LineEdit, LineView};
+use crate::forms::RecordView;
+use crate::lines::LineView;
 use crate::otlp::GroupPass;
-use crate::series::{SeriesEdit, SeriesInfo, series_matches};
-use crate::{FieldConditions, Pairs};
-use model::edit::{EditError, FieldEdit};
-use model::labels::LabelsBuilder;
+use crate::series::SeriesView;
+use crate::tally::RuleTally;
+use expression::notation::Selector;
+use expression::{Condition, Level, Record};
+use model::edit::{EditError, FieldEdit, edit_each};
+use model::proto::otlp::span;
 
 #[derive(Debug)]
-pub(super) struct DropMatching(Conditions);
+pub(super) struct DropMatching {
+    records: Condition,
+    /// Whether that condition has one result for all points of a metric, or for all records of a scope.
+    is_shared: bool,
+    events: Option<Condition>,
+}
 
 impl DropMatching {
-    pub(super) fn new(pairs: &FieldConditions, check: &mut StageValidator<'_>) -> DropMatching {
-        if pairs.is_empty() {
+    pub(super) fn new(selector: &Selector, check: &mut StageValidator<'_>) -> DropMatching {
+        if selector.leaves().is_empty() {
             let help = "write FIELD: REGEX, such as `line: healthz`";
             check.error("drop", "has no field, so it would drop every record", help);
         }
-        DropMatching(check.conditions("drop", pairs))
+        check.compiler.check_contradictions(&[&check.stage().selector, selector]);
+        let context = check.stage().context;
+        let is_of_events =
+            |condition: &Condition| context == Some(Level::Event) || condition.reads().level == Level::Event;
+        let alternatives = check.condition(selector).into_alternatives();
+        let (events, records): (Vec<_>, Vec<_>) = alternatives.into_iter().partition(is_of_events);
+        let records = Condition::any(records);
+        let reads = records.reads();
+        let is_shared = reads.names.is_empty() && reads.level <= Level::Metric;
+        DropMatching { records, is_shared, events: (!events.is_empty()).then(|| Condition::any(events)) }
+    }
+
+    fn effect(&self, record: &dyn Record, tally: &mut RuleTally<'_>) -> Effect {
+        if tally.holds("drop", &self.records, record) { Effect::Dropped } else { Effect::Unmatched }
+    }
+
+    fn without_events(&self, record: &RecordView<'_>, tally: &mut RuleTally<'_>) -> Result<FieldEdit, EditError> {
+        let Some(condition) = &self.events else { return Ok(FieldEdit::Keep) };
+        let mut indices = 0..;
+        let edited = edit_each(record.content, span::EVENTS, |event| {
+            let event = RecordView { event: (indices.next().unwrap_or_default(), event), ..*record };
+            Ok(if tally.holds("drop", condition, &event) { FieldEdit::Drop } else { FieldEdit::Keep })
+        })?;
+        Ok(edited.into())
     }
 }
 
@@ -28,25 +58,26 @@ impl StageKind for DropMatching {
         true
     }
 
+    fn effect_without_change(&self) -> Effect {
+        Effect::Unmatched
+    }
+
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
-        pass.records(&mut |record| {
-            Ok(if self.0.pass(|field| record.get(field))? { FieldEdit::Drop } else { FieldEdit::Keep })
+        let mut last = None;
+        pass.records(&mut |record, tally| {
+            let shared = (record.shared.scope_group.as_ptr(), record.metric.as_ptr());
+            let known = last.filter(|(of, _)| self.is_shared && *of == shared).map(|(_, effect)| effect);
+            let effect = known.unwrap_or_else(|| self.effect(record, tally));
+            last = Some((shared, effect));
+            if effect == Effect::Dropped { Ok(FieldEdit::Drop) } else { self.without_events(record, tally) }
         })
     }
 
-    fn labels(&self, _: &[(String, String)]) -> Pairs {
-        Pairs::new()
+    fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
+        self.effect(&line.draft.as_record(line.frame, line.labels), &mut line.tally)
     }
 
-    fn concerns(&self, _: &str) -> bool {
-        false
-    }
-
-    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
-        if line.matches(&self.0) { LineEdit::Drop } else { LineEdit::Keep }
-    }
-
-    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        if series_matches(labels, &self.0) { SeriesEdit::Drop } else { SeriesEdit::Keep }
+    fn series(&self, series: &mut SeriesView<'_>) -> Effect {
+        self.effect(&series.series.as_record(), &mut series.tally)
     }
 }

@@ -12,22 +12,39 @@ mod relabel;
 mod rename;
 mod sample;
 mod set;
+pub(crate) mod transform;
 
 use crate::check::StageValidator;
-use crate::lines::{LineEdit, LineView};
-use crate::name::Name;
+use crate::effect::Effect;
+use crate::forms::FrameFields;
+use crate::lines::LineView;
 use crate::otlp::GroupPass;
-use crate::series::{SeriesEdit, SeriesInfo};
-use crate::{Action, Pairs};
+use crate::series::SeriesView;
+use crate::{Action, CompileOptions, ErrorMode, Pairs};
+use expression::Condition;
 use logs::parse::Parser;
 use model::edit::EditError;
-use model::labels::LabelsBuilder;
 use std::sync::Arc;
 
 /// A compiled action. It is applied only to the records that the stage's `where` selects.
 pub(crate) trait StageKind: std::fmt::Debug + Send + Sync {
     /// Whether the stage needs a counter of dropped records.
     fn can_drop(&self) -> bool;
+
+    /// Returns the effect on a selected record that stays as it is.
+    fn effect_without_change(&self) -> Effect {
+        Effect::Matched
+    }
+
+    /// Whether it also applies to a record for which `where` fails.
+    fn applies_in_doubt(&self) -> bool {
+        false
+    }
+
+    /// Whether it may give a line fields, a time or a text that the bytes of its file do not show.
+    fn makes_fields(&self) -> bool {
+        self.parser().is_some()
+    }
 
     /// Returns the parser of a `parse` stage.
     fn parser(&self) -> Option<&Parser> {
@@ -38,28 +55,49 @@ pub(crate) trait StageKind: std::fmt::Debug + Send + Sync {
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError>;
 
     /// Returns the changes to the labels of a file or of one of its records. An empty value removes a label.
-    fn labels(&self, labels: &[(String, String)]) -> Pairs;
+    fn labels(&self, _labels: &[(String, String)], _frame: FrameFields<'_>) -> Pairs {
+        Pairs::new()
+    }
 
     /// Whether [`StageKind::labels`] may read or change the label with this name.
-    fn concerns(&self, name: &str) -> bool;
+    fn concerns(&self, _name: &str) -> bool {
+        false
+    }
 
-    /// Processes one record of a file, except for its labels.
-    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit;
+    /// Processes one record of a file, except for what [`StageKind::labels`] does.
+    fn line(&self, line: &mut LineView<'_, '_>) -> Effect;
 
-    fn series(&self, labels: &mut LabelsBuilder, series: &mut SeriesInfo<'_>) -> SeriesEdit;
+    fn series(&self, series: &mut SeriesView<'_>) -> Effect;
+}
+
+/// One rule of a stage. Only `transform` has several.
+pub(crate) struct Compiled {
+    pub(crate) selector: Condition,
+    pub(crate) kind: Arc<dyn StageKind>,
+    pub(crate) error_mode: ErrorMode,
 }
 
 /// Compiles an action and reports errors to `check`. The result must not be used if there are any.
-pub(crate) fn compile(action: &Action, check: &mut StageValidator<'_>) -> Option<Arc<dyn StageKind>> {
-    Some(match action {
-        Action::Parse(settings) => Arc::new(parse::Parse::new(settings, check)?),
-        Action::Drop(pairs) => Arc::new(drop::DropMatching::new(pairs, check)),
-        Action::Redact(pairs, with) => Arc::new(redact::Redaction::new(pairs, with, check)),
-        Action::Set(pairs) => Arc::new(set::Set::new(pairs, check)),
-        Action::Delete(names) => Arc::new(delete::Delete::new(names, check)),
-        Action::Rename(pairs) => Arc::new(rename::Rename::new(pairs, check)),
-        Action::Relabel(rules) => Arc::new(relabel::Relabel::new(rules, check)),
-        Action::Sample(share) => Arc::new(sample::Sample::new(*share, check)),
-        Action::Quota(settings) => Arc::new(quota::Quota::new(settings, check)),
-    })
+pub(crate) fn compile(action: &Action, options: CompileOptions<'_>, check: &mut StageValidator<'_>) -> Vec<Compiled> {
+    if let Action::Transform(groups) = action {
+        return transform::compile(groups, options.is_traced, check);
+    }
+    let mut selector = check.selector_of_records();
+    if matches!(action, Action::Redact(..)) && !selector.selects_all() {
+        // A record must not escape redaction by what it says of itself.
+        selector = Condition::any(vec![selector, check.selector_by_source()]);
+    }
+    let kind: Option<Arc<dyn StageKind>> = match action {
+        Action::Parse(settings) => parse::Parse::new(settings, check).map(|parse| Arc::new(parse) as _),
+        Action::Drop(selector) => Some(Arc::new(drop::DropMatching::new(selector, check))),
+        Action::Redact(secrets, with) => Some(Arc::new(redact::Redaction::new(secrets, with, check))),
+        Action::Set(pairs) => Some(Arc::new(set::Set::new(pairs, check))),
+        Action::Delete(names) => Some(Arc::new(delete::Delete::new(names, check))),
+        Action::Rename(pairs) => Some(Arc::new(rename::Rename::new(pairs, check))),
+        Action::Relabel(rules) => Some(Arc::new(relabel::Relabel::new(rules, check))),
+        Action::Sample(share) => Some(Arc::new(sample::Sample::new(*share, check))),
+        Action::Quota(settings) => Some(Arc::new(quota::Quota::new(settings, check))),
+        Action::Transform(_) => None,
+    };
+    kind.map(|kind| Compiled { selector, kind, error_mode: check.stage().error_mode }).into_iter().collect()
 }

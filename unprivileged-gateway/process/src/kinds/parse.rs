@@ -3,21 +3,21 @@
 //! In an OTLP record, labels and metadata become attributes. What the later stages need beyond that is carried in two
 //! private fields of the record, which [`crate::lifted`] removes after the last stage.
 
-use super::StageKind;
+use super::{Effect, StageKind};
+use crate::StageSignal;
 use crate::attributes::{self, any_text};
 use crate::check::StageValidator;
-use crate::field::Field;
-use crate::items::RecordView;
-use crate::lines::{LineEdit, LineView};
+use crate::forms::RecordView;
+use crate::lines::LineView;
 use crate::otlp::GroupPass;
-use crate::series::{SeriesEdit, SeriesInfo};
-use crate::{Pairs, StageSignal, Tally};
+use crate::series::SeriesView;
+use crate::tally::RuleTally;
+use expression::{Arena, Draft, Name, Record};
 use logs::level;
 use logs::parse::{Parsed, Parser, Settings};
 use logs::time::Reference;
 use logs::time::timeline::Timeline;
 use model::edit::{EditError, FieldEdit};
-use model::labels::LabelsBuilder;
 use model::proto::otlp::log_record;
 use model::wire::{Fields, Value, copy_fields, fixed64_key, put_bytes, put_varint, varint_key};
 
@@ -27,7 +27,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 #[derive(Debug)]
 pub(super) struct Parse {
     parser: Parser,
-    source: Field,
+    source: Name,
 }
 
 impl Parse {
@@ -38,17 +38,25 @@ impl Parse {
         if settings.multiline.is_some() {
             check.selects_whole_files("parse.multiline");
         }
-        let source = Field::new(settings.source.as_deref().unwrap_or("line"));
-        Some(Parse { parser: check.parser(settings)?, source })
+        let source = Name::new(settings.source.as_deref().unwrap_or("line"), model::signal::Signal::Logs);
+        Some(Parse {
+            parser: check.parser(settings)?,
+            source: source.or_else(|| check.compiler.name("parse.source", settings.source.as_deref()?))?,
+        })
+    }
+
+    fn text<'a>(&self, record: &'a dyn Record, arena: &'a Arena) -> &'a [u8] {
+        self.source.get(&Draft::new(record, arena)).and_then(|value| value.to_text(arena)).unwrap_or_default()
     }
 
     fn record(
         &self,
         view: &RecordView<'_>,
         timeline: &mut Timeline,
-        tally: &mut Tally,
+        tally: &mut RuleTally<'_>,
     ) -> Result<FieldEdit, EditError> {
-        let text = view.get(&self.source)?;
+        let arena = Arena::default();
+        let text = self.text(view, &arena);
         let mut sent_at = 0;
         let mut severity = 0;
         let mut has_severity_text = false;
@@ -61,16 +69,16 @@ impl Parse {
             }
         }
         let is_of_writing = sent_at > 0;
-        let received_at = tally.now;
+        let received_at = tally.all.now;
         let reference = Reference { at: if is_of_writing { sent_at } else { received_at }, is_of_writing, received_at };
-        let mut parsed = self.parser.parse(&text, reference);
+        let mut parsed = self.parser.parse(text, reference);
         if let Some(failure) = parsed.failure {
-            tally.fail(self.parser.name(), failure);
+            tally.fail_to_parse(failure);
         }
         // The journal gives every line of a service's output the priority `info`.
-        let is_journal = view.is_from_journal()?;
+        let is_journal = view.is_from_journal() == Ok(true);
         if severity == 0 && !has_severity_text || is_journal && severity == level::severity_number("info") {
-            parsed.level = parsed.level.or_else(|| level::detect(&text).filter(|_| self.parser.reads_fields()));
+            parsed.level = parsed.level.or_else(|| level::detect(text).filter(|_| self.parser.reads_fields()));
         }
         if let Some(level) = parsed.level.filter(|_| is_journal && parsed.labels.get(b"level").is_none()) {
             parsed.labels.set(b"level", level.as_bytes());
@@ -144,24 +152,22 @@ impl StageKind for Parse {
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
         let mut timeline = Timeline::default();
-        pass.records_with_tally(&mut |record, tally| self.record(record, &mut timeline, tally))
+        pass.records(&mut |record, tally| self.record(record, &mut timeline, tally))
     }
 
-    fn labels(&self, _: &[(String, String)]) -> Pairs {
-        Pairs::new()
+    fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
+        line.arena.reset();
+        let record = line.draft.as_record(line.frame, line.labels);
+        let parsed = self.parser.parse(self.text(&record, line.arena), line.draft.reference);
+        if let Some(failure) = parsed.failure {
+            line.tally.fail_to_parse(failure);
+        }
+        let is_empty = parsed == Parsed { failure: parsed.failure, ..Parsed::default() };
+        line.draft.merge(&self.parser, parsed);
+        if is_empty { Effect::Matched } else { Effect::Changed }
     }
 
-    fn concerns(&self, _: &str) -> bool {
-        false
-    }
-
-    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
-        let parsed = self.parser.parse(line.get(&self.source), line.draft.reference);
-        line.draft.merge(&self.parser, parsed, line.tally);
-        LineEdit::Keep
-    }
-
-    fn series(&self, _: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        SeriesEdit::Keep
+    fn series(&self, _: &mut SeriesView<'_>) -> Effect {
+        Effect::Matched
     }
 }

@@ -7,27 +7,21 @@
 //! Limitations: each gateway counts for itself, and begins again after a restart or a reload. Records without a value
 //! have no quota, nor do new values while [`VALUES_MAX`] others have an excess.
 
-use super::{StageKind, sample};
+use super::{Effect, StageKind, sample};
 use crate::check::StageValidator;
-use crate::field::Field;
-use crate::lines::{LineEdit, LineView};
+use crate::lines::LineView;
 use crate::otlp::GroupPass;
-use crate::series::{self, SeriesEdit, SeriesInfo};
-use crate::{Pairs, Tally};
+use crate::series::{self, SeriesView};
+use crate::tally::RuleTally;
+use expression::{Arena, Draft, Name, Record};
 use model::edit::{EditError, FieldEdit};
-use model::labels::LabelsBuilder;
 use parking_lot::Mutex;
-use std::borrow::Cow;
 use std::collections::HashMap;
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 const VALUES_MAX: usize = 65_536;
 const SECOND_NS: u64 = 1_000_000_000;
-/// The fields that `per: service` tries in this order.
-const SERVICE: [&str; 4] = ["service.name", "service_name", "app", "job"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaSettings {
@@ -41,9 +35,9 @@ pub struct QuotaSettings {
 
 #[derive(Debug)]
 pub(super) struct Quota {
-    name: Arc<str>,
     settings: QuotaSettings,
-    fields: Vec<Field>,
+    /// The first of these that has a value identifies the sender.
+    names: Vec<Name>,
     values: Mutex<Values>,
 }
 
@@ -81,39 +75,39 @@ impl Quota {
                 check.error(key, "is 0", "write a size such as 1MiB, or use a `drop` stage to allow nothing");
             }
         }
+        let signal = check.signal().signal();
         let names = match settings.per.as_deref() {
-            Some("service") => SERVICE.to_vec(),
-            other => other.into_iter().collect(),
+            Some("service") => vec![Name::service(signal)],
+            Some("tenant") => ["sender_tenant", "tenant"].iter().filter_map(|name| Name::new(name, signal)).collect(),
+            other => other.and_then(|name| check.compiler.name("quota.per", name)).into_iter().collect(),
         };
-        let fields = names.into_iter().filter_map(|name| check.field("quota.per", name)).collect();
-        Quota { name: check.name().into(), settings: settings.clone(), fields, values: Mutex::default() }
+        let names = names.into_iter().map(Name::preferring_source).collect();
+        Quota { settings: settings.clone(), names, values: Mutex::default() }
     }
 
     /// Counts a record against its quota, and returns whether it is kept.
-    fn keeps<'a, E>(
+    fn keeps(
         &self,
-        mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>,
+        record: &dyn Record,
         amount: Amount,
         hash: impl FnOnce() -> u64,
-        tally: &mut Tally,
-    ) -> Result<bool, E> {
-        let sender = tally.sender_tenant.clone().filter(|_| self.settings.per.as_deref() == Some("tenant"));
-        let mut value = Cow::Borrowed(sender.as_deref().unwrap_or_default().as_bytes());
-        for field in &self.fields {
-            if value.is_empty() {
-                value = get(field)?;
-            }
+        tally: &mut RuleTally<'_>,
+    ) -> bool {
+        let arena = Arena::default();
+        let draft = Draft::new(record, &arena);
+        let mut values = self.names.iter().filter_map(|name| name.get(&draft).ok()?.to_text(&arena).ok());
+        let value = values.find(|value| !value.is_empty()).unwrap_or_default();
+        if value.is_empty() && !self.names.is_empty() {
+            return true;
         }
-        if value.is_empty() && !self.fields.is_empty() {
-            return Ok(true);
-        }
-        let wait = self.charge(xxh3_64(&value), amount.bytes, hash, tally.now).err();
+        let name = &tally.rule.name;
+        let wait = self.charge(xxh3_64(value), amount.bytes, hash, tally.all.now).err();
         match wait {
-            Some(wait) => tally.exceed(&self.name, &value, amount.records, self.settings.refuses.then_some(wait)),
-            None if self.settings.refuses => tally.admit(&self.name),
+            Some(wait) => tally.all.exceed(name, value, amount.records, self.settings.refuses.then_some(wait)),
+            None if self.settings.refuses => tally.all.admit(name),
             None => {}
         }
-        Ok(wait.is_none() || self.settings.refuses)
+        wait.is_none() || self.settings.refuses
     }
 
     /// Adds the bytes to the excess of a value, or returns the time after which it is within its quota again.
@@ -156,38 +150,22 @@ impl StageKind for Quota {
     }
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
-        pass.records_with_tally(&mut |record, tally| {
+        pass.records(&mut |record, tally| {
             let amount = Amount { bytes: record.content.len(), records: record.is_effective.into() };
-            let is_kept = self.keeps(|field| record.get(field), amount, || record.hash(), tally)?;
+            let is_kept = self.keeps(record, amount, || record.hash(), tally);
             Ok(if is_kept { FieldEdit::Keep } else { FieldEdit::Drop })
         })
     }
 
-    fn labels(&self, _: &[(String, String)]) -> Pairs {
-        Pairs::new()
-    }
-
-    fn concerns(&self, _: &str) -> bool {
-        false
-    }
-
-    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+    fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
         let draft = &*line.draft;
-        let labels = line.labels;
-        let get = |field: &Field| Ok::<_, Infallible>(draft.get(labels, field).into());
         let amount = Amount { bytes: draft.record.text.len(), records: 1 };
-        match self.keeps(get, amount, || sample::line_hash(draft), line.tally) {
-            Ok(true) => LineEdit::Keep,
-            Ok(false) => LineEdit::Drop,
-        }
+        let record = draft.as_record(line.frame, line.labels);
+        Effect::keeping(self.keeps(&record, amount, || sample::line_hash(draft), &mut line.tally))
     }
 
-    fn series(&self, labels: &mut LabelsBuilder, series: &mut SeriesInfo<'_>) -> SeriesEdit {
-        let get = |field: &Field| Ok::<_, Infallible>(series::get(labels, field));
-        let amount = Amount { bytes: series.encoded.len(), records: series::samples(series.encoded) };
-        match self.keeps(get, amount, || sample::series_hash(labels), series.tally) {
-            Ok(true) => SeriesEdit::Keep,
-            Ok(false) => SeriesEdit::Drop,
-        }
+    fn series(&self, SeriesView { series, tally, .. }: &mut SeriesView<'_>) -> Effect {
+        let amount = Amount { bytes: series.received.len(), records: series::samples(series.received) };
+        Effect::keeping(self.keeps(&series.as_record(), amount, || sample::series_hash(series.labels), tally))
     }
 }

@@ -3,13 +3,13 @@
 //! Attributes are presented as labels, and changes are written back under the attribute names. A resource attribute is
 //! never changed; it is overridden on the record.
 
-use super::StageKind;
+use super::{Effect, StageKind};
 use crate::attributes::{self, AttributeEdit, each};
 use crate::check::StageValidator;
-use crate::items::RecordView;
-use crate::lines::{LineEdit, LineView};
+use crate::forms::{FrameFields, RecordView};
+use crate::lines::LineView;
 use crate::otlp::GroupPass;
-use crate::series::{SeriesEdit, SeriesInfo, edit_labels};
+use crate::series::SeriesView;
 use crate::{Pairs, StageSignal};
 use logs::cri::Stream;
 use metrics::relabel::{Rule, Rules};
@@ -38,10 +38,10 @@ impl StageKind for Relabel {
     }
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
-        pass.records(&mut |record| relabel_record(&self.0, record))
+        pass.records(&mut |record, _| relabel_record(&self.0, record))
     }
 
-    fn labels(&self, labels: &[(String, String)]) -> Pairs {
+    fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
         let (before, names) = labels_of(labels, None);
         let mut after = before.edit();
         self.0.apply(&mut after);
@@ -55,18 +55,18 @@ impl StageKind for Relabel {
         true
     }
 
-    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
+    fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
         let record = &line.draft.record;
         let decide = || self.0.apply(&mut labels_of(&line.all_labels(), record.stream).0.edit());
         let is_plain = record.labels.is_empty() && record.metadata.is_empty();
         let is_kept = if is_plain { *line.is_stream_kept.get_or_init(decide) } else { decide() };
-        if is_kept { LineEdit::Keep } else { LineEdit::Drop }
+        Effect::keeping(is_kept)
     }
 
-    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
+    fn series(&self, series: &mut SeriesView<'_>) -> Effect {
         let mut is_kept = true;
-        let change = edit_labels(labels, |labels, _| is_kept = self.0.apply(labels));
-        if is_kept { change } else { SeriesEdit::Drop }
+        let change = series.series.edit_labels(|labels, _| is_kept = self.0.apply(labels));
+        if is_kept { change } else { Effect::Dropped }
     }
 }
 
@@ -92,7 +92,7 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
         (shared.enrichment, resource::ATTRIBUTES),
         (shared.resource, resource::ATTRIBUTES),
         (shared.scope, instrumentation_scope::ATTRIBUTES),
-        (item.content, item.attributes),
+        (item.content, item.attributes()),
     ];
     for (message, number) in lists {
         each(message, number, &mut |name, value| {
@@ -101,7 +101,7 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
             names.insert(as_label, name.to_vec());
         })?;
     }
-    if item.signal == StageSignal::Metrics {
+    if item.shared.signal == StageSignal::Metrics {
         labels.set(NAME, &String::from_utf8_lossy(last(item.metric, metric::NAME)));
     }
     let before = labels.clone();
@@ -112,15 +112,15 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
     let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
     let mut edited: Option<Vec<u8>> = None;
     for (name, value) in written.chain(removed) {
-        if name == NAME && item.signal == StageSignal::Metrics {
+        if name == NAME && item.shared.signal == StageSignal::Metrics {
             continue;
         }
         let attribute = names.get(name).map_or(name.as_bytes(), Vec::as_slice);
         let content = edited.as_deref().unwrap_or(item.content);
-        let found = attributes::get(content, item.attributes, &String::from_utf8_lossy(attribute))?.is_some();
+        let found = attributes::get(content, item.attributes(), &String::from_utf8_lossy(attribute))?.is_some();
         let is_shared = !before.get(name).is_empty();
         edited = if found {
-            attributes::change(content, item.attributes, &mut |found, _| {
+            attributes::change(content, item.attributes(), &mut |found, _| {
                 Ok(if found != attribute {
                     AttributeEdit::Keep
                 } else if value.is_empty() {
@@ -131,14 +131,14 @@ fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, Edi
             })?
         } else if !value.is_empty() || is_shared {
             let mut content = content.to_vec();
-            attributes::append(&mut content, item.attributes, &String::from_utf8_lossy(attribute), value);
+            attributes::append(&mut content, item.attributes(), &String::from_utf8_lossy(attribute), value);
             Some(content)
         } else {
             edited
         };
     }
     let metric_name = labels.get(NAME);
-    if item.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
+    if item.shared.signal == StageSignal::Metrics && metric_name != before.get(NAME) {
         return Ok(FieldEdit::Moved(metric_name.to_owned(), edited.unwrap_or_else(|| item.content.to_vec())));
     }
     Ok(edited.into())

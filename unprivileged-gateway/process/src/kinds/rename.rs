@@ -1,18 +1,18 @@
 //! The `rename` stage renames attributes or labels. It replaces any that already has the new name.
 
-use super::{Name, StageKind};
+use super::{Effect, StageKind};
 use crate::Pairs;
 use crate::attributes::{self, AttributeEdit};
 use crate::check::StageValidator;
-use crate::field::Field;
-use crate::lines::{LineEdit, LineView, file_label};
+use crate::forms::{FrameFields, file_label};
+use crate::lines::LineView;
+use crate::name::WrittenName;
 use crate::otlp::{AttributeRewrite, GroupPass, List};
-use crate::series::{SeriesEdit, SeriesInfo, edit_labels};
+use crate::series::SeriesView;
 use model::edit::EditError;
-use model::labels::LabelsBuilder;
 
 #[derive(Debug)]
-pub(super) struct Rename(Vec<Name>);
+pub(super) struct Rename(Vec<WrittenName>);
 
 impl Rename {
     pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> Rename {
@@ -32,10 +32,9 @@ impl StageKind for Rename {
         pass.rewrite(self)
     }
 
-    fn labels(&self, labels: &[(String, String)]) -> Pairs {
-        let moved = |name: &Name| {
-            let (old, value) =
-                file_label(labels, &Field::new(&name.attribute)).filter(|(_, value)| !value.is_empty())?;
+    fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
+        let moved = |name: &WrittenName| {
+            let (old, value) = file_label(labels, &name.name).filter(|(_, value)| !value.is_empty())?;
             Some([(old.to_owned(), String::new()), (name.value.clone(), value.to_owned())])
         };
         self.0.iter().filter_map(moved).flatten().collect()
@@ -45,12 +44,12 @@ impl StageKind for Rename {
         self.0.iter().any(|own| own.is(name) || own.value == name)
     }
 
-    fn line(&self, _: &mut LineView<'_, '_>) -> LineEdit {
-        LineEdit::Keep
+    fn line(&self, _: &mut LineView<'_, '_>) -> Effect {
+        Effect::Matched
     }
 
-    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        edit_labels(labels, |labels, _| {
+    fn series(&self, series: &mut SeriesView<'_>) -> Effect {
+        series.series.edit_labels(|labels, _| {
             for name in &self.0 {
                 let value = labels.get(&name.label).to_owned();
                 if !value.is_empty() {
@@ -65,7 +64,7 @@ impl StageKind for Rename {
 impl AttributeRewrite for Rename {
     fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         let mut edited: Option<Vec<u8>> = None;
-        for Name { attribute, value: to, .. } in &self.0 {
+        for WrittenName { attribute, value: to, .. } in &self.0 {
             let message = edited.as_deref().unwrap_or(message);
             if attribute == to || attributes::get(message, list.number, attribute)?.is_none() {
                 continue;

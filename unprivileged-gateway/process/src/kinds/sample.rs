@@ -1,11 +1,10 @@
 //! The `sample` stage keeps a fraction of the records. It selects by hash, so all nodes and retries agree.
 
-use super::StageKind;
-use crate::Pairs;
+use super::{Effect, StageKind};
 use crate::check::StageValidator;
-use crate::lines::{Draft, LineEdit, LineView};
+use crate::lines::{Draft, LineView};
 use crate::otlp::GroupPass;
-use crate::series::{SeriesEdit, SeriesInfo};
+use crate::series::SeriesView;
 use model::edit::{EditError, FieldEdit};
 use model::labels::LabelsBuilder;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -29,23 +28,15 @@ impl StageKind for Sample {
     }
 
     fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
-        pass.records(&mut |record| Ok(if record.hash() < self.0 { FieldEdit::Keep } else { FieldEdit::Drop }))
+        pass.records(&mut |record, _| Ok(if record.hash() < self.0 { FieldEdit::Keep } else { FieldEdit::Drop }))
     }
 
-    fn labels(&self, _: &[(String, String)]) -> Pairs {
-        Pairs::new()
+    fn line(&self, line: &mut LineView<'_, '_>) -> Effect {
+        Effect::keeping(line_hash(line.draft) < self.0)
     }
 
-    fn concerns(&self, _: &str) -> bool {
-        false
-    }
-
-    fn line(&self, line: &mut LineView<'_, '_>) -> LineEdit {
-        if line_hash(line.draft) < self.0 { LineEdit::Keep } else { LineEdit::Drop }
-    }
-
-    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        if series_hash(labels) < self.0 { SeriesEdit::Keep } else { SeriesEdit::Drop }
+    fn series(&self, series: &mut SeriesView<'_>) -> Effect {
+        Effect::keeping(series_hash(series.series.labels) < self.0)
     }
 }
 

@@ -1,19 +1,19 @@
 //! The `set` stage sets labels or resource attributes. It removes scope and record attributes with the same name.
 
-use super::{Name, StageKind};
+use super::{Effect, StageKind};
 use crate::Pairs;
 use crate::attributes::{self, AttributeEdit};
 use crate::check::StageValidator;
-use crate::field::Field;
-use crate::lines::{LineEdit, LineView, file_label};
+use crate::forms::{FrameFields, file_label};
+use crate::lines::LineView;
+use crate::name::WrittenName;
 use crate::otlp::{AttributeRewrite, GroupPass, List};
-use crate::series::{SeriesEdit, SeriesInfo, edit_labels};
+use crate::series::SeriesView;
 use model::edit::EditError;
-use model::labels::LabelsBuilder;
 use model::proto::otlp::resource;
 
 #[derive(Debug)]
-pub(super) struct Set(Vec<Name>);
+pub(super) struct Set(Vec<WrittenName>);
 
 impl Set {
     pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> Set {
@@ -30,9 +30,9 @@ impl StageKind for Set {
         pass.rewrite(self)
     }
 
-    fn labels(&self, labels: &[(String, String)]) -> Pairs {
-        let set = |new: &Name| {
-            let name = file_label(labels, &Field::new(&new.attribute)).map_or(new.attribute.as_str(), |(name, _)| name);
+    fn labels(&self, labels: &[(String, String)], _: FrameFields<'_>) -> Pairs {
+        let set = |new: &WrittenName| {
+            let name = file_label(labels, &new.name).map_or(new.attribute.as_str(), |(name, _)| name);
             (name.to_owned(), new.value.clone())
         };
         self.0.iter().map(set).collect()
@@ -42,12 +42,12 @@ impl StageKind for Set {
         self.0.iter().any(|own| own.is(name))
     }
 
-    fn line(&self, _: &mut LineView<'_, '_>) -> LineEdit {
-        LineEdit::Keep
+    fn line(&self, _: &mut LineView<'_, '_>) -> Effect {
+        Effect::Matched
     }
 
-    fn series(&self, labels: &mut LabelsBuilder, _: &mut SeriesInfo<'_>) -> SeriesEdit {
-        edit_labels(labels, |labels, _| {
+    fn series(&self, series: &mut SeriesView<'_>) -> Effect {
+        series.series.edit_labels(|labels, _| {
             for name in &self.0 {
                 labels.set(&name.label, &name.value);
             }
@@ -63,6 +63,15 @@ impl AttributeRewrite for Set {
             Ok(self.0.iter().any(|new| new.attribute.as_bytes() == name && new.value.as_bytes() == &*text))
         };
         attributes::change(message, list.number, &mut |name, value| {
+            // A name such as `namespace` has one value under both of its spellings.
+            if let Some(new) = self.0.iter().find(|new| new.is(name)).filter(|_| !is_set(name)) {
+                let has_value = *attributes::text_of(value)? == *new.value.as_bytes();
+                return Ok(if has_value {
+                    AttributeEdit::Keep
+                } else {
+                    AttributeEdit::Value(new.value.clone().into())
+                });
+            }
             let stays = !is_set(name) || list.is_resource && is_same(name, value)?;
             Ok(if stays { AttributeEdit::Keep } else { AttributeEdit::Drop })
         })
@@ -70,7 +79,7 @@ impl AttributeRewrite for Set {
 
     fn resource(&self, resource: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         let mut changed: Option<Vec<u8>> = None;
-        for Name { attribute, value, .. } in &self.0 {
+        for WrittenName { attribute, value, .. } in &self.0 {
             if attributes::get(changed.as_deref().unwrap_or(resource), resource::ATTRIBUTES, attribute)?.is_none() {
                 attributes::append(
                     changed.get_or_insert_with(|| resource.to_vec()),

@@ -1,6 +1,6 @@
 //! Passes the bytes of files through a parser and the stages, and reads the resulting frames as destinations do.
 
-use super::{owned, pipeline, stage, stars};
+use super::{fields, owned, pipeline, stage, stars};
 use fixtures::Prng;
 use logs::chunk::FileLabels;
 use logs::chunk::assemble::{HELD_BYTES_MAX, Times};
@@ -12,7 +12,7 @@ use model::envelope::{FileRef, FrameKind};
 use model::pattern::Budget;
 use process::lines::{FileRules, FileSource};
 use process::stream::RecordStream;
-use process::{Action, Comparison, Condition, Stage, StageSignal};
+use process::{Action, Comparison, FieldTest, Selector, Stage, StageSignal};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn auto() -> Settings {
 }
 
 #[derive(Default)]
-struct Setup {
+pub(crate) struct Setup {
     is_pods: bool,
     is_annotated: bool,
     parse: Option<Settings>,
@@ -50,6 +50,10 @@ struct Setup {
 }
 
 impl Setup {
+    pub(crate) fn of(parse: Option<Settings>, stages: Vec<Stage>) -> Setup {
+        Setup { parse, stages, ..Setup::default() }
+    }
+
     fn parsing(settings: Settings) -> Setup {
         Setup { parse: Some(settings), ..Setup::default() }
     }
@@ -61,7 +65,13 @@ impl Setup {
         let (labels, metadata) = FileLabels::default().of(&LogFileInfo::new(&file(self.is_pods), &[]), None);
         let &Setup { is_pods, is_annotated, .. } = self;
         let known = &[labels, metadata].concat();
-        run(&pipeline.for_file(FileSource { is_pods, known, parser: parser.as_ref(), is_annotated }))
+        run(&pipeline.for_file(FileSource {
+            is_pods,
+            known,
+            parser: parser.as_ref(),
+            is_annotated,
+            ..FileSource::default()
+        }))
     }
 
     /// Returns the records of a whole file, and the names of the rules that dropped or could not parse some.
@@ -83,7 +93,7 @@ impl Setup {
     }
 
     /// Returns each record as `{labels} metadata text`, without the labels that its file always has.
-    fn shown(&self, text: &str) -> Vec<String> {
+    pub(crate) fn shown(&self, text: &str) -> Vec<String> {
         let usual = FileLabels::default().of(&LogFileInfo::new(&file(self.is_pods), &[]), None).0;
         let shown = |line: &Line<'_>| {
             let labels = FileLabels::default().of_line(line).0;
@@ -258,14 +268,17 @@ fn only_the_record_of_a_silent_stream_is_released_for_space() {
 #[test]
 fn stages_match_fields_and_write_the_labels_of_single_records() {
     let settings = Settings { labels: owned(&[("code", "status")]), metadata: owned(&[("user", "u")]), ..auto() };
-    let slow = Condition { bounds: vec![(Comparison::Greater, "1s".into())], ..Condition::default() };
+    let slow = FieldTest { bounds: vec![(Comparison::Greater, "1s".into())], ..FieldTest::default() };
     let stages = vec![
-        logs(&[], Action::Drop(owned(&[("req.path", "/healthz")]))),
-        Stage { selector: vec![("took".into(), slow)], ..logs(&[], Action::Set(owned(&[("slow", "yes")]))) },
+        logs(&[], Action::Drop(fields(&[("req.path", "/healthz")]))),
+        Stage {
+            selector: Selector::Field { key: "where.took".into(), name: "took".into(), test: slow },
+            ..logs(&[], Action::Set(owned(&[("slow", "yes")])))
+        },
         logs(&[("slow", "yes")], Action::Delete(vec!["filename".into(), "code".into()])),
         logs(&[], Action::Rename(owned(&[("user", "who")]))),
         logs(&[], Action::Set(owned(&[("env", "prod")]))),
-        logs(&[("job", "other")], Action::Drop(owned(&[("line", "")]))),
+        logs(&[("job", "other")], Action::Drop(fields(&[("line", "")]))),
     ];
     let setup = Setup { stages, ..Setup::parsing(settings) };
     let log =
@@ -370,7 +383,7 @@ proptest! {
         let rng = &mut Prng(seed);
         let (log, written) = container_log(rng, if is_parsed { 3 } else { 0 });
         let stages = vec![
-            logs(&[("namespace", "shop")], Action::Drop(owned(&[("line", "^noise")]))),
+            logs(&[("namespace", "shop")], Action::Drop(fields(&[("line", "^noise")]))),
             logs(&[], Action::Redact(owned(&[("line", r"1234 \d+(\n\tat)?")]), stars())),
         ];
         let mut taken = Taken::default();

@@ -1,9 +1,13 @@
 //! Checks with prost's decoder that the stages drop the right records, leave the others unchanged and count correctly.
 
+mod fuzz;
 mod lines;
+mod manual;
 mod parsed_requests;
 mod quotas;
+mod redaction;
 mod routes;
+mod statements;
 
 use fixtures::{Prng, damage};
 use metrics::series::{Part, SeriesWriter, parts};
@@ -18,7 +22,7 @@ use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use process::otlp::ProcessedRequest;
-use process::{Action, Hasher, Replacement, Stage, StagePipeline, StageSignal};
+use process::{Action, Hasher, Replacement, Selector, Stage, StagePipeline, StageSignal};
 use proptest::prelude::*;
 use prost::Message;
 use std::sync::Arc;
@@ -34,8 +38,12 @@ pub(crate) fn owned<T: for<'a> From<&'a str>>(pairs: &[(&str, &str)]) -> Vec<(St
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())).collect()
 }
 
+pub(crate) fn fields(pairs: &[(&str, &str)]) -> Selector {
+    Selector::of_map("drop", pairs)
+}
+
 pub(crate) fn stage(signal: StageSignal, chosen: &[(&str, &str)], action: Action) -> Stage {
-    Stage { name: format!("{}-{}", signal.name(), action.name()), signal, selector: owned(chosen), action }
+    Stage { selector: fields(chosen), ..Stage::new(format!("{}-{}", signal.name(), action.name()), signal, action) }
 }
 
 pub(crate) fn pipeline(stages: &[Stage]) -> StagePipeline {
@@ -63,7 +71,7 @@ fn any_stage(signal: StageSignal, rng: &mut Prng) -> Stage {
     let some = rng.pick(&["GET", "shop|cart", ".+", "", "info", "x"]);
     let text = if field == "level" { "http.method" } else { field };
     let action = match rng.below(7) {
-        0 => Action::Drop(owned(&[(field, some)])),
+        0 => Action::Drop(fields(&[(field, some)])),
         1 => Action::Redact(owned(&[(text, some)]), stars()),
         2 => Action::Set(owned(&[("service.name", "all"), ("new", "")])),
         3 => Action::Delete(vec!["http.method".to_owned(), "host.name".to_owned()]),
@@ -121,7 +129,7 @@ proptest! {
         let never = |signal| {
             let nothing = [("service.name", "no such thing")];
             let delete = Action::Delete(vec!["absent".to_owned()]);
-            [Action::Drop(owned(&nothing)), Action::Redact(owned(&nothing), stars()), delete]
+            [Action::Drop(fields(&nothing)), Action::Redact(owned(&nothing), stars()), delete]
                 .map(|action| stage(signal, &[], action))
                 .into_iter()
                 .chain([
@@ -134,7 +142,9 @@ proptest! {
             let bytes = encoded(signal, rng);
             for stages in [Vec::new(), never(signal)] {
                 let result = pipeline(&stages).otlp(signal, &bytes, &enriched(), MAX);
-                prop_assert_eq!(result, Ok(ProcessedRequest::default()));
+                let ProcessedRequest { body, resources, promoted, tally } = result.unwrap();
+                prop_assert_eq!((body, resources, promoted, tally.dropped_total()), (None, None, Vec::new(), 0));
+                prop_assert!(tally.rules.iter().all(|counts| counts.matched == 0));
             }
         }
     }
@@ -175,7 +185,7 @@ proptest! {
     fn dropped_records_match_an_independent_implementation(seed in any::<u64>()) {
         let request = fixtures::logs(&mut Prng(seed));
         let bytes = request.encode_to_vec();
-        let action = Action::Drop(owned(&[("line", "GET|x")]));
+        let action = Action::Drop(fields(&[("line", "GET|x")]));
         let drop = pipeline(&[stage(StageSignal::Logs, &[("service.name", "shop|cart")], action)]);
         let result = drop.otlp(StageSignal::Logs, &bytes, &IntakeMetadata::default(), MAX).unwrap();
         let text = |attributes: &[KeyValue]| {
@@ -234,8 +244,8 @@ fn bodies(logs: &Logs) -> Vec<String> {
 fn each_stage_sees_the_output_of_the_previous_one() {
     let stages = [
         stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", r"\b\d{16}\b")]), stars())),
-        stage(StageSignal::Logs, &[], Action::Drop(owned(&[("line", r"\d{16}")]))),
-        stage(StageSignal::Logs, &[("service.name", "shop")], Action::Drop(owned(&[("line", r"\*\*\*$")]))),
+        stage(StageSignal::Logs, &[], Action::Drop(fields(&[("line", r"\d{16}")]))),
+        stage(StageSignal::Logs, &[("service.name", "shop")], Action::Drop(fields(&[("line", r"\*\*\*$")]))),
     ];
     let request = logs("shop", &["card 1234567890123456 and 6543210987654321 ok", "card 1234567890123456", "hello"]);
     let result =
@@ -263,7 +273,7 @@ fn secret_in_a_map_is_found_at_any_position() {
     let result =
         pipeline(&[redact]).otlp(StageSignal::Logs, &request.encode_to_vec(), &IntakeMetadata::default(), MAX).unwrap();
     let left = Logs::decode(&result.body.unwrap()[..]).unwrap();
-    assert_eq!(bodies(&left), [r#"{"password":"***!","user":"ann"}"#, r#"{"card":***}"#]);
+    assert_eq!(bodies(&left), [r#"{"password":"***!","user":"ann"}"#, r#"{"card":"***"}"#]);
 }
 
 #[test]
@@ -393,7 +403,7 @@ fn stages_edit_and_drop_series() {
     }
     let raw = writer.finish();
     let stages = [
-        stage(StageSignal::Metrics, &[], Action::Drop(owned(&[("name", "go_gc_.*")]))),
+        stage(StageSignal::Metrics, &[], Action::Drop(fields(&[("name", "go_gc_.*")]))),
         stage(StageSignal::Metrics, &[("device", "sdb")], Action::Set(owned(&[("deployment.environment", "prod")]))),
         stage(StageSignal::Metrics, &[("name", "net")], Action::Rename(owned(&[("device", "nic")]))),
         stage(StageSignal::Metrics, &[], Action::Redact(owned(&[("instance", ".+")]), stars())),
@@ -418,7 +428,7 @@ fn stages_edit_and_drop_series() {
         ]
     );
     assert_eq!(result.tally.dropped_total(), 1);
-    let nothing = pipeline(&[stage(StageSignal::Metrics, &[], Action::Drop(owned(&[("name", ".*")])))])
+    let nothing = pipeline(&[stage(StageSignal::Metrics, &[], Action::Drop(fields(&[("name", ".*")])))])
         .series(&raw, &enriched(), MAX)
         .unwrap();
     assert_eq!((nothing.body, nothing.tally.dropped_total()), (Some(Vec::new()), 4));
@@ -426,9 +436,9 @@ fn stages_edit_and_drop_series() {
 
 #[test]
 fn replacement_that_exceeds_the_size_limit_is_rejected() {
-    let grow = Replacement::Text("x".repeat(32));
+    let grow = Replacement::Text("x".repeat(128));
     let redact = pipeline(&[stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", "a")]), grow))]);
-    let request = logs("shop", &[&"a".repeat(100_000)]).encode_to_vec();
+    let request = logs("shop", &[&"a".repeat(20_000)]).encode_to_vec();
     assert!(redact.otlp(StageSignal::Logs, &request, &IntakeMetadata::default(), 1 << 20).is_err());
     assert!(redact.otlp(StageSignal::Logs, &request, &IntakeMetadata::default(), 16 << 20).is_ok());
 }

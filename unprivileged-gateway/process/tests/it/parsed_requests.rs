@@ -1,6 +1,6 @@
 //! Checks with prost's decoder what a `parse` stage makes of OTLP log records.
 
-use super::{MAX, owned, pipeline, stage, stars};
+use super::{MAX, fields, owned, pipeline, stage, stars};
 use logs::parse::Settings;
 use model::envelope::IntakeMetadata;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest as Logs;
@@ -60,7 +60,7 @@ fn a_body_gives_its_time_level_ids_and_fields_and_labels_split_the_resource() {
         ..Settings::default()
     };
     let later = [
-        stage(StageSignal::Logs, &[], Action::Drop(owned(&[("path", "/healthz")]))),
+        stage(StageSignal::Logs, &[], Action::Drop(fields(&[("path", "/healthz")]))),
         stage(StageSignal::Logs, &[], Action::Redact(owned(&[("line", r"\d{8}")]), stars())),
     ];
     let first =

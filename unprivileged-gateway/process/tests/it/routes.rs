@@ -1,23 +1,23 @@
 //! Checks that a route gives each record to exactly one target, and changes nothing else.
 
-use crate::{KINDS, MAX, encoded, enriched, owned, pipeline, stage};
+use crate::{KINDS, MAX, encoded, enriched, fields, owned, pipeline, stage};
 use fixtures::Prng;
 use logs::record::Record;
 use metrics::series::{Part, SeriesWriter, parts};
 use model::envelope::IntakeMetadata;
 use model::otlp::check;
 use model::signal::Signal;
-use process::Action;
 use process::route::AllTenants;
-use process::route::{FrameFields, Route, RouteSettings, Routed, Target};
+use process::route::{Route, RouteSettings, Routed, Target};
+use process::{Action, FrameFields, Selector};
 use proptest::prelude::*;
 
-const FRAME: FrameFields<'_> = FrameFields { source: "otlp", sender_tenant: "" };
+const FRAME: FrameFields<'_> = FrameFields { source: "otlp", sender_tenant: "", received_at: 0, sent_as: None };
 
 fn settings(selector: &[(&str, &str)], from: &[&str]) -> RouteSettings {
     let tenant_fields = from.iter().map(|name| (*name).to_owned()).collect();
     RouteSettings {
-        selector: owned(selector),
+        selector: fields(selector),
         tenant_fields,
         default_tenant: "rest".into(),
         ..RouteSettings::default()
@@ -28,6 +28,23 @@ fn tenant(name: &str) -> Target {
     Target::Tenant(name.to_owned())
 }
 
+/// Selects the records whose resource has this value, or else their scope. Otherwise their own value counts,
+/// unless it is a namespace.
+fn has_tenant(field: &str, value: &str) -> Selector {
+    let ottl = |text: String| Selector::Ottl { key: "drop".to_owned(), text };
+    let (field, by_name) = match field {
+        "namespace" => ("k8s.namespace.name", ottl(value.is_empty().to_string())),
+        _ => (field, fields(&[(field, &format!(r"\Q{value}\E"))])),
+    };
+    let or_else = |inner, level: &str| {
+        let path = format!("{level}.attributes[\"{field}\"]");
+        let is_blank = ottl(format!("{path} == nil or {path} == \"\""));
+        let has_value = ottl(format!("{path} != \"\" and String({path}) == \"{value}\""));
+        Selector::Any(vec![has_value, Selector::All(vec![is_blank, inner])])
+    };
+    ["scope", "resource"].into_iter().fold(by_name, or_else)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(26), ..Default::default() })]
 
@@ -36,19 +53,19 @@ proptest! {
     #[test]
     fn the_parts_of_a_request_hold_what_a_stage_would_select(seed in any::<u64>(), kind in 0..3_usize) {
         let mut rng = Prng(seed);
-let (signal, kind) = KINDS[kind];
+        let (signal, kind) = KINDS[kind];
         let request = encoded(signal, &mut rng);
-let intake_meta = enriched();
+        let intake_meta = enriched();
         let field = rng.pick(&["service.name", "http.method", "namespace"]);
         let selector = [rng.pick(&[("http.method", "GET|"), ("service.name", "shop|cart"), ("host.name", ".*")])];
         let of = [Signal::Logs, Signal::Traces, Signal::Metrics][signal as usize];
         let route = Route::new(&settings(&selector, &[field]), of).unwrap();
-        let count = |conditions: &[(&str, &str)], request: &[u8], intake_meta: &IntakeMetadata| {
-            let stages = pipeline(&[stage(signal, &selector, Action::Drop(owned(conditions)))]);
+        let count = |condition: &Selector, request: &[u8], intake_meta: &IntakeMetadata| {
+            let stages = pipeline(&[stage(signal, &selector, Action::Drop(condition.clone()))]);
             stages.otlp(signal, request, intake_meta, MAX).unwrap().tally.dropped_total()
         };
         let items = check(kind, &request).unwrap().items;
-let wanted = count(&selector, &request, &intake_meta);
+        let wanted = count(&fields(&selector), &request, &intake_meta);
         let parts = match route.otlp(signal, FRAME, &request, &intake_meta, &mut AllTenants::default()).unwrap() {
             Routed::Whole(target) => {
                 prop_assert_eq!(wanted, if target == Target::Unwanted { 0 } else { items });
@@ -60,18 +77,18 @@ let wanted = count(&selector, &request, &intake_meta);
         prop_assert_eq!(parts.get(&Target::Unwanted).map_or(0, |part| part.items), items - wanted);
         for (target, part) in parts {
             let Target::Tenant(name) = target else { continue };
-            let value = format!(r"\Q{}\E", if name == "rest" { "" } else { &name });
+            let of_tenant = has_tenant(field, if name == "rest" { "" } else { &name });
             let own = IntakeMetadata { resources: part.resources, ..IntakeMetadata::default() };
             prop_assert_eq!(check(kind, &part.body).unwrap().items, part.items);
-            prop_assert_eq!(count(&[(field, &value)], &part.body, &own), part.items);
-            prop_assert_eq!(count(&[(field, &value)], &request, &intake_meta), part.items);
+            prop_assert_eq!(count(&of_tenant, &part.body, &own), part.items);
+            prop_assert_eq!(count(&of_tenant, &request, &intake_meta), part.items);
         }
     }
 }
 
 #[test]
 fn rules_come_before_fields_and_only_a_listener_sets_the_senders_tenant() {
-    let tenant_rules = vec![(owned(&[("job", "cart")]), "shop".to_owned())];
+    let tenant_rules = vec![(fields(&[("job", "cart")]), "shop".to_owned())];
     let chosen = settings(&[("source", "otlp|pods"), ("attribute.source", "|x")], &["sender_tenant", "namespace"]);
     let route = Route::new(&RouteSettings { tenant_rules, ..chosen }, Signal::Logs).unwrap();
     let sender = FrameFields { sender_tenant: "a", ..FRAME };

@@ -10,14 +10,15 @@ use config::{Config, DestinationKind, Parse};
 use logs::chunk::FileLabels;
 use logs::file::LogFileInfo;
 use logs::parse::{Format, Parser, Settings};
-use model::file_roots::{DOCKER, PODS};
+use model::file_roots::{DOCKER, PODS, source_name};
 use model::pattern::Budget;
 use model::signal::Signal;
 use parking_lot::Mutex;
 use pods::PodIndex;
 use process::lines::{FileRules, FileSource};
 use process::route::Route;
-use process::{Pairs, StagePipeline, StageSignal};
+use process::{FrameFields, Pairs, StagePipeline, StageSignal};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -49,6 +50,7 @@ pub(super) struct FileParsers {
 /// The parser of one file and the labels that stages can match, at one time.
 pub struct FileContext<'a> {
     pipeline: &'a StagePipeline,
+    source_name: Cow<'static, str>,
     is_pods: bool,
     known: Pairs,
     parser: Chosen,
@@ -147,8 +149,15 @@ impl Stages {
         let parser = parser.or_else(|| self.files.splitting.clone());
         let pipeline = &self.pipeline;
         let is_pods = source.is_pods();
-        let mut context =
-            FileContext { pipeline, is_pods, known: Pairs::new(), parser, is_annotated, has_invalid_annotation };
+        let mut context = FileContext {
+            pipeline,
+            source_name: source_name(&source.root),
+            is_pods,
+            known: Pairs::new(),
+            parser,
+            is_annotated,
+            has_invalid_annotation,
+        };
         if context.has_rules() {
             context.known = self.files.known(source);
         }
@@ -164,6 +173,14 @@ impl FileContext<'_> {
 
     pub fn rules(&self) -> FileRules<'_> {
         let FileContext { is_pods, is_annotated, .. } = *self;
-        self.pipeline.for_file(FileSource { is_pods, known: &self.known, parser: self.parser.as_deref(), is_annotated })
+        let frame = FrameFields { source: &self.source_name, ..FrameFields::default() };
+        self.pipeline.for_file(FileSource {
+            frame,
+            has_fields: false,
+            is_pods,
+            known: &self.known,
+            parser: self.parser.as_deref(),
+            is_annotated,
+        })
     }
 }

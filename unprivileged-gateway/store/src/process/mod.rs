@@ -21,13 +21,14 @@ use model::edit::EditError;
 use model::envelope::FrameKind;
 use model::signal::Signal;
 use pods::PodIndex;
-use process::{Action, Exceeded, Hasher, LABEL_VALUES_MAX, Stage, StagePipeline, StageSignal, Tally};
+use process::{Action, CompileOptions, Exceeded, Hasher, LABEL_VALUES_MAX, Stage, StagePipeline, StageSignal, Tally};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use telemetry::Telemetry;
+use telemetry::rules::RuleCounts;
 use telemetry::source::Source;
 use wal::PAYLOAD_BYTES_MAX;
 
@@ -61,6 +62,15 @@ pub struct ProcessedFrame {
 impl Stages {
     /// Fails if a key file cannot be read.
     pub fn new(config: &Config, pods: &PodIndex) -> Result<Arc<Stages>, StagesError> {
+        Stages::with_options(config, pods, CompileOptions::default())
+    }
+
+    /// Returns stages whose tallies list the result of each statement.
+    pub fn traced(config: &Config, pods: &PodIndex) -> Result<Arc<Stages>, StagesError> {
+        Stages::with_options(config, pods, CompileOptions { is_traced: true, ..CompileOptions::default() })
+    }
+
+    fn with_options(config: &Config, pods: &PodIndex, options: CompileOptions<'_>) -> Result<Arc<Stages>, StagesError> {
         let mut stages = Vec::new();
         for stage in &config.process {
             let hasher = hasher(stage.key_file().as_deref())
@@ -69,11 +79,15 @@ impl Stages {
         }
         let logs = config.logs.clone().unwrap_or_default();
         // Validation of the configuration has already reported these errors, with line numbers and fixes.
-        let compile = |stages: &[Stage]| match StagePipeline::new(stages) {
+        let compile = |stages: &[Stage]| match StagePipeline::with_options(stages, options) {
             Ok(pipeline) => Ok(pipeline.with_label_values(logs.max_label_values.unwrap_or(LABEL_VALUES_MAX))),
             Err(errors) => {
                 let first = errors.into_iter().next().expect("a pipeline is refused only with an error");
-                Err(StagesError::Stage { stage: stages[first.at].name.clone(), key: first.path, why: first.why })
+                Err(StagesError::Stage {
+                    stage: stages[first.at].name.clone(),
+                    key: first.finding.key,
+                    why: first.finding.why,
+                })
             }
         };
         let pipeline = compile(&stages)?;
@@ -85,7 +99,7 @@ impl Stages {
             // The journal's reader joins lines itself.
             let action = Action::Parse(Box::new(Settings { multiline: None, ..settings }));
             let name = format!("{}.parse", source.path());
-            stages.insert(0, Stage { name, signal: StageSignal::Logs, selector: Vec::new(), action });
+            stages.insert(0, Stage::new(name, StageSignal::Logs, action));
             journals.insert(source.stored_name(), compile(&stages)?);
             stages.remove(0);
         }
@@ -93,10 +107,12 @@ impl Stages {
         Ok(Arc::new(Stages { journals, pipeline, files, span_edits }))
     }
 
-    /// Initialises the counter of every stage that can drop records to zero.
+    /// Initialises the counters of the rules to zero.
     pub fn announce(&self, telemetry: &Telemetry) {
-        for (stage_signal, name) in self.pipeline.dropping_stages() {
-            telemetry.processed(signal_of(stage_signal), name, 0);
+        let rules = self.pipeline.rules();
+        telemetry.set_rules(rules.iter().map(|rule| (&*rule.name, rule.signal.signal(), rule.action)));
+        for rule in rules.iter().filter(|rule| rule.can_drop()) {
+            telemetry.processed(rule.signal.signal(), &rule.name, 0);
         }
     }
 
@@ -114,7 +130,7 @@ impl Stages {
     }
 
     fn apply_pipeline(pipeline: &StagePipeline, incoming: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
-        let Some(stage_signal) = stage_signal(incoming.signal).filter(|signal| pipeline.is_for(*signal)) else {
+        let Some(stage_signal) = StageSignal::of(incoming.signal).filter(|signal| pipeline.is_for(*signal)) else {
             return Ok(ProcessedFrame::default());
         };
         let raw = match &incoming.body[..] {
@@ -155,43 +171,44 @@ pub fn count(tally: &Tally, signal: Signal, telemetry: &Telemetry) {
     for ((rule, failure), records) in &tally.failed {
         telemetry.parse_failed(rule, failure.name(), (*records).into());
     }
-    count_exceeded(tally, telemetry);
+    count_attempt(tally, telemetry);
 }
 
-fn count_exceeded(tally: &Tally, telemetry: &Telemetry) {
+/// Counts what also counts for a request that the rules refuse.
+fn count_attempt(tally: &Tally, telemetry: &Telemetry) {
+    for rule in &tally.rules {
+        let [seen, matched, changed, failed] = [rule.seen, rule.matched, rule.changed, rule.failed].map(u64::from);
+        telemetry.rule_applied(&rule.rule, RuleCounts { seen, matched, changed, failed }, rule.example.as_deref());
+    }
     for Exceeded { stage, value, records, .. } in &tally.exceeded {
         telemetry.quota_exceeded(stage, &String::from_utf8_lossy(value), (*records).into());
     }
 }
 
-/// Returns and counts the refusal of a request with `records` records that is above its quota. Only a sender that
-/// retries its own requests is refused, because the other sources would lose the records or delay those of others.
-pub(crate) fn quota_refusal(tally: &Tally, source: Source, records: u32, telemetry: &Telemetry) -> Option<Refusal> {
-    let exceeded = tally.refusing(records).filter(|_| source.is_listener() && source.expects_ack())?;
-    count_exceeded(tally, telemetry);
+/// Returns and counts the refusal of a request with `records` records that is above its quota, or for
+/// which a rule with `error_mode: propagate` has failed. Only a sender that gets a response is refused, because the
+/// other sources would lose the records or delay those of others.
+pub(crate) fn refusal_by_rules(tally: &Tally, source: Source, records: u32, telemetry: &Telemetry) -> Option<Refusal> {
+    if !(source.is_listener() && source.expects_ack()) {
+        return None;
+    }
+    if let Some(message) = tally.propagated.clone() {
+        count_attempt(tally, telemetry);
+        return Some(Refusal {
+            class: RefusalClass::Invalid,
+            reason: RefusalReason::StageFailed,
+            message,
+            retry_after: None,
+        });
+    }
+    let exceeded = tally.refusing(records)?;
+    count_attempt(tally, telemetry);
     let stage = &exceeded.stage;
     let value = String::from_utf8_lossy(&exceeded.value);
     let owner = if value.is_empty() { String::new() } else { format!(" of {value:?}") };
     let message = format!("the quota `{stage}`{owner} is exceeded; send less, or ask the operator to raise it");
     let retry_after = exceeded.retry_after;
     Some(Refusal { class: RefusalClass::Exhausted, reason: RefusalReason::Quota, message, retry_after })
-}
-
-fn stage_signal(signal: Signal) -> Option<StageSignal> {
-    match signal {
-        Signal::Logs => Some(StageSignal::Logs),
-        Signal::Traces => Some(StageSignal::Traces),
-        Signal::Metrics => Some(StageSignal::Metrics),
-        Signal::Profiles => None,
-    }
-}
-
-fn signal_of(stage_signal: StageSignal) -> Signal {
-    match stage_signal {
-        StageSignal::Logs => Signal::Logs,
-        StageSignal::Traces => Signal::Traces,
-        StageSignal::Metrics => Signal::Metrics,
-    }
 }
 
 fn processed_frame(incoming: &IncomingFrame, body: Option<Vec<u8>>, tally: Tally) -> ProcessedFrame {

@@ -6,7 +6,7 @@ use super::Stages;
 use super::StagesError;
 use crate::intake::IncomingFrame;
 use crate::reader::file_lines;
-use api::{SampleRecord, SampleResponse};
+use api::{SampleRecord, SampleResponse, SampleStep};
 use config::{Config, Parse};
 use logs::chunk::assemble::Times;
 use logs::cri;
@@ -15,9 +15,9 @@ use logs::record::{Line, stored};
 use model::envelope::{FileRef, FrameKind};
 use model::file_roots::PODS;
 use model::sort::CompactSort;
-use process::Tally;
 use process::lines::Draft;
 use process::stream::{RecordStream, Traced};
+use process::{Step, StepResult, Tally};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -128,10 +128,10 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
         logs.remove_source_parsers();
         logs.parse = Some(Parse::read(text).map_err(|why| SampleError::Settings { why })?);
     }
-    for proces in &mut config.process {
-        proces.forget_key_file();
+    for stage in &mut config.process {
+        stage.forget_key_file();
     }
-    let stages = Stages::new(&config, &Default::default())?;
+    let stages = Stages::traced(&config, &Default::default())?;
     let text = if file.root == PODS { as_container_log(sample.text, now) } else { sample.text.to_vec() };
     let (source, traced) = stages.trace(&LogFileInfo::new(&file, &[]), &text, now);
     let source = Arc::new(source);
@@ -162,15 +162,31 @@ pub fn records(config: &Config, sample: &Sample<'_>, now: u64) -> Result<SampleR
                 metadata: real(metadata).chain(owned).collect::<BTreeMap<_, _>>(),
                 line: String::from_utf8_lossy(&line.text).into_owned(),
                 dropped_by: tally.dropped.first().map(|(stage, _)| stage.to_string()),
-                failures: tally
-                    .failed
-                    .iter()
-                    .map(|((rule, failure), _)| format!("{rule}: {}", failure.text()))
-                    .collect(),
+                failures: failures(&tally),
+                steps: tally.steps.iter().map(step).collect(),
             });
         }
     }
     Ok(SampleResponse { records })
+}
+
+/// Describes each rule that has failed.
+pub fn failures(tally: &Tally) -> Vec<String> {
+    let of_parsers = tally.failed.iter().map(|((rule, failure), _)| format!("{rule}: {}", failure.text()));
+    let others = tally.rules.iter().filter(|counts| tally.failed.iter().all(|((rule, _), _)| *rule != counts.rule));
+    of_parsers
+        .chain(others.filter_map(|counts| Some(format!("{}: {}", counts.rule, counts.example.as_ref()?))))
+        .collect()
+}
+
+pub fn step(step: &Step) -> SampleStep {
+    SampleStep {
+        rule: step.rule.to_string(),
+        statement: step.statement.clone(),
+        has_run: step.result == StepResult::Ran,
+        failure: if let StepResult::Failed(why) = &step.result { Some(why.clone()) } else { None },
+        fields: step.fields.iter().cloned().collect(),
+    }
 }
 
 pub fn hex(id: &[u8]) -> String {

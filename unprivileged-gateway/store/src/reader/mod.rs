@@ -2,6 +2,7 @@
 
 pub mod file_lines;
 pub mod progress;
+pub mod reroute;
 pub mod router;
 pub mod stall;
 

@@ -17,8 +17,8 @@ use logs::record::{Line, stored};
 use model::envelope::{self, FrameKind, IntakeMetadata, QUERY};
 use model::file_roots;
 use model::signal::Signal;
-use process::StageSignal;
-use process::route::{AllTenants, FrameFields, Recipients, Route, RouteError, Routed, Target};
+use process::route::{AllTenants, Recipients, Route, Routed, Target};
+use process::{Finding, FrameFields, StageSignal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wal::{Codec, DestinationId, Frame};
@@ -45,18 +45,18 @@ impl Split {
 #[derive(Debug, thiserror::Error)]
 #[error("{}", listed(errors))]
 pub struct InvalidRoute {
-    pub errors: Vec<RouteError>,
+    pub errors: Vec<Finding>,
 }
 
-fn listed(errors: &[RouteError]) -> String {
-    let texts: Vec<String> = errors.iter().map(|error| format!("`{}` {}", error.path, error.why)).collect();
+fn listed(errors: &[Finding]) -> String {
+    let texts: Vec<String> = errors.iter().map(|error| format!("`{}` {}", error.key, error.why)).collect();
     texts.join("; ")
 }
 
 pub struct Router {
     id: DestinationId,
-    signal: Signal,
-    route: Route,
+    pub(super) signal: Signal,
+    pub(super) route: Route,
     /// The route of released records, if it differs.
     release_route: Option<Route>,
     default_tenant: String,
@@ -129,7 +129,7 @@ impl Router {
             && chunk.decoded.kind == FrameKind::LogChunk
         {
             let is_wanted = self.file_of(&chunk.decoded.intake_meta).is_none_or(|(source, labels)| {
-                self.route.may_want(FrameFields { source: &source, sender_tenant: "" }, &labels)
+                self.route.may_want(FrameFields::of(&source, &chunk.decoded.intake_meta), &labels)
             });
             return is_wanted.then(|| frame.clone());
         }
@@ -159,7 +159,7 @@ impl Router {
         let DecodedFrame { kind, intake_meta, raw } = &chunk.decoded;
         let route = self.route_of(intake_meta);
         let whole = self.file_of(intake_meta).and_then(|(source, labels)| {
-            let fields = FrameFields { source: &source, sender_tenant: &intake_meta.tenant };
+            let fields = FrameFields::of(&source, intake_meta);
             let target = route.of_labels(fields, &labels);
             let is_whole = match kind {
                 FrameKind::LogRecords => {
@@ -199,7 +199,8 @@ impl Router {
     ) -> Option<()> {
         let DecodedFrame { kind, intake_meta, raw } = decoded;
         let route = self.route_of(intake_meta);
-        let fields = FrameFields { source: &intake_meta.source_name(*kind), sender_tenant: &intake_meta.tenant };
+        let source = intake_meta.source_name(*kind);
+        let fields = FrameFields::of(&source, intake_meta);
         let mut otlp = |signal| route.otlp(signal, fields, raw, intake_meta, recipients).ok();
         let routed = match (route.of_frame(fields), kind) {
             (Some(target), _) => Routed::Whole(recipients.redirect(target)),
@@ -302,7 +303,7 @@ impl Lines<'_> {
         let FileLines { intake_meta, labels, target, parts, .. } =
             self.file.get_or_insert_with(|| FileLines::new(self.router, self.intake_meta, &line.source));
         let route = self.router.route_of(intake_meta);
-        let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
+        let fields = FrameFields::of(&intake_meta.source, intake_meta);
         let own = route.of_record(fields, labels, &line.record).map(|own| self.recipients.redirect(own));
         let target = match &own {
             Some(own) => own,

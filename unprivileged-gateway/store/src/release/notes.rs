@@ -10,7 +10,7 @@
 use super::{Recipient, is_copy};
 use crate::Store;
 use crate::reader::BATCH_BYTES;
-use config::{Condition, Config};
+use config::{Conditions, Config};
 use model::signal::Signal;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,6 @@ const FILE: &str = "releases.json";
 const GAP_FRAMES_MAX: u64 = 16;
 /// Above this number of ranges in one WAL, the oldest ones are joined.
 const RANGES_MAX: usize = 4_096;
-
-type Selector = BTreeMap<String, Condition>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -48,14 +46,14 @@ struct WalNotes {
 pub(super) struct History {
     /// Each `where` with the first sequence number that it applies to, oldest first. No record before the first one is
     /// known to be held back.
-    pub(super) selectors: Vec<(u64, Selector)>,
+    pub(super) selectors: Vec<(u64, Conditions)>,
     /// The names under which earlier copies may be addressed.
     pub(super) former_names: Vec<String>,
 }
 
 impl History {
     /// Records that `selector` applies to all frames that the destination has not sent yet.
-    fn apply(&mut self, selector: &Selector, destination: &DestinationStats, stored: &Range<u64>) {
+    fn apply(&mut self, selector: &Conditions, destination: &DestinationStats, stored: &Range<u64>) {
         // A position beyond the end belongs to a WAL that has been removed.
         self.selectors.retain(|(from, _)| *from <= stored.end);
         if self.selectors.last().map_or(!selector.is_empty(), |(_, last)| last != selector) {

@@ -21,9 +21,9 @@ use logs::file::{LogFileInfo, Pairs};
 use logs::record::{Line, stored};
 use model::envelope::{self, FrameKind, IntakeMetadata};
 use model::signal::Signal;
-use process::StageSignal;
 use process::release::{Candidate, Matcher};
-use process::route::{self, FrameFields, Route, RouteSettings};
+use process::route::{self, Route, RouteSettings};
+use process::{FrameFields, StageSignal};
 use std::collections::HashMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -169,13 +169,10 @@ impl Target {
 
     fn has_held_back(&self, frame: &Frame, record: &Candidate<'_>, is_of_chunk: bool) -> bool {
         let Some((_, route)) = self.routes.iter().rfind(|(from, _)| *from <= frame.seq) else { return false };
-        let was_sent = if self.gets_whole_chunks && is_of_chunk {
-            record.is_file_wanted(route)
-        } else {
-            record.is_wanted(route) != Some(false)
-        };
+        let was_sent =
+            if self.gets_whole_chunks && is_of_chunk { record.is_file_wanted(route) } else { record.is_wanted(route) };
         // Of a frame that a leaving member had already passed, that member may have released records itself.
-        !was_sent && !frame.is_done(&self.id) && record.is_wanted(&self.binding) == Some(true)
+        !was_sent && !frame.is_done(&self.id) && record.is_wanted(&self.binding)
     }
 
     /// Whether an earlier copy has the record. Each record of a copy accounts for one original.
@@ -233,7 +230,8 @@ impl RecordFinder<'_> {
             }
         };
         let Lines { targets, keep, mut extracts, .. } = lines;
-        let fields = FrameFields { source: &intake_meta.source_name(kind), sender_tenant: &intake_meta.tenant };
+        let source = intake_meta.source_name(kind);
+        let fields = FrameFields::of(&source, intake_meta);
         for target in targets {
             let part = self.matcher.otlp(signal, fields, raw, intake_meta, &mut |record| keep(target, record, false));
             let part = part.ok()?;
@@ -266,10 +264,10 @@ impl Lines<'_, '_> {
             let labels = labels_of(self.finder.files, &line.source);
             (source.clone(), metadata_of_lines(self.closing, source), labels, self.extracts.len())
         });
-        if !self.finder.matcher.matches_line(line, labels) {
+        let fields = FrameFields::of(&intake_meta.source, intake_meta);
+        if !self.finder.matcher.matches_line(fields, line, labels) {
             return true;
         }
-        let fields = FrameFields { source: &intake_meta.source, sender_tenant: &intake_meta.tenant };
         let record = Candidate::line(fields, intake_meta.received_at, line, labels);
         for target in self.targets.clone().filter(|target| (self.keep)(*target, &record, is_of_chunk)) {
             let known = (*first..self.extracts.len()).find(|at| self.extracts[*at].target == target);

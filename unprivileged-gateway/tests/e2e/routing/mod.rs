@@ -265,7 +265,8 @@ async fn records_of_failing_and_invalid_tenants_are_quarantined_and_replayed_to_
         }
         assert!(gateway.terminate().0.success());
         backend.respond("gone", 200);
-        setup.loki[0].2 = "tenant: { rules: [ { where: { namespace: two words }, name: two } ], default: rest }".into();
+        let rules = "rules: [ { where: { namespace: two words }, name: two } ]";
+        setup.loki[0].2 = format!("tenant: {{ {rules}, from: [ sender_tenant ], default: rest }}");
         let _gateway = setup.start();
         setup.run_ok(&["wal", "quarantine", "replay"]);
         assert_eq!(backend.received(PUSH), ["gone 1", "two 2"]);

@@ -387,6 +387,8 @@ export interface DestinationStatus {
   failing_tenants: FailingTenant[];
   /** The number of records that `at_most`, `max_age` or `on_quarantine_full: drop` deleted. */
   given_up: number;
+  /** Whether it has a `where` that has selected none of the records since the start. */
+  has_matched_nothing: boolean;
   kind: string;
   /** The latest error, which is kept after a recovery. */
   last_error: LastError | null;
@@ -538,6 +540,8 @@ export interface StatusResponse {
   now_ms: number;
   quarantine: QuarantineStatus;
   ready: Readiness;
+  /** The stages of `process`, in their order. Each group of statements counts for itself. */
+  rules: RuleStatus[];
   /** The status of each of the four signals, by its name. */
   signals: { [k: string]: SignalStatus };
   sources: SourceStatus[];
@@ -598,6 +602,24 @@ export interface Readiness {
   ok: boolean;
   /** The reasons why the gateway is not ready. */
   why: string[];
+}
+/** The numbers of records that a stage has worked on. */
+export interface RuleStatus {
+  /** The key of its action, such as `drop`. */
+  action: string;
+  /** The records that it has changed or dropped. */
+  changed: number;
+  failed: number;
+  /** What has failed last, and why. It never quotes a record. */
+  failure: string | null;
+  /**
+   * The records that `where` selects. For `drop`, `redact`, `delete` and `transform`, it counts those in
+   * which the action has also found what it is about.
+   */
+  matched: number;
+  name: string;
+  seen: number;
+  signal: string;
 }
 export interface SignalStatus {
   accepted?: number;
@@ -1279,9 +1301,20 @@ export interface SampleRecord {
   line_number: number;
   metadata: { [k: string]: string };
   span_id: string | null;
+  steps: SampleStep[];
   /** The time in RFC 3339. */
   time: string;
   trace_id: string | null;
+}
+/** The result of one statement of a `transform`. */
+export interface SampleStep {
+  failure: string | null;
+  /** The value of each path that the statements of the rule have changed so far. */
+  fields: { [k: string]: string };
+  /** This is false if the statement's condition does not hold, or if it has failed. */
+  has_run: boolean;
+  rule: string;
+  statement: string;
 }
 export interface SampleResponse {
   records: SampleRecord[];

@@ -1,6 +1,6 @@
 // Shows what the active rules make of pasted lines of a log, record by record. Nothing is stored.
 import { postJson } from '../api/client';
-import type { SampleRecord, SampleResponse } from '../api/types';
+import type { SampleRecord, SampleResponse, SampleStep } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, keyValues } from '../dom/parts';
@@ -55,5 +55,16 @@ function record(one: SampleRecord): HTMLElement {
     h('b', `Line ${format.int(one.line_number)}`),
     h('pre.raw', one.line),
     keyValues(rows.filter(([, value]) => value)),
+    one.steps.map(step),
   );
+}
+
+function step(one: SampleStep): HTMLElement {
+  const changes = Object.entries(one.fields);
+  const result = (): Child => {
+    if (one.failure) return h('p.wait', `Failed: ${one.failure}`);
+    if (!one.has_run) return h('p.dim', 'Skipped, because its condition does not hold.');
+    return changes.length ? keyValues(changes) : h('p.dim', 'Nothing has changed.');
+  };
+  return h('div.gap', { testid: 'sample-step' }, h('code', one.statement), result());
 }

@@ -333,7 +333,10 @@ fn log_head(record: Encoded<'_>, received_at: u64) -> Result<Head<'_>, WireError
         }
     }
     let at = times.into_iter().find(|at| *at != 0).unwrap_or(received_at);
-    Ok(Head { at, end: at, trace_id, level: severity_level(number, text), content: Content::Otlp(record, body) })
+    let in_text = || logs::level::detect(model::edit::last(body, model::proto::otlp::any_value::STRING_VALUE));
+    let level =
+        (number == 0 && text.is_empty()).then(in_text).flatten().unwrap_or_else(|| severity_level(number, text));
+    Ok(Head { at, end: at, trace_id, level, content: Content::Otlp(record, body) })
 }
 
 #[inline]

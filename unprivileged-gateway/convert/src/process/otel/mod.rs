@@ -1,9 +1,10 @@
 //! Converts the processors of the OpenTelemetry Collector, which have the same names in Alloy.
 //!
-//! They write attributes of records, whereas our stages write those of the resource and override the record's. The
-//! report notes this.
+//! Those that filter or edit records become conditions and statements of OTTL, which keep levels and types.
 
 mod attributes;
+mod filter;
+mod matchers;
 mod statements;
 
 use super::scope::{APPLIES_TO_SUBSET, Scope};
@@ -51,8 +52,13 @@ pub(crate) fn deltas(conversion: &mut Conversion, part: SourceSection<'_>) {
 pub(crate) fn finish(conversion: &mut Conversion, part: SourceSection<'_>) {
     let keys = ["traces", "metrics", "logs", "trace_statements", "metric_statements", "log_statements"];
     let later = ["statements.trace", "statements.metric", "statements.log"];
-    let mut irrelevant: Vec<_> =
-        keys.into_iter().chain(later).map(|key| (key, "is not needed, because no such records pass it")).collect();
+    let conditions = ["spans", "trace_conditions", "metric_conditions", "log_conditions"];
+    let mut irrelevant: Vec<_> = keys
+        .into_iter()
+        .chain(later)
+        .chain(conditions)
+        .map(|key| (key, "is not needed, because no such records pass it"))
+        .collect();
     irrelevant.extend(crate::conversion::WITHOUT_EFFECT);
     irrelevant.push(("hash_seed", "is not needed"));
     conversion.finish(part, &irrelevant);
@@ -62,15 +68,14 @@ pub(crate) fn finish(conversion: &mut Conversion, part: SourceSection<'_>) {
 fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool {
     let has = |name: &str| part.body.peek(name).is_some();
     match kind {
-        "filter" => has(signal) || part.body.0.iter().any(|entry| !FILTER.contains(&entry.name.as_str())),
+        "filter" => {
+            has(signal) || has(&format!("{}_conditions", singular(signal))) || signal == "traces" && has("spans")
+        }
         "transform" => has(&format!("{}_statements", singular(signal))) || has("statements"),
         "probabilistic_sampler" => signal != "metrics",
         _ => true,
     }
 }
-
-/// The supported keys of a filter.
-const FILTER: [&str; 6] = ["traces", "metrics", "logs", "error_mode", "output", "debug_metrics"];
 
 /// Returns the singular of a signal, such as `trace` for `traces`.
 fn singular(signal: &str) -> &str {
@@ -138,12 +143,13 @@ struct ProcessorContext<'a> {
 
 impl ProcessorContext<'_> {
     fn write(self, conversion: &mut Conversion, part: SourceSection<'_>, chosen: &Tests, action: &Action) {
-        let writes = matches!(action, Action::Set(..) | Action::Delete(_));
+        let writes = matches!(action, Action::Set(..));
         let chosen = match self.scope {
             Scope::Records(scope) => [scope.clone(), chosen.clone()].concat(),
             Scope::Branch(branch) if conversion.routes.add_filter(part, self.signal, branch, chosen, action) => return,
             Scope::Branch(_) => {
-                let fix = if matches!(action, Action::Delete(_) | Action::Redact { .. }) { UNHIDDEN } else { WHERE };
+                let statements = if let Action::Ottl(keys) = action { keys.get("transform") } else { None };
+                let fix = if statements.is_some_and(statements::any_hides) { UNHIDDEN } else { WHERE };
                 let what = format!("it was not converted for {}, because {APPLIES_TO_SUBSET}", self.signal);
                 return conversion.lost(part, part.at, what, fix);
             }

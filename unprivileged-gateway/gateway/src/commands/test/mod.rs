@@ -180,6 +180,7 @@ fn describe_effect(before: &Outcome, now: &Outcome) -> String {
     match (before, now) {
         (_, Outcome::Dropped(_)) => "dropped it".to_owned(),
         (_, Outcome::Unusable(why)) => format!("made it invalid: {why}"),
+        _ if before == now => "changed nothing".to_owned(),
         (Outcome::Kept(before), Outcome::Kept(now)) => {
             let names = before.fields.keys().chain(now.fields.keys().filter(|name| !before.fields.contains_key(*name)));
             let changed = names.filter(|name| before.fields.get(*name) != now.fields.get(*name)).map(String::as_str);
@@ -203,6 +204,7 @@ fn as_json(all: &[CaseResult<'_>]) -> Value {
     let difference = |one: &Difference| json!({ "what": one.what, "expected": one.wanted, "found": one.found });
     let one = |result: &CaseResult<'_>| {
         json!({
+            "statements": result.explanation.iter().flat_map(|step| &step.statements).collect::<Vec<_>>(),
             "name": result.case.name,
             "file": result.file,
             "line": result.line,
@@ -227,8 +229,9 @@ fn as_text(all: &[CaseResult<'_>], out: &mut dyn Write) -> io::Result<()> {
         if steps.peek().is_none() {
             text += "  no rule changed it\n";
         }
-        for (rule, effect) in steps {
+        for ((rule, effect), now) in steps.zip(result.explanation.iter().skip(1)) {
             text += &format!("  {rule} {effect}\n");
+            text.extend(now.statements.iter().map(super::parse::described));
         }
         text += "\n";
     }

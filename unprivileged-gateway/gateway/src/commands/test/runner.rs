@@ -5,6 +5,7 @@
 //! limits or two series that collide.
 
 use super::test_file::{Case, Log, METRIC_RELABEL, Output, RELABEL, Sample, Span, WRITE_RELABEL, trace_id};
+use api::SampleStep;
 use config::{Config, ScrapeSettings, Stage};
 use deliver::remote_write;
 use discovery::{Job, dry_run};
@@ -25,6 +26,7 @@ use otlp_types::trace::{self as trace, ResourceSpans, ScopeSpans, TracesData};
 use pods::PodIndex;
 use prost::Message;
 use scrape::how;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use store::intake::IncomingFrame;
@@ -65,6 +67,8 @@ pub(super) struct RecordOutput {
 pub(super) struct TestRunner<'a> {
     config: &'a Config,
     stages: Arc<Stages>,
+    /// The results of the statements in the last run.
+    steps: RefCell<Vec<SampleStep>>,
 }
 
 impl<'a> TestRunner<'a> {
@@ -82,12 +86,13 @@ impl<'a> TestRunner<'a> {
             stage
         };
         let process = config.process.iter().map(with_fixed_sampling).collect();
-        let stages = Stages::new(&Config { process, ..config.clone() }, &PodIndex::default())
+        let stages = Stages::traced(&Config { process, ..config.clone() }, &PodIndex::default())
             .map_err(|error| error.to_string())?;
-        Ok(TestRunner { config, stages })
+        Ok(TestRunner { config, stages, steps: RefCell::default() })
     }
 
     pub(super) fn run(&self, case: &Case) -> Outcome {
+        self.steps.take();
         let result = match case {
             Case { log: Some(log), .. } if log.pod.is_some() || log.file.is_some() => self.lines(log),
             Case { log: Some(log), .. } => self.log(log),
@@ -108,6 +113,7 @@ impl<'a> TestRunner<'a> {
     /// Applies `process`, as the store does before it appends.
     fn process(&self, frame: IncomingFrame) -> Result<IncomingFrame, Outcome> {
         let processed = self.stages.apply(&frame).map_err(|refusal| Outcome::Unusable(refusal.message))?;
+        self.steps.replace(processed.tally.steps.iter().map(sample::step).collect());
         if processed.is_all_dropped {
             let stage = processed.tally.dropped.first().map(|(stage, _)| stage.to_string());
             return Err(Outcome::Dropped(stage.unwrap_or_default()));
@@ -178,6 +184,7 @@ impl<'a> TestRunner<'a> {
         let text: String = lines.flat_map(|line| [&prefix, line, "\n"]).collect();
         let source = LogFileInfo::new(&file, &Vec::from_iter(log.attributes.clone()));
         let (source, traced) = self.stages.trace(&source, text.as_bytes(), *RECEIVED_AT);
+        self.steps.replace(traced.iter().take(1).flat_map(|one| &one.tally.steps).map(sample::step).collect());
         let dropped_by = traced.iter().find_map(|one| Some(one.tally.dropped.first()?.0.to_string()));
         let kept: Vec<_> =
             traced.into_iter().filter(|one| one.tally.dropped.is_empty()).flat_map(|one| one.records).collect();
@@ -259,7 +266,7 @@ impl<'a> TestRunner<'a> {
                 if let Some(job) = job_settings(&mut config, case) {
                     job.relabel.clear();
                 }
-                let bare = TestRunner { config: &config, stages: Arc::default() };
+                let bare = TestRunner { config: &config, stages: Arc::default(), steps: RefCell::default() };
                 (bare.target(case, &placeholder)?, Labels::default())
             }
         };
@@ -382,10 +389,11 @@ fn job_settings<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut Scrap
 pub(super) struct RuleResult {
     pub(super) rule: String,
     pub(super) outcome: Outcome,
+    pub(super) statements: Vec<SampleStep>,
 }
 
 /// Runs a case without any rules, then adds one rule at a time in the order in which they apply. After the first run,
-/// only rules that changed the outcome are reported.
+/// only rules that changed the outcome or have statements are reported.
 pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult>, String> {
     let mut partial = config.clone();
     let mut relabel = Vec::new();
@@ -399,12 +407,20 @@ pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult
     let (external, write_relabel) = to
         .map(|to| (std::mem::take(&mut to.external_labels), std::mem::take(&mut to.write_relabel)))
         .unwrap_or_default();
-    let mut steps =
-        vec![RuleResult { rule: String::new(), outcome: TestRunner::new(&partial, case.sample)?.run(case) }];
+    let mut steps = vec![RuleResult {
+        rule: String::new(),
+        outcome: TestRunner::new(&partial, case.sample)?.run(case),
+        statements: Vec::new(),
+    }];
+    let mut shown_statements = 0;
     let mut record_step = |rule: String, partial: &Config| -> Result<(), String> {
-        let outcome = TestRunner::new(partial, case.sample)?.run(case);
-        if steps.last().is_none_or(|before| before.outcome != outcome) {
-            steps.push(RuleResult { rule, outcome });
+        let runner = TestRunner::new(partial, case.sample)?;
+        let outcome = runner.run(case);
+        let all = runner.steps.take();
+        let statements = all.get(shown_statements..).unwrap_or_default().to_vec();
+        shown_statements = all.len();
+        if !statements.is_empty() || steps.last().is_none_or(|before| before.outcome != outcome) {
+            steps.push(RuleResult { rule, outcome, statements });
         }
         Ok(())
     };

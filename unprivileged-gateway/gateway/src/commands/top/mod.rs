@@ -4,6 +4,7 @@
 //! distort them. Traces, metrics and profiles arrive in batches, so their rates come from the gateway's [`History`].
 
 mod history;
+mod rules;
 mod screen;
 
 use crate::cli::{Exit, RefreshOptions};
@@ -138,6 +139,7 @@ impl StatusDelta<'_> {
         self.signals(&mut out)?;
         writeln!(out)?;
         self.destinations(&mut out)?;
+        rules::write(now, &mut out)?;
         self.problems(width, &mut out)?;
         let text = String::from_utf8_lossy(&out);
         let cut = |line: &str| line.chars().take(width).chain(['\n']).collect::<String>();
@@ -241,6 +243,12 @@ impl StatusDelta<'_> {
                     of(&suspects.from)
                 ));
             }
+            if to.has_matched_nothing {
+                lines.push(format!(
+                    "The `where` of {name} has matched none of {}.",
+                    counted(to.totals.unwanted, "record")
+                ));
+            }
             for one in &to.rejections {
                 lines.push(format!(
                     "{name} rejected {} ({}), most recently{} {} ago: {}",
@@ -251,6 +259,14 @@ impl StatusDelta<'_> {
                     printable(&one.text, TEXT_CHARS)
                 ));
             }
+        }
+        for rule in &self.now.rules {
+            let Some(failure) = &rule.failure else { continue };
+            lines.push(format!(
+                "Stage {} failed in {}",
+                printable(&rule.name, TEXT_CHARS),
+                printable(failure, REFUSAL_CHARS)
+            ));
         }
         if !lines.is_empty() {
             writeln!(out)?;

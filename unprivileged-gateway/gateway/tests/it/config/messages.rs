@@ -6,8 +6,8 @@ use super::Test;
 use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 
-/// Settings of other programs that begin like one of our sections.
-const FOREIGN: [&str; 2] = ["storage.tsdb.", "profiles.grafana.com"];
+/// Settings and attributes of other programs that begin like one of our sections.
+const FOREIGN: [&str; 3] = ["storage.tsdb.", "http.response.", "profiles.grafana.com"];
 
 fn sources(dir: &Path, out: &mut Vec<PathBuf>) -> Test {
     for entry in std::fs::read_dir(dir)? {

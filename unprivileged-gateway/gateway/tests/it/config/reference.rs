@@ -165,6 +165,9 @@ fn rows(schema: &Json, section: &str) -> Result<Vec<(String, String)>, Box<dyn E
 /// Describes the type of a value in the terms of "Value types" in `docs/configuration.md`.
 fn value_type(schema: &Json, node: &Json, plural: bool) -> String {
     let inner = |node: &Json, plural: bool| value_type(schema, resolve(schema, node), plural);
+    if node["format"] == "conditions" {
+        return "[conditions](conditions.md)".to_owned();
+    }
     if let Some(options) = node.get("anyOf").and_then(Json::as_array) {
         return options.iter().map(|option| inner(option, plural)).collect::<Vec<_>>().join(" or ");
     }

@@ -34,7 +34,7 @@ fn stages(with_sampling: bool) -> StagePipeline {
 fn line(pipeline: &StagePipeline, pod: [&str; 4], offset: u64, text: &str) -> Option<String> {
     let names = ["namespace", "app", "pod", "container"];
     let known: Vec<_> = names.iter().zip(pod).map(|(name, value)| ((*name).to_owned(), value.to_owned())).collect();
-    let rules = pipeline.for_file(FileSource { is_pods: true, known: &known, parser: None, is_annotated: false });
+    let rules = pipeline.for_file(FileSource { is_pods: true, known: &known, parser: None, ..FileSource::default() });
     let record = Record { stream: Some(Stream::Stdout), text: text.as_bytes().into(), ..Record::default() };
     let mut draft = Draft::new(record, offset, 0);
     rules.apply(&mut draft, &mut Tally::default()).then(|| String::from_utf8_lossy(&draft.record.text).into_owned())
@@ -119,7 +119,7 @@ fn converted_stages_process_spans_as_alloy_does() {
         |pairs: &[(&str, &str)]| Some(pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect());
     let env = "deployment.environment";
     assert_eq!(processed("a", &shop, &[]), expected(&[("service.name", "shop"), (env, "prod"), ("team", "checkout")]));
-    assert_eq!(processed("a", &[(env, "dev")], &[]), expected(&[(env, "dev")]), "`insert` keeps an existing value");
+    assert_eq!(processed("a", &[], &[(env, "dev")]), expected(&[(env, "dev")]), "`insert` keeps an existing value");
     assert_eq!(processed("a", &[], &[("http.route", "/healthz")]), None);
     let other = [("http.route", "/healthz/x")];
     assert_eq!(processed("a", &[], &other), expected(&[other[0], (env, "prod")]));
@@ -129,7 +129,9 @@ fn converted_stages_process_spans_as_alloy_does() {
             && processed("a poll", &[("service.name", "worker")], &[]).is_some()
     );
     let secret = [("http.request.header.cookie", "x"), ("enduser.id", "me"), ("process.command_args", "y")];
-    assert_eq!(processed("a", &[], &secret), expected(&[("enduser.id", "0000000000000002"), (env, "prod")]));
+    let hash = "2744ccd10c7533bd736ad890f9dd5cab2adb27b07d500b9493f29cdc420cb2e0";
+    // The last of them is deleted only from resources.
+    assert_eq!(processed("a", &[], &secret), expected(&[("enduser.id", hash), secret[2], (env, "prod")]));
 }
 
 /// Covers all golden results except chart values, which the Helm tests check.

@@ -1,0 +1,288 @@
+//! Defines the short names, and what any other name refers to. Every rule and every search resolves names here.
+//!
+//! Invariant: a name that says where a record comes from is looked up at the source first, so a record cannot claim
+//! another namespace than that of its pod. For a tenant, that holds for every name, and such a name is read only there.
+
+use crate::field::{SPAN_KINDS, STATUS_CODES};
+use crate::{Draft, Fault, Field, Level, Type, Value};
+use model::aliases::ALIASES;
+use model::labels::NAME;
+use model::signal::Signal;
+use model::signal::Signal::{Logs, Metrics, Traces};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// With this prefix, a name refers to a label or an attribute even if it is a short name.
+pub const ATTRIBUTE_PREFIX: &str = "attribute.";
+
+/// The places in which a label or an attribute can be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layer {
+    /// The resource, the scope and the metadata of the pod, or the labels of a stream, a series or a profile.
+    Source,
+    /// The attributes or the structured metadata of one record.
+    Own,
+    /// The fields that a parser has read and that are not stored.
+    Parsed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Meaning {
+    /// Where the record comes from. It is a label or an attribute, under either of its two names.
+    Origin,
+    Service,
+    Source,
+    SenderTenant,
+    Line,
+    Level,
+    Name,
+    TraceId,
+    SpanId,
+    Duration,
+    Status,
+    Kind,
+    TracePercent,
+}
+
+#[derive(Debug)]
+pub struct ShortName {
+    pub name: &'static str,
+    pub signals: &'static [Signal],
+    /// Whether a label or an attribute with this name takes precedence. In other signals it means only that.
+    pub yields: bool,
+    pub description: &'static str,
+    pub(crate) meaning: Meaning,
+}
+
+const fn fixed(
+    name: &'static str,
+    meaning: Meaning,
+    signals: &'static [Signal],
+    description: &'static str,
+) -> ShortName {
+    ShortName { name, signals, yields: false, description, meaning }
+}
+
+const fn yielding(name: &'static str, meaning: Meaning, signals: &'static [Signal], text: &'static str) -> ShortName {
+    ShortName { yields: true, ..fixed(name, meaning, signals, text) }
+}
+
+const ALL: &[Signal] = &Signal::ALL;
+
+pub const SHORT_NAMES: &[ShortName] = &[
+    fixed("source", Meaning::Source, ALL, "The name of the source, such as `otlp` or `files/audit`."),
+    fixed("sender_tenant", Meaning::SenderTenant, ALL, "The tenant that a listener has accepted from the sender."),
+    yielding("service", Meaning::Service, ALL, "The service, as the web UI shows it."),
+    yielding("namespace", Meaning::Origin, ALL, "The label `namespace` or the attribute `k8s.namespace.name`."),
+    yielding("pod", Meaning::Origin, ALL, "The label `pod` or the attribute `k8s.pod.name`."),
+    yielding("container", Meaning::Origin, ALL, "The label `container` or the attribute `k8s.container.name`."),
+    yielding("node", Meaning::Origin, ALL, "The label `node` or the attribute `k8s.node.name`."),
+    yielding("hostname", Meaning::Origin, ALL, "The label `hostname` or the attribute `host.name`."),
+    fixed("line", Meaning::Line, &[Logs], "The text of a line, or the body of an OTLP record."),
+    fixed("level", Meaning::Level, &[Logs], "The level of the record, or else the one that its text shows."),
+    fixed("name", Meaning::Name, &[Traces, Metrics], "The name of the span or the metric."),
+    yielding("trace_id", Meaning::TraceId, &[Logs, Traces], "The trace ID, as 32 hexadecimal digits."),
+    yielding("span_id", Meaning::SpanId, &[Logs, Traces], "The span ID, as 16 hexadecimal digits."),
+    yielding("duration", Meaning::Duration, &[Traces], "The duration, which is compared with one such as `250ms`."),
+    yielding("status", Meaning::Status, &[Traces], "`unset`, `ok` or `error`."),
+    yielding("kind", Meaning::Kind, &[Traces], "`internal`, `server`, `client`, `producer` or `consumer`."),
+    fixed(
+        "trace_percent",
+        Meaning::TracePercent,
+        &[Traces],
+        "A number from 0 to below 100 that follows from the trace ID.",
+    ),
+];
+
+/// A name as it is resolved for one signal.
+#[derive(Clone, Debug)]
+pub struct Name {
+    /// The name of the label or attribute, and its other name if it has one.
+    key: Box<str>,
+    alias: Option<&'static str>,
+    /// The key as the name of a Prometheus label.
+    label: Box<str>,
+    signal: Signal,
+    pub(crate) meaning: Option<Meaning>,
+    reads_attribute: bool,
+    prefers_source: bool,
+    /// Whether it was written with [`ATTRIBUTE_PREFIX`].
+    is_explicit: bool,
+    is_source_only: bool,
+}
+
+impl Name {
+    /// Returns `None` if the name is that of a field which the signal does not have.
+    pub fn new(name: &str, signal: Signal) -> Option<Name> {
+        if let Some(key) = name.strip_prefix(ATTRIBUTE_PREFIX) {
+            return Some(Name { is_explicit: true, ..Name::attribute(key, signal) });
+        }
+        let attribute = Name::attribute(name, signal);
+        match SHORT_NAMES.iter().find(|short| short.name == name && short.meaning != Meaning::Origin) {
+            Some(short) if short.signals.contains(&signal) => {
+                Some(Name { meaning: Some(short.meaning), reads_attribute: short.yields, ..attribute })
+            }
+            Some(short) if !short.yields => None,
+            _ => Some(attribute),
+        }
+    }
+
+    /// Returns the name of a label or an attribute, even if it is also a short name.
+    pub fn attribute(key: &str, signal: Signal) -> Name {
+        let alias = ALIASES.iter().find_map(|(label, attribute)| match key {
+            _ if key == *label => Some(*attribute),
+            _ if key == *attribute => Some(*label),
+            _ => None,
+        });
+        let label = if key == NAME { key.to_owned() } else { model::metric_names::label(key) };
+        let meaning = alias.map(|_| Meaning::Origin);
+        Name {
+            key: key.into(),
+            alias,
+            label: label.into(),
+            signal,
+            meaning,
+            reads_attribute: true,
+            prefers_source: alias.is_some(),
+            is_explicit: false,
+            is_source_only: false,
+        }
+    }
+
+    /// Returns the same name for the choice of a tenant or a quota, in which the source outranks the record.
+    pub fn preferring_source(self) -> Name {
+        Name { prefers_source: true, is_source_only: self.is_origin() && !self.is_explicit, ..self }
+    }
+
+    /// Returns the name of the service, which no label or attribute named `service` overrides.
+    pub fn service(signal: Signal) -> Name {
+        Name { meaning: Some(Meaning::Service), reads_attribute: false, ..Name::attribute("service", signal) }
+    }
+
+    /// Whether it has one value for all records of a resource that says where they come from.
+    pub fn is_of_resource(&self) -> bool {
+        self.level() == Level::Resource
+    }
+
+    pub fn prefers_source(&self) -> bool {
+        self.prefers_source
+    }
+
+    /// Whether it says where a record comes from.
+    pub fn is_origin(&self) -> bool {
+        self.meaning == Some(Meaning::Origin)
+    }
+
+    /// Whether it is the short name `line`.
+    pub fn is_line(&self) -> bool {
+        self.meaning == Some(Meaning::Line)
+    }
+
+    /// Returns the names of the labels and attributes that it may refer to, in order of preference.
+    #[inline]
+    pub fn keys(&self) -> impl Iterator<Item = &str> + Clone {
+        [Some(&*self.key).filter(|_| self.reads_attribute), self.alias].into_iter().flatten()
+    }
+
+    /// Returns the same for the labels of a series.
+    pub fn labels(&self) -> impl Iterator<Item = &str> + Clone {
+        [Some(&*self.key), Some(&*self.label).filter(|label| **label != *self.key), self.alias].into_iter().flatten()
+    }
+
+    /// Whether it may refer to the label or attribute with this name.
+    #[inline]
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.keys().any(|own| own.as_bytes() == key)
+    }
+
+    /// Returns the level of what it means besides an attribute.
+    pub(crate) fn level(&self) -> Level {
+        match self.meaning {
+            None | Some(Meaning::Source | Meaning::SenderTenant) => Level::Frame,
+            Some(Meaning::Origin | Meaning::Service) => Level::Resource,
+            Some(Meaning::Name) if self.signal == Metrics => Level::Metric,
+            Some(_) => Level::of_records(self.signal),
+        }
+    }
+
+    pub(crate) fn kind(&self) -> Type {
+        match self.meaning {
+            _ if self.reads_attribute => Type::Any,
+            Some(Meaning::TracePercent | Meaning::Line) => Type::Any,
+            _ => Type::Text,
+        }
+    }
+
+    /// Returns all values that it can have besides that of an attribute, if they are known.
+    pub(crate) fn known_values(&self) -> Option<&'static [&'static str]> {
+        match self.meaning? {
+            Meaning::Level => Some(&logs::level::LEVELS),
+            Meaning::Status => Some(&STATUS_CODES),
+            Meaning::Kind => Some(&SPAN_KINDS),
+            _ => None,
+        }
+    }
+
+    /// Returns the value in the record as it was before the draft's changes, or nil.
+    #[inline]
+    pub fn get<'a>(&self, draft: &Draft<'a>) -> Result<Value<'a>, Fault> {
+        let Draft { record, arena, .. } = *draft;
+        if !self.reads_attribute {
+            return self.meant(draft);
+        }
+        if self.prefers_source {
+            let of_source = record.attribute(self, Layer::Source, arena)?.unwrap_or_default();
+            let of_source = if of_source.is_blank() { self.meant(draft)? } else { of_source };
+            if !of_source.is_blank() {
+                return Ok(of_source);
+            }
+            if self.is_source_only {
+                // This fails for a record whose source is no longer known.
+                return record.field(Field::Source, arena).map(|_| Value::Nil);
+            }
+        }
+        let layers: &[Layer] = match (self.prefers_source, record.prefers_own()) {
+            (true, _) => &[Layer::Own, Layer::Parsed],
+            (false, true) => &[Layer::Own, Layer::Source, Layer::Parsed],
+            (false, false) => &[Layer::Source, Layer::Own, Layer::Parsed],
+        };
+        for layer in layers {
+            if let Some(value) = record.attribute(self, *layer, arena)? {
+                return Ok(value);
+            }
+        }
+        self.meant(draft)
+    }
+
+    /// Returns the value that it has without an attribute of its name.
+    fn meant<'a>(&self, draft: &Draft<'a>) -> Result<Value<'a>, Fault> {
+        let field = |field| draft.record.field(field, draft.arena);
+        let int = |wanted| Ok::<_, Fault>(if let Value::Int(number) = field(wanted)? { number } else { 0 });
+        let named =
+            |names: &[&'static str], wanted| Ok(names.get(int(wanted)? as usize).copied().unwrap_or(names[0]).into());
+        let id = |of_log, of_span| {
+            field(if self.signal == Logs { of_log } else { of_span })?.to_text(draft.arena).map(Value::Text)
+        };
+        match self.meaning {
+            None | Some(Meaning::Origin) => Ok(Value::Nil),
+            Some(Meaning::Service) => field(Field::Service),
+            Some(Meaning::Source) => field(Field::Source),
+            Some(Meaning::SenderTenant) => field(Field::SenderTenant),
+            Some(Meaning::Line) => field(Field::Body),
+            Some(Meaning::Level) => field(Field::LogLevel),
+            Some(Meaning::Name) => field(if self.signal == Metrics { Field::MetricName } else { Field::SpanName }),
+            Some(Meaning::TraceId) => id(Field::LogTraceId, Field::TraceId),
+            Some(Meaning::SpanId) => id(Field::LogSpanId, Field::SpanId),
+            Some(Meaning::Duration) => {
+                Ok(Value::Duration(int(Field::SpanEnd)?.saturating_sub(int(Field::SpanStart)?).max(0)))
+            }
+            Some(Meaning::Status) => named(&STATUS_CODES, Field::StatusCode),
+            Some(Meaning::Kind) => named(&SPAN_KINDS, Field::SpanKind),
+            Some(Meaning::TracePercent) => {
+                let Value::Id(id) = field(Field::TraceId)? else { return Ok(Value::Nil) };
+                // The hash is that of the stage `sample`, so that both select the same traces.
+                let millionths = ((u128::from(xxh3_64(id)) * 1_000_000) >> 64) as u32;
+                Ok(Value::Double(f64::from(millionths) / 10_000.0))
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Implements [`expression::Record`] for each form in which records are stored, and applies changes to them.
+//!
+//! Lines and series are presented as the Collector's receivers present them, so that a statement means the same here.
+
+mod line;
+mod line_changes;
+mod otlp;
+mod otlp_fields;
+mod series;
+
+pub use line::service_labels;
+pub(crate) use line::{LineRecord, OwnPart, file_label};
+pub(crate) use line_changes::LineChanges;
+pub(crate) use otlp::{GroupContext, RecordView, data_number, point_attributes};
+pub(crate) use otlp_fields::rewritten;
+pub(crate) use series::{SeriesLabels, SeriesRecord, changed_labels};
+
+use expression::{Arena, Fault, Field, Layer, Level, Name, Record, Value};
+use model::envelope::IntakeMetadata;
+
+/// What all records of a frame share.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FrameFields<'a> {
+    pub source: &'a str,
+    pub sender_tenant: &'a str,
+    /// The time of receipt in Unix nanoseconds.
+    pub received_at: u64,
+    /// This is set for records that come from a request to a backend, to the tenant of that request. Their source and
+    /// the fields that the request lacks are then unknown.
+    pub sent_as: Option<&'a str>,
+}
+
+impl<'a> FrameFields<'a> {
+    pub fn of(source: &'a str, intake_meta: &'a IntakeMetadata) -> FrameFields<'a> {
+        FrameFields { source, sender_tenant: &intake_meta.tenant, received_at: intake_meta.received_at, sent_as: None }
+    }
+
+    /// Returns a field of the frame, or the unset value of any other.
+    fn field(&self, field: Field) -> Result<Value<'a>, Fault> {
+        match field {
+            Field::Source | Field::SenderTenant if self.sent_as.is_some() => Err(Fault::Unknown),
+            Field::Source => Ok(self.source.into()),
+            Field::SenderTenant => Ok(self.sender_tenant.into()),
+            Field::ReceivedAt => Ok(Value::Int(self.received_at as i64)),
+            _ => Ok(field.unset()),
+        }
+    }
+
+    /// Returns the result for an attribute that no layer has.
+    fn missing(&self) -> Result<Option<Value<'a>>, Fault> {
+        if self.sent_as.is_some() { Err(Fault::Unknown) } else { Ok(None) }
+    }
+}
+
+/// Stands for all records of a frame.
+pub(crate) struct WholeFrame<'a>(pub(crate) FrameFields<'a>);
+
+impl Record for WholeFrame<'_> {
+    fn field<'a>(&'a self, field: Field, _: &'a Arena) -> Result<Value<'a>, Fault> {
+        if field.level() == Level::Frame && field != Field::Identity {
+            self.0.field(field)
+        } else {
+            Err(Fault::Unknown)
+        }
+    }
+
+    fn attribute<'a>(&'a self, _: &Name, _: Layer, _: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+        Err(Fault::Unknown)
+    }
+}
+
+/// The attributes that name the service of a resource or a series, in order of preference.
+const SERVICE_KEYS: [&str; 4] = ["service.name", "service_name", "app", "job"];

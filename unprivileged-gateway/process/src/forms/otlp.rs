@@ -1,0 +1,232 @@
+//! Reads the fields of an OTLP record in place. The metadata of the sender's pod counts as attributes of the resource.
+
+use super::otlp_fields::{METRIC_TYPES, place};
+use super::{FrameFields, SERVICE_KEYS};
+use crate::StageSignal;
+use expression::{Arena, Fault, Field, Layer, Level, Map, Name, Record, Type, Value};
+use logs::loki::severity_level;
+use model::edit::{all, last};
+use model::proto::otlp::{
+    exponential_histogram_data_point, histogram_data_point, instrumentation_scope, log_record, metric,
+    number_data_point, resource, resource_group, scope_group, span,
+};
+use model::wire::Fields;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+/// What a group of records shares.
+#[derive(Clone, Copy)]
+pub(crate) struct GroupContext<'a> {
+    pub(crate) signal: StageSignal,
+    pub(crate) frame: FrameFields<'a>,
+    /// The `Resource{Logs,Spans,Metrics}` and the `Scope{Logs,Spans,Metrics}` as they were received.
+    pub(crate) resource_group: &'a [u8],
+    pub(crate) scope_group: &'a [u8],
+    pub(crate) resource: &'a [u8],
+    /// The attributes added to the resource at receipt.
+    pub(crate) enrichment: &'a [u8],
+    pub(crate) scope: &'a [u8],
+}
+
+impl<'a> GroupContext<'a> {
+    pub(crate) fn of(
+        signal: StageSignal,
+        frame: FrameFields<'a>,
+        content: &'a [u8],
+        enrichment: &'a [u8],
+    ) -> GroupContext<'a> {
+        let resource = last(content, resource_group::RESOURCE);
+        GroupContext { signal, frame, resource_group: content, scope_group: &[], resource, enrichment, scope: &[] }
+    }
+
+    pub(crate) fn within(self, scope_group: &'a [u8]) -> GroupContext<'a> {
+        GroupContext { scope_group, scope: last(scope_group, scope_group::SCOPE), ..self }
+    }
+}
+
+/// A log record, a span or a data point with what encloses it. The levels that a rule does not reach are empty.
+#[derive(Clone, Copy)]
+pub(crate) struct RecordView<'a> {
+    pub(crate) content: &'a [u8],
+    /// The enclosing metric of a data point, and the number of the field in which it has its points.
+    pub(crate) metric: &'a [u8],
+    pub(crate) data: u32,
+    /// One event of the span, with its position.
+    pub(crate) event: (usize, &'a [u8]),
+    /// The span or the metric with its events or points, if those have been removed from the message above.
+    pub(crate) whole: Option<&'a [u8]>,
+    /// `false` if a later oneof variant of the metric replaces this point, so that no receiver will see it.
+    pub(crate) is_effective: bool,
+    pub(crate) shared: GroupContext<'a>,
+}
+
+/// Returns the field number of the points' attributes, if this field of `Metric` holds data points.
+pub(crate) fn point_attributes(number: u32) -> Option<u32> {
+    match number {
+        metric::GAUGE | metric::SUM | metric::SUMMARY => Some(number_data_point::ATTRIBUTES),
+        metric::HISTOGRAM => Some(histogram_data_point::ATTRIBUTES),
+        metric::EXPONENTIAL_HISTOGRAM => Some(exponential_histogram_data_point::ATTRIBUTES),
+        _ => None,
+    }
+}
+
+/// Returns the numbers of the fields in which a metric has points. A usual one has exactly one.
+pub(crate) fn data_number(metric: &[u8]) -> impl Iterator<Item = u32> {
+    Fields(metric).map_while(Result::ok).map(|(number, _)| number).filter(|number| point_attributes(*number).is_some())
+}
+
+impl<'a> RecordView<'a> {
+    pub(crate) fn new(shared: GroupContext<'a>, content: &'a [u8]) -> RecordView<'a> {
+        RecordView { content, metric: &[], data: 0, event: (0, &[]), whole: None, is_effective: true, shared }
+    }
+
+    /// Returns the field number of the record's attributes.
+    pub(crate) fn attributes(&self) -> u32 {
+        match self.shared.signal {
+            StageSignal::Logs => log_record::ATTRIBUTES,
+            StageSignal::Traces => span::ATTRIBUTES,
+            StageSignal::Metrics => point_attributes(self.data).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the field number of a point's exemplars, and that of their attributes.
+    pub(crate) fn exemplars(&self) -> Option<(u32, u32)> {
+        place(Field::Exemplars, self.data)?.messages()
+    }
+
+    #[inline]
+    pub(crate) fn message(&self, level: Level) -> &'a [u8] {
+        match level {
+            Level::Frame => &[],
+            Level::Resource => self.shared.resource,
+            Level::Scope => self.shared.scope,
+            Level::Metric => self.metric,
+            Level::Log | Level::Span | Level::Point => self.content,
+            Level::Event => self.event.1,
+        }
+    }
+
+    pub(crate) fn is_from_journal(&self) -> Result<bool, Fault> {
+        let resource = Map::Encoded(self.shared.resource, resource::ATTRIBUTES);
+        Ok(resource.get(logs::loki::JOURNAL.as_bytes(), &Arena::default())?.is_some())
+    }
+
+    /// Returns the sampling hash. It is the same for all spans of a trace, and for all data points of a series.
+    pub(crate) fn hash(&self) -> u64 {
+        match self.shared.signal {
+            StageSignal::Logs => xxh3_64(self.content),
+            StageSignal::Traces => xxh3_64(last(self.content, span::TRACE_ID)),
+            StageSignal::Metrics => {
+                let mut hash = Xxh3::new();
+                let labels = all(self.content, self.attributes());
+                for part in [self.shared.resource, last(self.metric, metric::NAME)].into_iter().chain(labels) {
+                    hash.update(&(part.len() as u64).to_le_bytes());
+                    hash.update(part);
+                }
+                hash.digest()
+            }
+        }
+    }
+
+    fn resource_maps(&self) -> [Map<'a>; 2] {
+        [self.shared.resource, self.shared.enrichment].map(|message| Map::Encoded(message, resource::ATTRIBUTES))
+    }
+
+    fn resource_attributes(&self, arena: &'a Arena) -> Result<Map<'a>, Fault> {
+        let [own, enrichment] = self.resource_maps();
+        if self.shared.enrichment.is_empty() {
+            return Ok(own);
+        }
+        let own = own.pairs(arena)?;
+        let added = enrichment.pairs(arena)?.iter().filter(|(key, _)| own.iter().all(|(found, _)| found != key));
+        arena.collect(own.iter().chain(added).copied().map(Ok)).map(Map::Pairs)
+    }
+
+    fn level(&'a self, arena: &'a Arena) -> Result<&'static str, Fault> {
+        Ok(match (self.field(Field::SeverityNumber, arena)?, self.field(Field::SeverityText, arena)?) {
+            (Value::Int(0), Value::Text([])) => {
+                logs::level::detect(self.field(Field::Body, arena)?.to_text(arena)?).unwrap_or_default()
+            }
+            (Value::Int(number), Value::Text(text)) => severity_level(number as i32, text),
+            _ => "",
+        })
+    }
+}
+
+/// Returns the first value that any of the keys has in the maps.
+#[inline]
+fn first<'a, 'k>(
+    keys: impl IntoIterator<Item = &'k str>,
+    maps: &[Map<'a>],
+    arena: &'a Arena,
+) -> Result<Option<Value<'a>>, Fault> {
+    for key in keys {
+        for map in maps {
+            if let Some(value) = map.get(key.as_bytes(), arena)? {
+                return Ok(Some(value));
+            }
+        }
+    }
+    Ok(None)
+}
+
+impl Record for RecordView<'_> {
+    fn field<'a>(&'a self, field: Field, arena: &'a Arena) -> Result<Value<'a>, Fault> {
+        Ok(match field {
+            Field::Identity => Value::Int(xxh3_64(self.content) as i64),
+            _ if field.level() == Level::Frame => self.shared.frame.field(field)?,
+            Field::ResourceAttributes => Value::Map(self.resource_attributes(arena)?),
+            Field::ResourceSchemaUrl => Value::Text(last(self.shared.resource_group, resource_group::SCHEMA_URL)),
+            Field::ScopeSchemaUrl => Value::Text(last(self.shared.scope_group, scope_group::SCHEMA_URL)),
+            Field::Service => first(SERVICE_KEYS, &self.resource_maps(), arena)?.unwrap_or_default(),
+            Field::LogLevel => self.level(arena)?.into(),
+            Field::EventIndex => Value::Int(self.event.0 as i64),
+            Field::MetricType => {
+                Value::Int(METRIC_TYPES.iter().position(|number| *number == self.data).unwrap_or(0) as i64)
+            }
+            _ => {
+                let whole = self.whole.filter(|_| field.kind() == Type::Messages && field.level() != Level::Point);
+                let Some(place) = place(field, self.data) else { return Ok(Value::Nil) };
+                place.read(field, whole.unwrap_or_else(|| self.message(field.level())), arena)?
+            }
+        })
+    }
+
+    fn entry<'a>(&'a self, field: Field, key: &[u8], arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+        if field == Field::ResourceAttributes {
+            let [own, enrichment] = self.resource_maps();
+            return own.get(key, arena)?.map_or_else(|| enrichment.get(key, arena), |value| Ok(Some(value)));
+        }
+        if let Value::Map(map) = self.field(field, arena)? { map.get(key, arena) } else { Ok(None) }
+    }
+
+    fn attribute<'a>(&'a self, name: &Name, layer: Layer, arena: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+        let scope = Map::Encoded(self.shared.scope, instrumentation_scope::ATTRIBUTES);
+        let [resource, enrichment] = self.resource_maps();
+        match layer {
+            Layer::Source if name.prefers_source() => {
+                let mut keys: [&str; 2] = [""; 2];
+                for (place, key) in keys.iter_mut().zip(name.keys()) {
+                    *place = key;
+                }
+                // The name that OpenTelemetry defines comes first, because the gateway's own metadata has it.
+                keys.sort_unstable_by_key(|key| !key.contains('.'));
+                first(keys.into_iter().filter(|key| !key.is_empty()), &[resource, enrichment, scope], arena)
+            }
+            Layer::Source => first(name.keys(), &[scope, resource, enrichment], arena),
+            Layer::Own => first(name.keys(), &[Map::Encoded(self.content, self.attributes())], arena),
+            Layer::Parsed if self.shared.signal == StageSignal::Logs && self.shared.frame.sent_as.is_none() => {
+                first(name.keys(), &[Map::Encoded(self.content, log_record::MATCHED_FIELD)], arena)
+            }
+            Layer::Parsed => self.shared.frame.missing(),
+        }
+    }
+
+    fn prefers_own(&self) -> bool {
+        true
+    }
+
+    fn can_set(&self, field: Field) -> bool {
+        // Changing a metric that has its points in several fields could change which of them count.
+        field.level() != Level::Metric || data_number(self.metric).nth(1).is_none()
+    }
+}

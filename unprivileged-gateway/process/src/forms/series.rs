@@ -1,0 +1,163 @@
+//! Reads the fields of a Prometheus series, which is a metric with one data point.
+//!
+//! `job` and `instance` are the resource's `service.name` and `service.instance.id`, and the other labels are the
+//! attributes of the point. Limitations: only the name and the labels can be changed. The type is guessed from the
+//! name, and the value and the time are known only if the series has one sample.
+
+use super::{FrameFields, SERVICE_KEYS};
+use expression::{Arena, Draft, Fault, Field, Layer, Level, Map, Name, Record, Value};
+use model::aliases::ALIASES;
+use model::edit::{all, last};
+use model::labels::{LabelsBuilder, NAME};
+use model::metric_names;
+use model::proto::remote_write::{label, sample, time_series};
+use model::wire::{self, Fields};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The labels of the resource, with their names as attributes.
+const RESOURCE: [(&str, &str); 2] = [("job", "service.name"), ("instance", "service.instance.id")];
+/// The values of `metric.type` and of `metric.aggregation_temporality`.
+const GAUGE: i64 = 1;
+const SUM: i64 = 2;
+const EXPONENTIAL_HISTOGRAM: i64 = 4;
+const CUMULATIVE: i64 = 2;
+
+pub(crate) struct SeriesRecord<'r> {
+    pub(crate) frame: FrameFields<'r>,
+    /// The `TimeSeries` as it was received.
+    pub(crate) encoded: &'r [u8],
+    pub(crate) labels: SeriesLabels<'r>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum SeriesLabels<'r> {
+    AsReceived,
+    Edited(&'r LabelsBuilder),
+}
+
+fn is_of_point(label: &[u8]) -> bool {
+    label != NAME.as_bytes() && RESOURCE.iter().all(|(name, _)| name.as_bytes() != label)
+}
+
+impl<'r> SeriesRecord<'r> {
+    fn pairs(&self) -> impl Iterator<Item = (&'r [u8], &'r [u8])> + use<'r> {
+        let (encoded, edited) = match self.labels {
+            SeriesLabels::AsReceived => (self.encoded, None),
+            SeriesLabels::Edited(labels) => (&[][..], Some(labels)),
+        };
+        let received =
+            all(encoded, time_series::LABELS).map(|pair| (last(pair, label::NAME), last(pair, label::VALUE)));
+        received.chain(
+            edited.into_iter().flat_map(LabelsBuilder::iter).map(|(name, value)| (name.as_bytes(), value.as_bytes())),
+        )
+    }
+
+    pub(crate) fn label(&self, name: &str) -> Option<&'r [u8]> {
+        self.pairs().find(|(found, _)| *found == name.as_bytes()).map(|(_, value)| value)
+    }
+
+    fn kind(&self) -> i64 {
+        let name = self.label(NAME).unwrap_or_default();
+        let is_counter = ["_total", "_count", "_sum", "_bucket"].iter().any(|suffix| name.ends_with(suffix.as_bytes()));
+        match all(self.encoded, time_series::HISTOGRAMS).next() {
+            Some(_) => EXPONENTIAL_HISTOGRAM,
+            None if is_counter => SUM,
+            None => GAUGE,
+        }
+    }
+
+    /// Returns the bits of a field of the only sample.
+    fn of_sample(&self, number: u32) -> Result<u64, Fault> {
+        let mut samples = all(self.encoded, time_series::SAMPLES);
+        let (Some(only), None) = (samples.next(), samples.next()) else {
+            return Err(Fault::Invalid("the series does not have exactly one sample"));
+        };
+        Ok(match Fields(only).map_while(Result::ok).filter(|(found, _)| *found == number).last() {
+            Some((_, wire::Value::Fixed64(bits) | wire::Value::Varint(bits))) => bits,
+            _ => 0,
+        })
+    }
+}
+
+impl Record for SeriesRecord<'_> {
+    fn field<'a>(&'a self, field: Field, arena: &'a Arena) -> Result<Value<'a>, Fault> {
+        let map = |pairs: &mut dyn Iterator<Item = (&'a [u8], &'a [u8])>| {
+            Ok(Value::Map(Map::Pairs(arena.collect(pairs.map(|(key, value)| Ok((key, Value::Text(value)))))?)))
+        };
+        Ok(match field {
+            Field::Identity => Value::Int(xxh3_64(self.encoded) as i64),
+            Field::Service => SERVICE_KEYS.iter().find_map(|key| self.label(key)).map_or(Value::Nil, Value::Text),
+            Field::ResourceAttributes => {
+                return map(&mut RESOURCE.iter().filter_map(|(name, key)| Some((key.as_bytes(), self.label(name)?))));
+            }
+            Field::PointAttributes => return map(&mut self.pairs().filter(|(name, _)| is_of_point(name))),
+            Field::MetricName => Value::Text(self.label(NAME).unwrap_or_default()),
+            Field::MetricType => Value::Int(self.kind()),
+            Field::Temporality if self.kind() != GAUGE => Value::Int(CUMULATIVE),
+            Field::IsMonotonic if self.kind() == SUM => Value::Bool(true),
+            Field::ValueDouble => Value::Double(f64::from_bits(self.of_sample(sample::VALUE)?)),
+            Field::PointTime => Value::Int((self.of_sample(sample::TIMESTAMP)? as i64).saturating_mul(1_000_000)),
+            Field::Temporality | Field::IsMonotonic | Field::Points => Value::Nil,
+            _ if field.level() == Level::Point && field != Field::PointStart && field != Field::PointFlags => {
+                Value::Nil
+            }
+            _ => self.frame.field(field)?,
+        })
+    }
+
+    fn entry<'a>(&'a self, field: Field, key: &[u8], _: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+        let key = str::from_utf8(key).unwrap_or_default();
+        let value = match field {
+            Field::PointAttributes => self.label(key),
+            Field::ResourceAttributes => {
+                let short = RESOURCE.iter().chain(&ALIASES).find(|(_, attribute)| *attribute == key);
+                short.and_then(|(name, _)| self.label(name)).or_else(|| self.label(&metric_names::label(key)))
+            }
+            _ => None,
+        };
+        Ok(value.map(Value::Text))
+    }
+
+    fn attribute<'a>(&'a self, name: &Name, layer: Layer, _: &'a Arena) -> Result<Option<Value<'a>>, Fault> {
+        match layer {
+            Layer::Source => Ok(name.labels().find_map(|key| self.label(key)).map(Value::Text)),
+            Layer::Own => Ok(None),
+            Layer::Parsed => self.frame.missing(),
+        }
+    }
+
+    fn can_set(&self, field: Field) -> bool {
+        matches!(field, Field::ResourceAttributes | Field::PointAttributes | Field::MetricName)
+    }
+}
+
+/// Returns the labels with the changes of a draft. A further attribute of the resource becomes a label.
+pub(crate) fn changed_labels(before: &LabelsBuilder, draft: &Draft<'_>) -> Result<LabelsBuilder, Fault> {
+    let mut labels = before.clone();
+    let changed = |field| draft.changes().iter().find(|(found, _)| *found == field).map(|(_, value)| *value);
+    for field in [Field::PointAttributes, Field::ResourceAttributes] {
+        let Some(Value::Map(map)) = changed(field) else { continue };
+        let is_point = field == Field::PointAttributes;
+        labels.retain(|name| {
+            if is_point { !is_of_point(name.as_bytes()) } else { RESOURCE.iter().all(|(own, _)| *own != name) }
+        });
+        for (key, value) in map.pairs(draft.arena)? {
+            let key = String::from_utf8_lossy(key);
+            let name = match RESOURCE.iter().find(|(_, attribute)| !is_point && *attribute == key) {
+                Some((name, _)) => (*name).to_owned(),
+                None if before.get(&key).is_empty() => metric_names::label(&key),
+                None => key.into_owned(),
+            };
+            labels.set(&name, &String::from_utf8_lossy(value.to_text(draft.arena)?));
+            if !metrics::series::fits_in_record(&labels) {
+                return Err(Fault::TooLarge);
+            }
+        }
+    }
+    match changed(Field::MetricName) {
+        Some(Value::Text([])) => return Err(Fault::Invalid("a series needs a name")),
+        Some(Value::Text(name)) => labels.set(NAME, &String::from_utf8_lossy(name)),
+        _ => {}
+    }
+    Ok(labels)
+}

@@ -1,0 +1,225 @@
+//! Hides the secrets of one record, in two passes over its values.
+//!
+//! The first applies the rules, and notes what they have found. The second is needed only then. It hides the copies:
+//! the fields that a parser has read out of a line that has changed, and other occurrences of a named field's value.
+
+use super::rules::{FieldRule, Finder, Rules};
+use crate::attributes::AttributeEdit;
+use crate::secrets::edits::{Edits, TooLarge};
+use crate::secrets::otlp::{Role, ValueEditor};
+use crate::secrets::places::{Parsers, Place, Syntax, is_of_structured_data};
+use crate::tally::RuleTally;
+use expression::Fault;
+use memchr::memmem;
+use model::any_value::json_string;
+use std::collections::{HashMap, HashSet};
+
+/// A shorter value is not searched in the rest of the record, where it could be an ordinary word or number.
+const SEARCHED_BYTES_MIN: usize = 6;
+/// The maximum numbers of values and of lines that are remembered for one record.
+const SEARCHED_MAX: usize = 64;
+const LINES_MAX: usize = 4;
+
+pub(super) struct Hiding<'r> {
+    rules: &'r Rules,
+    parsers: Parsers<'r>,
+    is_second_pass: bool,
+    has_failed: bool,
+    found: Option<Box<Found>>,
+}
+
+#[derive(Default)]
+struct Found {
+    /// The values of named fields, each with its replacement.
+    values: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The lines before and after the rules.
+    lines: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The new value of each field of those lines that has changed, by its old value, and the names of the others.
+    changed_fields: HashMap<Vec<u8>, Vec<u8>>,
+    unchanged_fields: HashSet<Vec<u8>>,
+}
+
+impl<'r> Hiding<'r> {
+    pub(super) fn new(rules: &'r Rules, parsers: Parsers<'r>) -> Hiding<'r> {
+        Hiding { rules, parsers, is_second_pass: false, has_failed: false, found: None }
+    }
+
+    /// Returns false if no second pass is needed, or if it has been made.
+    pub(super) fn begin_second_pass(&mut self) -> bool {
+        self.found.is_some() && !std::mem::replace(&mut self.is_second_pass, true)
+    }
+
+    pub(super) fn report(&self, tally: &mut RuleTally<'_>) {
+        if self.has_failed {
+            tally.fail("redact", &format_args!("{}, so the whole value was replaced", Fault::TooLarge));
+        }
+    }
+
+    fn or_masked(&mut self, text: &[u8], result: Result<Option<Vec<u8>>, TooLarge>) -> Option<Vec<u8>> {
+        self.has_failed |= result.is_err();
+        result.unwrap_or_else(|TooLarge| Some(self.rules.mask(text)))
+    }
+
+    /// Applies the rules for `line` to the JSON form of a body whose strings have been redacted.
+    pub(super) fn whole_line(&mut self, json: &[u8]) -> Option<Vec<u8>> {
+        // The expression would match again what it has left of a string.
+        if self.rules.has_groups && self.found.as_ref().is_some_and(|found| !found.lines.is_empty()) {
+            return None;
+        }
+        let result = self.rules.apply(&self.rules.of_line, json);
+        self.or_masked(json, result).inspect(|new| self.note_line(json, new))
+    }
+
+    fn rule_for(&self, path: &[u8], key: &[u8]) -> Option<&'r FieldRule> {
+        let is_name = |name: &str| [path, key].contains(&name.as_bytes()) || is_of_structured_data(key, name);
+        let is_named = |rule: &&FieldRule| rule.name.labels().any(is_name);
+        self.rules.of_fields.iter().find(is_named).filter(|_| !self.is_second_pass)
+    }
+
+    fn of_field(&mut self, finders: &[Finder], value: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
+        let Some(new) = self.rules.apply(finders, value)? else { return Ok(None) };
+        self.note_value(value, &new);
+        Ok(Some(new))
+    }
+
+    fn note_value(&mut self, value: &[u8], new: &[u8]) {
+        let values = &mut self.found.get_or_insert_default().values;
+        if value.len() >= SEARCHED_BYTES_MIN
+            && values.len() < SEARCHED_MAX
+            && values.iter().all(|(old, _)| old != value)
+        {
+            values.push((value.to_vec(), new.to_vec()));
+        }
+    }
+
+    /// Redacts the value at one place where a named field is written.
+    fn at_place(&mut self, rule: &FieldRule, text: &[u8], place: &Place, edits: &mut Edits) -> Result<(), TooLarge> {
+        let written = &text[place.value.clone()];
+        let quoted = [written, b"\""].concat();
+        let is_escaped = written.contains(&b'\\') && place.syntax == Syntax::Json { unquoted: None };
+        let decoded = logs::json::string(&mut &quoted[..]).filter(|_| is_escaped).map(|value| value.text());
+        // The punctuation of a sentence is no part of a value that stands in it.
+        let trimmed = written.len() - written.iter().rev().take_while(|byte| b",;.)]}".contains(byte)).count();
+        let trimmed = Some(&written[..trimmed]).filter(|_| matches!(place.syntax, Syntax::Pair { .. }));
+        for value in [decoded.as_deref().unwrap_or(written)].into_iter().chain(trimmed) {
+            let Some(mut new) = self.of_field(&rule.finders, value)? else { continue };
+            if decoded.is_some() {
+                let mut escaped = Vec::new();
+                json_string(&mut escaped, &new, false);
+                new = escaped[1..escaped.len() - 1].to_vec();
+                self.note_value(written, &new);
+            } else if let Syntax::Json { unquoted: Some(backslashes) } = place.syntax {
+                let quote = [&b"\\".repeat(backslashes)[..], b"\""].concat();
+                let is_nested = written.starts_with(b"{") || written.starts_with(b"[");
+                let stays_nested = is_nested && new.first() == written.first() && new.last() == written.last();
+                new = if stays_nested { new } else { [&quote[..], &new, &quote].concat() };
+            }
+            let len = if decoded.is_some() { written.len() } else { value.len() };
+            return edits.add(place.value.start..place.value.start + len, new);
+        }
+        Ok(())
+    }
+
+    fn first_pass(&mut self, role: Role<'_>, text: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
+        let rules = self.rules;
+        let parsers = if role == Role::Line { self.parsers } else { Parsers::default() };
+        let mut edits = Edits::default();
+        for rule in &rules.of_fields {
+            for place in rule.in_texts.iter().flat_map(|name| name.places(text, parsers)) {
+                self.at_place(rule, text, &place, &mut edits)?;
+            }
+        }
+        let mut edited = edits.apply(text);
+        let of_role: &[Finder] = match role {
+            Role::Line | Role::Copy(_) => &rules.of_line,
+            Role::Name => &rules.of_name,
+            Role::Other => &[],
+        };
+        for finders in [of_role, &rules.of_all] {
+            edited = rules.apply(finders, edited.as_deref().unwrap_or(text))?.or(edited);
+        }
+        Ok(edited)
+    }
+
+    /// Compares the fields of a line before and after the rules.
+    fn note_line(&mut self, old: &[u8], new: &[u8]) {
+        let mut new_values = HashMap::new();
+        self.parsers.visit(new, false, &mut |path, value| _ = new_values.entry(path.to_vec()).or_insert(value.text()));
+        let found = self.found.get_or_insert_default();
+        let mut seen = HashSet::new();
+        self.parsers.visit(old, false, &mut |path, value| {
+            let written = value.raw();
+            let value = value.text();
+            match new_values.get(path) {
+                _ if !seen.insert(path.to_vec()) => {}
+                Some(new) if *new == value => _ = found.unchanged_fields.insert(path.to_vec()),
+                Some(changed) => _ = found.changed_fields.insert(value.into_owned(), changed.to_vec()),
+                // The line may have lost its format. A value that is still in it is no secret.
+                None if memmem::find(new, written).is_some() => {}
+                None => _ = found.changed_fields.insert(value.to_vec(), self.rules.mask(&value)),
+            }
+        });
+        if found.lines.len() < LINES_MAX {
+            found.lines.push((old.to_vec(), new.to_vec()));
+        }
+    }
+
+    fn second_pass(&self, role: Role<'_>, text: &[u8]) -> Result<Option<Vec<u8>>, TooLarge> {
+        let Some(found) = self.found.as_deref() else { return Ok(None) };
+        let is_copy = match role {
+            Role::Copy(name) => !found.unchanged_fields.contains(name),
+            _ => role == Role::Line,
+        };
+        // An expression may need the text around a value, as `password=\S+` does.
+        let has_left =
+            |(old, new): &(Vec<u8>, Vec<u8>)| memmem::find(old, text).is_some() && memmem::find(new, text).is_none();
+        let has_left = || role != Role::Line && found.lines.iter().any(has_left);
+        let copy = is_copy
+            .then(|| found.changed_fields.get(text).cloned().or_else(|| has_left().then(|| self.rules.mask(text))));
+        let copy = copy.flatten();
+        let current = copy.as_deref().unwrap_or(text);
+        let is_word_byte = |at: Option<usize>| at.and_then(|at| current.get(at)).is_some_and(u8::is_ascii_alphanumeric);
+        let follows_code = |at: usize| {
+            matches!(current[..at], [.., b'\\', b'n' | b't' | b'r'] | [.., b'[' | b'0'..=b'9', b'm'] | [.., b'%', _, _])
+        };
+        let mut edits = Edits::default();
+        for (old, new) in &found.values {
+            for at in memmem::find_iter(current, old) {
+                let is_word =
+                    (!is_word_byte(at.checked_sub(1)) || follows_code(at)) && !is_word_byte(Some(at + old.len()));
+                let is_key = current.starts_with(b"{") && current[at + old.len()..].starts_with(b"\":");
+                if is_word && !is_key {
+                    edits.add(at..at + old.len(), new.clone())?;
+                }
+            }
+        }
+        Ok(edits.apply(current).or(copy))
+    }
+}
+
+impl ValueEditor for Hiding<'_> {
+    fn names(&self, path: &[u8], key: &[u8]) -> bool {
+        self.rule_for(path, key).is_some()
+    }
+
+    fn named(&mut self, path: &[u8], key: &[u8], text: &[u8]) -> AttributeEdit {
+        let Some(rule) = self.rule_for(path, key) else { return AttributeEdit::Keep };
+        let result = self.of_field(&rule.finders, text);
+        let Some(new) = self.or_masked(text, result) else { return AttributeEdit::Keep };
+        // What the rule has left of the value may hold other secrets.
+        let is_partly_kept = new != self.rules.mask(text);
+        AttributeEdit::Value(is_partly_kept.then(|| self.text(Role::Other, &new)).flatten().unwrap_or(new))
+    }
+
+    fn text(&mut self, role: Role<'_>, text: &[u8]) -> Option<Vec<u8>> {
+        if text.is_empty() {
+            return None;
+        }
+        let result = if self.is_second_pass { self.second_pass(role, text) } else { self.first_pass(role, text) };
+        let new = self.or_masked(text, result)?;
+        if role == Role::Line && !self.is_second_pass {
+            self.note_line(text, &new);
+        }
+        Some(new)
+    }
+}

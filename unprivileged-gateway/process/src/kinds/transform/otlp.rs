@@ -1,0 +1,254 @@
+//! Runs a group of statements over one resource of an OTLP request, and encodes again only the messages that change.
+
+use super::{RESULT, Transform};
+use crate::StageSignal;
+use crate::effect::Effect;
+use crate::forms::{GroupContext, RecordView, data_number, point_attributes, rewritten};
+use crate::otlp::GroupPass;
+use crate::tally::RuleTally;
+use expression::{Arena, Draft, Fault, Field, Level, Map, Value};
+use model::edit::{EditError, FieldEdit, all, edit, edit_each};
+use model::proto::otlp::{metric_data, resource, resource_group, scope_group, span};
+use model::wire::{copy_fields, put_bytes};
+use std::borrow::Cow;
+
+type Edited = Result<Option<Vec<u8>>, EditError>;
+
+/// The messages that enclose the current item. One that is owned has been changed.
+#[derive(Default)]
+struct Enclosing<'a> {
+    resource: Cow<'a, [u8]>,
+    enrichment: Cow<'a, [u8]>,
+    scope: Cow<'a, [u8]>,
+    /// The metric, or the span of an event. If its points or events are the items, they are removed when it changes.
+    parent: Cow<'a, [u8]>,
+}
+
+struct Run<'r, 'a> {
+    transform: &'r Transform,
+    tally: RuleTally<'r>,
+    arena: Arena,
+    /// The levels as they were received.
+    received: RecordView<'a>,
+    enclosing: Enclosing<'a>,
+    /// The size to which the changed records may still grow.
+    space: usize,
+    max: usize,
+}
+
+/// The new messages after the statements have run for one item.
+#[derive(Default)]
+struct Changed {
+    item: Option<Vec<u8>>,
+    parent: Option<Vec<u8>>,
+    scope: Option<Vec<u8>>,
+    resource: Option<Vec<u8>>,
+    enrichment: Option<Vec<u8>>,
+}
+
+pub(super) fn run(transform: &Transform, mut pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+    let shared = pass.shared();
+    let content = shared.resource_group;
+    let enclosing = Enclosing {
+        resource: merged(content, resource_group::RESOURCE),
+        enrichment: shared.enrichment.into(),
+        ..Enclosing::default()
+    };
+    let max = pass.max;
+    let received = RecordView::new(shared, &[]);
+    let mut run =
+        Run { transform, tally: pass.rule_tally(), arena: Arena::default(), received, enclosing, space: max, max };
+    let edited = if transform.context == Level::Resource {
+        run.visit(&[])?
+    } else {
+        edit_each(content, resource_group::SCOPE_GROUPS, |scope_group| Ok(run.scope_group(scope_group)?.into()))?
+    };
+    let Enclosing { resource, enrichment, .. } = run.enclosing;
+    let edited = with_message(content, edited, resource_group::RESOURCE, resource);
+    Ok(pass.finish(edited, if let Cow::Owned(new) = enrichment { Some(new) } else { None }))
+}
+
+/// Returns a message that may occur several times, which protobuf merges.
+fn merged(message: &[u8], number: u32) -> Cow<'_, [u8]> {
+    match all(message, number).nth(1) {
+        Some(_) => all(message, number).collect::<Vec<_>>().concat().into(),
+        None => all(message, number).next().unwrap_or_default().into(),
+    }
+}
+
+/// Puts `message` into the edited or original container, if it has changed.
+fn with_message(original: &[u8], edited: Option<Vec<u8>>, number: u32, message: Cow<'_, [u8]>) -> Option<Vec<u8>> {
+    let Cow::Owned(message) = message else { return edited };
+    let container = edited.as_deref().unwrap_or(original);
+    let mut out = Vec::with_capacity(container.len() + message.len());
+    put_bytes(&mut out, number, &message);
+    copy_fields(&mut out, container, |found| found != number);
+    Some(out)
+}
+
+/// Returns a metric whose fields with points are replaced by what `change` makes of each.
+fn edit_data<'m>(metric: &'m [u8], mut change: impl FnMut(u32, &'m [u8]) -> Edited) -> Edited {
+    edit(metric, |number, data| {
+        Ok(if point_attributes(number).is_some() { change(number, data)?.into() } else { FieldEdit::Keep })
+    })
+}
+
+impl<'a> Run<'_, 'a> {
+    fn scope_group(&mut self, scope_group: &'a [u8]) -> Edited {
+        self.received.shared.scope_group = scope_group;
+        self.enclosing.scope = merged(scope_group, scope_group::SCOPE);
+        let edited = match self.transform.context {
+            Level::Scope => self.visit(&[])?,
+            Level::Metric | Level::Point => {
+                edit_each(scope_group, scope_group::ITEMS, |metric| Ok(self.metric(metric)?.into()))?
+            }
+            Level::Event => edit_each(scope_group, scope_group::ITEMS, |span| Ok(self.events(span)?.into()))?,
+            _ => edit_each(scope_group, scope_group::ITEMS, |record| Ok(self.visit(record)?.into()))?,
+        };
+        Ok(with_message(scope_group, edited, scope_group::SCOPE, std::mem::take(&mut self.enclosing.scope)))
+    }
+
+    fn begin_parent(&mut self, parent: &'a [u8]) {
+        self.received.whole = Some(parent);
+        self.enclosing.parent = parent.into();
+    }
+
+    fn changed_parent(&mut self) -> Option<Vec<u8>> {
+        if let Cow::Owned(parent) = std::mem::take(&mut self.enclosing.parent) { Some(parent) } else { None }
+    }
+
+    fn events(&mut self, span: &'a [u8]) -> Edited {
+        self.begin_parent(span);
+        self.received.event.0 = 0;
+        let edited = edit_each(span, span::EVENTS, |event| {
+            let edited = self.visit(event)?;
+            self.received.event.0 += 1;
+            Ok(edited.into())
+        })?;
+        let Some(mut changed) = self.changed_parent() else { return Ok(edited) };
+        copy_fields(&mut changed, edited.as_deref().unwrap_or(span), |number| number == span::EVENTS);
+        Ok(Some(changed))
+    }
+
+    fn metric(&mut self, metric: &'a [u8]) -> Edited {
+        self.begin_parent(metric);
+        self.received.data = data_number(metric).last().unwrap_or_default();
+        if self.transform.context == Level::Metric {
+            self.visit(&[])?;
+            return Ok(self.changed_parent());
+        }
+        let edited = edit_data(metric, |number, data| {
+            self.received.data = number;
+            edit_each(data, metric_data::DATA_POINTS, |point| Ok(self.visit(point)?.into()))
+        })?;
+        let Some(changed) = self.changed_parent() else { return Ok(edited) };
+        edit_data(&changed, |number, header| {
+            let mut data = header.to_vec();
+            for old in all(edited.as_deref().unwrap_or(metric), number) {
+                copy_fields(&mut data, old, |number| number == metric_data::DATA_POINTS);
+            }
+            Ok(Some(data))
+        })
+    }
+
+    /// Runs the statements for one item, and returns the item if they have changed it.
+    fn visit(&mut self, item: &[u8]) -> Edited {
+        let Run { transform, tally, arena, received, enclosing, .. } = self;
+        let Enclosing { resource, enrichment, scope, parent } = &*enclosing;
+        let mut view =
+            RecordView { shared: GroupContext { resource, enrichment, scope, ..received.shared }, ..*received };
+        match transform.context {
+            Level::Event => view = RecordView { content: parent, event: (view.event.0, item), ..view },
+            _ => view = RecordView { content: item, metric: parent, ..view },
+        }
+        if !tally.selects(&view) {
+            tally.count(Effect::Unmatched, 1);
+            return Ok(None);
+        }
+        arena.reset();
+        let mut draft = Draft::new(&view, arena);
+        let effect = transform.run(&mut draft, tally);
+        let changed = if effect == Effect::Changed {
+            Changed::of(&view, &draft, transform.context)
+        } else {
+            Ok(Changed::default())
+        };
+        drop(draft);
+        let changed = changed.inspect_err(|fault| tally.fail(RESULT, fault)).unwrap_or_default();
+        tally.count(effect, 1);
+        let Enclosing { resource, enrichment, scope, parent } = enclosing;
+        for (message, new) in [
+            (parent, changed.parent),
+            (scope, changed.scope),
+            (resource, changed.resource),
+            (enrichment, changed.enrichment),
+        ] {
+            if let Some(new) = new {
+                *message = new.into();
+            }
+        }
+        let bytes = changed.item.as_ref().map_or(0, Vec::len);
+        self.space = self.space.checked_sub(bytes).ok_or(EditError::TooLarge(self.max))?;
+        Ok(changed.item)
+    }
+}
+
+impl Changed {
+    fn of<'a>(view: &RecordView<'a>, draft: &Draft<'a>, context: Level) -> Result<Changed, Fault> {
+        let of_level = |level: Level| draft.changes().iter().copied().filter(move |(field, _)| field.level() == level);
+        let edited = |level, message| {
+            of_level(level).next().map(|_| rewritten(message, view.data, of_level(level), draft.arena)).transpose()
+        };
+        let mut changed = Changed { scope: edited(Level::Scope, view.shared.scope)?, ..Changed::default() };
+        match (view.shared.signal, context) {
+            (_, Level::Resource | Level::Scope) => {}
+            (_, Level::Metric) => changed.parent = edited(Level::Metric, view.metric)?,
+            (StageSignal::Metrics, _) | (_, Level::Event) => {
+                let level = if context == Level::Event { Level::Span } else { Level::Metric };
+                changed.item = edited(context, view.message(context))?;
+                changed.parent = edited(level, view.message(level))?.map(|parent| without_items(parent, level));
+            }
+            _ => changed.item = edited(context, view.content)?,
+        }
+        if of_level(Level::Resource).next().is_some() {
+            let mut changes: Vec<_> = of_level(Level::Resource).collect();
+            for change in changes.iter_mut().filter(|_| !view.shared.enrichment.is_empty()) {
+                let (Field::ResourceAttributes, Value::Map(all)) = *change else { continue };
+                let (own, enrichment) = split_enrichment(view, all, draft.arena)?;
+                change.1 = Value::Map(own);
+                changed.enrichment = Some(enrichment);
+            }
+            changed.resource = Some(rewritten(view.shared.resource, 0, changes.into_iter(), draft.arena)?);
+        }
+        Ok(changed)
+    }
+}
+
+/// Removes the events of a span or the points of a metric, so that another change does not copy them again.
+fn without_items(parent: Vec<u8>, level: Level) -> Vec<u8> {
+    let remove = |message, number| edit_each(message, number, |_| Ok(FieldEdit::Drop));
+    let edited = if level == Level::Span {
+        remove(&parent, span::EVENTS)
+    } else {
+        edit_data(&parent, |_, data| remove(data, metric_data::DATA_POINTS))
+    };
+    edited.ok().flatten().unwrap_or(parent)
+}
+
+/// Returns the resource's own attributes, and the encoded metadata of its pod that the statements have left as it was.
+fn split_enrichment<'a>(view: &RecordView<'a>, all: Map<'a>, arena: &'a Arena) -> Result<(Map<'a>, Vec<u8>), Fault> {
+    let sent = Map::Encoded(view.shared.resource, resource::ATTRIBUTES);
+    let mut unchanged = Vec::new();
+    for (key, value) in Map::Encoded(view.shared.enrichment, resource::ATTRIBUTES).pairs(arena)? {
+        if sent.get(key, arena)?.is_none()
+            && all.get(key, arena)?.map_or(Ok(false), |new| new.is_same(*value, arena))?
+        {
+            unchanged.push((*key, *value));
+        }
+    }
+    let own = all.pairs(arena)?.iter().filter(|(key, _)| unchanged.iter().all(|(found, _)| found != key));
+    let own = Map::Pairs(arena.collect(own.copied().map(Ok))?);
+    let mut enrichment = Vec::new();
+    Map::Pairs(&unchanged).encode_as(resource::ATTRIBUTES, &mut enrichment);
+    Ok((own, enrichment))
+}

@@ -1,0 +1,282 @@
+//! Finds the places where a field with a given name is written in a text.
+//!
+//! A key is recognised by what surrounds it, as in `"name": value` or `name=value`. That also works for JSON after a
+//! prefix, within a string or cut off, and for logfmt and URLs. Paths in JSON and the groups of an expression are found
+//! by the parsers that the record has passed. All of it takes linear time.
+
+use super::readable::{self, Colours, Origins, colour_len};
+use logs::json;
+use logs::parse::Parser;
+use memchr::memmem::Finder;
+use std::ops::Range;
+
+/// The maximum length of a colour code that is recognised in front of a key.
+const COLOUR_BYTES_MAX: usize = 24;
+const GROUP_BYTES_MAX: usize = 128;
+/// Go writes `&` like this in JSON.
+const AMPERSAND: &[u8] = b"\\u0026";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    /// The key with its value, or only the value if the text has no key for it.
+    pub(crate) member: Range<usize>,
+    /// The value, without any quotes.
+    pub(crate) value: Range<usize>,
+    pub(crate) syntax: Syntax,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Syntax {
+    /// A member of an object. A value that is not a string has the number of backslashes that a quote needs there.
+    Json { unquoted: Option<usize> },
+    /// `name=value`, which is a part of a message if it stands within quotes.
+    Pair { is_in_string: bool },
+    /// A field of a format that has no keys.
+    Bare,
+}
+
+/// A name that is prepared for many texts.
+#[derive(Clone, Debug)]
+pub(crate) struct FieldName {
+    name: Box<[u8]>,
+    /// Finds the last part of a dotted name, which is the key in nested JSON.
+    last_key: Finder<'static>,
+}
+
+impl FieldName {
+    pub(crate) fn new(name: &str) -> FieldName {
+        let last_key = name.rsplit('.').next().filter(|key| !key.is_empty()).unwrap_or(name);
+        FieldName { name: name.as_bytes().into(), last_key: Finder::new(last_key).into_owned() }
+    }
+
+    /// Returns the places in a text. They may overlap.
+    pub(crate) fn places(&self, text: &[u8], parsers: Parsers<'_>) -> Vec<Place> {
+        let has_key = !self.name.is_empty() && self.last_key.find(text).is_some();
+        let mut places = if has_key { self.written_places(text) } else { Vec::new() };
+        if has_key && !readable::readings(text).is_empty() {
+            places.extend(self.hidden_places(text, &places));
+        }
+        let mut add = |path: &[u8], value: json::Value<'_>| {
+            if self.ends(path) {
+                places.push(of_value(text, value));
+            }
+        };
+        // A key may be written with escapes.
+        let is_dotted = self.name.len() > self.last_key.needle().len();
+        if has_key && is_dotted || memchr::memmem::find(text, b"\\u00").is_some() {
+            logs::parse::visit_json(&text[memchr::memchr(b'{', text).unwrap_or(0)..], &mut add);
+        }
+        parsers.visit(text, true, &mut add);
+        places
+    }
+
+    /// Whether a dotted path ends with this name, with or without the indexes of its arrays.
+    fn ends(&self, path: &[u8]) -> bool {
+        fn keys(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+            path.rsplit(|byte| *byte == b'.')
+        }
+        let is_end =
+            |mut found: &mut dyn Iterator<Item = &[u8]>| keys(&self.name).all(|key| (&mut found).next() == Some(key));
+        let is_index = |key: &&[u8]| key.iter().all(u8::is_ascii_digit);
+        path.ends_with(self.last_key.needle())
+            && (is_end(&mut keys(path)) || is_end(&mut keys(path).filter(|key| !is_index(key))))
+    }
+
+    /// Returns the places at which the key and what surrounds it are written without escapes, in their order.
+    fn written_places(&self, text: &[u8]) -> Vec<Place> {
+        let mut places = Vec::new();
+        let mut from = 0;
+        let mut counted = 0;
+        let mut is_in_string = false;
+        while let Some(found) = self.last_key.find(&text[from..]) {
+            from += found + self.last_key.needle().len();
+            let quotes = memchr::memchr_iter(b'"', &text[counted..from]).filter(|at| !is_escaped(text, counted + at));
+            is_in_string ^= quotes.count() % 2 == 1;
+            counted = from;
+            if text[..from].ends_with(&self.name)
+                && let Some(place) = after_key(text, from - self.name.len()..from, is_in_string)
+            {
+                from = place.member.end;
+                places.push(place);
+            }
+        }
+        places
+    }
+
+    /// Returns the places besides those that are `known` which appear when escapes and colour codes are read.
+    fn hidden_places(&self, text: &[u8], known: &[Place]) -> Vec<Place> {
+        let origins = std::cell::LazyCell::new(|| Origins::new(text, Colours::Removed));
+        let is_known = |value: &Range<usize>| {
+            let next = known.get(known.partition_point(|place| place.member.end <= value.start));
+            next.is_some_and(|place| place.member.start < value.end)
+        };
+        let places = self.written_places(&readable::read(text, Colours::Removed));
+        let values =
+            places.into_iter().filter(|place| !place.value.is_empty()).map(|place| origins.written(place.value));
+        let bare = |value: Range<usize>| Place { member: value.clone(), value, syntax: Syntax::Bare };
+        values.filter(|value| !is_known(value)).map(bare).collect()
+    }
+}
+
+/// Whether a key of metadata is that of a syslog parameter with this name, which is stored as `sd_ID_NAME`.
+pub(crate) fn is_of_structured_data(key: &[u8], name: &str) -> bool {
+    key.strip_prefix(b"sd_").and_then(|key| key.strip_suffix(name.as_bytes())).is_some_and(|id| id.ends_with(b"_"))
+}
+
+/// The parsers that may have read a record.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Parsers<'p> {
+    pub(crate) of_source: Option<&'p Parser>,
+    pub(crate) of_stages: &'p [Parser],
+}
+
+impl Parsers<'_> {
+    pub(crate) fn is_empty(self) -> bool {
+        self.of_source.is_none_or(|parser| !parser.reads_fields()) && self.of_stages.is_empty()
+    }
+
+    /// Visits the fields that they read, as parts of `text`. With `only_bare`, JSON and logfmt are skipped.
+    pub(crate) fn visit<'t>(self, text: &'t [u8], only_bare: bool, visit: &mut dyn FnMut(&[u8], json::Value<'t>)) {
+        let of_fields = || self.of_stages.iter().filter(|parser| parser.settings().source.is_some());
+        let only_bare = only_bare && of_fields().next().is_none();
+        for parser in
+            self.of_source.into_iter().chain(self.of_stages).filter(|parser| parser.settings().source.is_none())
+        {
+            parser.visit(text, only_bare, &mut |path, value| {
+                visit(path, value);
+                for inner in
+                    of_fields().filter(|inner| inner.settings().source.as_deref().map(str::as_bytes) == Some(path))
+                {
+                    inner.visit(value.raw(), false, visit);
+                }
+            });
+        }
+    }
+}
+
+/// Returns the place of a value that a parser has found, with the key in front of it if there is one.
+fn of_value(text: &[u8], value: json::Value<'_>) -> Place {
+    let start = value.raw().as_ptr().addr() - text.as_ptr().addr();
+    let value = start..start + value.raw().len();
+    let is_quoted = text[..start].ends_with(b"\"") && text[value.end..].starts_with(b"\"");
+    let before = text[..start - usize::from(is_quoted)].trim_ascii_end();
+    let key_start = match before.strip_suffix(b":").and_then(|key| key.trim_ascii_end().strip_suffix(b"\"")) {
+        Some(key) => memchr::memrchr_iter(b'"', key).find(|at| !key[..*at].ends_with(b"\\")),
+        None => None,
+    };
+    match key_start {
+        Some(start) => Place {
+            member: start..value.end + usize::from(is_quoted),
+            value,
+            syntax: Syntax::Json { unquoted: (!is_quoted).then_some(0) },
+        },
+        None => Place { member: value.clone(), value, syntax: Syntax::Bare },
+    }
+}
+
+fn backslashes_at_end(text: &[u8]) -> usize {
+    text.iter().rev().take_while(|byte| **byte == b'\\').count()
+}
+
+fn is_escaped(text: &[u8], at: usize) -> bool {
+    backslashes_at_end(&text[..at]) % 2 == 1
+}
+
+fn skip_colours(text: &[u8], mut at: usize) -> usize {
+    while let len @ 1.. = colour_len(&text[at..]) {
+        at += len;
+    }
+    at
+}
+
+/// Returns the quote at the start of a text, with the number of backslashes before it.
+fn quote_at(text: &[u8]) -> Option<(u8, usize)> {
+    let backslashes = text.iter().take(16).take_while(|byte| **byte == b'\\').count();
+    text.get(backslashes).filter(|quote| b"\"'".contains(quote)).map(|quote| (*quote, backslashes))
+}
+
+/// Returns the place if the text at `key` is a key with a value.
+fn after_key(text: &[u8], key: Range<usize>, is_in_string: bool) -> Option<Place> {
+    let before = &text[..key.start];
+    if let Some((quote, backslashes)) = quote_at(&text[key.end..]).filter(|(quote, _)| before.ends_with(&[*quote])) {
+        let start = (key.start - 1).checked_sub(backslashes)?;
+        let rest = text[key.end + backslashes + 1..].trim_ascii_start();
+        let rest = rest
+            .strip_prefix(b":")
+            .or_else(|| rest.strip_prefix(b"=>"))
+            .filter(|_| quote == b'"' || backslashes == 0)?;
+        let at = text.len() - rest.trim_ascii_start().len();
+        if let Some((value, end)) = quoted(text, at) {
+            return Some(Place { member: start..end, value, syntax: Syntax::Json { unquoted: None } });
+        }
+        let value = at..at + unquoted_len(&text[at..], backslashes);
+        return Some(Place { member: start..value.end, value, syntax: Syntax::Json { unquoted: Some(backslashes) } });
+    }
+    let follows_colour =
+        (2..=COLOUR_BYTES_MAX.min(before.len())).any(|len| colour_len(&before[before.len() - len..]) == len);
+    let follows_escape = matches!(before, [.., b'\\', b'n' | b't' | b'r']) || before.ends_with(AMPERSAND);
+    let is_in_word = before.last().is_some_and(|byte| byte.is_ascii_alphanumeric() || b"_-@/".contains(byte));
+    let equals = skip_colours(text, key.end);
+    if is_in_word && !follows_colour && !follows_escape && !before.ends_with(b"--") || text.get(equals) != Some(&b'=') {
+        return None;
+    }
+    let at = skip_colours(text, equals + 1);
+    let is_in_url = before.ends_with(b"?") || before.ends_with(b"&") || before.ends_with(AMPERSAND);
+    let (value, end) =
+        quoted(text, at).filter(|(value, _)| !is_end_of_string(text, value.start, is_in_string)).unwrap_or_else(|| {
+            let ends_value = |end: &usize| {
+                let rest = &text[*end..];
+                rest[0] <= b' '
+                    || is_in_url && (b"&#\"".contains(&rest[0]) || rest.starts_with(AMPERSAND))
+                    || rest[0] == b'"' && is_end_of_string(text, end + 1, is_in_string)
+                    || colour_len(rest) > 0
+            };
+            let end = (at..text.len()).find(ends_value).unwrap_or(text.len());
+            (at..end, end)
+        });
+    // In logfmt, the keys of a group have its name and a dot before them.
+    let is_of_group = |byte: &&u8| before.ends_with(b".") && (byte.is_ascii_alphanumeric() || b"_.-".contains(byte));
+    let start = key.start - before.iter().rev().take(GROUP_BYTES_MAX).take_while(is_of_group).count();
+    Some(Place { member: start..end, value, syntax: Syntax::Pair { is_in_string } })
+}
+
+/// Whether the quote before this position ends a string of the JSON or the logfmt around it.
+fn is_end_of_string(text: &[u8], after_quote: usize, is_in_string: bool) -> bool {
+    let follows = match text[after_quote..] {
+        [] => is_in_string || text.starts_with(b"{"),
+        [b',' | b'}' | b']', ..] => text.starts_with(b"{"),
+        [b' ', ..] => is_in_string,
+        _ => false,
+    };
+    follows && !is_escaped(text, after_quote - 1)
+}
+
+/// Returns the content of the string that begins at `at`, and its end. One that is cut off ends with the text.
+fn quoted(text: &[u8], at: usize) -> Option<(Range<usize>, usize)> {
+    let (quote, backslashes) = quote_at(&text[at..])?;
+    let start = at + backslashes + 1;
+    // Each level of quoting doubles the backslashes, and adds one before a quote.
+    let is_closing = |end: &usize| backslashes_at_end(&text[start..*end]) % (2 * backslashes + 2) == backslashes;
+    let end = memchr::memchr_iter(quote, &text[start..]).map(|end| start + end).find(is_closing);
+    Some(end.map_or((start..text.len(), text.len()), |end| (start..end - backslashes, end + 1)))
+}
+
+/// Returns the length of the number, the literal, the object or the array at the start of a text.
+fn unquoted_len(text: &[u8], backslashes: usize) -> usize {
+    let mut depth = 0_usize;
+    let mut at = 0;
+    while let Some(byte) = text.get(at) {
+        match byte {
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' if depth == 1 => return at + 1,
+            b'}' | b']' if depth > 1 => depth -= 1,
+            b',' | b'}' | b']' | b'\\' | b'"' | ..=b' ' if depth == 0 => return at,
+            _ if quote_at(&text[at..]).is_some_and(|(_, found)| found == backslashes) => {
+                at = quoted(text, at).map_or(at, |(_, end)| end - 1)
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+    text.len()
+}

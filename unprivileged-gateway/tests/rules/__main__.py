@@ -1,0 +1,42 @@
+"""Checks the rules of `process` and of destinations with every source of a running gateway."""
+
+import argparse
+import sys
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import counts
+import leaks
+import names
+import tenants
+from testkit.checks import Test, run_tests
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("bin_dir", type=Path, help="the directory with the gateway and the probe")
+    parser.add_argument("filter", nargs="?", default="", help="run only the tests whose names contain this")
+    parser.add_argument("--seeds", type=int, default=len(leaks.PARSERS), help="the number of seeds for each rule")
+    options = parser.parse_args()
+    bin_dir: Path = options.bin_dir.absolute()
+    with TemporaryDirectory(prefix="bulkhead-rules-") as temporary:
+        # The probe drops root, and must still reach its files.
+        root = Path(temporary)
+        root.chmod(0o755)
+        tests: dict[str, Test] = {
+            "each name has one value in every place": partial(names.check_names, bin_dir, root / "names"),
+            "the manual has the table of names": names.check_manual,
+            "the source decides the tenant": partial(tenants.check_tenants, bin_dir, root / "tenants"),
+            "each rule shows what it has done": partial(counts.check_counts, bin_dir, root / "counts"),
+            "secrets are found without a rule": partial(leaks.check_search, bin_dir, root / "search"),
+        }
+        for number, rule in enumerate(leaks.RULES):
+            for seed in range(options.seeds):
+                test = partial(leaks.check_rule, bin_dir, root / f"{number}-{seed}", rule, seed)
+                tests[f"secrets are hidden {rule}, seed {seed}"] = test
+        return run_tests({name: test for name, test in tests.items() if options.filter in name}, jobs=3)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

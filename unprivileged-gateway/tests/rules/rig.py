@@ -1,0 +1,150 @@
+"""A gateway with a probe and every listener, and a backend that keeps all that it is sent."""
+
+import gzip
+import json
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from urllib.parse import urlencode
+
+from testkit import wire
+from testkit.checks import expect_equal
+from testkit.net import JSON_TYPE, HttpServer, Json, Request, Response, fetch, free_address, request
+from testkit.programs import Gateway, Probe
+
+POD = "shop_cart-1_0d1c2b3a-0000-4000-8000-00000000abcd/web"
+SENDER_TENANT = "acme"
+TENANT_HEADER = "X-Scope-OrgID"
+SENDER = {TENANT_HEADER: SENDER_TENANT}
+Labels = dict[str, str]
+
+
+def any_value(value: Json) -> Json:
+    if isinstance(value, dict):
+        return {"kvlistValue": {"values": attributes(value)}}
+    if isinstance(value, list):
+        return {"arrayValue": {"values": [any_value(item) for item in value]}}
+    return {"stringValue": value}
+
+
+def attributes(values: dict[str, Json]) -> Json:
+    return [{"key": key, "value": any_value(value)} for key, value in values.items()]
+
+
+@dataclass
+class Received:
+    path: str
+    tenant: str
+    body: bytes
+
+
+@dataclass
+class Rig:
+    """The backend rejects what is sent below `/rejects`, and serves `page` at `/metrics`."""
+
+    bin_dir: Path
+    directory: Path
+    received: list[Received] = field(default_factory=list)
+    page: str = ""
+    backend: str = ""
+    addresses: Labels = field(default_factory=lambda: {name: free_address() for name in ("loki", "write", "syslog")})
+    otlp: str = field(default_factory=free_address)
+
+    def respond(self, sent: Request) -> Response:
+        if sent.path == "/metrics":
+            return Response(200, self.page.encode())
+        body = gzip.decompress(sent.body) if sent.headers["Content-Encoding"] == "gzip" else sent.body
+        is_snappy = sent.path.endswith(("/push", "/write"))
+        tenant = sent.headers.get(TENANT_HEADER, "")
+        self.received.append(Received(sent.path, tenant, wire.unsnappy(body) if is_snappy else body))
+        if sent.path.startswith("/rejects"):
+            return Response(400, b"entry for stream '{}' has 16 label names; limit 15")
+        return Response(204) if is_snappy else Response(200, content_type="application/x-protobuf")
+
+    @contextmanager
+    def serving(self) -> Iterator[None]:
+        with HttpServer(self.respond) as server:
+            self.backend = f"http://{server.address}"
+            yield
+
+    @contextmanager
+    def running(self, parse: Json, **sections: Json) -> Iterator[Gateway]:
+        """`parse` applies to the container and to the set of files `audit`."""
+        for name in (f"pods/{POD}", "files"):
+            (self.directory / name).mkdir(parents=True)
+        flags = ["--no-cpu", "--log-root", self.directory / "pods", "--files", f"audit={self.directory}/files/*.log"]
+        tenants = {"tenant_header": TENANT_HEADER}
+        receive = {
+            "otlp": {"http": self.otlp, **tenants},
+            "loki": {"listen": self.addresses["loki"], **tenants},
+            "remote_write": {"listen": self.addresses["write"], **tenants},
+            "syslog": {"devices": {"tcp": self.addresses["syslog"]}},
+        }
+        job = {"targets": [self.backend.removeprefix("http://")], "interval": "1s"}
+        with ExitStack() as stack:
+            probe = stack.enter_context(Probe(self.bin_dir / "probe", self.directory, *flags)).start()
+            defaults = {
+                "node": {"name": "n1"},
+                "storage": {"path": self.directory / "data", "max": "1GiB", "compress": False},
+                "receive": receive,
+                "probe": {"socket": probe.socket},
+                "logs": {"pods": {"parse": parse}, "files": {"audit": {"parse": parse}}},
+                "scrape": {"static": {"cart": job}},
+            }
+            gateway = Gateway(self.bin_dir / "gateway", self.directory / "gateway", **defaults | sections)
+            yield stack.enter_context(gateway).start().wait_ready()
+
+    def tenants_of(self, marker: str, path: str = "") -> set[str]:
+        """Returns the tenants of the requests below a path that contain a text."""
+        return {one.tenant for one in list(self.received) if one.path.startswith(path) and marker.encode() in one.body}
+
+    def send_otlp(self, signal: str, resource: dict[str, Json], record: Json, scope: Json = None) -> None:
+        noun, key = {"logs": ("Logs", "logRecords"), "traces": ("Spans", "spans"), "metrics": ("Metrics", "metrics")}[
+            signal
+        ]
+        scopes = [{"scope": scope or {}, key: [record]}]
+        body = {f"resource{noun}": [{"resource": {"attributes": attributes(resource)}, f"scope{noun}": scopes}]}
+        fetch(f"http://{self.otlp}/v1/{signal}", json.dumps(body).encode(), JSON_TYPE | SENDER)
+
+    def post(self, listener: str, path: str, body: bytes, headers: Labels) -> None:
+        response = request(f"http://{self.addresses[listener]}{path}", body, headers | SENDER)
+        expect_equal(f"the status of {path}", response.status, 204)
+
+    def push(self, labels: Labels, line: str, metadata: Labels) -> None:
+        body = {"streams": [{"stream": labels, "values": [[str(time.time_ns()), line, metadata]]}]}
+        self.post("loki", "/loki/api/v1/push", json.dumps(body).encode(), JSON_TYPE)
+
+    def write(self, labels: Labels, exemplar: Labels) -> None:
+        def encoded(pairs: Labels) -> bytes:
+            return b"".join(wire.blob(1, wire.text(1, name) + wire.text(2, pairs[name])) for name in sorted(pairs))
+
+        now_ms = time.time_ns() // 1_000_000
+        series = encoded(labels) + wire.blob(2, wire.double(1, 1) + wire.uint(2, now_ms))
+        series += wire.blob(3, encoded(exemplar) + wire.double(2, 1) + wire.uint(3, now_ms)) if exemplar else b""
+        message = wire.blob(1, series)
+        # This snappy block is one literal, whose length follows its tag in two bytes.
+        body = wire.varint(len(message)) + b"\xf4" + (len(message) - 1).to_bytes(2, "little") + message
+        headers = {"Content-Type": "application/x-protobuf", "Content-Encoding": "snappy"}
+        self.post("write", "/api/v1/write", body, headers)
+
+    def syslog(self, message: str, data: str = "-") -> None:
+        host, _, port = self.addresses["syslog"].partition(":")
+        with socket.create_connection((host, int(port))) as connection:
+            connection.sendall(f"<11>1 - web1 cart 812 - {data} {message}\n".encode())
+
+    def log_of_pod(self, line: str) -> None:
+        stamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        with (self.directory / "pods" / POD / "0.log").open("a") as file:
+            file.write(f"{stamp} stdout F {line}\n")
+
+    def log_of_file(self, line: str) -> None:
+        with (self.directory / "files/a.log").open("a") as file:
+            file.write(f"{line}\n")
+
+    def ingest(self, name: str, stack: str) -> None:
+        """Pushes a profile with one sample in the way of Pyroscope's SDKs."""
+        query = urlencode({"name": name, "from": int(time.time()) - 10, "until": int(time.time()), "format": "folded"})
+        fetch(f"http://{self.otlp}/ingest?{query}", f"{stack} 1\n".encode(), SENDER)

@@ -1,0 +1,48 @@
+// Shows what each stage of process has done, and names the rules and destinations that have matched nothing.
+import type { RuleStatus, StatusResponse } from '../api/types';
+import { fill, h, region, type Child } from '../dom/element';
+import * as format from '../dom/format';
+import { head } from '../dom/parts';
+import { table, type Column } from '../dom/table';
+import { titleOf } from '../health';
+import type { Part } from './page';
+
+function details(rule: RuleStatus): Child {
+  if (rule.failure) return h('span.wait', format.shown(rule.failure));
+  return rule.seen > 0 && rule.matched === 0 ? h('span.wait', 'has matched nothing') : null;
+}
+
+const COLUMNS: readonly Column<RuleStatus>[] = [
+  ['Stage', (rule) => [format.shown(rule.name), ' ', h('span.dim', `${rule.action}, ${rule.signal}`)]],
+  ['Seen', (rule) => format.int(rule.seen), 'r'],
+  ['Matched', (rule) => format.int(rule.matched), 'r'],
+  ['Changed', (rule) => format.int(rule.changed), 'r'],
+  ['Failed', (rule) => format.int(rule.failed), 'r'],
+  ['Details', details],
+];
+
+function content(status: StatusResponse): Child[] {
+  const unmatched = status.destinations.filter((d) => d.has_matched_nothing);
+  return [
+    status.rules?.length ? h('div.tw', region('Rules'), table('Rules', COLUMNS, status.rules)) : null,
+    unmatched.map((d) =>
+      h('p.wait.gap', `The "where" of ${titleOf(d)} has matched none of ${format.counted(d.unwanted, 'record')}.`),
+    ),
+  ];
+}
+
+export function rules(): Part {
+  const body = h('div');
+  const el = h('section.sec', { testid: 'rules' }, head('Rules since startup'), body);
+  let shown = '';
+  return {
+    el,
+    update(status) {
+      // Replacing the table ends a selection of text, so it stays while nothing changes.
+      const next = h('div', content(status));
+      el.hidden = !next.textContent;
+      if (next.textContent !== shown) fill(body, next);
+      shown = next.textContent;
+    },
+  };
+}
