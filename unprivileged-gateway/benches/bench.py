@@ -4,9 +4,9 @@
 The systems take turns in each round, so that other load on the machine affects all of them alike. CPU time is counted
 until the backlog is drained, and divided by the unique records at the sink, so a system cannot hide work by accepting
 faster than it delivers. BENCH_ALLOY, BENCH_OTELCOL, BENCH_OTELCOL_FILELOG, BENCH_OTELCOL_SYSLOG,
-BENCH_OTELCOL_SPANMETRICS, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT, BENCH_VICTORIALOGS and
-BENCH_RSYSLOG name the other programs, and BENCH_EARLIER another build of the gateway. On loopback, some of the
-receiver's work runs on the sender's core, which is the same for all systems.
+BENCH_OTELCOL_SPANMETRICS, BENCH_OTELCOL_TRANSFORM, BENCH_ROTEL, BENCH_PROMETHEUS, BENCH_VMAGENT, BENCH_VLAGENT,
+BENCH_VICTORIALOGS and BENCH_RSYSLOG name the other programs, and BENCH_EARLIER another build of the gateway. On
+loopback, some of the receiver's work runs on the sender's core, which is the same for all systems.
 """
 
 import json
@@ -31,6 +31,7 @@ import records
 import routing
 import searching
 import spans
+import statements
 from arrival import on_load_core
 from far import far
 from reading import calibrate
@@ -43,8 +44,8 @@ from testkit.process import output
 # A round is repeated if it exceeds one of these limits.
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
-LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "cores"]
-LANES += ["stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
+LANES = [*lanes.LOADS, "kill", "backlog", "pod-logs", "records", "syslog", "push", "where", "spans", "ottl"]
+LANES += ["cores", "stall", "small-disk", "parse", "scrape", "hop", "far", "search"]
 
 
 class Bench:
@@ -60,6 +61,7 @@ class Bench:
             listeners.receivers(settings.bin_dir),
         )
         self.span_collector = spans.otelcol(settings.bin_dir)
+        self.ottl_collector = statements.otelcol(settings.bin_dir)
         self.victoria_logs = searching.victoria_logs(settings.bin_dir)
         self.calibrations = [calibrate(SUT_CORE) for _ in range(5)]
         self.rows: list[Row] = []
@@ -138,6 +140,12 @@ class Bench:
                 for round, (system, work) in product(rounds, pairs):
                     if system.binary:
                         self.once(work.name, system, spans.measure, work, round=round)
+            case "ottl":
+                requests = prepared.otlp(settings.records, statements.json_fields)
+                with on_load_core():
+                    for round, system in product(rounds, [*builds, self.ottl_collector]):
+                        if system.binary:
+                            self.once(lane, system, statements.measure, requests, round=round)
             case "cores":
                 requests = prepared.otlp(settings.records)
                 with on_load_core():
@@ -189,7 +197,7 @@ def parse_arguments() -> Namespace:
     add("--rotate-mib", type=int, nargs="+", default=[10, 50], help="sizes at which `pod-logs` rotates its files")
     add("--pod-dir", default=SHARED_TMP, help="directory for the files of `pod-logs`; /dev/shm spares the WAL's disk")
     add("--events", type=int, default=1_500_000, help="log events that each system reads in `records`")
-    add("--records", type=int, default=800_000, help="records of each round in `syslog`, `push` and `where`")
+    add("--records", type=int, default=800_000, help="records of each round in `syslog`, `push`, `where`, `ottl`")
     add("--search-gib", type=float, default=8, help="size of the WAL in `search`")
     add("--stall", type=float, default=float(seconds or 60), help="seconds for which the sink stalls in `stall`")
     add("--small", type=float, default=float(seconds or 20), help="seconds of load in `small-disk`")
@@ -228,6 +236,7 @@ def main() -> int:
         *bench.file_readers,
         *bench.receivers["syslog"],
         bench.span_collector,
+        bench.ottl_collector,
         bench.victoria_logs,
     ]
     versions = {name: identity(system) for name, system in {system.name: system for system in systems}.items()}

@@ -100,17 +100,23 @@ def pushes(records: int) -> list[bytes]:
     return [snappy(push) for push in batches(records, timestamp, encode)]
 
 
-def otlp(records: int) -> list[bytes]:
-    """Returns export requests whose resources have a service and a namespace, and whose records have one attribute."""
+def attribute(number: int, name: str, value: str) -> bytes:
+    return blob(number, text(1, name) + blob(2, text(1, value)))
 
-    def attribute(number: int, name: str, value: str) -> bytes:
-        return blob(number, text(1, name) + blob(2, text(1, value)))
+
+def plain_fields(one: Record) -> bytes:
+    """Returns a severity, the text as the body, and one attribute."""
+    severity = uint(2, SEVERITIES[one.level][1]) + text(3, one.level.upper())
+    return severity + blob(5, text(1, one.text)) + attribute(6, "user", one.user)
+
+
+def otlp(records: int, fields: Callable[[Record], bytes] = plain_fields) -> list[bytes]:
+    """Returns export requests whose resources have a service and a namespace. `fields` are those besides the time."""
 
     def encode(variant: int, stamp: bytes) -> bytes:
         def record(one: Record) -> bytes:
             # The first byte is the key of field 1, which has a fixed width.
-            header = b"\x09" + stamp + uint(2, SEVERITIES[one.level][1]) + text(3, one.level.upper())
-            return blob(2, header + blob(5, text(1, one.text)) + attribute(6, "user", one.user))
+            return blob(2, b"\x09" + stamp + fields(one))
 
         def resource(name: str) -> bytes:
             return blob(1, attribute(1, "service.name", "shop") + attribute(1, "k8s.namespace.name", name))

@@ -249,6 +249,7 @@ def markdown(info: Row, settings: Namespace, rows: list[Row], invalid: list[Row]
     lines += table(title, RECORDS, work_rows(parsed, [work.name for work in WORKS if not work.parse]))
     lines += table("Syslog over TCP", LISTENERS, system_rows(rows_of("syslog")))
     lines += table("Loki pushes as input", LISTENERS, system_rows(rows_of("push")))
+    lines += table("Five statements of OTTL", LISTENERS, system_rows(rows_of("ottl")))
     routed = [row for route in ROUTES for row in rows_of(route.name)]
     lines += table("`where` and tenants", WHERE, work_rows(routed, [route.name for route in ROUTES if not route.keys]))
     counted = [row for work in spans.WORKS for row in rows_of(work.name)]
